@@ -1,4 +1,5 @@
-//! The web console's server: embedded files, and a proxy for a fixed set of the node's `GET` routes.
+//! The server of the web console (`starling ui`): embedded files, and a proxy for a fixed set of the node's `GET`
+//! routes.
 //!
 //! It is served behind a secret URL. The node's token never reaches the browser.
 

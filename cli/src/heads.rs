@@ -1,4 +1,4 @@
-//! Heads on the command line, where a hash may be abbreviated.
+//! Parses a document's heads on the command line, and asks the node to expand abbreviated hashes.
 
 use std::str::FromStr;
 

@@ -1,4 +1,4 @@
-//! Values without their type markers, for templates and SQL.
+//! Converts typed values such as `{"$counter": 3}` to plain JSON numbers and strings, for templates, SQL and CSV.
 
 use serde_json::Value;
 

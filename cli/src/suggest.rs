@@ -1,4 +1,4 @@
-//! Finds the commands in a message, and adds the selected space to them.
+//! Adds the selected `--space` to the commands that hints and errors suggest, so that they can be pasted.
 //!
 //! A command in a message stands between backticks. `starling_api::command` builds those that have arguments.
 

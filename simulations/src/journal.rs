@@ -1,5 +1,7 @@
-//! Follows the user's documents through a run, in virtual time or on real processes: plans the scenario's own writes,
-//! checks its assertions, and records what happened to the data.
+//! The journal: tracks the user's own documents through a run, and checks the scenario's `[[assert]]` tables on them.
+//!
+//! It also plans the scenario's `[[write]]` tables, and records what happened to the data for the report. Simulated
+//! runs and runs on real processes share it.
 
 mod writes;
 

@@ -1,4 +1,5 @@
-//! The oracle: an external record of what was written, what was acknowledged and which node holds it.
+//! The simulator's test oracle: a record, kept outside the nodes, of what was written, what was acknowledged and which
+//! node holds it.
 //!
 //! It observes client replies, store rows and document heads, and uses only the core's public read interface. It only
 //! collects facts; [`crate::properties`] checks them.

@@ -1,7 +1,8 @@
-//! Checkers for the invariants, numbered as in `docs/internals/architecture.md`.
+//! The simulator's checkers for the invariants, called *properties* here and numbered as in
+//! `docs/internals/architecture.md`.
 //!
-//! Each is a plain function of the observations of the oracle and the world. It shares no code with the core, and has a
-//! test in which it fails. Properties 6 and 15 are tested with injected defects.
+//! Each is a plain function of what the test oracle and the simulated world have observed. It shares no code with the
+//! core, and has a test in which it fails. Properties 6 and 15 are tested with injected defects.
 
 pub mod authenticity;
 pub(crate) mod authority;

@@ -1,6 +1,6 @@
-//! Scenarios: a fleet, a workload, faults and expectations.
+//! Simulation scenarios: a fleet, a workload, faults and expectations.
 //!
-//! A [`Scenario`] is a plain value, read from TOML and validated before anything runs. It is declarative: the world
+//! A [`Scenario`] is a plain value, read from TOML and validated before anything runs. It is declarative: the simulator
 //! makes the random choices, such as a selector's nodes, from the seed. Keys that were added after release 0.1.0, such
 //! as revocations and further spaces, are kept beside it in [`Loaded`].
 

@@ -1,4 +1,7 @@
-//! `starling apply`: makes the fleet equal to a directory, or fails.
+//! `starling apply`: deploys a directory of files as the documents under a prefix.
+//!
+//! It syncs with the other members, writes the differences, and fails unless the members then show the directory's
+//! values.
 
 mod plan;
 

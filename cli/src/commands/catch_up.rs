@@ -1,8 +1,9 @@
-//! Reads documents at a moment when other members are known to hold exactly the same versions.
+//! The convergence check of `apply` and of a confirmed `import`: reads documents at a moment when other members are
+//! known to hold exactly the same versions.
 //!
-//! A wait shows only that others have this node's changes, and accepts an old heartbeat. A deployment must also know
-//! that they have no other changes. So this compares with each member, between two equal listings, until anti-entropy
-//! has removed the differences.
+//! `starling wait` shows only that others have this node's changes, and accepts an old heartbeat. A deployment must
+//! also know that they have no other changes. So this compares with each member, between two equal listings, until
+//! anti-entropy has removed the differences.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

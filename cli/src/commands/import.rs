@@ -1,4 +1,6 @@
-//! `starling import`: sends the records that `crate::import` reads to a node.
+//! `starling import`: loads files, or a dump of etcd or Consul, as documents.
+//!
+//! `crate::import` parses the input into records. This module sends them to a node in batches and reports the results.
 
 mod large;
 mod preview;

@@ -1,7 +1,8 @@
-//! `starling lab`: a local fleet that takes faults on request.
+//! `starling lab`: runs a local test fleet of real nodes, and injects faults on request.
 //!
-//! One process hosts the lab: `host` for `up`, `run` for `run`. It serves the `api`, and records its URL in a locked
-//! file (`directory`). The other subcommands are clients of that API (`remote`).
+//! One process hosts the lab, in the module `host` for `lab up` and in `run` for `lab run`. It serves an HTTP API
+//! (`api`), and records its URL in a locked file (`directory`). The other subcommands are clients of that API
+//! (`remote`).
 
 mod api;
 mod directory;

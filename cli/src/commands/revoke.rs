@@ -1,4 +1,4 @@
-//! `starling revoke`, and the steps that `starling invite close` shares with it.
+//! `starling revoke`: removes members from a space. `starling invite close` shares its steps.
 
 mod spaces;
 

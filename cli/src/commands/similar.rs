@@ -1,4 +1,4 @@
-//! Guesses which document a mistyped name means.
+//! "Did you mean" hints: suggests an existing document for a mistyped name.
 
 use starling_api::command::suggest;
 use starling_api::document::ListQuery;

@@ -1,4 +1,6 @@
-//! SQL on a copy of the documents: `starling sql`, and the file of `starling sync --sqlite`.
+//! `starling sql` and `starling sync --sqlite`: copy documents into SQLite, so that they can be queried with SQL.
+//!
+//! `sql` answers one query from a temporary database. `sync --sqlite` keeps a database file up to date.
 
 mod copy;
 mod database;

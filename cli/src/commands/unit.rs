@@ -1,4 +1,4 @@
-//! Units: the ID that all writes of one bulk command share, so that `undo` can reverse them together.
+//! Tags all writes of one bulk command with a shared ID, the *unit*, so that `starling undo` can reverse them together.
 
 use serde::Serialize;
 use serde_json::Value;

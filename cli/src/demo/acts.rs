@@ -1,4 +1,5 @@
-//! The demo's script: a sequence of acts, each a list of claims.
+//! The script of `starling demo`: a sequence of stages (acts), each a list of claims that are checked against the
+//! nodes.
 
 mod crash;
 mod cut;

@@ -1,4 +1,4 @@
-//! Demo claims: a sentence, a deadline and a check.
+//! The assertions of `starling demo`, called claims: a sentence to print, and a check that must pass within a deadline.
 
 use std::fmt;
 use std::future::Future;

@@ -1,4 +1,4 @@
-//! Reads CSV as spreadsheets save it. Each row becomes an object of strings.
+//! Reads CSV for `starling import`, as spreadsheets save it. Each row becomes an object of strings.
 //!
 //! A row that repeats the header is skipped. A row that may be either a header or data is reported.
 

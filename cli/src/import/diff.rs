@@ -1,4 +1,4 @@
-//! Compares a record with the document that it would replace.
+//! Computes the difference between an input value and the document that it would replace, for `import` and `apply`.
 
 use serde_json::{Value, json};
 use starling_api::past::{Difference, PatchOp};

@@ -1,6 +1,6 @@
-//! Reads the output of `consul kv export` and `etcdctl get -w json`.
+//! Reads dumps of Consul and etcd for `starling import`: the output of `consul kv export` and `etcdctl get -w json`.
 //!
-//! Each key becomes one document. A key that cannot is named in an error, and no value replaces another.
+//! Each key becomes one document. A key that cannot be converted is named in an error, and no value replaces another.
 
 mod body;
 mod name;

@@ -1,4 +1,4 @@
-//! Decides between records that have the same name.
+//! Resolves duplicate document names in the input of `starling import`.
 //!
 //! Within a file the last record wins, as in a log. Only that one is written, so that importing the file again
 //! changes nothing. Across files the first wins and the others are refused.

@@ -1,4 +1,6 @@
-//! Reads a source in its format, cuts it into records and names them.
+//! The parsing pipeline of `starling import`: reads each file in its format, splits it into records and names them.
+//!
+//! A record is one document to write.
 
 use std::iter::once;
 

@@ -1,4 +1,5 @@
-//! Checks a write without a node, for `--dry-run`. It runs the node's own parser and checks, so the two agree.
+//! Validates a write without a node, for `--dry-run` and `apply`. It runs the node's own parser and checks, so the two
+//! agree.
 //!
 //! Permissions, quotas and the current content of documents are not known here.
 

@@ -1,4 +1,4 @@
-//! Cuts a document that is too large for one change into writes that each fit.
+//! Splits a document that is too large for one change into a sequence of writes (steps) that each fit.
 //!
 //! The plan depends only on the value, so a repeated request sends the same steps.
 

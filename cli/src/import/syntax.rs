@@ -1,4 +1,5 @@
-//! Names common causes of syntax errors that are invisible, or that a parser reports only as "expected a value".
+//! Hints for the syntax errors of imported files: names common causes that are invisible, or that a parser reports only
+//! as "expected a value".
 
 /// Text that a failing line may contain, and the advice for it.
 const CAUSES: [(&str, &str); 7] = [

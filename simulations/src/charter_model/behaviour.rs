@@ -1,8 +1,9 @@
-//! The records that honest and hostile authors can sign next.
+//! The actions of the charter model: the statements and changes that honest and hostile authors can sign next.
 //!
-//! An honest author may hold any closed set of records that includes its own, however it received them. It writes on
-//! its whole view, cites the statements that it holds when its incarnation starts, and as an admin accepts its clean
-//! set. A hostile author may name any past that passes a receiver's structural checks.
+//! An honest author may hold any causally closed set of records that includes its own, however it received them. It
+//! writes on its whole view, cites the statements that it holds when its incarnation starts, and as an admin accepts
+//! the changes in its view (its clean set). A hostile author may name any past that passes a receiver's structural
+//! checks.
 
 use super::charter::Charter;
 use super::clean;

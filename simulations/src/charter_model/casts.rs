@@ -1,4 +1,4 @@
-//! The families of histories to search. Each covers one class of failure.
+//! The test cases of the charter model checker. Each is a family of histories that covers one class of failure.
 //!
 //! Key 0 is the founder. Keys 1 and 2 are honest unless a family overrides that, and key 3 is hostile. Higher keys are
 //! successors, joiners and a hostile admin's sock puppets.

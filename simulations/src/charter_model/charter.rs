@@ -1,4 +1,5 @@
-//! Rights, as a pure function of a closed set of statements.
+//! The charter model's access rules: computes each key's rights, as a pure function of a causally closed set of
+//! statements.
 //!
 //! A *title* is one source of a key's rights: being a founder, a grant or a join. Successions pass titles on. A
 //! statement is *authorised*, permanently, by the live titles of its issuer in its own past. It *stands* (is in effect)

@@ -1,9 +1,10 @@
-//! The clean set: the changes that documents are built from, as a pure function of a node's records.
+//! Decides which changes documents are built from in the charter model, as a pure function of a node's records.
 //!
 //! A change's *right* depends only on the statements that its incarnation cites, and never changes. *G* is the set of
-//! changes that have the right, are before every cut or pinned, are not given up, and have all their dependencies in G.
-//! A change in G is *standing* if one of its author's titles carries it past every standing removal. The *clean* set is
-//! the causal closure of the standing changes within G.
+//! changes that have the right, are before every fork's cut or pinned by an admin, are not given up for a re-issue, and
+//! have all their dependencies in G. A change in G is *standing* if one of its author's titles (sources of rights)
+//! carries it past every removal in effect. The result, the *clean* set, is the causal closure of the standing changes
+//! within G.
 
 use super::charter::{Charter, Support, Title, Verdict};
 use super::forks;

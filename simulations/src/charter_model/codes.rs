@@ -1,4 +1,5 @@
-//! Codes: the model's substitute for content hashes.
+//! Content hashes (*codes*) of the charter model's records, with which the search skips states that it has already
+//! seen.
 //!
 //! A record's code mixes its content with the codes of the records that it names, so codes do not depend on creation
 //! order. Claimed times and edit IDs are excluded, because no rule may depend on them.

@@ -1,4 +1,6 @@
-//! Families of histories: a shared initial history, the moves allowed after it, and bounds on their number.
+//! Defines a search space of the charter model checker, called a *family*, and generates its histories.
+//!
+//! A family has a shared initial history, the moves allowed after it, and bounds on their number.
 
 use super::behaviour::{authorised, floor, holdings, honest_change, honest_statement, hostile_changes};
 use super::records::{Change, Document, Effect, History, Key, Kind, Known, Prefix, Record, Role, Statement};

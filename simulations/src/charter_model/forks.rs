@@ -1,8 +1,8 @@
-//! Equivocation: the cuts that fork proofs cause, and the changes that admins pin.
+//! The charter model's fork rules: which changes a fork proof excludes, and which an admin has preserved.
 //!
 //! The *raw cut* of an actor in a document lies just before its earliest proven fork and only moves down. A change
-//! within the frontier of a standing revocation or clearing is *pinned*: the admin named it by hash, so no fork
-//! excludes it unless another standing frontier names its sibling.
+//! within the frontier of a standing revocation or clearing (an admin's resolution of a fork) is *pinned*: the admin
+//! named it by hash, so no fork excludes it unless another standing frontier names its sibling.
 
 use super::charter::{Charter, Verdict};
 use super::records::{ChangeId, Document, Key, Kind, Known, Prefix, StatementId};

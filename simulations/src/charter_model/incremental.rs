@@ -1,4 +1,7 @@
-//! Incremental evaluation of the clean set, one record at a time, as in a real node.
+//! Incremental evaluation of the charter model's rules, one record at a time, as in a real node.
+//!
+//! It maintains the clean set: the changes that documents are built from. The search compares it with an evaluation
+//! from scratch.
 //!
 //! A new change is checked once, and if it is standing it endorses its dependencies. A statement, proof or re-issue
 //! triggers a full re-evaluation only if it can affect older changes, by altering the standing removals, links,

@@ -1,4 +1,4 @@
-//! Properties of the charter alone: the outcomes of removals and joins.
+//! The charter model's properties about membership alone: the outcomes that removals and joins must have.
 
 use super::charter::MEMBER_LEVEL;
 use super::properties::Evaluated;

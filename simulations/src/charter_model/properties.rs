@@ -1,5 +1,6 @@
-//! The properties that every set of records must satisfy. Where possible they are stated independently of the functions
-//! under test.
+//! The safety properties that the charter model checker tests on every set of records.
+//!
+//! Where possible they are stated independently of the functions under test.
 
 use super::charter::{Charter, Verdict};
 use super::clean;

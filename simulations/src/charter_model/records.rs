@@ -1,4 +1,5 @@
-//! Signed records: statements, changes and fork proofs, numbered in creation order.
+//! The charter model's data types: statements, changes and fork proofs, together called *records*, numbered in creation
+//! order.
 //!
 //! A record names only earlier records, just as a hash can only name existing data. Every reference is stored as its
 //! causal closure. [`Known`] is the set of records that one node holds. It is *closed* if it contains the dependencies

@@ -1,5 +1,7 @@
-//! Properties of re-issue. Two honest nodes, each holding any closed subset of the records, re-issue their lost edits,
-//! then sync and repeat until no edit is lost.
+//! The charter model's properties about fork recovery: no edit is lost, and none is applied twice.
+//!
+//! Two honest nodes, each holding any causally closed subset of the records, write the edits that they lost to a fork
+//! again (re-issue them). They then sync and repeat until no edit is lost.
 
 use super::behaviour::{floor, holdings};
 use super::charter::Charter;

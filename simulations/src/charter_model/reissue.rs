@@ -1,9 +1,10 @@
-//! Re-issue: an honest author repeats the edits that it lost to another author's fork.
+//! Fork recovery in the charter model: an honest author repeats (*re-issues*) the edits that it lost to another
+//! author's fork.
 //!
-//! Only changes that left G are re-issued, because no later record undoes that loss. A change that is merely not
-//! standing may return, so it is endorsed by a change on top (`readmit`) or left alone. A re-issue names the changes
-//! that it permanently gives up and the proofs that it answers. It builds on nothing that a known equivocator could
-//! still invalidate.
+//! Only changes that left G, the set of admissible changes, are re-issued, because no later record undoes that loss. A
+//! change that only a removal excludes may return, so it is endorsed by a change on top (`readmit`) or left alone. A
+//! re-issue names the changes that it permanently gives up and the proofs that it answers. It builds on nothing that a
+//! known equivocator could still invalidate.
 
 use super::charter::Charter;
 use super::clean::{self, Judgement};

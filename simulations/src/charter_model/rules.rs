@@ -1,4 +1,4 @@
-//! The rules under test: the intended rules, optionally with one injected defect.
+//! Mutation testing for the charter model: selects the intended rules, optionally with one injected defect.
 //!
 //! Each defect is a rejected alternative rule or a likely implementation mistake. Tests check that the model detects
 //! every one.

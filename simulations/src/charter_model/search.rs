@@ -1,4 +1,5 @@
-//! Exhaustive search of a family's histories and of every closed subset of their records.
+//! The bounded model checker: checks every history of a family (one search space), and every causally closed subset of
+//! its records.
 //!
 //! A record's *code* is a hash of its content and of the codes that it names, so it does not depend on creation order.
 //! A set's code is the sum of its records' codes, minimised over the permutations of interchangeable authors. Histories

@@ -1,12 +1,12 @@
-//! Stratified evaluation: decides which statements stand, level by level from the founders outward.
+//! Decides which charter statements stand (are in effect) in the model, level by level from the founders outward.
 //!
-//! The founders' statements come first, then those of the admins they admitted, and so on, with non-admins last. A
-//! removal affects only its own stratum and later ones, so a decided stratum never changes.
+//! Each level is a *stratum*. The founders' statements come first, then those of the admins they admitted, and so on,
+//! with non-admins last. A removal affects only its own stratum and later ones, so a decided stratum never changes.
 //!
-//! Within a stratum, removals may strike each other. A statement stands once its issuer has a title that no standing
-//! removal ends, and is void once standing removals end all of them. Any statement still undecided is on a cycle of
-//! removals or depends on one. If a cycle depends on nothing outside itself, all its removals stand, and evaluation
-//! continues.
+//! Within a stratum, removals may strike (void) each other. A statement stands once its issuer has a title (a source of
+//! rights) that no standing removal ends, and is void once standing removals end all of them. Any statement still
+//! undecided is on a cycle of removals or depends on one. If a cycle depends on nothing outside itself, all its
+//! removals stand, and evaluation continues.
 
 use super::charter::{Charter, Level, MEMBER_LEVEL, Title, Verdict};
 use super::records::{Kind, Role, StatementId};

@@ -1,4 +1,6 @@
-//! Properties of changes: which must be in the clean set, and which must not.
+//! The charter model's properties about changes: a removed author gains nothing, and accepted work stays.
+//!
+//! They state which changes must be in the clean set, from which documents are built, and which must not.
 
 use super::properties::Evaluated;
 use super::records::{ChangeId, History, Key, Kind, Prefix, Role, StatementId};

@@ -1,4 +1,4 @@
-//! The output files of `run`: saved runs, HTML reports and JUnit XML.
+//! Writes the output files of `sim run`: saved runs, HTML reports and JUnit XML.
 
 use starling_api::command::quote;
 use std::path::{Path, PathBuf};

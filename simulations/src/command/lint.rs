@@ -1,4 +1,4 @@
-//! The commands for scenario files: `lint`, `list` and `new`.
+//! `sim lint`, `sim list` and `sim new`: validate, list and create scenario files.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};

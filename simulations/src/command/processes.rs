@@ -1,4 +1,4 @@
-//! `processes`: a scenario on real `starling` processes.
+//! `sim processes`: runs a scenario on real `starling` processes instead of simulated nodes.
 
 use starling_api::command::quote;
 use std::collections::BTreeMap;

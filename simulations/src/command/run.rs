@@ -1,4 +1,4 @@
-//! `run`: runs scenarios with a set of seeds and reports the verdict.
+//! `sim run`: simulates scenarios with a set of seeds and reports the verdict.
 
 use starling_api::command::quote;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! `shrink`: from a saved failing run to a minimal scenario file.
+//! `sim shrink`: reduces a saved failing run to a minimal scenario file that fails the same check.
 
 use starling_api::command::quote;
 use std::io;

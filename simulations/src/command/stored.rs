@@ -1,4 +1,4 @@
-//! The commands for saved runs: `replay`, `report` and `explain`.
+//! `sim replay`, `sim report` and `sim explain`: repeat a saved run, render its report, or explain its result.
 
 use starling_api::command::quote;
 use std::io;

@@ -1,4 +1,5 @@
-//! `run --set`: runs a scenario with every combination of some settings, and compares the results.
+//! `sim run --set`: a parameter sweep. It runs a scenario with every combination of some settings, and compares the
+//! results.
 
 use starling_api::command::quote;
 use std::io;

@@ -1,4 +1,5 @@
-//! Plans the writes of a scenario's `[[write]]` tables, counts their outcomes, and judges whether they tested anything.
+//! Schedules the writes of a scenario's `[[write]]` tables, counts their outcomes, and reports the tables that did not
+//! do what they declare.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

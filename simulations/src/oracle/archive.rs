@@ -1,7 +1,8 @@
-//! The archive of a document: every change that any node committed to it, kept after the nodes have pruned it.
+//! The test oracle's unpruned history of a document: every change that any node committed to it.
 //!
-//! It replaces the ledger in runs that prune or erase. Changes are numbered in causal order. A *view* is the set of
-//! changes behind a node's heads, and its *twin* is the document that those changes build without any pruning.
+//! It is the reference for runs that prune or erase, where it replaces the oracle's ledger of stored changes. Changes
+//! are numbered in causal order. A *view* is the set of changes behind a node's heads, and its *twin* is the document
+//! that those changes build without any pruning.
 
 use std::collections::{BTreeMap, BTreeSet};
 

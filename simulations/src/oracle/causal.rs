@@ -1,4 +1,4 @@
-//! Causal order of a document's changes, computed from their dependencies alone.
+//! The test oracle's happens-before relation between a document's changes, computed from their dependencies alone.
 //!
 //! Each change depends on its actor's previous one, so a version vector describes its causal past. The fleet's initial
 //! changes are omitted, because every other change depends on them.

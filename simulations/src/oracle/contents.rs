@@ -1,4 +1,6 @@
-//! The visible state of a document, for comparison with its unpruned twin.
+//! The state of a document that pruning must preserve: its value, conflicts and heads.
+//!
+//! The simulator compares it with that of the document's *twin*, which is built from the same changes without pruning.
 
 use starling_crdt::document::{Conflict, Document, Json};
 use starling_crdt::id::ChangeHash;

@@ -1,4 +1,5 @@
-//! The ledger: every change made in a run, with its author, its time and the nodes that hold it.
+//! The test oracle's ledger: every change made in a simulated run, with its author, its time and the nodes that hold
+//! it.
 //!
 //! It is built from acknowledgements, stored frontiers and stored chunks, without relying on the core's in-memory
 //! state.

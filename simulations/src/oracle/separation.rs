@@ -1,4 +1,4 @@
-//! Searches a store for rows of spaces that its node is not in.
+//! Checks property 35 on a simulated node: searches its store for rows of spaces of which it is not a member.
 
 use std::collections::BTreeSet;
 

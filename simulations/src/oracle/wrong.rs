@@ -1,4 +1,6 @@
-//! Anomalies that must never appear in an honest node's store.
+//! The anomalies that the simulator's test oracle can find in a store, such as a fork or a missing dependency.
+//!
+//! None may ever appear on an honest node.
 
 use super::ledger::{Actor, Document};
 

@@ -1,4 +1,6 @@
-//! Loads the scenario's own data into real nodes, makes its writes, and reads the documents for the journal.
+//! Acts as the user's application in a run on real processes: loads the scenario's `[[data]]` and makes its writes.
+//!
+//! It also reads what each node shows for the journal, which checks the scenario's assertions.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

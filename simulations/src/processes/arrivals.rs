@@ -1,4 +1,6 @@
-//! Works out when each write reached each node. Watch events carry only heads, which imply all their ancestors.
+//! Computes when each write reached each node in a run on real processes, from the nodes' watch events.
+//!
+//! The events carry only heads, which imply all their ancestors.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The HTTP requests of a run: writes, watches and probes.
+//! The API requests of a run on real processes: workload writes, watches, and polls of each node's members and metrics.
 
 use std::rc::Rc;
 use std::time::Duration;

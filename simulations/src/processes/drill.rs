@@ -1,8 +1,9 @@
-//! Runs a drill: an operator follows the documented procedures through the CLI, among writes and network faults.
+//! Runs a drill: a rehearsal of the documented recovery procedures on real processes.
 //!
-//! The fleet, proxies and schedule are those of an ordinary run. Actions run one at a time, and each ends when the
-//! members agree again, so the seed fixes their order on a machine of any speed. Nodes are judged only by what their
-//! CLI and API show, so the same checks apply to an earlier release.
+//! A simulated operator follows the procedures through the CLI, among writes and network faults. The fleet, proxies and
+//! schedule are those of an ordinary run. Actions run one at a time, and each ends when the members agree again, so the
+//! seed fixes their order on a machine of any speed. Nodes are judged only by what their CLI and API show, so the same
+//! checks apply to an earlier release.
 
 mod admin;
 mod agreement;

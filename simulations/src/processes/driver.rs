@@ -1,4 +1,5 @@
-//! Plays a timeline against a fleet in real time and records what happens.
+//! The main loop of a run on real processes: plays the scheduled writes and faults in real time, and records what
+//! happens.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The processes of a run: their setup as one space, and their stops and starts.
+//! Manages the `starling` processes of a real run: joins them into one space, and starts, stops, kills and pauses them.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! Turns the observations of a real run into a record, using the simulator's properties and definitions.
+//! Checks the observations of a run on real processes and builds its run record, using the simulator's properties and
+//! definitions.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,8 @@
-//! A fleet of real processes that takes faults on request, for `starling lab`.
+//! The lab: a test fleet of real processes into which `starling lab` injects faults on request.
 //!
 //! A lab has a scenario's groups, links and data, and none of its random workload. Its stages are [`Lab::open`],
-//! [`Lab::play`], [`Lab::finish`] and [`Lab::judge`]. It has no user interface: the `starling` program serves the API and the page.
+//! [`Lab::play`], [`Lab::finish`] and [`Lab::judge`]. It has no user interface: the `starling` program serves the API
+//! and the page.
 
 mod agreement;
 mod judgement;

@@ -1,4 +1,6 @@
 //! Records when the faults of a run on real processes really began and ended.
+//!
+//! The report compares these periods with those that the scenario declares.
 
 use super::timeline::Action;
 use crate::record::coverage::Period;

@@ -1,4 +1,6 @@
-//! A temporary directory and a process group that disappear with this process, even after SIGKILL.
+//! The sandbox for the nodes of a run on real processes: a temporary directory and a process group.
+//!
+//! Both disappear with this process, even after SIGKILL.
 
 use std::fs::{self, File};
 use std::io::{self, Write};

@@ -1,4 +1,6 @@
-//! The schedule of a real run, taken from the simulated run so that both face the same writes and faults.
+//! The schedule of writes and faults for a run on real processes.
+//!
+//! It is taken from the simulated run with the same seed, so that both face the same ones.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
-//! The precondition of properties 19 and 20: a fleet that has been connected and free of faults for a while.
+//! Tracks whether the fleet has been connected and free of faults for a while.
+//!
+//! Properties 19 (writes are confirmed in time) and 20 (no member is shown as away) apply only then.
 
 /// Time that a fleet may take to correct its member lists, in microseconds.
 const RECOVERY: u64 = 15_000_000;

@@ -1,4 +1,5 @@
-//! The faults and writes that a run exercised, beside those that its scenario declares.
+//! The coverage section of a run record: the faults and writes that the run exercised, beside those that its scenario
+//! declares.
 //!
 //! It is saved as the member `coverage` of a run. The assertions are in [`super::data`].
 

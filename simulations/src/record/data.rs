@@ -1,4 +1,5 @@
-//! The effect of a run on the documents. It is saved as the member `data` of a run.
+//! The data section of a run record: final documents, conflicts and the results of assertions. It is saved as the
+//! member `data`.
 //!
 //! Values are JSON text for people: counters and texts are plain, and long values are cut.
 

@@ -1,4 +1,4 @@
-//! Late and lost writes, by node and responsible fault.
+//! The run record's entries for writes that reached a node late or never, by node and responsible fault.
 
 use serde::{Deserialize, Serialize};
 

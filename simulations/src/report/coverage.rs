@@ -1,4 +1,4 @@
-//! Sentences about the faults, writes and assertions that a run exercised.
+//! Report text about a run's coverage: the faults, writes and assertions that it exercised.
 
 use super::figures::{count, several, time};
 use crate::record::coverage::{FaultTable, Period, WriteTable};

@@ -1,4 +1,4 @@
-//! Sentences about what a run did to the documents.
+//! Report text about what a run did to the documents: conflicts, stale reads and the results of assertions.
 
 use super::figures::{count, several, time};
 use crate::record::RunRecord;

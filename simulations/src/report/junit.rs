@@ -1,4 +1,4 @@
-//! JUnit: one suite per scenario, one case per seed.
+//! The JUnit XML report of runs, for CI: one suite per scenario, one case per seed.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! The table of a sweep: one row for each combination of settings.
+//! The result table of a parameter sweep (`sim run --set`): one row for each combination of settings.
 
 use std::collections::BTreeSet;
 

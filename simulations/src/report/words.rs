@@ -1,4 +1,4 @@
-//! Human-readable sentences about a run.
+//! The wording that the reports share: sentences about a run's verdict, violations and faults.
 
 use std::collections::BTreeMap;
 

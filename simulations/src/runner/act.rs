@@ -1,6 +1,6 @@
-//! Fault lifecycle: schedules, starts and ends each occurrence of a fault.
+//! Fault lifecycle in a simulated run: schedules, starts and ends each fault.
 //!
-//! A `time` parameter is the index of an occurrence.
+//! A fault can repeat, and each repetition is an *occurrence*. A `time` parameter is the index of an occurrence.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Reads the documents and expiring entries of simulated nodes for the journal.
+//! Reads the documents and expiring entries of simulated nodes for the journal, which checks the scenario's assertions.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,6 @@
-//! Entry points that take a [`Scenario`], and so run without the keys added after release 0.1.0.
+//! Backward-compatible entry points of the simulator.
+//!
+//! They take a [`Scenario`], and so run without the scenario keys added after release 0.1.0.
 
 use super::{RunError, Stage, Turns};
 use crate::record::RunRecord;

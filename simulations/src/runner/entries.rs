@@ -1,4 +1,5 @@
-//! The expiring entries workload: services that register, refresh for a while, stop and return.
+//! Simulates services that register expiring entries, refresh them for a while, stop and return, and checks property
+//! 24.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

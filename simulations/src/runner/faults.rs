@@ -1,7 +1,7 @@
 //! Fault planning: the times, target nodes and parameters of every fault.
 //!
 //! All random choices are made before the run, from streams keyed by the fault's position in the file and its
-//! occurrence. Removing the last fault therefore changes no other.
+//! occurrence (the index of its repetition). Removing the last fault therefore changes no other.
 
 use crate::scenario::extensions::Extensions;
 use crate::scenario::fault::{DISK_KINDS, Occurrence, Partition, Shape};

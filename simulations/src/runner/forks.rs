@@ -1,4 +1,5 @@
-//! Runs a scenario's `[[equivocate]]` events and checks property 6.
+//! Injects the forks of a scenario's `[[equivocate]]` tables, and checks property 6: honest nodes neither split nor
+//! lose edits.
 
 use std::collections::{BTreeMap, BTreeSet};
 

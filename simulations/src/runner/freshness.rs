@@ -1,4 +1,8 @@
-//! Hosts with a bootstrap secret: guards their commands, and checks when they call their copies current.
+//! Checks that simulated nodes do not act on stale data (property 27), in scenarios whose hosts have a bootstrap
+//! secret.
+//!
+//! A revocation or an erasure must first pass the freshness check of a real node. A host that lost its disk must have
+//! caught up when it reports its copy as current.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Node impairments. Checks use them to exempt nodes that a fault prevents from working.
+//! Tracks which simulated nodes a disk or process fault has impaired, so that checks can exempt nodes that cannot work.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,7 @@
-//! Sweeps and final checks. A sweep inspects every honest node; one runs at the final heal and one at the end of the
-//! run.
+//! The fleet-wide invariant checks of a simulated run: sweeps and final checks.
+//!
+//! A *sweep* inspects the store and documents of every running honest node. One runs at the final heal, when all faults
+//! end, and one at the end of the run.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
-//! Late and lost writes: complete totals per node and fault, and a bounded list of the worst cases.
+//! Accounts for the writes that reached a simulated node late or never, for the run record.
+//!
+//! It keeps complete totals per node and fault, and a bounded list of the worst cases.
 
 use std::cmp::Reverse;
 

@@ -1,4 +1,4 @@
-//! Short descriptions of node sets: complete groups by group name, other nodes individually.
+//! Formats sets of nodes for reports: complete groups by group name, other nodes individually.
 
 /// Maximum names in a list. Further nodes are only counted.
 const NAMES_MAX: usize = 6;

@@ -1,4 +1,6 @@
-//! Partition faults: cutting links, flapping, swizzle-clog and staged healing. Each cut is recorded as a `Band` for the
+//! Applies partition faults in a simulated run: cutting links, flapping, swizzle-clog and staged healing.
+//!
+//! In a swizzle-clog, nodes drop out one by one and return in another order. Each cut is recorded as a `Band` for the
 //! report.
 
 use super::faults::cut;

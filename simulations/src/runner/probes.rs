@@ -1,4 +1,5 @@
-//! Probes: requests confirmations and member lists from nodes, as an operator would, and checks the replies.
+//! Checks properties 19 and 20 in a simulated run: requests write confirmations and member lists from nodes, as an
+//! operator would, and checks the replies.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The `races` of a workload: documents that several nodes create, replace, edit and delete concurrently.
+//! Tests the merge rules (property 21) with a workload's `races`: documents that several simulated nodes create,
+//! replace, edit and delete concurrently.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,7 @@
-//! Gossip receipts for changes that a node received but did not hold afterwards: orphans, and changes that it accepted
-//! and lost.
+//! Checks that a simulated node stores the gossiped changes that it accepts.
+//!
+//! It also records each change that a node received but did not hold afterwards, either an orphan or one that it
+//! accepted and lost. Reports use these *receipts* to explain late writes.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,8 @@
-//! Runs a scenario's `[retention]`, `[[erase]]` and `[[readmit]]`, and the workload that deletes documents.
+//! Simulates pruning and erasure: a scenario's `[retention]`, `[[erase]]` and `[[readmit]]`, and the workload that
+//! deletes documents.
 //!
-//! In such a run, `observe` copies every commit into the archives, and `judge` checks properties 29 to 34 on them.
+//! In such a run, `observe` copies every commit into the archives (unpruned histories kept outside the nodes), and
+//! `judge` checks properties 29 to 34 against them.
 
 mod judge;
 mod observe;

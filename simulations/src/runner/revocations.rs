@@ -1,4 +1,4 @@
-//! Runs a scenario's `[[revoke]]` events and checks property 15.
+//! Runs a scenario's `[[revoke]]` events, and checks property 15: no node builds on changes that it knows are revoked.
 //!
 //! The changes that a revocation accepts are determined from its issuer's store, independently of the statement.
 

@@ -1,4 +1,7 @@
-//! Convergence tracking: the final heal, and the writes that every node must catch up with.
+//! Detects when the simulated fleet has converged after its faults.
+//!
+//! It runs the final heal, which ends all faults, and tracks the acknowledged writes that every honest node must
+//! receive.
 
 use super::judge;
 use super::run::Run;

@@ -1,4 +1,5 @@
-//! The spaces of a run: finds the space of a document, rejoins lost spaces and checks property 35.
+//! Support for simulated runs with several spaces: finds a document's space, rejoins the spaces that a node lost with
+//! its disk, and checks that no node stores another space's data (property 35).
 
 use starling_crdt::id::SpaceId;
 use starling_crdt::internal::{CopyState, WaitReason};

@@ -1,4 +1,5 @@
-//! Dispatches the world's observations to the oracle and the property checks.
+//! Dispatches the events of the simulated world to the test oracle, which records what each node holds, and to the
+//! invariant checks.
 
 use starling_crdt::replica::Note;
 use starling_crdt::store::StoreError;

@@ -1,4 +1,5 @@
-//! The user's own part of a scenario: `[[data]]`, `[[write]]` and `[[assert]]`.
+//! The scenario tables that model the user's application: initial documents (`[[data]]`), writes (`[[write]]`) and
+//! assertions (`[[assert]]`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Finds the faults and writes that a scenario declares beyond its `duration`, where a run cuts them short.
+//! Warns of the faults and writes that a scenario declares beyond its `duration`, because a run cuts them short.
 
 use super::extensions::Extensions;
 use super::{Fault, FaultKind, Scenario, Span, Until};

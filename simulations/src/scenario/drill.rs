@@ -1,4 +1,5 @@
-//! Drills: scenarios with `bootstrap = true`, in which an operator acts on real processes.
+//! The actions of a drill: a scenario with `bootstrap = true`, in which a simulated operator rehearses recovery
+//! procedures on real processes.
 //!
 //! This module resolves the `[[action]]` tables into steps, and checks that an operator could take them in order.
 

@@ -1,8 +1,8 @@
-//! Faults and their schedules.
+//! The faults that a scenario declares (`[[fault]]`), and their schedules.
 //!
 //! A fault begins `at` a time and lasts `for` a duration. It may repeat at the interval `every`, up to the time `until`
-//! or the end of the scenario's duration. [`Fault::occurrences`] computes the times deterministically. The world makes
-//! any random choice of nodes.
+//! or the end of the scenario's duration. Each repetition is an *occurrence*, and [`Fault::occurrences`] computes their
+//! times deterministically. The simulator makes any random choice of nodes.
 
 use serde::{Deserialize, Serialize};
 

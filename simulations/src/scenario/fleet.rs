@@ -1,4 +1,4 @@
-//! The fleet: groups of identical nodes.
+//! The fleet that a scenario declares: groups of identical nodes, each with a role, clock, disk and behaviour.
 
 use serde::{Deserialize, Serialize};
 

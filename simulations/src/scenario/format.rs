@@ -1,4 +1,6 @@
-//! The description of the scenario format: every key, with its type, range and meaning.
+//! The definition of the scenario file format: every key, with its type, range and meaning.
+//!
+//! Validation and the JSON Schema are both derived from it.
 
 pub(super) mod actions;
 mod application;

@@ -1,4 +1,4 @@
-//! Link properties and the initial topology.
+//! The network that a scenario declares: link properties and the initial topology.
 //!
 //! A preset gives every pair of nodes a latency, bandwidth and loss rate. Other keys in `[network]` override single
 //! values, and `[[network.link]]` overrides them between selected nodes.

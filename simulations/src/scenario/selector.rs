@@ -1,7 +1,8 @@
-//! Node selectors.
+//! Node selectors: the syntax with which a scenario chooses nodes, such as the targets of a fault.
 //!
-//! A selector is `"all"`, `"east"` (a group), `"east-0"` (a node), `["east", "west-1"]`, or a table such as `{ of =
-//! ["east"], percent = 20 }` or `{ random = 2 }`. The world samples `percent` and `random` again for each occurrence.
+//! A selector is `"all"`, `"east"` (a group), `"east-0"` (a node), `["east", "west-1"]`, or a table such as
+//! `{ of = ["east"], percent = 20 }` or `{ random = 2 }`. The simulator samples `percent` and `random` again each time
+//! a fault repeats.
 
 use serde::{Deserialize, Serialize, Serializer};
 

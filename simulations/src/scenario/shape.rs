@@ -1,7 +1,7 @@
-//! Types for describing the file format. Validation and the JSON Schema are both derived from the description.
+//! The schema types that describe the scenario file format, and the validator that checks a file against them.
 //!
-//! One table lists every key with its meaning, type and range. A test compares it with the serde types, so that all
-//! three agree.
+//! One table lists every key with its meaning, type and range. Validation and the JSON Schema are both derived from it.
+//! A test compares it with the serde types, so that all three agree.
 
 use super::tree::{Complaint, Node, Place, Value, list_header};
 

@@ -1,4 +1,5 @@
-//! A TOML tree with source positions, so that errors name the file, line and column even after files are merged.
+//! Parses scenario files into a TOML tree with source positions, so that errors name the file, line and column even
+//! after files are merged.
 
 use std::collections::BTreeMap;
 use std::fmt;

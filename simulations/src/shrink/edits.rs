@@ -1,4 +1,6 @@
-//! Edits that make a scenario file smaller. Each removes something or lowers a number, so a search always ends.
+//! The reductions that `sim shrink` tries on a failing scenario file.
+//!
+//! Each removes something or lowers a number, so a search always ends.
 
 use std::ops::Range;
 

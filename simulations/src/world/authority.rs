@@ -1,4 +1,4 @@
-//! Issues revocations on behalf of admins, and forks on behalf of equivocating authors.
+//! Injects revocations and forks into a simulation, on behalf of admins and of equivocating authors.
 
 use starling_crdt::admin::Removal;
 use starling_crdt::charter::Charter;

@@ -1,4 +1,4 @@
-//! The table of open connections, indexed by number because every frame in flight needs a lookup.
+//! The table of open simulated connections, indexed by number because every frame in flight needs a lookup.
 
 use super::event::Parcel;
 use super::link::Way;

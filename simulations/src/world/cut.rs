@@ -1,4 +1,4 @@
-//! Network partitions. A cut determines which nodes' frames can reach which other nodes.
+//! Simulated network partitions. A *cut* is one active partition, and determines which nodes can reach which others.
 
 use std::collections::BTreeMap;
 

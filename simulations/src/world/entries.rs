@@ -1,4 +1,4 @@
-//! The expiring entries that a local client sees.
+//! Tracks the expiring entries of each simulated node, so that checks can read them as a local client would.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The world's internal events, and the observations that it reports to the runner.
+//! The simulator's event types: those that it schedules internally, and the observations that it reports to the
+//! scenario runner.
 
 use std::sync::Arc;
 

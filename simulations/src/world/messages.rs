@@ -1,4 +1,4 @@
-//! The gossip message cache. Each message is stored once, however many copies are in flight.
+//! The simulator's gossip message cache. Each message is stored once, however many copies are in flight.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

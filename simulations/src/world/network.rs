@@ -1,4 +1,4 @@
-//! Connection lifecycle: dialling, accepting, partitions and timeouts.
+//! The lifecycle of simulated connections: dialling, accepting, partitions and timeouts.
 //!
 //! As in a real node, a dial takes two round trips and times out after ten seconds, and a silent connection closes
 //! after the profile's timeout. Two nodes share at most one connection. A second dial reuses it, and a second process

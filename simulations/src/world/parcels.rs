@@ -1,4 +1,6 @@
-//! Frame transport: sends and delivers gossip, requests and responses, and buffers them during a partition.
+//! Simulated frame transport: sends and delivers gossip, requests and responses, and buffers them during a partition.
+//!
+//! A *parcel* is one frame on a connection.
 
 use std::sync::Arc;
 

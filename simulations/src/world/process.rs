@@ -1,4 +1,4 @@
-//! Process lifecycle: start, pause, resume and termination.
+//! The lifecycle of a simulated node's process: start, pause, resume and termination.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};

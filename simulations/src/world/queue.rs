@@ -1,4 +1,4 @@
-//! The event queue, ordered by (time, sequence number).
+//! The simulator's virtual time and event queue, ordered by (time, sequence number).
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

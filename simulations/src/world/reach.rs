@@ -1,4 +1,4 @@
-//! Network reachability: the links between nodes, their impairments and the active partitions.
+//! Reachability in the simulated network: the links between nodes, their impairments and the active partitions.
 
 use super::cut::Cut;
 use super::link::{Added, Link};

@@ -1,4 +1,6 @@
-//! Administers retention as an operator would, and reports what the nodes prune.
+//! Submits an operator's commands, such as retention changes and readmissions, to simulated nodes.
+//!
+//! It also collects each node's prunes, incidents and written rows for the retention checks.
 
 use starling_crdt::admin::{Plan, PlanError, Planner};
 use starling_crdt::id::{DocumentName, SpaceId, StatementId};

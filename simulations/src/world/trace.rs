@@ -1,4 +1,4 @@
-//! The trace: a running hash of all events, in order.
+//! The simulator's determinism check: a running hash of all events, in order, called the *trace hash*.
 //!
 //! Two runs with the same trace hash had the same events. Any difference between them changes the hash.
 

@@ -1,4 +1,5 @@
-//! Traffic accounting: useful, redundant and control bytes.
+//! Counts the bytes that simulated nodes send: changes that the receiver lacked (useful) or already had (redundant),
+//! and control traffic.
 
 /// Bytes sent since the start of the run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,4 +1,5 @@
-//! The writes that make a node's documents equal to a directory.
+//! The plan of `starling apply`: computes, prints and sends the writes that make a node's documents equal to a
+//! directory.
 
 use std::collections::BTreeSet;
 use std::io;

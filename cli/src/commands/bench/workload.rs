@@ -1,4 +1,4 @@
-//! The workloads of `starling bench`.
+//! The load generator of `starling bench`: the request loop that each client runs for the chosen workload.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

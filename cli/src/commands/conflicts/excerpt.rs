@@ -1,4 +1,4 @@
-//! Reduces the texts of a conflict to their disputed lines, with a little context.
+//! Shortens the texts in the output of `starling conflicts` to the lines that differ, with a little context.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

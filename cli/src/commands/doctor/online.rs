@@ -1,4 +1,4 @@
-//! The `doctor` checks that depend only on a running node's API responses.
+//! The `doctor` checks that depend only on a running node's API responses: its store, spaces, peers and warnings.
 
 use std::collections::BTreeSet;
 

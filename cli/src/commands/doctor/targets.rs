@@ -1,4 +1,4 @@
-//! Finds the addresses to probe in a `join` value.
+//! Parses an address or a ticket, as the `join` setting takes them, into the addresses that `doctor` probes.
 
 use starling_crdt::charter::Ticket;
 use starling_node::network::address;

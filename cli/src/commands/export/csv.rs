@@ -1,4 +1,5 @@
-//! Writes documents as a table for spreadsheets: a row for each document and a column for each top-level field.
+//! The CSV output of `starling export`, for spreadsheets: a row for each document and a column for each top-level
+//! field.
 //!
 //! The columns are known only after the last document, so the rows wait in a temporary file.
 

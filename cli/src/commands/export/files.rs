@@ -1,4 +1,4 @@
-//! Writes documents as files under one directory.
+//! The directory output of `starling export`: writes each document as a file.
 //!
 //! Two documents never share a file. No document name or symbolic link can cause a write outside the directory. Each
 //! file is replaced atomically. Files of deleted documents are not removed.

@@ -1,4 +1,6 @@
-//! Checks whether other programs show an automerge file as Starling does. They do not apply its merge rules.
+//! Warns if other Automerge programs would show another value for a file that `starling export` writes.
+//!
+//! They do not apply Starling's merge rules, so a document with concurrent changes can differ.
 
 use automerge::{Automerge, AutomergeError, ObjId, ObjType, ROOT, ReadDoc as _, ScalarValue, Value};
 use starling_crdt::document::{Json, compare, read_automerge_file};

@@ -1,4 +1,4 @@
-//! The branches of one document's history.
+//! Draws the branches and merges of one document's changes for `starling history`, like `git log --graph`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,6 @@
-//! A history as people read it: in time order across documents, with concurrent and lost writes marked.
+//! The terminal output of `starling history`: changes in time order across documents.
+//!
+//! It marks concurrent changes, and those whose value lost a conflict.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,6 @@
-//! Checks that a confirmed import took effect. On a node that is behind, it can lose to changes that arrive later.
+//! The last step of a confirmed `starling import`: checks that the confirming members show the imported values.
+//!
+//! An import on a node that is behind can lose to concurrent changes that arrive later.
 
 use std::collections::BTreeMap;
 use std::time::Instant;

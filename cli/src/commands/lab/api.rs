@@ -1,4 +1,6 @@
-//! The lab's web page and HTTP API. It changes faults and documents, and runs no commands.
+//! The web page and HTTP API that control the test fleet of `starling lab`.
+//!
+//! The API injects faults, and reads and writes documents. It runs no commands.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The directory through which commands find a lab.
+//! The state directory through which `starling lab` subcommands find the running lab.
 //!
 //! The lab's process holds an exclusive lock on a file there, which contains its URL. The system releases the lock when
 //! the process ends in any way, so a file without a lock is stale and the next lab overwrites it.

@@ -1,4 +1,4 @@
-//! The document routes of the lab's API: writes on one node, and reads from all.
+//! The document routes of the `starling lab` API: write on one node, and read from all to compare their copies.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The variables through which an application finds the lab's nodes.
+//! The environment variables through which an application finds the lab's nodes, for `lab env` and `lab run`.
 
 use std::collections::BTreeMap;
 

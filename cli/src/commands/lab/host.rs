@@ -1,4 +1,4 @@
-//! `starling lab up`: hosts a lab in this process, or in a detached copy of it.
+//! `starling lab up`: starts a local test fleet and serves its API, in this process or in a detached copy of it.
 
 use std::io::{self, Write as _};
 use std::path::PathBuf;

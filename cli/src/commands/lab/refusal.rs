@@ -1,4 +1,4 @@
-//! The errors of the lab's API, and their form on the command line.
+//! The error responses of the `starling lab` API, and their conversion to command failures.
 
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! The command line's client for the lab's API.
+//! The HTTP client with which `starling lab` subcommands control the running lab.
 
 use std::error::Error;
 use std::net::Ipv4Addr;

@@ -1,4 +1,4 @@
-//! The status of a lab, and its output.
+//! The status output of `starling lab`: the state of each node and link, and which nodes have the same data.
 
 use serde::{Deserialize, Serialize};
 use starling_api::ExitCode as Exit;

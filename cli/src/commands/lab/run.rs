@@ -1,4 +1,6 @@
-//! `starling lab run`: hosts a lab for the duration of one command.
+//! `starling lab run`: runs a command, such as a test suite, against a temporary fleet under a scenario's faults.
+//!
+//! Afterwards it ends the faults, waits until the nodes agree, and checks the scenario's assertions.
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _};

@@ -1,4 +1,7 @@
-//! Reports the members' overdue edits, which neither heads nor fingerprints show.
+//! Warns of members that hold overdue edits, for `members`, `compare`, `revoke` and similar commands.
+//!
+//! An edit is overdue if it needs pruned or erased history. It waits in its node's quarantine, so neither heads nor
+//! fingerprints show it.
 
 use serde::Serialize;
 use starling_api::member::{FullMember, Member};

@@ -1,4 +1,7 @@
-//! Signs a node's drafts with an admin key that the node never sees.
+//! The `--admin-key` option: signs charter statements with an offline admin key that the node never sees.
+//!
+//! The node prepares the unsigned statements (drafts). It may be compromised, so only drafts that match the user's
+//! request are signed.
 
 mod removal;
 

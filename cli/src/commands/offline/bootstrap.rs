@@ -1,4 +1,7 @@
 //! `space init`, `space bootstrap`, `space rotate-admin` and `invite --admin-key`: create and use an offline admin key.
+//!
+//! The key signs tickets and bootstrap secrets. A bootstrap secret is a file with which a host joins a space without
+//! another member's approval.
 
 use std::fs::{DirBuilder, File};
 use std::io::{self, Write as _};

@@ -1,5 +1,5 @@
-//! The files that a host needs besides its store and key: its configuration, its tokens and the files that its
-//! settings name.
+//! Backup and restore of the files that a host needs besides its store and key: its configuration, its tokens and the
+//! files that its settings name.
 //!
 //! They are read from the local disk and never through the API, so a token cannot obtain them. They are restored only
 //! inside the data directory. Flags of `starling up` are not visible here.

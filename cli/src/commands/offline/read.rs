@@ -1,4 +1,6 @@
-//! Reads a stopped node's store, with the same result types as the API.
+//! The queries of `status`, `get`, `ls`, `export` and similar commands on a stopped node's store.
+//!
+//! They return the same types as the API.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Salvages a store with corrupt pages by copying its readable rows into a new file.
+//! Salvages a store with corrupt pages for `starling verify --repair`, by copying its readable rows into a new file.
 
 use std::fs::{self, File};
 use std::io;

@@ -1,6 +1,7 @@
 //! `starling id rotate`: replaces a stopped node's key.
 //!
-//! The new key is synced first, then all successions are committed at once, then the key files are swapped. After an
+//! A succession is the charter statement that passes the old key's rights in one space to the new key. The new key is
+//! synced to disk first, then all successions are committed at once, then the key files are swapped. After an
 //! interruption at any point, running the command again finishes the same rotation.
 
 use std::fs::{self, File};

@@ -1,4 +1,4 @@
-//! Read access to a stopped node's store.
+//! Opens a stopped node's store for reading and selects a space in it, for commands that also work without a node.
 
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};

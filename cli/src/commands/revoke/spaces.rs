@@ -1,4 +1,6 @@
-//! Finds the spaces that a host is in, and removes it from several at once.
+//! `starling revoke` across spaces: finds the spaces that a host is in, and removes it from several at once.
+//!
+//! It serves `--all-spaces` and `--space` patterns, and warns of the spaces in which a revoked host stays a member.
 
 use std::collections::{BTreeMap, BTreeSet};
 

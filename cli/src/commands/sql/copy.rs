@@ -1,4 +1,6 @@
-//! Follows a prefix into a [`Database`].
+//! Replicates the documents under a prefix into SQLite, for `starling sql` and `starling sync --sqlite`.
+//!
+//! It follows the node's change feed and applies each change to a [`Database`].
 
 use std::pin::pin;
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
-//! A SQLite file whose table `docs` is a copy of some documents.
+//! The SQLite database of `starling sql` and `starling sync --sqlite`. Its table `docs` is a copy of some documents.
 //!
-//! A new state is collected in `starling_load`, and reaches `docs` in one transaction once it is complete. Readers
-//! therefore never see a part of it. Every transaction also stores the position of its rows.
+//! A full load is collected in `starling_load`, and reaches `docs` in one transaction once it is complete. Readers
+//! therefore never see a part of it. Every transaction also stores the change feed position of its rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

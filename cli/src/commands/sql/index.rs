@@ -1,4 +1,4 @@
-//! The columns that `--index` adds.
+//! The `--index` option of `starling sync --sqlite`: turns a JSON pointer into a generated column to index.
 
 use std::str::FromStr;
 

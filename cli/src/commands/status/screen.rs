@@ -1,4 +1,4 @@
-//! The status of a node on a terminal: the verdict first, then the members that it is about.
+//! The terminal summary of `starling status`: the health verdict first, then the members that it is about.
 
 use std::io;
 

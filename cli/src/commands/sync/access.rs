@@ -1,4 +1,6 @@
-//! The mode, owner and ACL of a synced file.
+//! Sets the mode, owner and ACL of the files that `starling sync` writes.
+//!
+//! Whatever `--mode` and `--owner` leave open is kept from the file that is replaced.
 
 use std::fs::{self, File, Metadata, Permissions};
 use std::io;

@@ -1,4 +1,4 @@
-//! The files that a sync manages, below one directory.
+//! Writes and removes the output files of `starling sync`, below one directory.
 //!
 //! A record in that directory lists the files and directories that the sync made, and nothing else is ever replaced or
 //! removed. A path is recorded before it is created, so a crash leaves no orphan. Links are never followed.

@@ -1,4 +1,6 @@
-//! The values under a prefix, and the files that they should be.
+//! The in-memory copy of the values that `starling sync` follows, from which it generates its files.
+//!
+//! The output is one JSON file for each name under the prefix, or one file rendered from a template.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,4 +1,6 @@
-//! The versions that synced files show. They are saved with the files, so that a failover is also noticed after a restart.
+//! Records which node and document versions the files of `starling sync` come from.
+//!
+//! The record is saved with the files, so that a failover to a node that is behind is also noticed after a restart.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,5 @@
-//! Sorts and summarises members, so that problems stay visible when the fleet does not fit on the screen.
+//! Sorts and summarises the members for `starling top`, so that problems stay visible when they do not all fit on the
+//! screen.
 
 use starling_api::member::{Member, MemberState};
 

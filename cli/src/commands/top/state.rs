@@ -1,4 +1,4 @@
-//! The dashboard's state, as a function of events.
+//! The state of the `starling top` dashboard, as a function of events.
 //!
 //! [`State::after`] is pure, so recorded events always produce the same display. All accumulated data is bounded.
 //! Drawing is in `draw`, and I/O in `feed`.

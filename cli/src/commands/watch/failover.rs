@@ -1,8 +1,9 @@
-//! Keeps a copy of documents from going back in time when its watch moves to a node that is behind.
+//! Failover for `starling sync` and `starling sql`: keeps their copy of the documents from going back in time when the
+//! watch reconnects to a node that is behind.
 //!
 //! Where the new node's version differs from the copy's, its change is held back until it includes the copy's heads.
-//! Other documents flow. Heads can vanish for good, through a lost disk, pruning or erasure, so the wait is limited. A
-//! node that was restored keeps its key, and is followed at once. So is one whose fleet was started anew.
+//! Other documents are not delayed. Heads can vanish for good, through a lost disk, pruning or erasure, so the wait is
+//! limited. A node that was restored keeps its key, and is followed at once. So is one whose fleet was started anew.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Follows a space's change feed across node restarts.
+//! A reconnecting watch for `watch`, `sync` and `sql`: follows a space's change feed across node restarts.
 //!
 //! Delivery is at least once: no change is missed while the node keeps the same store. Each disconnect and reconnect is
 //! logged once. If the store was replaced, the follower reports this and can send every document again.

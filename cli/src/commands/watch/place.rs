@@ -1,8 +1,8 @@
-//! The saved position of `watch --resume`, in one small file per name.
+//! Saves the change feed position of `watch --resume NAME`, so that a restarted watch continues where it stopped.
 //!
-//! The file is replaced atomically. A lock prevents two watches with the same name from running at once. A file for
-//! another space or prefix is rejected, because its position does not apply. The caller decides when a position is safe
-//! to record.
+//! Each name has one small file, which is replaced atomically. A lock prevents two watches with the same name from
+//! running at once. A file for another space or prefix is rejected, because its position does not apply. The caller
+//! decides when a position is safe to record.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};

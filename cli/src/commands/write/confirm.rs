@@ -1,4 +1,4 @@
-//! Waits for other nodes to confirm a write, and reports those that did not.
+//! `--confirm` and `--confirm-from`: waits for other nodes to confirm a write, and reports those that did not.
 
 use std::io::{self, IsTerminal as _};
 use std::time::{Duration, Instant};

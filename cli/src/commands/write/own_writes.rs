@@ -1,4 +1,4 @@
-//! Confirms the writes of a command that changes many documents.
+//! Waits for other nodes to confirm the writes of a command that changes many documents, such as `batch` or `import`.
 //!
 //! On a socket, one wait for the whole space covers them. Over HTTP, each document's heads are confirmed: the token may
 //! be limited to a prefix, and a load balancer may send each request to another node.

@@ -1,4 +1,4 @@
-//! Acts 5 and 7: a node is killed during writes, and restarts with every acknowledged write.
+//! Demo acts 5 and 7: a node is killed during writes, and restarts with every acknowledged write.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;

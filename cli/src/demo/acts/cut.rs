@@ -1,4 +1,4 @@
-//! Act 3: the shared documents are created, and the network is partitioned.
+//! Demo act 3: the shared documents are created, and the network is partitioned.
 
 use serde_json::{Value, json};
 use starling_api::client::ClientError;

@@ -1,4 +1,4 @@
-//! Act 1: five nodes start, one creates a space and four join it.
+//! Demo act 1: five nodes start, one creates a space and four join it.
 
 use starling_api::space::{CreateInvite, JoinState, Role};
 

@@ -1,4 +1,4 @@
-//! Act 6: the partition heals, and the writes of both sides merge.
+//! Demo act 6: the partition heals, and the writes of both sides merge.
 
 use std::time::Instant;
 

@@ -1,4 +1,4 @@
-//! Act 4: both sides serve reads and writes during the partition.
+//! Demo act 4: both sides serve reads and writes during the partition.
 
 use std::time::{Duration, Instant};
 

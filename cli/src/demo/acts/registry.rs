@@ -1,4 +1,4 @@
-//! Act 2: one node imports the MIME type registry, and it replicates to all.
+//! Demo act 2: one node imports the MIME type registry, and it replicates to all.
 
 use serde_json::Value;
 use starling_api::document::BatchLine;

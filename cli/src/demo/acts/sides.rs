@@ -1,4 +1,4 @@
-//! Act 4: each side of the partition writes, and sees only its own writes.
+//! Demo act 4: each side of the partition writes, and sees only its own writes.
 
 use serde_json::{Value, json};
 use starling_api::document::Operation;

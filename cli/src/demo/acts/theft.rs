@@ -1,4 +1,4 @@
-//! Act 8: a node is stolen and revoked.
+//! Demo act 8: a stolen node is revoked, and the others quarantine the write that it made afterwards.
 
 use serde_json::json;
 use starling_api::charter::Revoke;

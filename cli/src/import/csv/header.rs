@@ -1,7 +1,7 @@
-//! Finds the header of a table, and with it the separator.
+//! Detects the header row and the separator of a CSV file.
 //!
-//! The header is the first row with the key column. Rows above it are skipped with a warning. If they look like a part
-//! of the table, the key may be a cell of its data, so the file is refused.
+//! The header is the first row with the key column, which `--key-field` names. Rows above it are skipped with a
+//! warning. If they look like a part of the table, the key may be a cell of its data, so the file is refused.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

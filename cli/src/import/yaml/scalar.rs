@@ -1,4 +1,4 @@
-//! Decides the type of a YAML scalar.
+//! Resolves a YAML scalar to a JSON value, and warns where YAML versions or readers would disagree about its type.
 
 use serde_json::{Number, Value};
 

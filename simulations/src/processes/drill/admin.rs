@@ -1,4 +1,5 @@
-//! Procedures with the admin key: secrets, revocations and the key's own replacement.
+//! The procedures of a drill (a recovery rehearsal) that use the offline admin key: issuing bootstrap secrets, revoking
+//! hosts, granting roles and rotating the key itself.
 //!
 //! During a partition a node may refuse them. They then return false, and the operator repeats them after the heal.
 

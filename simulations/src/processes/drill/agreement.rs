@@ -1,4 +1,7 @@
-//! Waits until the members agree with the operator on who belongs to the fleet, and show every confirmed write.
+//! The convergence check between the procedures of a drill (a recovery rehearsal).
+//!
+//! It tracks the membership that the operator's commands should have produced, and waits until the members show that
+//! membership and every confirmed write.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,7 @@
-//! The first moments of a host's return, in which it may not know yet that its edits are overdue.
+//! Tests the first command of an isolated host as its partition heals, in a drill (a recovery rehearsal).
 //!
-//! Nothing here waits for the members to agree. If a command says that writes are delivered, the drill acts on that at once.
+//! The host may not know yet that its edits are overdue, which means that they need pruned or erased history. Nothing
+//! here waits for the members to agree. If a command says that writes are delivered, the drill acts on that at once.
 
 use serde_json::json;
 use starling_api::ExitCode as Exit;

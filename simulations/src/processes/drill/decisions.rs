@@ -1,4 +1,7 @@
-//! The operator's decisions about the edits that a partition leaves in quarantine, and the check that they last.
+//! Handles the edits that a partition leaves in quarantine, in a drill (a recovery rehearsal).
+//!
+//! The simulated operator readmits, forces, discards or dismisses them. The drill then checks that these decisions
+//! survive a restart or a restore.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,7 @@
-//! The operator's documents: runs the commands that change them, and compares each result with the model.
+//! Model-based testing of the document commands in a drill (a recovery rehearsal).
+//!
+//! It runs the commands that change the simulated operator's documents, and compares each result with the reference
+//! model.
 
 mod partition;
 mod taking_back;

@@ -1,4 +1,6 @@
-//! Counts how often each action and each outcome took effect. A check proves nothing about one that never did.
+//! Coverage counters of a drill (a recovery rehearsal): how often each action and each outcome took effect.
+//!
+//! A check proves nothing about one that never did.
 
 use std::collections::BTreeMap;
 

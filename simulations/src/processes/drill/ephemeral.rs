@@ -1,4 +1,7 @@
-//! A short-lived host in a drill. It must hand over its last write, and be gone on every member without an operator.
+//! Tests an ephemeral (short-lived) host in a drill (a recovery rehearsal).
+//!
+//! The host must hand over its last write when it stops, and every member must then show it as gone without an
+//! operator's help.
 
 use std::path::Path;
 

@@ -1,4 +1,7 @@
-//! Short procedures that check their own result, and leave the fleet's members and documents as they were.
+//! The short procedures of a drill (a recovery rehearsal), such as registering an entry, compacting a store or inviting
+//! a guest.
+//!
+//! Each checks its own result, and leaves the fleet's members and documents as they were.
 
 use std::path::Path;
 

@@ -1,5 +1,8 @@
-//! Applications that follow the shared space throughout a drill: a watch on every host, and `starling sync` on the
-//! first. None may ever drop a live document, and each must catch up with its host.
+//! Checks property 37 throughout a drill (a recovery rehearsal), with clients that follow the space that all hosts
+//! share.
+//!
+//! A watch runs on every host, and `starling sync` on the first. None may ever drop a live document, and each must
+//! catch up with its host.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,6 @@
-//! Retention, expiry and erasure in a drill. In the end no member may have what it should have forgotten.
+//! The retention, expiry and erasure procedures of a drill (a recovery rehearsal).
+//!
+//! In the end no member may still hold data that should have been pruned, expired or erased.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! Procedures on whole hosts, as the manual describes them: theft, key rotation, backup, restore and replacement.
+//! The procedures of a drill (a recovery rehearsal) on whole hosts, as the manual describes them: revocation after a
+//! theft, key rotation, backup, restore and replacement.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,4 +1,7 @@
-//! Processes with removed keys or closed secrets. They keep running to the end of a drill, and must read nothing new.
+//! Checks property 28 in a drill (a recovery rehearsal), with *intruders*: nodes that use a removed key or a closed
+//! bootstrap secret.
+//!
+//! They keep running to the end of the drill, and must read nothing new.
 
 use std::path::{Path, PathBuf};
 use std::rc::Rc;

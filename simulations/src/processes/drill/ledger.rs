@@ -1,4 +1,7 @@
-//! The shared state of a drill: every write, what each process shows, and the findings so far.
+//! The state that the tasks of a drill (a recovery rehearsal) share: every write, what each process shows, and the
+//! violations found so far.
+//!
+//! Each new observation is checked against the properties that must hold at every moment.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

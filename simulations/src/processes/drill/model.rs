@@ -1,4 +1,5 @@
-//! The drill's own record of one document: every acknowledged operation, and what each side of a partition must show.
+//! The reference model of one document in a drill (a recovery rehearsal): every acknowledged operation, and what each
+//! side of a partition must show.
 //!
 //! It follows the manual and shares no code with the core. A value is an item with an ID. An operation adds items, and
 //! removes those that it knowingly replaces. Where the manual leaves a result open, the drill records what it was shown.

@@ -1,4 +1,5 @@
-//! The operator: takes each step, makes and heals partitions, and runs the final checks.
+//! The simulated operator of a drill (a recovery rehearsal): executes each planned step, makes and heals partitions,
+//! and runs the final checks.
 
 use std::rc::Rc;
 

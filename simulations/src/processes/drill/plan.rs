@@ -1,4 +1,4 @@
-//! The steps of a drill: the scripted ones, and those that the seed adds.
+//! Plans the steps of a drill (a recovery rehearsal): the scenario's own actions, and random ones drawn from the seed.
 
 use crate::scenario::drill::{self, Kind, Step};
 use crate::scenario::extensions::Extensions;

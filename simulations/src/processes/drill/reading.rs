@@ -1,4 +1,5 @@
-//! Reads the operator's documents through the API.
+//! The API reads behind the checks of a drill (a recovery rehearsal): a host's documents, conflicts, quarantine and
+//! history.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

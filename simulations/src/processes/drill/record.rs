@@ -1,4 +1,7 @@
-//! Turns a drill's ledger into an ordinary run record, in which the actions follow the faults.
+//! Converts the observations of a drill (a recovery rehearsal) into an ordinary run record, so that the usual reports
+//! apply.
+//!
+//! The operator's actions are listed after the faults.
 
 use super::ledger::{Ledger, Standing};
 use crate::processes::judge::{self, Acknowledged, Delivery, Observed};

@@ -1,4 +1,6 @@
-//! The operator's response to warnings: paste each one's command, and then take the step that the manual names.
+//! Checks property 38 in a drill (a recovery rehearsal): every warning can be cleared as documented.
+//!
+//! The simulated operator pastes each warning's command, and then takes the step that the manual names.
 
 use starling_api::ExitCode as Exit;
 use starling_api::status::Warning;

@@ -1,4 +1,4 @@
-//! The random rounds of a drill.
+//! Generates random rounds of writes and partitions for a drill (a recovery rehearsal).
 //!
 //! A round writes with all hosts connected, isolates some, writes on both sides, and heals. It keeps to one document and
 //! a few commands, so that they meet in ways that an even mix would rarely produce.

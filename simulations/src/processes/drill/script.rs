@@ -1,4 +1,5 @@
-//! The operator's commands, as a shell script that repeats them on loopback without the drill.
+//! Records the commands of a drill (a recovery rehearsal) as a shell script, which reproduces a failure on loopback
+//! without the simulator.
 
 use starling_api::command::quote;
 use std::collections::BTreeSet;

@@ -1,4 +1,8 @@
-//! The spaces of a drill, their admin key, and the bootstrap secrets that hosts are given.
+//! Tracks the spaces of a drill (a recovery rehearsal), their admin key, and the bootstrap secrets with which hosts
+//! join.
+//!
+//! Every host is in the shared space. With `sites = true`, each host behind NAT (a *site*) also has its own space with
+//! the hubs.
 
 use std::collections::BTreeMap;
 

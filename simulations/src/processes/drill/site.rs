@@ -1,4 +1,8 @@
-//! The machines of a drill: their files, and the `starling` commands that run on them. All of it goes into the script.
+//! The test environment of a drill (a recovery rehearsal): sets up the hosts, manages their files and runs `starling`
+//! commands on them.
+//!
+//! All of it is also recorded in the script that reproduces the drill. `Site` is the whole environment, whereas the
+//! option `sites` gives hosts behind NAT their own spaces.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

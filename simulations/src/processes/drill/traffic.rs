@@ -1,4 +1,5 @@
-//! The background tasks of a drill: the schedule of writes and network faults, and the polling of every process.
+//! The background tasks of a drill (a recovery rehearsal): play the scheduled writes and network faults, and poll what
+//! every process shows.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
-//! Turns a step into the commands that write one document, and says what they mean.
+//! Runs the CLI commands for one write step of a drill (a recovery rehearsal), and returns the equivalent edits for the
+//! reference model.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,5 @@
-//! Decides which of a lab's nodes agree: those with the same changes, expiring entries and membership log.
+//! The convergence check of `starling lab`: groups the nodes that have the same changes, expiring entries and
+//! membership log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

@@ -1,4 +1,5 @@
-//! The result of a scenario's assertions in a lab.
+//! The final check of `starling lab run`: evaluates the scenario's assertions, and summarises what happened to the
+//! data.
 
 use jiff::Timestamp;
 use starling_api::ClientError;

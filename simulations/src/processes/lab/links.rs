@@ -1,4 +1,4 @@
-//! The faults on a lab's links.
+//! Network fault injection for `starling lab`: cuts, delays and heals the links between nodes.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,4 +1,5 @@
-//! The outages of a lab's nodes.
+//! Process fault injection for `starling lab`: kills, pauses and restarts nodes, and records those that exit by
+//! themselves.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The scenario of a lab, and its schedule of faults.
+//! Loads the scenario for `starling lab`, checks that real processes can run it, and schedules its faults.
 
 use std::path::Path;
 

@@ -1,4 +1,7 @@
-//! The scenario's faults in a lab: those still to be played, and whether the command met the others.
+//! Tracks the scenario's faults during `starling lab run`: which are due, and which began while the command under test
+//! ran.
+//!
+//! A fault that the command missed has not tested it, and is reported.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,4 +1,4 @@
-//! The state of a lab, as its API reports it.
+//! The status of the nodes and links of `starling lab`, as its API reports it.
 
 use std::path::PathBuf;
 

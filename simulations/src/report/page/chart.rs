@@ -1,4 +1,4 @@
-//! Line charts of time series and distributions.
+//! Draws the HTML report's line charts of time series and distributions.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,4 @@
-//! Charts with one row per node: the partitions and the heat map of missing writes.
+//! The HTML report's charts with one row per node: the partitions and the heat map of missing writes.
 
 use std::fmt::Write as _;
 

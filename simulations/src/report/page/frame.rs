@@ -1,4 +1,4 @@
-//! Shared chart layout: dimensions, axes and scaling.
+//! The layout that the HTML report's charts share: dimensions, axes and scaling.
 
 use std::fmt::Write as _;
 

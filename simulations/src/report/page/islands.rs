@@ -1,4 +1,5 @@
-//! Islands: the groups of nodes that can reach each other under all simultaneously active partitions.
+//! Computes the *islands* for the HTML report's partition chart: the groups of nodes that can reach each other under
+//! all simultaneously active partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 

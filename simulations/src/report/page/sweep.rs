@@ -1,4 +1,4 @@
-//! The chart of a sweep: a row of bars for each combination.
+//! The HTML chart of a parameter sweep (`sim run --set`): a row of bars for each combination of settings.
 
 use std::fmt::Write as _;
 

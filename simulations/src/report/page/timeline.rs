@@ -1,4 +1,4 @@
-//! Charts with one row per fault, or per action of the operator.
+//! The HTML report's timelines: one row per fault, or per action of the operator.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

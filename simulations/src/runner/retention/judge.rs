@@ -1,4 +1,6 @@
-//! The final checks of a run that prunes or erases.
+//! Checks the retention properties of a simulated run that prunes or erases.
+//!
+//! It compares what the nodes show with the archives: unpruned histories kept outside the nodes.
 
 use starling_crdt::document::Json;
 use starling_crdt::id::ChangeHash;

@@ -1,4 +1,7 @@
-//! Reads each document after every commit that touches it, so that the archives have its changes before a prune.
+//! Copies every committed change into the archives: the unpruned histories that the retention checks compare with.
+//!
+//! It reads each document after every commit that touches it, so that its changes are archived before a node prunes
+//! them.
 
 use starling_crdt::id::{ChangeHash, DocumentName};
 use starling_crdt::replica::IncidentKind;

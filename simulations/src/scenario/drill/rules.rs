@@ -1,4 +1,7 @@
-//! The rules for the order of a drill's steps. The lint, the random plan and the operator all apply them.
+//! Decides whether a step of a drill (a recovery rehearsal) is possible after the earlier ones.
+//!
+//! For example, a revoked host must be replaced before it acts again. The lint, the random plan and the simulated
+//! operator all apply these rules.
 
 use std::collections::BTreeSet;
 

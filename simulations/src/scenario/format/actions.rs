@@ -1,4 +1,4 @@
-//! The format of the `action` sections.
+//! The scenario format's `[[action]]` keys: the operator's steps in a drill (a recovery rehearsal).
 
 use crate::scenario::shape::{Field, Shape, Variant, may, must};
 

@@ -1,4 +1,5 @@
-//! The keys of the user's own data, writes and assertions.
+//! The scenario format's `[[data]]`, `[[write]]` and `[[assert]]` keys: the user's own documents, writes and
+//! assertions.
 
 use crate::scenario::shape::{Shape, may, must};
 

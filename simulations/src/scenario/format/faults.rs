@@ -1,4 +1,4 @@
-//! The format of the `fault` sections.
+//! The scenario format's `[[fault]]` keys: the kinds of fault and their parameters.
 
 use super::network::LATENCY;
 use super::{BEHAVIOURS, NODES};

@@ -1,4 +1,4 @@
-//! The format of the `network` and `topology` sections.
+//! The scenario format's `[network]` and `[topology]` keys: link properties, and the addresses that nodes start with.
 
 use super::SHARE;
 use crate::scenario::shape::{Shape, Variant, may, must};

@@ -1,4 +1,4 @@
-//! The description of `[[space]]`.
+//! The scenario format's `[[space]]` keys: additional spaces, with their members and workloads.
 
 use super::{MIX, ROLE, SHARE};
 use crate::scenario::layout::DOCUMENTS_MAX;

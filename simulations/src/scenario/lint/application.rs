@@ -1,4 +1,4 @@
-//! Checks of the user's own data, writes and assertions.
+//! Semantic checks of a scenario's `[[data]]`, `[[write]]` and `[[assert]]` tables.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Checks of write prefixes and `[[space]]` tables.
+//! Semantic checks of a scenario's write prefixes and `[[space]]` tables.
 
 use std::collections::BTreeSet;
 

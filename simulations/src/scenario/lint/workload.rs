@@ -1,4 +1,4 @@
-//! Checks of `[workload]` and of the workloads of further spaces.
+//! Semantic checks of a scenario's `[workload]` and of the workloads of its `[[space]]` tables.
 
 use starling_api::member::Nodes;
 use starling_crdt::limits::{CHANGE_BYTES_MAX, CHANGE_OPS_MAX};

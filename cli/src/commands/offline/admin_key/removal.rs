@@ -1,4 +1,6 @@
-//! Works out from the signed charter, without trusting the node, what a revocation may and must remove.
+//! Validates a revocation that a node has prepared, before it is submitted with the offline admin key's signature.
+//!
+//! The node is not trusted, so the signed charter determines which keys and invites the revocation may and must remove.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Reads a host's files for a backup.
+//! Collects a host's configuration, its tokens and the files that its settings name, for `starling backup`.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};

@@ -1,4 +1,6 @@
-//! Writes a backup's host files, and reports what the restored host still needs.
+//! Restores a host's configuration, its tokens and the files that its settings name, for `starling restore`.
+//!
+//! It also reports what the restored host still needs.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};

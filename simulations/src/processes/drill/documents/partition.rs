@@ -1,6 +1,8 @@
-//! Judges the operator's documents after a partition: first as the nodes merge them, then after each decision.
+//! Checks the documents of a drill (a recovery rehearsal) against the reference model after a partition heals.
 //!
-//! Each listed change is matched with the command that made it, and excuses only that one.
+//! It checks them as the nodes merge them, and again after each of the operator's decisions about quarantined edits.
+//! Each quarantined change is matched with the command that made it, and excuses the absence of only that command's
+//! write.
 
 use std::collections::BTreeSet;
 

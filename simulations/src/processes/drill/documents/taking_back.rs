@@ -1,4 +1,5 @@
-//! Undoes and reverts the operator's writes.
+//! Runs `undo` and `revert` on the operator's writes in a drill (a recovery rehearsal), and updates the reference
+//! model.
 
 use starling_api::ExitCode as Exit;
 

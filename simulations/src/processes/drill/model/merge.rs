@@ -1,6 +1,8 @@
-//! Judges a document after a partition, by the rules of `docs/concepts/merging.md`.
+//! The merge rules in the reference model of a drill (a recovery rehearsal): checks a document after a partition, by
+//! `docs/concepts/merging.md`.
 //!
-//! Each value that nobody knowingly replaced is shown or listed, once. A field that both sides only added to is exact.
+//! Each value that nobody knowingly replaced must be shown or listed as a conflict, once. A field that both sides only
+//! added to must match exactly.
 
 use std::collections::BTreeSet;
 

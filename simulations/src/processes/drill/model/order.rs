@@ -1,4 +1,6 @@
-//! Checks that a host's insertions keep their order. The drill appends to its list, and prepends to its text.
+//! Checks that one host's insertions into a list or a text keep their order, in a drill (a recovery rehearsal).
+//!
+//! The drill appends to its list, and prepends to its text.
 
 use serde_json::Value;
 

@@ -1,6 +1,8 @@
-//! The rules for overdue edits, by `docs/operate/retention.md`.
+//! The rules for overdue edits in the reference model of a drill (a recovery rehearsal), by
+//! `docs/operate/retention.md`.
 //!
-//! `apart` is the set of operations that the two sides of a partition made.
+//! An edit is overdue if it needs pruned or erased history. The rules say which ones must return without an operator,
+//! and what `readmit --force` may overwrite. `apart` is the set of operations that the two sides of a partition made.
 
 use std::collections::BTreeSet;
 

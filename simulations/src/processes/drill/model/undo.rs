@@ -1,4 +1,6 @@
-//! The result of an undo, by `docs/operate/inspecting.md` and `docs/reference/limits.md`.
+//! The expected result of `starling undo` in the reference model of a drill (a recovery rehearsal).
+//!
+//! It follows `docs/operate/inspecting.md` and `docs/reference/limits.md`.
 
 use super::{Atom, Content, Effect, Item, Log, Operation, Place, Version};
 
