@@ -6,8 +6,8 @@
 //! - The properties that must hold (`properties`).
 //! - An exhaustive search of the histories that a family of behaviours can produce (`search`, `families`).
 //!
-//! `docs/internals/charter-rules.md` specifies the rules and defines the terms. `docs/internals/decisions/` has the counterexamples that
-//! the search found.
+//! `docs/internals/charter-rules.md` specifies the rules and defines the terms. `docs/internals/decisions/` has the
+//! counterexamples that the search found.
 //!
 //! Signatures, hashes, encodings, networks and Automerge operations are not modelled. Records carry small numbers
 //! instead of hashes, so the model does not measure cost.

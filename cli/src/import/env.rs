@@ -1,6 +1,7 @@
 //! Converts a file of `NAME=VALUE` lines to one document of strings.
 //!
-//! Nothing is expanded, so a value never depends on the importing host. Errors never quote a value, which may be a secret.
+//! Nothing is expanded, so a value never depends on the importing host. Errors never quote a value, which may be a
+//! secret.
 
 use serde_json::{Map, Value};
 

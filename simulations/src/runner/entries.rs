@@ -1,5 +1,5 @@
-//! Simulates services that register expiring entries, refresh them for a while, stop and return, and checks property
-//! 24.
+//! Checks property 24 with simulated services that register expiring entries, refresh them for a while, stop and
+//! return.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Makes the writes of a scenario's `[[write]]` tables in virtual time.
 //!
-//! Each node runs one script, as an application would: a write begins, and its `if` is read, only when the node runs and
-//! the previous write has its reply and its confirmation.
+//! Each node runs one script, as an application would: a write begins, and its `if` is read, only when the node runs
+//! and the previous write has its reply and its confirmation.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,7 +1,8 @@
 //! The layout of a fleet: its spaces, with the members and the documents of each.
 //!
-//! Every node is a member of the *shared* space. A `[[space]]` table adds one further space, or one per node of a group.
-//! Documents are numbered across all spaces and each name ends with its number, so a name alone identifies a document.
+//! Every node is a member of the *shared* space. A `[[space]]` table adds one further space, or one per node of a
+//! group. Documents are numbered across all spaces and each name ends with its number, so a name alone identifies a
+//! document.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

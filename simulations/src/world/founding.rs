@@ -1,8 +1,8 @@
 //! Fleet bootstrap: creates the spaces before a run starts.
 //!
 //! A founder creates each space, issues invites, admits every member and writes the initial documents, all through the
-//! real replica. Every member starts with a copy of the resulting rows, as if it had joined and synced earlier, so a run
-//! spends no time on setup.
+//! real replica. Every member starts with a copy of the resulting rows, as if it had joined and synced earlier, so a
+//! run spends no time on setup.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! Simulated gossip: runs the node's own router over the modelled links.
 //!
-//! A message reaches only the neighbours that subscribe to its topic. A leaf forwards nothing, and its hub can withhold a
-//! message from it. All nodes run the same release, so gossipsub is not modelled. A packet that brings its receiver nothing
-//! new costs bytes but no event.
+//! A message reaches only the neighbours that subscribe to its topic. A leaf forwards nothing, and its hub can withhold
+//! a message from it. All nodes run the same release, so gossipsub is not modelled. A packet that brings its receiver
+//! nothing new costs bytes but no event.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,8 @@
 //! Retransmits the frames that a partition has dropped, with the timing of the scenario's `transport`.
 //!
-//! A connection stays silent after the heal until its next retransmission, and may time out meanwhile. Without a transport,
-//! frames are resent at the heal. A pause drops nothing. `tools/bench/calibration.py` compares this with real nodes.
+//! A connection stays silent after the heal until its next retransmission, and may time out meanwhile. Without a
+//! transport, frames are resent at the heal. A pause drops nothing. `tools/bench/calibration.py` compares this with
+//! real nodes.
 
 use super::World;
 use super::chance::Purpose;

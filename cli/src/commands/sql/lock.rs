@@ -1,4 +1,5 @@
-//! The lock file beside a synced SQLite file. It keeps a second sync out, and records whether the last one ended cleanly.
+//! The lock file beside the database of `starling sync --sqlite`. It keeps a second sync out, and records whether the
+//! last one ended cleanly.
 //!
 //! The database cannot record that itself. If a backup takes its place, SQLite applies the leftover WAL to the backup,
 //! which then has old rows and a new position. Nor can it be locked: closing that handle would drop SQLite's own locks.

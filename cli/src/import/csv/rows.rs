@@ -1,7 +1,7 @@
 //! Cuts CSV into rows and cells (RFC 4180), and marks the rows whose quotes are broken.
 //!
-//! Lines may end in LF, CRLF or CR. Spaces around a quoted cell are padding. Any row may start with a byte order mark, as
-//! in files that were joined.
+//! Lines may end in LF, CRLF or CR. Spaces around a quoted cell are padding. Any row may start with a byte order mark,
+//! as in files that were joined.
 
 use super::LINE_BYTES_MAX;
 use super::header::is_same_title;

@@ -2,7 +2,8 @@
 //! side of a partition must show.
 //!
 //! It follows the manual and shares no code with the core. A value is an item with an ID. An operation adds items, and
-//! removes those that it knowingly replaces. Where the manual leaves a result open, the drill records what it was shown.
+//! removes those that it knowingly replaces. Where the manual leaves a result open, the drill records what it was
+//! shown.
 
 mod content;
 mod merge;

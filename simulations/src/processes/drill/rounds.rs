@@ -1,7 +1,7 @@
 //! Generates random rounds of writes and partitions for a drill (a recovery rehearsal).
 //!
-//! A round writes with all hosts connected, isolates some, writes on both sides, and heals. It keeps to one document and
-//! a few commands, so that they meet in ways that an even mix would rarely produce.
+//! A round writes with all hosts connected, isolates some, writes on both sides, and heals. It keeps to one document
+//! and a few commands, so that they meet in ways that an even mix would rarely produce.
 
 use super::plan::Upgrade;
 use crate::scenario::drill::Kind::{
