@@ -26,14 +26,16 @@ fn events(source: &Source) -> Vec<Result<(String, String), String>> {
     found
 }
 
-/// Event and level of each row of the table.
+/// The events in the tables' last column, each with the level of its row.
 fn listed(document: &str) -> BTreeSet<(String, String)> {
-    let row = |line: &str| {
-        let mut cells = line.strip_prefix("| `")?.split(" | ");
-        let event = cells.next()?.trim_end_matches('`').to_owned();
-        Some((event, cells.next()?.to_owned()))
-    };
-    document.lines().filter_map(row).collect()
+    let mut found = BTreeSet::new();
+    for line in document.lines() {
+        if let [_, level, events] = line.split(" | ").collect::<Vec<_>>()[..] {
+            let names = events.split('`').skip(1).step_by(2);
+            found.extend(names.map(|event| (event.to_owned(), level.to_owned())));
+        }
+    }
+    found
 }
 
 #[test]
@@ -61,5 +63,5 @@ fn a_planted_line_is_found() {
         planted("f();\ntracing::info!(\"y\");")[0].as_ref().is_err_and(|message| message.contains("x.rs:2"))
     );
     assert!(planted("#[cfg(test)]\nmod tests { tracing::info!(\"y\"); }").is_empty());
-    assert_eq!(listed("| `a` | warn | b | c |\n| event | level |").len(), 1);
+    assert_eq!(listed("| Run `x`. | warn | `a`, `b` |\n| Action | Level | Events |").len(), 2);
 }

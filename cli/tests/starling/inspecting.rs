@@ -15,6 +15,9 @@ use fleet::Fleet;
 
 const GUIDE: &str = include_str!("../../../docs/operate/inspecting.md");
 
+/// Commands whose output is too long for the guide.
+const FURTHER: &str = include_str!("inspecting/further.md");
+
 /// Maximum questions in the guide, to keep it short.
 const QUESTIONS_MAX: usize = 12;
 
@@ -56,7 +59,7 @@ fn every_command_of_the_guide_prints_what_it_shows_on_a_fleet_in_trouble() {
     fs::create_dir(&work).expect("a directory");
     let mut hashes = Hashes::default();
     let mut found = String::new();
-    for Shown { command, output } in shown(GUIDE) {
+    for Shown { command, output } in shown(GUIDE).into_iter().chain(shown(FURTHER)) {
         let words: Vec<String> = command.split(' ').map(|word| hashes.translated(word)).collect();
         assert_eq!(words[0], "starling", "{command}");
         if words[1] == "top" {

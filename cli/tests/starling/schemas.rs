@@ -34,8 +34,14 @@ fn shapes(text: &str) -> impl Iterator<Item = String> + '_ {
 
 /// Parses the table of commands and their schemas.
 fn table() -> BTreeMap<String, BTreeSet<String>> {
-    let rows = TABLE.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` |"));
-    rows.map(|(command, rest)| (command.to_owned(), shapes(rest).collect())).collect()
+    let mut table = BTreeMap::new();
+    for (commands, rest) in TABLE.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` |")) {
+        for command in commands.split("`, `") {
+            let own = rest.contains("The file of that name").then(|| command.to_owned());
+            table.insert(command.to_owned(), shapes(rest).chain(own).collect());
+        }
+    }
+    table
 }
 
 /// Lists the leaf commands under `words`, from their help.
@@ -68,7 +74,7 @@ fn every_shape_is_in_the_table_and_compared_with_what_is_printed() {
     let files = fs::read_dir(path("../docs/schemas")).expect("a directory").flatten();
     let files = files.filter_map(|file| file.file_name().to_str()?.strip_suffix(".json").map(str::to_owned));
     let files: BTreeSet<String> = files.collect();
-    let expected: BTreeSet<String> = shapes(TABLE).collect();
+    let expected: BTreeSet<String> = shapes(TABLE).chain(table().into_values().flatten()).collect();
     assert_eq!(files, expected);
 
     let sources = fs::read_dir(path("tests/starling")).expect("a directory").flatten();

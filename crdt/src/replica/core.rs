@@ -51,7 +51,7 @@ pub(super) fn stored_meta(store: &dyn StoreRead) -> Result<MetaRecord, StoreErro
 
 /// The state machine without its store: the spaces, and the components that work on them.
 ///
-/// A new feature gets a component with private fields in one of the six folders, not a field or a handler here.
+/// A new feature gets a component with private fields in one of the seven component folders, not a field or a handler here.
 pub(super) struct Core {
     pub(super) identity: Identity,
     pub(super) options: Options,

@@ -293,21 +293,16 @@ warnings! {
 pub fn reference() -> String {
     let mut text = String::from(
         "# Warnings\n\n\
-         `starling status` lists active warnings, most urgent first. They also appear:\n\n\
-         - under `warnings` in `GET /v1/status`;\n\
-         - as the metric `starling_warnings{code=\"...\"}`;\n\
-         - in the log, as the event `warning` when raised and `warning_over` when cleared.\n\n\
-         The command in a warning can be pasted as it is on that node. The node fills in the words in capitals in the\n\
-         last column, and adds `--space` if it has several spaces. If the repair needs a ticket, an address, a size or\n\
-         a new admin key, the command only diagnoses, and the warning names the repair. Add `--admin-key FILE` to an\n\
-         admin's command on a node that is no admin.\n\n\
+         `starling status` lists active warnings, most urgent first, each with its impact and a command that can be\n\
+         pasted on that node. Add `--admin-key FILE` to an admin's command on a node that is no admin.\n\n\
+         Warnings also appear in `GET /v1/status`, in the metric `starling_warnings`, and as the log events `warning` and\n\
+         `warning_over`. [Monitoring](../operate/monitoring.md#alerts) has the runbooks.\n\n\
          This page is generated from `node/api/src/warning.rs`.\n\n\
-         | code | meaning | impact | next |\n\
-         | --- | --- | --- | --- |\n",
+         | code | meaning | next |\n\
+         | --- | --- | --- |\n",
     );
-    for WarningKind { code, sentence, why, command } in ALL {
-        writeln!(text, "| `{code}` | {sentence} | {why} | `{command}` |")
-            .expect("writing to a string does not fail");
+    for WarningKind { code, sentence, command, .. } in ALL {
+        writeln!(text, "| `{code}` | {sentence} | `{command}` |").expect("writing to a string does not fail");
     }
     text
 }

@@ -127,20 +127,19 @@ mod tests {
 
     fn row(flag: &Arg) -> String {
         let name = flag.get_id().as_str();
-        let long = flag.get_long().expect("a flag");
+        assert_eq!(flag.get_long(), Some(name.replace('_', "-").as_str()));
         let key = match name {
-            "config" => "none".to_owned(),
-            "no_mdns" => "`mdns = false`".to_owned(),
+            "config" => "`--config` (no key)".to_owned(),
+            "no_mdns" => "`mdns = false` (`--no-mdns`)".to_owned(),
             name => format!("`{name}`"),
         };
-        let help = flag.get_help().expect("a help text");
-        format!("| {key} | `--{long}`, `STARLING_{}` | {help} |\n", name.to_uppercase())
+        format!("| {key} | {} |\n", flag.get_help().expect("a help text"))
     }
 
     #[test]
     fn the_manual_has_the_table_of_all_keys() {
         let rows = String::from_iter(Settings::augment_args(Command::new("up")).get_arguments().map(row));
-        let table = format!("| Key | Flag and variable | Meaning |\n| --- | --- | --- |\n{rows}");
+        let table = format!("| Key | Meaning |\n| --- | --- |\n{rows}");
         let page = include_str!("../../../../docs/reference/configuration.md");
         assert!(page.ends_with(&table), "end docs/reference/configuration.md with:\n{table}");
     }

@@ -114,8 +114,8 @@ pub fn metrics() -> Value {
         include_str!("../../../../docs/reference/metrics.md").lines().filter(|line| line.starts_with("| `"));
     let metrics = rows.map(|row| {
         let cells: Vec<&str> = row.split('|').map(str::trim).collect();
-        let labels = set(cells[4].split_terminator(", ").map(String::from));
-        (cells[1].trim_matches('`').to_owned(), json!({"type": cells[2], "labels": labels}))
+        let mut shape = cells[2].split(", ").map(String::from);
+        (cells[1].trim_matches('`').to_owned(), json!({"type": shape.next(), "labels": set(shape)}))
     });
     metrics.collect::<Map<_, _>>().into()
 }

@@ -1,4 +1,4 @@
-//! Runs the tables of `docs/concepts/merging.md`.
+//! Runs the table of `docs/concepts/merging.md`, and the further rows in `rows.md`.
 
 use starling_crdt::document::{Document, Edit, read_automerge_file};
 use starling_testkit::mesh::Mesh;
@@ -15,7 +15,8 @@ pub(super) struct Row {
 
 pub(super) fn rows() -> Vec<Row> {
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/concepts/merging.md"))
-        .expect("the page");
+        .expect("the page")
+        + include_str!("rows.md");
     let code = |cell: &str| {
         Vec::from_iter(cell.split('`').skip(1).step_by(2).map(|span| span.trim_matches('\'').to_owned()))
     };
@@ -29,7 +30,7 @@ pub(super) fn rows() -> Vec<Row> {
         _ => None,
     };
     let rows = Vec::from_iter(page.lines().filter_map(row));
-    assert!(rows.len() >= 40, "only {} rows were found", rows.len());
+    assert!(rows.len() >= 64, "only {} rows were found", rows.len());
     rows
 }
 

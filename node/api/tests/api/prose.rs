@@ -1,5 +1,7 @@
 //! Checks that `docs/reference/api.md` lists every route and every problem code.
 
+use std::collections::BTreeSet;
+
 use starling_api::{Code, route};
 
 fn prose() -> String {
@@ -18,12 +20,15 @@ fn every_route_is_documented() {
 #[test]
 fn every_code_is_documented_with_its_status_and_exit_code() {
     let prose = prose();
-    for code in Code::ALL {
-        let row =
-            format!("| `{code}` | {} | {} | {} |", code.status(), code.exit_code().number(), code.title());
-        assert!(prose.contains(&row), "docs/reference/api.md lacks the row\n{row}");
+    let (_, table) = prose.split_once("| Status | CLI exit code | Codes |").expect("the table of errors");
+    let mut documented = BTreeSet::new();
+    for line in table.lines() {
+        if let [status, exit, codes] = line.trim_start_matches("| ").split(" | ").collect::<Vec<_>>()[..] {
+            documented
+                .extend(codes.split('`').skip(1).step_by(2).map(|code| format!("{code} {status} {exit}")));
+        }
     }
-    let documented =
-        prose.lines().filter(|line| line.starts_with("| `") && line.matches('|').count() == 5).count();
-    assert_eq!(documented, Code::ALL.len(), "docs/reference/api.md tells of a code that is gone");
+    let known =
+        Code::ALL.iter().map(|code| format!("{code} {} {}", code.status(), code.exit_code().number()));
+    assert_eq!(documented, BTreeSet::from_iter(known));
 }

@@ -228,13 +228,12 @@ pub fn reference() -> String {
          start and end in `_total`. Histograms end in `_bucket`, `_sum` and `_count`. Labels have a small, fixed set of\n\
          values and never contain document, space or peer names.\n\n\
          This page is generated from `node/src/monitoring/metrics/table.rs`.\n\n\
-         | metric | type | unit | labels | meaning | investigate when |\n\
-         | --- | --- | --- | --- | --- | --- |\n",
+         | metric | type and labels | meaning | investigate when |\n\
+         | --- | --- | --- | --- |\n",
     );
-    for Figure { name, kind, unit, labels, meaning, worry } in FIGURES {
-        let kind = kind.name();
-        let labels = labels.join(", ");
-        writeln!(text, "| `{name}` | {kind} | {unit} | {labels} | {meaning} | {worry} |")
+    for Figure { name, kind, labels, meaning, worry, .. } in FIGURES {
+        let shape = [&[kind.name()], *labels].concat().join(", ");
+        writeln!(text, "| `{name}` | {shape} | {meaning} | {worry} |")
             .expect("writing to a string does not fail");
     }
     text
