@@ -28,7 +28,7 @@ const METERED_IDENTIFY_INTERVAL: std::time::Duration = std::time::Duration::from
 #[derive(NetworkBehaviour)]
 pub(crate) struct Protocols {
     pub(crate) blocked: allow_block_list::Behaviour<BlockedPeers>,
-    pub(crate) places: ConnectionLimiter,
+    pub(crate) limiter: ConnectionLimiter,
     pub(crate) gossip: DirectOnly<Gossip>,
     pub(crate) push: DirectOnly<request_response::Behaviour<FrameCodec>>,
     pub(crate) push_streams: DirectOnly<Toggle<PushStreams>>,
@@ -67,7 +67,7 @@ impl Protocols {
         });
         Ok(Self {
             blocked: allow_block_list::Behaviour::default(),
-            places: ConnectionLimiter::new(&config.connections, keypair.public().to_peer_id(), members),
+            limiter: ConnectionLimiter::new(&config.connections, keypair.public().to_peer_id(), members),
             gossip: DirectOnly::new(gossip(subscribed, config.patience)?),
             push: DirectOnly::new(request_response::Behaviour::new(
                 [(PUSH_PROTOCOL, ProtocolSupport::Full)],

@@ -2,7 +2,7 @@
 //!
 //! A dial to a known peer tries all addresses at once. A dial to an unknown peer tries them in sequence, so that a node
 //! reachable by both TCP and QUIC is not connected twice. After a stalled connection, the addresses of the peer's other
-//! transports (a *detour*) go before all others.
+//! transports (a *fallback*) go before all others.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::limiter::PeerLimitExceeded;
 use super::listen::root_cause;
-use super::transport_fallback::Detours;
+use super::transport_fallback::Fallbacks;
 use crate::network::address::{self, AddressError, TransportKind};
 use crate::network::behaviour::Protocols;
 use crate::network::event::{DialFailure, Event};
@@ -30,7 +30,7 @@ const TARGET: &str = "starling_node::network::dials";
 /// Dials in progress, by connection ID.
 pub(crate) struct Dials {
     attempts: BTreeMap<ConnectionId, Attempt>,
-    pub(crate) detours: Detours,
+    pub(crate) fallbacks: Fallbacks,
     egress: Egress,
 }
 
@@ -63,12 +63,12 @@ impl Attempt {
 
 impl Dials {
     pub(crate) fn new(egress: Egress) -> Self {
-        Self { attempts: BTreeMap::new(), detours: Detours::default(), egress }
+        Self { attempts: BTreeMap::new(), fallbacks: Fallbacks::default(), egress }
     }
 
     /// Makes the next dials to a peer avoid what may have stalled the last connection.
     pub(crate) fn reroute(&mut self, peer: AuthorKey) {
-        self.detours.on_stalled(peer, Instant::now());
+        self.fallbacks.on_stalled(peer, Instant::now());
         self.egress.use_small_segments();
     }
 
@@ -113,7 +113,7 @@ impl Dials {
         let refusal = |address: &Multiaddr| {
             self.egress.refusal_of(TransportKind::of(address)).filter(|_| !address::is_relayed(address))
         };
-        let mut first = self.detours.first(attempt.peer, attempt.remaining.iter(), Instant::now());
+        let mut first = self.fallbacks.first(attempt.peer, attempt.remaining.iter(), Instant::now());
         first.retain(|address| refusal(address).is_none());
         // An address that may not be dialled is worth a mention only if there is no other.
         if attempt.remaining.iter().any(|address| refusal(address).is_none()) {
@@ -160,7 +160,7 @@ impl Dials {
                 return attempt.failed(DialFailure::NoAddress);
             };
             let connection = options.connection_id();
-            swarm.behaviour_mut().places.permit(connection);
+            swarm.behaviour_mut().limiter.permit(connection);
             let Err(error) = swarm.dial(options) else {
                 self.attempts.insert(connection, attempt);
                 return None;

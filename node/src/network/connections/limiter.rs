@@ -186,11 +186,11 @@ mod tests {
         let members = Members::default();
         let member = starling_crdt::id::AuthorKey([1; 32]);
         members.replace(&[member]);
-        let mut places = ConnectionLimiter::new(&ConnectionLimits::default(), PeerId::random(), members);
-        places.permit(ConnectionId::new_unchecked(1));
+        let mut limiter = ConnectionLimiter::new(&ConnectionLimits::default(), PeerId::random(), members);
+        limiter.permit(ConnectionId::new_unchecked(1));
         let mut may_dial = |number, peer| {
             let connection = ConnectionId::new_unchecked(number);
-            places.handle_pending_outbound_connection(connection, Some(peer), &[], Endpoint::Dialer).is_ok()
+            limiter.handle_pending_outbound_connection(connection, Some(peer), &[], Endpoint::Dialer).is_ok()
         };
         assert!(may_dial(1, PeerId::random()));
         assert!(!may_dial(2, PeerId::random()));
@@ -200,7 +200,7 @@ mod tests {
     #[test]
     fn closing_a_connection_frees_its_slot_and_state() {
         let limits = ConnectionLimits { total: 2, inbound: 2, per_peer: 1 };
-        let mut places = ConnectionLimiter::new(&limits, PeerId::random(), Members::default());
+        let mut limiter = ConnectionLimiter::new(&limits, PeerId::random(), Members::default());
         let address = Multiaddr::empty();
         let endpoint =
             ConnectedPoint::Listener { local_addr: address.clone(), send_back_addr: address.clone() };
@@ -208,9 +208,9 @@ mod tests {
             let peer_id = PeerId::random();
             let connection_id = ConnectionId::new_unchecked(number);
             let admitted =
-                places.handle_established_inbound_connection(connection_id, peer_id, &address, &address);
+                limiter.handle_established_inbound_connection(connection_id, peer_id, &address, &address);
             assert!(admitted.is_ok(), "{number}");
-            places.on_swarm_event(FromSwarm::ConnectionEstablished(ConnectionEstablished {
+            limiter.on_swarm_event(FromSwarm::ConnectionEstablished(ConnectionEstablished {
                 peer_id,
                 connection_id,
                 endpoint: &endpoint,
@@ -218,16 +218,17 @@ mod tests {
                 other_established: 0,
             }));
             assert!(
-                places.admit(peer_id, &address).is_err() && places.admit(PeerId::random(), &address).is_ok()
+                limiter.admit(peer_id, &address).is_err()
+                    && limiter.admit(PeerId::random(), &address).is_ok()
             );
-            places.on_swarm_event(FromSwarm::ConnectionClosed(ConnectionClosed {
+            limiter.on_swarm_event(FromSwarm::ConnectionClosed(ConnectionClosed {
                 peer_id,
                 connection_id,
                 endpoint: &endpoint,
                 cause: None,
                 remaining_established: 0,
             }));
-            assert!(places.open_count.is_empty());
+            assert!(limiter.open_count.is_empty());
         }
     }
 }

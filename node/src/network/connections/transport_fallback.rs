@@ -1,6 +1,6 @@
 //! Transport fallback: after a connection to a member opened but could not carry a sync, prefers its other transports.
 //!
-//! That preference is a *detour*, and lasts an hour. The transport that stalled is still dialled if the others fail.
+//! That preference is a *fallback*, and lasts an hour. The transport that stalled is still dialled if the others fail.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,35 +13,35 @@ use tokio::time::Instant;
 use crate::network::address::{self, TransportKind};
 
 /// Time for which a transport that stalled is tried last.
-const DETOUR_TIME: Duration = Duration::from_secs(60 * 60);
+const FALLBACK_TIME: Duration = Duration::from_secs(60 * 60);
 
 /// The last address at which this node dialled each peer.
 #[derive(Default)]
-pub(crate) struct Detours(BTreeMap<AuthorKey, Route>);
+pub(crate) struct Fallbacks(BTreeMap<AuthorKey, Route>);
 
 struct Route {
     dialled: Multiaddr,
     dialled_at: Instant,
     /// At most one address for each of the peer's other transports.
     others: Vec<Multiaddr>,
-    detour: Option<Detour>,
+    fallback: Option<Fallback>,
 }
 
-struct Detour {
+struct Fallback {
     stalled: Multiaddr,
     instead: Vec<Multiaddr>,
     until: Instant,
 }
 
-impl Detours {
+impl Fallbacks {
     /// Records the first connection to a peer, if this node dialled it.
     pub(crate) fn on_dialled(&mut self, peer: AuthorKey, dialled: Multiaddr, now: Instant) {
-        let detour = self.0.remove(&peer).and_then(|route| route.detour);
+        let fallback = self.0.remove(&peer).and_then(|route| route.fallback);
         if self.0.len() >= CONNECTIONS_MAX {
             let oldest = self.0.iter().min_by_key(|(_, route)| route.dialled_at).map(|(peer, _)| *peer);
             oldest.and_then(|oldest| self.0.remove(&oldest));
         }
-        self.0.insert(peer, Route { dialled, dialled_at: now, others: Vec::new(), detour });
+        self.0.insert(peer, Route { dialled, dialled_at: now, others: Vec::new(), fallback });
     }
 
     /// Records the peer's other transports. One that it announces at an IP address is assumed to be open on the host
@@ -62,19 +62,19 @@ impl Detours {
         route.others = kinds.filter_map(other).collect();
     }
 
-    /// Starts a detour around the transport of the peer's last connection.
+    /// Starts a fallback around the transport of the peer's last connection.
     pub(crate) fn on_stalled(&mut self, peer: AuthorKey, now: Instant) {
         if let Some(route) = self.0.get_mut(&peer) {
             let stalled = route.dialled.clone();
             let instead = route.others.clone();
-            route.detour = Some(Detour { stalled, instead, until: now + DETOUR_TIME });
+            route.fallback = Some(Fallback { stalled, instead, until: now + FALLBACK_TIME });
         }
     }
 
     /// Returns true if a transport is to be avoided with this peer.
     pub(crate) fn avoids(&self, peer: AuthorKey, kind: TransportKind, now: Instant) -> bool {
-        let detour = self.0.get(&peer).and_then(|route| route.detour.as_ref());
-        detour.is_some_and(|detour| now < detour.until && TransportKind::of(&detour.stalled) == kind)
+        let fallback = self.0.get(&peer).and_then(|route| route.fallback.as_ref());
+        fallback.is_some_and(|fallback| now < fallback.until && TransportKind::of(&fallback.stalled) == kind)
     }
 
     /// Returns the peer and the addresses to try before a dial to `peer` or to one of `addresses`.
@@ -84,15 +84,15 @@ impl Detours {
         addresses: impl Iterator<Item = &'a Multiaddr> + Clone,
         now: Instant,
     ) -> Vec<Multiaddr> {
-        let mut detours = self.0.iter().filter_map(|(key, route)| Some((*key, route.detour.as_ref()?)));
-        let found = detours.find(|(key, detour)| {
+        let mut fallbacks = self.0.iter().filter_map(|(key, route)| Some((*key, route.fallback.as_ref()?)));
+        let found = fallbacks.find(|(key, fallback)| {
             let is_same = peer.map_or_else(
-                || addresses.clone().any(|address| *address == detour.stalled),
+                || addresses.clone().any(|address| *address == fallback.stalled),
                 |peer| peer == *key,
             );
-            is_same && now < detour.until
+            is_same && now < fallback.until
         });
-        found.map(|(_, detour)| detour.instead.clone()).unwrap_or_default()
+        found.map(|(_, fallback)| fallback.instead.clone()).unwrap_or_default()
     }
 }
 
@@ -106,24 +106,24 @@ mod tests {
             |texts: &[&str]| Vec::from_iter(texts.iter().map(|text| text.parse::<Multiaddr>().expect(text)));
         let peer = AuthorKey([1; 32]);
         let now = Instant::now();
-        let mut detours = Detours::default();
+        let mut fallbacks = Fallbacks::default();
         let tcp = all(&["/dns/hub/tcp/1"]);
         let announced =
             all(&["/ip4/10.0.0.1/tcp/1", "/ip4/10.0.0.1/udp/2/quic-v1", "/dns/web/tcp/443/tls/ws"]);
-        detours.on_dialled(peer, tcp[0].clone(), now);
-        detours.on_announced(peer, &announced);
-        assert_eq!(detours.first(Some(peer), tcp.iter(), now), []);
-        detours.on_stalled(peer, now);
+        fallbacks.on_dialled(peer, tcp[0].clone(), now);
+        fallbacks.on_announced(peer, &announced);
+        assert_eq!(fallbacks.first(Some(peer), tcp.iter(), now), []);
+        fallbacks.on_stalled(peer, now);
         let others = all(&["/dns/hub/udp/2/quic-v1", "/dns/web/tcp/443/tls/ws"]);
-        assert_eq!(detours.first(Some(peer), [].iter(), now), others);
-        assert_eq!(detours.first(None, tcp.iter(), now), others, "a seed is known by its address");
-        assert_eq!(detours.first(None, announced.iter(), now), []);
-        assert_eq!(detours.first(Some(peer), tcp.iter(), now + DETOUR_TIME), []);
+        assert_eq!(fallbacks.first(Some(peer), [].iter(), now), others);
+        assert_eq!(fallbacks.first(None, tcp.iter(), now), others, "a seed is known by its address");
+        assert_eq!(fallbacks.first(None, announced.iter(), now), []);
+        assert_eq!(fallbacks.first(Some(peer), tcp.iter(), now + FALLBACK_TIME), []);
 
-        detours.on_dialled(peer, others[0].clone(), now);
-        assert!(detours.avoids(peer, TransportKind::Tcp, now));
-        detours.on_announced(peer, &announced);
-        detours.on_stalled(peer, now);
-        assert_eq!(detours.first(Some(peer), [].iter(), now)[0], tcp[0]);
+        fallbacks.on_dialled(peer, others[0].clone(), now);
+        assert!(fallbacks.avoids(peer, TransportKind::Tcp, now));
+        fallbacks.on_announced(peer, &announced);
+        fallbacks.on_stalled(peer, now);
+        assert_eq!(fallbacks.first(Some(peer), [].iter(), now)[0], tcp[0]);
     }
 }

@@ -147,7 +147,7 @@ impl SwarmTask {
         connections.push(PeerConnection { id: connection, relayed, bytes });
         if connections.len() == 1 {
             if requested_addresses.is_some() {
-                self.dials.detours.on_dialled(author, address.clone(), Instant::now());
+                self.dials.fallbacks.on_dialled(author, address.clone(), Instant::now());
             }
             let address = address.to_string();
             let inbound = endpoint.is_listener();
@@ -179,7 +179,7 @@ impl SwarmTask {
             self.liveness.mark_suspect(link.id);
         }
         if self.refused_redials.record(peer, Instant::now()) {
-            self.swarm.behaviour_mut().places.grant_spare(peer_id);
+            self.swarm.behaviour_mut().limiter.grant_spare(peer_id);
         }
     }
 
@@ -300,7 +300,7 @@ impl SwarmTask {
         if info.protocols.contains(&METERED_PROTOCOL) {
             self.liveness.set_timeouts(connection, Patience::TOWARDS_METERED);
         }
-        self.dials.detours.on_announced(peer, &info.listen_addrs);
+        self.dials.fallbacks.on_announced(peer, &info.listen_addrs);
         if info.protocols.contains(&relay::HOP_PROTOCOL_NAME) {
             self.relays.on_offer(peer_id, Instant::now());
         }
@@ -358,7 +358,7 @@ impl SwarmTask {
             if let Some(address) = self.instances.duplicate(event.connection, duration, Instant::now()) {
                 self.outbox.send_best_effort(Event::Doubled { peer, address });
                 // A connection above the limit was let in only for this proof.
-                if self.swarm.behaviour().places.uses_spare(event.peer)
+                if self.swarm.behaviour().limiter.uses_spare(event.peer)
                     && let Some(spare) = self.connections_by_peer.get(&peer).and_then(|links| links.last())
                 {
                     self.swarm.close_connection(spare.id);

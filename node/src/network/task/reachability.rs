@@ -58,7 +58,7 @@ impl SwarmTask {
         while let Some((peer, address)) = self.canaries.as_mut().and_then(|canaries| canaries.take_due(now)) {
             if self.connections_by_peer.len() <= restart_detection::PEERS_MAX
                 && self.connections_by_peer.get(&peer).is_some_and(|links| links.len() == 1)
-                && !self.dials.detours.avoids(peer, TransportKind::Tcp, now)
+                && !self.dials.fallbacks.avoids(peer, TransportKind::Tcp, now)
             {
                 self.dials.begin_unreported(&mut self.swarm, peer, vec![address.to_string()]);
             }

@@ -163,7 +163,7 @@ async fn connect_twice(swarm: &mut Swarm<Protocols>, node: &mut Node, topic: Top
             .addresses(vec![address.clone()])
             .build();
         connections.push(options.connection_id());
-        swarm.behaviour_mut().places.permit(options.connection_id());
+        swarm.behaviour_mut().limiter.permit(options.connection_id());
         swarm.dial(options).expect("dials");
         // The first ping ends the connection's setup. After it, only gossip wakes the connection.
         let connection = connections[connections.len() - 1];
