@@ -2,6 +2,11 @@
 //!
 //! Key 0 is the founder. Keys 1 and 2 are honest unless a family overrides that, and key 3 is hostile. Higher keys are
 //! successors, joiners and a hostile admin's sock puppets.
+//!
+//! A family lists the moves that the search may combine. `Write` and `Issue` sign a change or a statement honestly, and
+//! `Forge` and `Plot` do so from any past. An *equivocator* is an author that forks, and to *clear* it is to resolve
+//! the fork by an admin's statement. To *endorse* a change is to build on it, which keeps it despite its author's
+//! removal.
 
 use super::families::{Edit, Family, Move};
 use super::records::{Key, Kind, Prefix, Role};

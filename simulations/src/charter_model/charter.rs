@@ -5,6 +5,18 @@
 //! statement is *authorised*, permanently, by the live titles of its issuer in its own past. It *stands* (is in effect)
 //! in a larger set depending on that set's removals, which `strata.rs` decides level by level from the founders
 //! outward. Documents and clocks play no part.
+//!
+//! The model is a second implementation of `docs/internals/charter-rules.md`, small enough to search exhaustively.
+//! Tests compare the core's charter with it.
+//!
+//! A *removal* is a revocation, a *close* (which ends an invite) or a succession (a key rotation) as it affects the old
+//! key. It *accepts* the statements that it lists, and the changes in its *frontier*: it leaves those in effect. It
+//! *strikes* a statement that it does not accept and that does not cite it. A statement stands if a title that
+//! authorised it consists of standing statements, and no standing removal both can end that title and strikes the
+//! statement. A title is *live* if its statements stand and no standing removal can end it. A *clearing* is an admin's
+//! statement that resolves a fork; only the model has it.
+//!
+//! A join also needs a title of its witness that passes the same test, and no standing close may strike it.
 
 use super::records::{ChangeId, History, Key, Kind, Prefix, Role, StatementId};
 use super::rules::{Defect, Rules};

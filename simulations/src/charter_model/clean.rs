@@ -5,6 +5,12 @@
 //! have all their dependencies in G. A change in G is *standing* if one of its author's titles (sources of rights)
 //! carries it past every removal in effect. The result, the *clean* set, is the causal closure of the standing changes
 //! within G.
+//!
+//! A title *carries* a change past a removal if the removal cannot end the title, accepts the change, or is cited by
+//! the change's incarnation. A change in G that is not standing is thus clean only if a standing one depends on it,
+//! which *endorses* it. A *re-issue* repeats an edit that was lost to a fork, and *gives up* the original so that the
+//! edit counts once. `forks.rs` defines cuts and pins. Branches on a `Defect` are deliberately wrong rules, from
+//! `rules.rs`.
 
 use super::charter::{Charter, Support, Title, Verdict};
 use super::forks;

@@ -1,6 +1,11 @@
 //! Defines a search space of the charter model checker, called a *family*, and generates its histories.
 //!
 //! A family has a shared initial history, the moves allowed after it, and bounds on their number.
+//!
+//! A *history* is every statement, change and fork proof signed in one space. A *move* adds one statement or change,
+//! and is tried from every past that its author could have. An honest revocation is tried twice: accepting every
+//! statement that its issuer knows, and with *distrust*, which omits those of the revoked key and all that cite them.
+//! `casts.rs` lists the families.
 
 use super::behaviour::{authorised, floor, holdings, honest_change, honest_statement, hostile_changes};
 use super::records::{Change, Document, Effect, History, Key, Kind, Known, Prefix, Record, Role, Statement};

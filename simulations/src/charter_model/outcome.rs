@@ -1,4 +1,9 @@
 //! The charter model's properties about membership alone: the outcomes that removals and joins must have.
+//!
+//! Each property takes one evaluated set of records and describes the first violation, in which `s3` means statement 3.
+//! A statement is *void* if it does not stand. A *cycle* is a set of removals that strike each other, as when two
+//! admins revoke each other concurrently; all of them stand. *Nearer* and *farther* compare levels: distances from the
+//! founders. An *overrun* is an invite that admitted more keys than it allows.
 
 use super::charter::MEMBER_LEVEL;
 use super::properties::Evaluated;

@@ -4,6 +4,9 @@
 //! A record names only earlier records, just as a hash can only name existing data. Every reference is stored as its
 //! causal closure. [`Known`] is the set of records that one node holds. It is *closed* if it contains the dependencies
 //! of all its records, which a real node requires before it treats a record as known.
+//!
+//! An *equivocator* is an author that has forked. What a removal *accepts* stays in effect despite it: statements are
+//! listed in `accepts`, and changes in `frontier`. A *re-issue* is a change that repeats edits lost to a fork.
 
 use super::set::Set;
 

@@ -2,6 +2,9 @@
 //!
 //! Two honest nodes, each holding any causally closed subset of the records, write the edits that they lost to a fork
 //! again (re-issue them). They then sync and repeat until no edit is lost.
+//!
+//! A *suspect*, or equivocator, is an author that has forked. Re-issuing must also end: an increment is re-issued at
+//! most once per suspect, and once more per suspect for each *clearing*, an admin's statement that resolves a fork.
 
 use super::behaviour::{floor, holdings};
 use super::charter::Charter;

@@ -5,6 +5,9 @@
 //! change that only a removal excludes may return, so it is endorsed by a change on top (`readmit`) or left alone. A
 //! re-issue names the changes that it permanently gives up and the proofs that it answers. It builds on nothing that a
 //! known equivocator could still invalidate.
+//!
+//! An *equivocator* is an author that has forked, and it is a *suspect* until an admin's statement resolves the fork.
+//! `clean.rs` defines G and the clean set. Branches on a `Defect` are deliberately wrong rules, from `rules.rs`.
 
 use super::charter::Charter;
 use super::clean::{self, Judgement};

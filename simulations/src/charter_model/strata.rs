@@ -7,6 +7,10 @@
 //! rights) that no standing removal ends, and is void once standing removals end all of them. Any statement still
 //! undecided is on a cycle of removals or depends on one. If a cycle depends on nothing outside itself, all its
 //! removals stand, and evaluation continues.
+//!
+//! Taking rights and giving them are two *aspects*, decided separately because a succession (a key rotation) has both.
+//! The result lists the statements whose aspects stand as `removals` and `links`. Branches on a `Defect` are
+//! deliberately wrong rules, from `rules.rs`.
 
 use super::charter::{Charter, Level, MEMBER_LEVEL, Title, Verdict};
 use super::records::{Kind, Role, StatementId};

@@ -4,6 +4,12 @@
 //! schedule are those of an ordinary run. Actions run one at a time, and each ends when the members agree again, so the
 //! seed fixes their order on a machine of any speed. Nodes are judged only by what their CLI and API show, so the same
 //! checks apply to an earlier release.
+//!
+//! `Operator` takes each planned `Step`. `Site` holds the hosts and runs commands on them. `Agreement` knows the
+//! expected membership and waits for the members to show it. Writes are checked in two ways: `Ledger` tracks which
+//! hosts show each numbered write of the background workload, and `Documents` compares the operator's own documents
+//! with the reference model in `model`. A `Finding` is a violation of a numbered invariant, and a `Halt` ends the drill
+//! early.
 
 mod admin;
 mod agreement;

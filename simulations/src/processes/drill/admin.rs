@@ -2,6 +2,11 @@
 //! hosts, granting roles and rotating the key itself.
 //!
 //! During a partition a node may refuse them. They then return false, and the operator repeats them after the heal.
+//!
+//! A *bootstrap secret* is a file with which a host joins without reaching a member, and a `Slot` says which space and
+//! hosts one is for. `on` is the host that a procedure concerns, and `by` the member at which its command runs. The
+//! *roster* is the membership that the drill expects. `Needs` names the sync without which a node must refuse a
+//! command.
 
 use super::Halt;
 use super::agreement::{self, Agreement, Needs};

@@ -2,6 +2,12 @@
 //!
 //! It tracks the membership that the operator's commands should have produced, and waits until the members show that
 //! membership and every confirmed write.
+//!
+//! That expected membership is the `Roster`. `Agreement` also holds the operator's partition, in which *side* 0 is the
+//! main group and side 1 the isolated hosts, and it gives the other procedures their timeouts and their way to report
+//! findings. It checks that confirmed writes are kept (invariant 25), that a hidden write or a reversed membership has
+//! a warning (26), and that a stale node refuses commands (27). A wait that is *overdue* has timed out; this is
+//! unrelated to overdue edits.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,10 @@
 //! The retention, expiry and erasure procedures of a drill (a recovery rehearsal).
 //!
 //! In the end no member may still hold data that should have been pruned, expired or erased.
+//!
+//! The *lease* is a document under an expiry rule, which the drill renews by writing it. It must not expire early
+//! (invariant 36). To *outlast* an isolated host is to keep the partition until the main side has pruned without it, so
+//! that its edits become overdue. Erased values are searched for in each member's files after a restart (34).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -4,6 +4,10 @@
 //! It follows the manual and shares no code with the core. A value is an item with an ID. An operation adds items, and
 //! removes those that it knowingly replaces. Where the manual leaves a result open, the drill records what it was
 //! shown.
+//!
+//! An item is an *atom* (a string, list element, word or counter amount) in a *place* (a field). `Log` holds the
+//! operations, and a `Version` is the operations that one side has seen, with the items that remain. To *observe* is to
+//! record a shown result as an operation. A value is replaced *knowingly* if the writer had seen it.
 
 mod content;
 mod merge;

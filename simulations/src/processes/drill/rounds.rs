@@ -2,6 +2,10 @@
 //!
 //! A round writes with all hosts connected, isolates some, writes on both sides, and heals. It keeps to one document
 //! and a few commands, so that they meet in ways that an even mix would rarely produce.
+//!
+//! Those commands are its *mix*. A *hub* is a host that is not behind NAT. In a *long* round, the partition lasts until
+//! the main side has pruned (`Outlast`), so that the isolated side's edits become overdue. A round is *mixed* while one
+//! host still runs the earlier release. `Rules` tracks the plan so far, and rejects steps that are impossible.
 
 use super::plan::Upgrade;
 use crate::scenario::drill::Kind::{

@@ -3,6 +3,11 @@
 //! It checks them as the nodes merge them, and again after each of the operator's decisions about quarantined edits.
 //! Each quarantined change is matched with the command that made it, and excuses the absence of only that command's
 //! write.
+//!
+//! `apart` is the set of operations that only one side had. An operation is *listed*, or *held*, while its change is in
+//! quarantine. A *rival* is a whole version that lost to a concurrent prune or erasure. The main side has *outlasted*
+//! the isolated one if it pruned the document during the partition. Besides the merged value, this checks that no
+//! overdue edit is held needlessly, and that `readmit --force` brings back no erased value.
 
 use std::collections::BTreeSet;
 

@@ -3,6 +3,10 @@
 //!
 //! Each value that nobody knowingly replaced must be shown or listed as a conflict, once. A field that both sides only
 //! added to must match exactly.
+//!
+//! An *item* is one written value in a field. From the two sides' operations, `Bounds` derives the items that must
+//! survive and those that may. A field is *contested* if a conflict may hide a value in it. `Evidence` is what the
+//! nodes show. A missing value violates invariant 25, a replaced or repeated one 29, and a wrong counter 31.
 
 use std::collections::BTreeSet;
 

@@ -3,6 +3,9 @@
 //!
 //! An edit is overdue if it needs pruned or erased history. The rules say which ones must return without an operator,
 //! and what `readmit --force` may overwrite. `apart` is the set of operations that the two sides of a partition made.
+//!
+//! Two operations *meet* if they may touch the same field. One is *whole* if it may have changed every field: a
+//! creation, a deletion, or an operation of which only the result is known.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,10 @@
 //! The expected result of `starling undo` in the reference model of a drill (a recovery rehearsal).
 //!
 //! It follows `docs/operate/inspecting.md` and `docs/reference/limits.md`.
+//!
+//! `target` is the number of the operation to undo. Where the result is defined, `undo` records the inverse operation:
+//! it subtracts an increment, removes an insertion, or restores the *places* (fields) that no later write replaced.
+//! Otherwise the result is *open*, and `undo_fault` checks only that the undo changed nothing that it could not have.
 
 use super::{Atom, Content, Effect, Item, Log, Operation, Place, Version};
 
