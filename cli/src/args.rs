@@ -27,6 +27,11 @@ pub(crate) struct Global {
     #[arg(long, global = true, value_name = "FILE", hide_short_help = true)]
     pub(crate) ca_cert: Option<PathBuf>,
     /// Space name or ID prefix. Optional if the node has only one space. Some commands take a pattern, such as 'shop-*'.
+    ///
+    /// Patterns work for `ls`, `export`, `watch`, `sql`, `sync --sqlite`, `history`, `conflicts`, `members`, `wait`,
+    /// `status --check`, `charter`, `revoke`, `dismiss`, `undo`, `readmit`, `space retention` and
+    /// `space rotate-admin --to`. An exact name wins over a pattern. A failure in one space stops `export`, but other
+    /// commands go on and exit with the code of the first failure.
     #[arg(long, global = true, value_name = "SPACE")]
     pub(crate) space: Option<String>,
     /// Output format.
@@ -87,6 +92,8 @@ pub(crate) struct ConfirmArgs {
     #[arg(long, value_name = "N|all", group = "confirmation")]
     pub(crate) confirm: Option<Nodes>,
     /// Wait until another member whose name matches has the write, such as 'west-*'. Repeat it to wait for one of each.
+    ///
+    /// Its timeout starts after any `--confirm` has been met.
     #[arg(long, value_name = "NAME", group = "confirmation")]
     pub(crate) confirm_from: Vec<String>,
     /// Confirmation timeout (default 5s, maximum 10m).

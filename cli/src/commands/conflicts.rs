@@ -19,7 +19,8 @@ use crate::output::{Colour, Output, note};
 /// Reads return the same winner on every node. This command shows all the values and their authors, including
 /// edits to something that another node removed. Keep or restore a value with `starling resolve`.
 ///
-/// On a terminal, a text shows only its disputed lines. `--output json` has the whole values.
+/// On a terminal, a text shows only its disputed lines. `--output json` has the whole values. A hidden `(deleted)`
+/// means that a concurrent edit overrode a deletion.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ConflictsArgs {
     /// Only documents whose name starts with this.

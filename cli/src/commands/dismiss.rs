@@ -22,7 +22,7 @@ use starling_api::warning::MEMBERS_AWAY;
 ///
 /// On an admin's node or with --admin-key, the warning clears on every node, and otherwise only on this one. It returns
 /// when more changes or statements are affected. Dismissing `hidden-changes` discards the overdue edits that it covers.
-/// Other hidden changes stay, so `starling readmit` still works for them.
+/// Other hidden changes stay, so `starling readmit` still works for them until their history is pruned.
 ///
 /// `not-synced` applies only to this node. It declares the node's copy up to date, and the absent members' changes merge
 /// when they return. `--space` may be a pattern.

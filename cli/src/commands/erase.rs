@@ -47,6 +47,8 @@ pub(crate) struct EraseArgs {
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
     /// After this node has erased, wait this long for the members that are alive. The rest erase later.
+    ///
+    /// The exit code is 0 even if some have not erased yet.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "10s")]
     timeout: Duration,
     /// Do not ask.

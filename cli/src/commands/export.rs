@@ -37,6 +37,8 @@ const CONCURRENT_READS: usize = 4;
 ///
 /// An export is not a snapshot: writes made while it runs may be missing. To keep members and signed history as
 /// well, use `starling backup`.
+///
+/// In CSV, the column of names is `doc`, or `_doc` if a document has a field `doc`.
 #[derive(Debug, Args)]
 pub(crate) struct ExportArgs {
     /// Only documents whose name starts with this.

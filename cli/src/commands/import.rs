@@ -51,12 +51,20 @@ const SKIPPED_NAMED_MAX: usize = 5;
 /// Each file becomes one document, named by its path without the extension. Use --key-field or --split for a file
 /// that holds many. Text may be UTF-8 or UTF-16.
 ///
-/// A bad record is reported, and the rest are imported. If a name repeats within a file, the last record is used,
-/// with a warning. If it repeats in a later file, that record is refused. Importing the same files again writes
-/// nothing. The command prints a unit ID, with which `starling undo` takes back all its writes.
+/// A bad record is reported, and the rest are imported. If a name repeats within a file, the last record is used, with
+/// a warning. If it repeats in a later file, that record is refused. Importing the same files again writes nothing. The
+/// command prints a unit ID, with which `starling undo` takes back all its writes. Warnings do not change the exit
+/// code.
 ///
-/// In YAML, `yes`, `no`, `on`, `off` and `0644` are read as strings, with a warning. With --format kubernetes they
-/// are booleans and an octal number. CSV cells are always strings.
+/// A pipe of at least 500 records or 4 MiB is written as it arrives, so each record of a repeated name is written in
+/// turn.
+///
+/// In YAML, `yes`, `no`, `on`, `off` and `0644` are read as strings, with a warning. So is `1_000`. With
+/// --format kubernetes the former are booleans and an octal number, and a manifest without a namespace is named
+/// `KIND/NAME`.
+///
+/// CSV cells are always strings. Empty rows and repeated headers are skipped, and a second column `NAME` becomes
+/// `NAME 2`. At a row that looks like a header with other columns, the rest of the file is refused.
 #[derive(Debug, Args)]
 pub(crate) struct ImportArgs {
     /// Files, directories, or `-` for standard input.
@@ -67,6 +75,8 @@ pub(crate) struct ImportArgs {
     prefix: String,
     /// Import each record (line, list item, YAML document or CSV row) as a document, named by this field,
     /// column or JSON pointer.
+    ///
+    /// A number is used as it is written, so `1.50` and `1.5` are two names.
     #[arg(long, value_name = "FIELD")]
     key_field: Option<String>,
     /// The line of a CSV file's header. Lines above it are skipped, and rows below it are data unless they repeat it.
@@ -82,6 +92,8 @@ pub(crate) struct ImportArgs {
     #[arg(long, value_name = "NAME", value_parser = encoding)]
     encoding: Option<&'static encoding_rs::Encoding>,
     /// Check the input and print the document names, without writing. Needs no node.
+    ///
+    /// Without `--diff`, it checks neither permissions nor quotas.
     #[arg(long)]
     dry_run: bool,
     /// With --dry-run: ask the node, and print what would change instead of the names.

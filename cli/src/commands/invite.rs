@@ -19,7 +19,8 @@ use crate::output::{Output, hint, note};
 /// Print a ticket that lets other hosts join the space.
 ///
 /// Treat the ticket like a password. The member that approves a join checks expiry by its own clock. During a
-/// partition, more hosts can join than `--uses` allows.
+/// partition, more hosts can join than `--uses` allows. With `--admin-key`, even a revoked node issues one from its
+/// outdated copy, so use a current member.
 #[derive(Debug, Args)]
 pub(crate) struct InviteArgs {
     #[command(subcommand)]

@@ -27,6 +27,9 @@ pub(crate) struct PutArgs {
     #[arg(value_name = "JSON|@FILE|-", allow_hyphen_values = true)]
     json: Option<String>,
     /// The version you edited, from `get --heads`. Defaults to the current version on this node.
+    ///
+    /// While the returned `base` differs from the heads, each save loads the history since that base, and may add an
+    /// empty merge change.
     #[arg(long, value_name = "HEADS")]
     base: Option<HeadsArg>,
     /// Write an expiring entry, which has no history and disappears after this time (1s to 24h) unless it is put

@@ -15,8 +15,9 @@ use crate::output::{Colour, Output, note};
 
 /// List changes that were excluded from their documents.
 ///
-/// A quarantined change is validly signed, but was revoked or cannot be applied. It is kept as evidence, and listed with
-/// its author, the reason and a next step.
+/// A quarantined change is validly signed, but was revoked or cannot be applied. It is kept as evidence, and listed
+/// with its author, the reason and a next step. Of a document with over 1,000 of them, the oldest are listed, and the
+/// newest that a removal or a fork excluded.
 ///
 /// Piped columns: document, change, author, sequence number, code, reason, since.
 #[derive(Debug, Args)]

@@ -11,7 +11,8 @@ use crate::output::Output;
 
 /// Resolve a conflict by choosing one value.
 ///
-/// `starling conflicts` lists the conflicts. The other values stay in the history.
+/// `starling conflicts` lists the conflicts. The other values stay in the history. Exits with 3 if the document is
+/// absent or deleted.
 #[derive(Debug, Args)]
 pub(crate) struct ResolveArgs {
     /// The document's name.

@@ -33,6 +33,8 @@ const PERIOD_ADVISED_MIN_S: u64 = 24 * 60 * 60;
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RetentionArgs {
     /// Keep history for this long, such as 30d, or `off` to stop pruning and expiry.
+    ///
+    /// `off` also forgets the grace period and the expiry rules.
     #[arg(value_name = "PERIOD", value_parser = period)]
     period_s: Option<u64>,
     /// A member that prunes (name, key or key prefix). Repeat it for keepers that stand by. Default: the current

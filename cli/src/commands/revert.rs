@@ -24,6 +24,9 @@ const WRONG_ARGUMENT: [Code; 3] = [Code::BadDocumentName, Code::UnknownDocument,
 /// this node has is taken back, with a warning if another member made it. To take back only some, use `undo`.
 ///
 /// With --prefix, a document that did not exist at that time is deleted. Piped columns: document, effect.
+///
+/// A revert loads all changes since the version. If those are millions of operations, pipe `get --at` into `put`
+/// instead.
 #[derive(Debug, Args)]
 pub(crate) struct RevertArgs {
     /// The document's name.
@@ -33,6 +36,9 @@ pub(crate) struct RevertArgs {
     #[arg(long, value_name = "PREFIX", conflicts_with_all = ["doc", "if_heads", "if_absent", "request_id"])]
     prefix: Option<String>,
     /// Version to restore: heads, unique prefixes of heads, a time, or an age such as 24h.
+    ///
+    /// Changes are dated in whole seconds. One that is dated in that very second is kept, with a warning; if the time
+    /// has a fraction, the command exits with 2 instead.
     #[arg(long, value_name = "HEADS|TIME", value_parser = moment::state)]
     to: String,
     /// Only print what would change.

@@ -22,6 +22,9 @@ pub(crate) struct SetArgs {
     json: String,
     /// Record the write even if this node already has the value, so that it conflicts with a concurrent write. A list
     /// or text is replaced whole.
+    ///
+    /// A map is written field by field, and a counter is replaced. Fields and increments that are added concurrently
+    /// stay, and concurrent edits of the old list or text become conflicts.
     #[arg(long)]
     always: bool,
     #[command(flatten)]

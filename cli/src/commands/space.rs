@@ -35,6 +35,8 @@ enum SpaceCommand {
     /// Create a space without a node: an admin key to keep offline, and a secret for `up --bootstrap`.
     Init(bootstrap::InitArgs),
     /// Issue a new bootstrap secret for an existing space.
+    ///
+    /// A revoked node does not refuse this, although its copy is out of date. Use a current member.
     Bootstrap(bootstrap::BootstrapArgs),
     /// Replace an offline admin key with a new one.
     ///

@@ -36,6 +36,8 @@ const SPACES_PIPED_MAX: usize = 96;
 const HOSTS_LISTED_MAX: usize = 10;
 
 /// Show whether this node and the other members are healthy.
+///
+/// With `--data-dir`, it also succeeds on a stopped node. To test that a node is running, use `--check`.
 #[derive(Debug, Args)]
 pub(crate) struct StatusArgs {
     /// List every space, however many there are, and its members as of their last heartbeat.

@@ -61,6 +61,9 @@ pub(crate) struct SyncArgs {
     #[arg(long, value_name = "PATH")]
     to: PathBuf,
     /// Make one file from this template.
+    ///
+    /// The template is read once, at the start. `default(80)` replaces a missing field, and `default(80, true)` also
+    /// replaces null, false, 0 and empty values.
     #[arg(long, value_name = "FILE")]
     template: Option<PathBuf>,
     /// Let the template read this environment variable, as `env.NAME`. Repeatable.
@@ -79,6 +82,8 @@ pub(crate) struct SyncArgs {
     #[arg(long, value_name = "N", default_value_t = 0)]
     min: usize,
     /// Run this with `sh -c` after files have changed. It is retried until it succeeds.
+    ///
+    /// It gets `STARLING_NODE`, `STARLING_SPACE` and `STARLING_TRY`.
     #[arg(long, value_name = "CMD", group = "command")]
     exec: Option<String>,
     /// Run this with `sh -c` before files change, with the new file or directory at $STARLING_NEW. If it fails, the old
@@ -101,6 +106,9 @@ pub(crate) struct SyncArgs {
     #[arg(long)]
     once: bool,
     /// Replace files that are in the way or were synced from another prefix, and manage them from then on.
+    ///
+    /// Without it, the command exits with 2 if the files come from another prefix or space, and with 1 if a file that
+    /// it did not make has a template's path.
     #[arg(long)]
     adopt: bool,
 }

@@ -22,10 +22,12 @@ const CANDIDATES_MAX: usize = 8;
 
 /// Take back changes, and keep later and concurrent edits.
 ///
-/// Writes the inverse of each change. A created document is deleted, and a deleted one is restored. Where a later
-/// edit touched the same place, that place is left alone and named, and the command exits with 5.
+/// Writes the inverse of each change. A created document is deleted, and a deleted one is restored. Where a later edit
+/// touched the same place, that place is left alone and named, and the command exits with 5. So does a dry run. Edits
+/// that were concurrent with an undone deletion are shown, and `conflicts` lists the deletion.
 ///
-/// It is safe to run again: no change is undone twice. The undo is itself a unit, which you can undo.
+/// It is safe to run again: no change is undone twice. The undo is itself a unit, which you can undo. Without `--doc`
+/// or `--prefix`, it scans every document.
 ///
 /// Piped columns: document, effect.
 #[derive(Debug, Clone, Args)]

@@ -42,12 +42,12 @@ const JOBS_MAX: u16 = 64;
 ///
 /// With a --space pattern, each change starts with its space, and the watch includes spaces that are added later.
 ///
-/// --exec runs `sh -c CMD` with the change as JSON on standard input, and sets STARLING_DOCUMENT,
-/// STARLING_SPACE, STARLING_POSITION, STARLING_HEADS, STARLING_AUTHOR, STARLING_TRY, STARLING_DELETED (1 or
-/// unset) and STARLING_NODE. Only one command runs per document at a time; changes during a run trigger one
+/// --exec runs `sh -c CMD` with the change as JSON on standard input, and sets STARLING_DOCUMENT, STARLING_SPACE,
+/// STARLING_POSITION, STARLING_HEADS, STARLING_AUTHOR, STARLING_TRY, STARLING_DELETED (1 for a deletion or an expiry,
+/// otherwise unset) and STARLING_NODE. Only one command runs per document at a time; changes during a run trigger one
 /// more run. A failed command is retried with a backoff of up to a minute, so it must be idempotent. On a timeout, or
-/// when the watch stops, it and its children get SIGTERM, then SIGKILL after 5 s. With `--output json`, its output goes to
-/// standard error.
+/// when the watch stops, it and its children get SIGTERM, then SIGKILL after 5 s. With `--output json`, its output goes
+/// to standard error.
 #[derive(Debug, Args)]
 pub(crate) struct WatchArgs {
     /// Only documents whose name starts with this.
@@ -68,9 +68,13 @@ pub(crate) struct WatchArgs {
     since: Option<String>,
     /// Save the last handled position under this name and resume from it next time. The first run starts from
     /// now. If the node's store was replaced, every document is reported again.
+    ///
+    /// A resumed watch reports all live entries again, but not those that expired while it was stopped.
     #[arg(long, value_name = "NAME", value_parser = place::name)]
     resume: Option<String>,
     /// Directory for --resume positions (default: $XDG_STATE_HOME/starling or ~/.local/state/starling).
+    ///
+    /// Each is saved as `watch-NAME.json`.
     #[arg(long, value_name = "DIR", requires = "resume")]
     state_dir: Option<PathBuf>,
     /// Run this with `sh -c` for each change instead of printing it.

@@ -89,6 +89,7 @@ impl Reader {
             }
             (FileFormat::Env, _) => env::document(&source.text()?, &origin, warnings)?,
             (FileFormat::Automerge, _) => {
+                // The file is loaded whole before the size of its value can be checked.
                 let value = read_automerge_file(&source.bytes()?).map_err(|error| origin.fault(error))?;
                 Part::new(value.to_text(), origin)
             }

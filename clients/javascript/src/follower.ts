@@ -20,7 +20,10 @@ export interface FollowOptions {
   where?: string;
   /** Start with what the node has, even if it is still waiting for its peers. */
   local?: boolean;
-  /** Receives the changes after the first state. A promise that it returns is not awaited. */
+  /**
+   * Receives the changes after the first state. A promise that it returns is not awaited, and its errors are only logged.
+   * Each changed document costs one request for `conflict`.
+   */
   onChange?: (changes: Change[]) => unknown;
 }
 

@@ -68,7 +68,10 @@ interface Page<T> {
   next?: string;
 }
 
-/** The calls of a `Space`, which are the same on every platform. */
+/**
+ * The calls of a `Space`, which are the same on every platform. If its name is a pattern such as `site-*`, only `follow` works.
+ * Promises, raw bytes, NaN, `Map` and `Set` in a value throw before anything is written.
+ */
 export class SpaceClient {
   readonly #transport: Transport;
   readonly #path: string;
@@ -139,7 +142,10 @@ export class SpaceClient {
     return this.#write({ method: "DELETE", path: this.#route("docs", name) }, options);
   }
 
-  /** Applies each line as a separate write, and returns their results in order. A line that fails throws nothing, so check each `error`. */
+  /**
+   * Applies each line as a separate write, and returns their results in order. A line that fails throws nothing, so check each `error`.
+   * Each request carries at most 256 lines or 512 KiB.
+   */
   async batch<T>(lines: Iterable<BatchLine<T>>, options: BatchOptions = {}): Promise<BatchResult[]> {
     const results = await sendBatch(this.#transport, `${this.#path}/batch`, lines, options);
     for (const { name, heads } of results) this.#ownWrites.record(name, heads);
@@ -192,7 +198,14 @@ export class SpaceClient {
     return register(this.#transport, this.#entry(name, value, ttlMs), ttlMs);
   }
 
-  /** Loads the documents and entries under a prefix into a local copy that stays current until the follower is closed. */
+  /**
+   * Loads the documents and entries under a prefix into a local copy that stays current until the follower is closed.
+   *
+   * With a pattern of spaces, each name starts with its space, as in `site-1/flags/a`, and a second space of that name adds `@` and
+   * the start of its ID. The documents of a space that the node leaves are kept.
+   *
+   * Once it has its first state, the follower reconnects after any error from a proxy. Until then, a 4xx other than 408 and 429 is final.
+   */
   async follow(prefix = "", options: FollowOptions = {}): Promise<Follower> {
     return Follower.start(this.#transport, this.#path, prefix, options);
   }

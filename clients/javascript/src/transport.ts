@@ -9,7 +9,10 @@ export interface Options {
   token?: string | (() => string | Promise<string>);
   /** PEM certificates to trust in place of Node.js's own. */
   ca?: string | Uint8Array;
-  /** Time for which a call retries before it throws `Unavailable`. Default: 60 s. */
+  /**
+   * Time for which a call retries before it throws `Unavailable`. Default: 60 s. A proxy's 502, 503 and 504 are retried too.
+   * One attempt fails after 45 s of silence, whatever this is.
+   */
   retryMs?: number;
   /** Receives the errors of followers and registrations that are retried in the background, and `Waiting`. Default: the console. */
   onRetry?: (error: Error) => void;

@@ -3,6 +3,8 @@
 //!
 //! One such pass is a *cut*. It covers the changes that arrived before the keeper's *mark*, and adds them to the
 //! *ledger* of pruned changes. It can also merge a *rival*: another keeper's concurrent result.
+//!
+//! A base can be larger than the history that it replaces, as for a small document that was rewritten only once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -19,7 +19,8 @@ const PAGE_ENTRIES: usize = 2_048;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ledger {
-    /// Ranges of serial numbers, as the last by actor and first. They neither overlap nor touch.
+    /// Ranges of serial numbers, as the last by actor and first. They neither overlap nor touch. Each run of a node
+    /// that wrote adds at least one, of about 22 bytes when encoded.
     serials: BTreeMap<(Actor, u64), u64>,
     /// For changes without a serial number, the last pruned sequence number of each item.
     items: BTreeMap<ItemKey, u64>,

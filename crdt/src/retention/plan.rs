@@ -3,6 +3,9 @@
 //! Remaining changes that need the dropped history are *overdue*, and the plan saves them as edits. A deleted document
 //! may first become *dormant*: its rows stay while a member could still build on the deletion. Plans can be made in the
 //! background, so `Plan::is_current` checks one again before it is written.
+//!
+//! If two members create a name again while its deletion is being pruned, one creation can become overdue instead of
+//! conflicting with the other.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

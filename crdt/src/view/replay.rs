@@ -4,6 +4,9 @@
 //! Changes stream into a `Compactor` in causal order. Whenever its contents have doubled or approach the size limits,
 //! the replay *trims*: it takes a snapshot and continues from that. A later change may turn out to need trimmed data. A
 //! replay of the whole history then starts over, and postpones trimming until after that change.
+//!
+//! Concurrent changes cannot be trimmed, so merging a partition holds every side's changes in memory, except what the
+//! longest side wrote beyond the others.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,8 @@
 //! Filters on values: RFC 9535 filter expressions, with `@` as the document.
 //!
 //! A filter gets the RFC's answer or an error, except that a `$time` compares as an instant. The constructs that
-//! multiply the work are refused, so only regular expressions need a time limit.
+//! multiply the work (`$`, lists of selectors and a second `..`) are refused, so only regular expressions need a time
+//! limit.
 //!
 //! This module only connects Starling's own crates. The compatibility guarantees do not cover it.
 

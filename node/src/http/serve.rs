@@ -66,6 +66,8 @@ pub(super) async fn serve<L: Listener>(listener: &L, router: Router, mut shutdow
     let connection_slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let excess = Arc::new(Semaphore::new(EXCESS_CONNECTIONS_MAX));
     let refusing = router.clone().layer(Extension(ExcessConnection));
+    // By hyper's default, a client that half-closes its connection counts as disconnected. Its request is dropped, so
+    // its write may or may not be applied.
     let mut protocol = http1::Builder::new();
     protocol.timer(TokioTimer::new()).header_read_timeout(HEADER_TIME_MAX);
     let mut one_request = protocol.clone();

@@ -5,6 +5,10 @@
 //! space-freeing commit fails on a full disk. It is recreated, as large as possible, before the next ordinary commit,
 //! so that ordinary commits cannot consume the reserve.
 //!
+//! Leaving a space and compaction are such commits. If the disk fills again before the file is back, the operator must
+//! free space before a start on XFS, or before a compaction on btrfs. Removing the file frees nothing while a file
+//! system snapshot holds it.
+//!
 //! A simulated disk also has a reserve. Other backends have none.
 
 use std::fs::{File, Metadata, OpenOptions};

@@ -96,6 +96,8 @@ pub(crate) struct BootstrapArgs {
     #[arg(long, value_name = "FILE")]
     out: PathBuf,
     /// Issue it from this earlier secret, without a node. Give the newest that you have, even if it is closed.
+    ///
+    /// The fleet cannot withdraw the new secret until a host has used it.
     #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
     /// Make a secret for short-lived hosts. Nothing waits for one that has stopped with its writes delivered, or has been

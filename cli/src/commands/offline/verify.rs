@@ -28,6 +28,9 @@ pub(super) const FETCHED_LATER: &str = "after the next start, lost changes are f
 ///
 /// Exits with 8 if it finds a problem. Works on a running node without interrupting it, or on the data
 /// directory of a stopped node.
+///
+/// Checking or repairing a damaged document loads its whole history. If the host lacks the memory, run `starling wait`
+/// until another node has its writes, then move the data directory aside and join again.
 #[derive(Debug, Args)]
 pub(crate) struct VerifyArgs {
     /// Rebuild rows and indexes from history. Damaged rows are moved to a file next to the store and fetched

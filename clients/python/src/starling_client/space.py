@@ -82,6 +82,10 @@ class Space:
     `node` is `unix:PATH`, `http://HOST:PORT` or `https://HOST:PORT`. `ca_cert` is a PEM file to trust in place of the
     system's certificates. A call retries for `retry_s` seconds and then raises `Unavailable`. An error response raises
     `Refused`. A `token` that is a function is called for each request, and a 401 is then retried.
+
+    A proxy's 502, 503 and 504 are retried too. One attempt fails after 45 s of silence, whatever `retry_s` is. Bytes,
+    awaitables and NaN in a value raise an error before anything is sent. If `name` is a pattern such as `site-*`, only
+    `follow` works.
     """
 
     def __init__(
@@ -169,6 +173,7 @@ class Space:
         """Applies lines such as `{"op": "put", "doc": name, "value": value}`, each as a separate write.
 
         Returns one result for each line, in order. A line that fails raises nothing, so check each `error`.
+        Each request carries at most 256 lines or 512 KiB.
         """
         headers = {"Content-Type": "application/x-ndjson", "Idempotency-Key": request_id or uuid.uuid4().hex}
         request = Request("POST", f"{self._path}/batch", {"message": message, "always": always}, headers=headers)
@@ -224,7 +229,10 @@ class Space:
         self._transport.call(self._entry(name, value, ttl_s))
 
     def register(self, name: str, value: Mapping[str, Any], ttl_s: float) -> AbstractContextManager[None]:
-        """Keeps an expiring entry alive during a `with` block, and removes it at the end."""
+        """Keeps an expiring entry alive during a `with` block, and removes it at the end.
+
+        After a fork, only the parent refreshes and removes it.
+        """
         return registered(self._transport, self._entry(name, value, ttl_s), ttl_s)
 
     def follow(
@@ -238,7 +246,14 @@ class Space:
         """Loads the documents and entries under a prefix into a local copy that stays current until it is closed.
 
         With `local`, it returns what the node has even if the node is still waiting for its peers. `on_change` receives
-        the changes after that first state, on the follower's thread.
+        the changes after that first state, on the follower's thread. Its exceptions are only logged, and each changed
+        document costs one request for `conflict`. After a fork, both processes follow and call it.
+
+        With a pattern of spaces, each name starts with its space, as in `site-1/flags/a`, and a second space of that
+        name adds `@` and the start of its ID. The documents of a space that the node leaves are kept.
+
+        Once it has its first state, the follower reconnects after any error from a proxy. Until then, a 4xx other than
+        408 and 429 is final.
         """
         return Follower(self._transport, self._path, FollowOptions(prefix, where, local, on_change))
 

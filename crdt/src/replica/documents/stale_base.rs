@@ -65,6 +65,8 @@ pub(super) enum NextBase {
     /// The version after the write.
     Heads,
     Version(Vec<ChangeHash>),
+    /// No such version was kept: the caller asked for none, as in a batch, a member is not known to have the merge
+    /// rules, the document has no room for the merge change, or `CLEAN_SPARE_ACTORS_MAX` is reached.
     Unavailable,
 }
 

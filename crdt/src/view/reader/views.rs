@@ -46,6 +46,7 @@ impl Reader {
 
     /// Like [`Reader::view`], but a long history starts from its newest snapshot (see
     /// [`crate::document::Document::trimmed_until`]). Retries with older snapshots until `suffices` accepts the result.
+    /// A version from inside a long partition therefore loads every change since the partition began.
     ///
     /// # Errors
     /// [`ReadFault`].

@@ -1,4 +1,5 @@
-//! The regular expressions of `match` and `search`: I-Regexp (RFC 9485), and extensions such as `\d` and `(?i)`.
+//! The regular expressions of `match` and `search`: I-Regexp (RFC 9485), and extensions such as `\d` and `(?i)`. There
+//! is no look-around, and there are no backreferences.
 //!
 //! An invalid pattern matches nothing (RFC 9535, 2.4.6). A pattern that cannot be run is an error.
 

@@ -106,7 +106,8 @@ fn reissue_pass(
     let may_write = writer.check_permission(document).is_ok();
     let history = writer.history(document)?;
     let (lost, others): (Hashes, Hashes) = rows.keys().copied().partition(is_selected);
-    // Re-issuing builds the whole history. If that is too large, the edits stay in quarantine.
+    // Re-issuing builds the whole history in the step, which delays other writes. If that is too large, the edits stay
+    // in quarantine.
     if lost.is_empty() || !fits(history.shown()) || is_planted("forget-cut-edits") {
         return Ok(progress);
     }

@@ -82,6 +82,7 @@ impl SpaceEntries {
     pub(super) fn tick(&mut self, now: Now, space: &Space, outbox: &mut Outbox) {
         let charter = &space.charter;
         if std::mem::replace(&mut self.charter, charter.fingerprint()) != self.charter {
+            // The entries of a revoked author disappear at once, whatever their TTL.
             self.table.retain(|(name, author)| charter.may_write(*author, name));
         }
         self.table.tick(now);

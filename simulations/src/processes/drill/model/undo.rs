@@ -1,6 +1,6 @@
 //! The expected result of `starling undo` in the reference model of a drill (a recovery rehearsal).
 //!
-//! It follows `docs/operate/inspecting.md` and `docs/reference/limits.md`.
+//! It follows `docs/operate/inspecting.md`.
 //!
 //! `target` is the number of the operation to undo. Where the result is defined, `undo` records the inverse operation:
 //! it subtracts an increment, removes an insertion, or restores the *places* (fields) that no later write replaced.
