@@ -57,7 +57,10 @@ impl Subcommand for Command {
     fn augment_subcommands(command: clap::Command) -> clap::Command {
         let command = Derived::augment_subcommands(command);
         command.mut_subcommands(|below| match (below.get_name(), below.get_about().cloned()) {
-            ("run", Some(about)) => sweep::Options::augment_args(below).about(about),
+            ("run", Some(about)) => {
+                let long_about = below.get_long_about().unwrap_or(&about).clone();
+                sweep::Options::augment_args(below).about(about).long_about(long_about)
+            }
             ("lint", _) => {
                 below.arg(clap::arg!(--strict "Fail on warnings too, such as a fault that is cut short"))
             }

@@ -72,7 +72,8 @@ fn compact(arg: Arg, detail: Detail) -> Arg {
         arg = arg.value_parser(PossibleValuesParser::new(bare));
     }
     let is_own = !arg.is_global_set();
-    arg.help(text).hide_env(is_own)
+    let is_hidden = arg.is_hide_set() || (arg.is_hide_short_help_set() && !is_full);
+    arg.help(text).hide_env(is_own).hide_short_help(false).hide(is_hidden)
 }
 
 #[cfg(test)]
@@ -100,6 +101,7 @@ mod tests {
         assert!(paths.contains(&"lab run ".to_owned()), "{paths:?}");
         for path in paths {
             let help = help(&path);
+            assert!(!help.contains("see a summary"), "clap has chosen its long layout:\n{help}");
             let second = help.split("\n\n").nth(1).unwrap_or_default();
             assert!(second.starts_with(&format!("Examples:\n  starling {}", path.trim_end())), "{help}");
         }
@@ -125,6 +127,7 @@ mod tests {
         assert!(set.lines().count() < 60, "{set}");
         assert_eq!(set.matches("STARLING_SET_").count(), 1, "{set}");
         assert!(help("patch").contains("A merge patch is an object"));
+        assert!(help("sim run").contains("A run holds if"));
         assert!(help("import").contains("- yaml: "));
     }
 }
