@@ -108,11 +108,13 @@ fn a_decision_about_a_lone_keepers_prune_lasts_through_its_restore() {
         mesh.connect_all();
         wait(&mut mesh, 20);
 
-        let change = mesh.quarantined(2, space, "stock")[0].change;
+        let mut holders =
+            (0..3).filter_map(|node| Some((node, mesh.quarantined(node, space, "stock").first()?.change)));
+        let (holder, change) = holders.next_back().expect("one side's value is listed");
         if is_forced {
-            mesh.readmit_forced(2, space, "stock");
+            mesh.readmit_forced(holder, space, "stock");
         } else {
-            mesh.command(2, space, Command::DiscardOverdue { document: name("stock"), change }).unwrap();
+            mesh.command(holder, space, Command::DiscardOverdue { document: name("stock"), change }).unwrap();
         }
         wait(&mut mesh, 2);
         if !keepers.contains(&2) {
