@@ -226,7 +226,7 @@ check_drill() {
 # The long forms of the randomised tests, with the libraries' own debug assertions.
 check_torture() {
     STARLING_TEST_CRASH_ROUNDS=500 STARLING_TEST_MUTATIONS=10000 STARLING_TEST_FUZZ=15000 \
-        STARLING_TEST_READ_ERRORS=1000000 STARLING_TEST_EXHAUSTIVE=1 MERGE_SEEDS=200 \
+        STARLING_TEST_READ_ERRORS=1000000 STARLING_TEST_EXHAUSTIVE=1 MERGE_SEEDS=200 PROPTEST_CASES=768 \
         cargo test --locked --workspace --config 'profile.dev.package."*".debug-assertions=true' \
         -- --skip fails_only_the_reads_that # With its assertions, redb reads every page when it opens.
     SMOKE_RUNS=440 simulations/smoke.sh

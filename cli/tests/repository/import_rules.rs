@@ -188,11 +188,18 @@ const CONFINED: [Confined; 9] = [
 
 fn names_out_of_place(sources: &[Source]) -> Vec<String> {
     let mut complaints = Vec::new();
-    for Source { path, text } in sources {
+    let may_name = |source: &&Source| {
+        let is_confined =
+            |rule: &&Confined| source.path.starts_with(rule.within) && !lies_in(&source.path, rule.places);
+        CONFINED.iter().filter(is_confined).any(|rule| source.text.contains(rule.name))
+    };
+    for Source { path, text } in sources.iter().filter(may_name) {
         let code = text::code(text);
         for (line, word, after) in text::words(&code) {
             // Match `libp2p_core` as well as `libp2p`, but not a field or method of that name.
-            let named = |rule: &&Confined| word == rule.name || word.starts_with(&format!("{}_", rule.name));
+            let named = |rule: &&Confined| {
+                word.strip_prefix(rule.name).is_some_and(|rest| rest.is_empty() || rest.starts_with('_'))
+            };
             let rest = after.trim_start();
             let is_path = after.starts_with("::") || rest.starts_with(';') || rest.starts_with("as ");
             let broken = CONFINED.iter().filter(named).filter(|_| is_path);
@@ -309,7 +316,9 @@ fn without_reexports(code: &str) -> String {
 
 fn upward_imports(sources: &[Source]) -> Vec<String> {
     let mut complaints = Vec::new();
-    for Source { path, text } in sources {
+    for Source { path, text } in
+        sources.iter().filter(|source| lies_in(&source.path, &["crdt/src/", "node/src/"]))
+    {
         let code = text::without_tests(&text::code(text));
         let (inner, layers, code) = match (path.strip_prefix("crdt/src/"), path.strip_prefix("node/src/")) {
             (Some(inner), _) => (inner, CORE_LAYERS, code),

@@ -22,7 +22,7 @@ pub fn without_tests(code: &str) -> String {
     let mark: Vec<char> = "#[cfg(test)]".chars().collect();
     let mut at = 0;
     while at + mark.len() <= out.len() {
-        if out[at..at + mark.len()] != mark[..] {
+        if out[at] != '#' || out[at..at + mark.len()] != mark[..] {
             at += 1;
             continue;
         }

@@ -248,7 +248,7 @@ fn run(creators: usize, steps: &[Step]) -> Vec<Pair> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { max_shrink_iters: 4_096, ..ProptestConfig::with_cases(ProptestConfig::default().cases / 4) })]
+    #![proptest_config(ProptestConfig { max_shrink_iters: 4_096, ..ProptestConfig::with_cases(ProptestConfig::default().cases / 12) })]
 
     #[test]
     fn values_conflicts_blame_verdicts_and_local_changes_equal_those_of_the_whole_history(
