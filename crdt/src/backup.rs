@@ -187,6 +187,11 @@ mod tests {
         store
     }
 
+    /// Damage beyond the header takes a long read to find, so only `STARLING_TEST_EXHAUSTIVE` tries every chosen offset.
+    fn stride() -> usize {
+        if std::env::var_os("STARLING_TEST_EXHAUSTIVE").is_some() { 1 } else { 11 }
+    }
+
     fn backup(store: &MemoryStore) -> Vec<u8> {
         let mut writer = BackupWriter::new(store, AuthorKey([2; 32]), WallTime(3));
         let mut bytes = Vec::new();
@@ -275,8 +280,8 @@ mod tests {
     #[test]
     fn truncation_is_detected_at_any_offset() {
         let bytes = backup(&store());
-        let cuts = (0..200).chain((200..bytes.len()).step_by(9_973)).chain(bytes.len() - 60..bytes.len());
-        for cut in cuts {
+        let cuts = (200..bytes.len()).step_by(9_973).chain(bytes.len() - 60..bytes.len());
+        for cut in (0..200).chain(cuts.rev().step_by(stride())) {
             let expected = if cut == 0 { BackupError::NotABackup } else { BackupError::Truncated };
             assert_eq!(read(&bytes[..cut], 1 << 20), Err(expected), "{cut}");
         }
@@ -285,8 +290,8 @@ mod tests {
     #[test]
     fn any_altered_byte_is_detected() {
         let bytes = [backup(&store()), host_frame(b"secret", &host_files())].concat();
-        let places = (0..200).chain((200..bytes.len()).step_by(4_999)).chain(bytes.len() - 200..bytes.len());
-        for place in places {
+        let places = (200..bytes.len()).step_by(4_999).chain(bytes.len() - 200..bytes.len());
+        for place in (0..200).chain(places.rev().step_by(stride())) {
             let mut altered = bytes.clone();
             altered[place] ^= 1;
             assert!(read(&altered, 1 << 20).is_err(), "{place}");
