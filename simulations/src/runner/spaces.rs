@@ -33,7 +33,14 @@ impl Run<'_> {
         nodes.iter().copied().filter(|node| self.oracle.ledger.is_member(*node, space)).collect()
     }
 
-    /// Lets a node join each of its spaces that its store lacks.
+    /// Lets a node join each of its spaces that its store lacks, in one of three ways:
+    ///
+    /// - `LocalRequest::Join`, an ordinary join that a member must approve, unless the scenario sets `secret` and the
+    ///   space is the shared one. Only then does `host.copy`, the simulated `sync.json`, apply. The other two ways pass
+    ///   it on, so that the node also awaits a sync.
+    /// - `Command::Bootstrap`, if the node can approve its own join with the bootstrap secret. It needs no peer.
+    /// - `Command::Join` if it cannot, as for a reader or a writer of one prefix, which has a ticket with fewer rights.
+    ///   A member must approve the join.
     pub(super) fn rejoin(&mut self, node: usize) {
         let Some(reader) = self.world.node(node).reader() else { return };
         let own = self.oracle.ledger.spaces_of(node).map(|space| &self.spaces[space]);

@@ -3,6 +3,14 @@
 //!
 //! Overwriting resolves a conflict between concurrent values. Other conflicts, such as an edit inside a removed record,
 //! have no value to overwrite. They are resolved by a *settlement*, a note in the change's message (see `tag`).
+//!
+//! | Conflict at the pointer | Resolution |
+//! | --- | --- |
+//! | Concurrent changes each left a map with a different only key | `Settlement::Sequence` for each change |
+//! | The document was deleted concurrently with an edit (root only) | `Settlement::Document`, which keeps it |
+//! | A removed or replaced value has concurrent edits, which are *lost* | `Settlement::Discard` for each such value |
+//! | The visible value hides concurrent values, or a concurrent removal of its field | The value is written again |
+//! | Concurrent edits of a list or text clash | `Settlement::Sequence`, or a rewrite if the work limit was hit |
 
 use super::EditError;
 use super::steps::set;
@@ -13,6 +21,8 @@ use crate::document::read::Node;
 use crate::document::tag::Settlement;
 use crate::document::write::{Slot, Writer};
 
+/// Resolves the conflicts at `pointer`. A `value` of `None` keeps what is shown there, so a removed value stays
+/// removed. With `None`, it is an error if the pointer has neither a value nor lost edits.
 pub(super) fn write(
     writer: &mut Writer<'_, '_>,
     pointer: &Pointer,

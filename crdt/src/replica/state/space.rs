@@ -1,5 +1,13 @@
 //! The in-memory state of one space: its charter, sync items, counters and per-space components, and how they are
 //! loaded from the store. It also answers the queries that several components share, such as the state of the quota.
+//!
+//! A *marker* is an extra record in the charter that changes no right (`charter/markers.rs`). Three kinds matter here:
+//!
+//! - A *write-off* is an admin's declaration that an absent member is gone. It lapses if the member is heard again.
+//! - An *ephemeral secret* is a bootstrap secret (a ticket whose holder approves its own join) that is marked as being
+//!   for short-lived hosts. Such a host's *terms* are its join time and the absence after which nodes stop waiting for
+//!   it.
+//! - A revocation *from all spaces* has a marker that extends it to its issuer's other spaces.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,13 +64,18 @@ pub(crate) struct Space {
     pub(crate) key: GossipKey,
     pub(crate) review: Review,
     pub(crate) forks: Forks,
+    /// This charter's revocations from all spaces, and the members that this node refuses to sync with here because
+    /// another space has such a revocation.
     pub(crate) all_spaces: AllSpaces,
     pub(crate) freshness: Freshness,
+    /// The documents that are stale on this node because the quota refused their newer changes.
     pub(crate) kept_out: KeptOut,
     pub(crate) retention: Retention,
     pub(crate) topic: Topic,
     /// Shared with the requests that plan statements. An insertion copies it only while one of those runs.
     pub(crate) charter: Arc<Charter>,
+    /// The charter's recent fingerprints since the last removal. Most statements cause no heartbeat, so a member whose
+    /// last heartbeat has one of these is not reported as lacking statements.
     pub(crate) earlier_charters: EarlierCharters,
     pub(crate) items: Items,
     /// The failure detector.
@@ -264,6 +277,8 @@ impl Space {
         space.retention =
             Retention::load(store, space.index, &space.charter, now.monotonic, &mut space.faults)?;
         if space.retention.is_enabled() {
+            // A *dormant* document is deleted and pruned, but keeps its rows until every member knows that.
+            // `load_items` has read those rows too, and their pruned changes must stay out of anti-entropy.
             space.withdraw_dormant(store)?;
         }
         if space.charter.revision() > 0 || !space.forks.is_empty() {
@@ -436,7 +451,8 @@ impl Space {
         }
     }
 
-    /// Passes the charter's members to the failure detector.
+    /// Passes the charter's members to the failure detector, with their write-offs and terms. It omits *offline keys*,
+    /// which have rights but run no node: an admin key that is kept offline, or the key in a bootstrap secret.
     pub(crate) fn members_changed(&mut self, now: Now) {
         let members: Vec<AuthorKey> = self.charter.nodes().map(|member| member.key).collect();
         self.presence.set_members(now.monotonic, members);
@@ -454,7 +470,8 @@ impl Space {
         }
     }
 
-    /// Reads the write-offs, the ephemeral secrets and the revocations from all spaces.
+    /// Brings the state that derives from markers up to date with the charter: the failure detector's write-offs and
+    /// terms, and this space's revocations from all spaces. `all_spaces::update` derives the refused members later.
     pub(crate) fn read_markers(&mut self, now: Now) {
         self.presence.set_write_offs(self.charter.write_offs());
         self.all_spaces.read(&self.charter);
@@ -463,6 +480,7 @@ impl Space {
         }
     }
 
+    /// Tells the failure detector which members are ephemeral, and after how long an absence each counts as gone.
     fn apply_terms(&mut self, now: Now) {
         self.presence.set_all_terms(now, |key| self.ephemeral.terms(&self.charter, key));
     }

@@ -1,4 +1,12 @@
 //! A dry run of `readmit`, which restores hidden changes. It computes the resulting value on a copy of the document.
+//!
+//! The preview treats each kind of hidden change as `replica/authority/readmit.rs` does:
+//!
+//! - A *late* change is one that a removal did not accept. It is shown again once a visible change depends on it, so
+//!   the preview applies the original.
+//! - A *cut* change is on a forked actor's branch, at or after the fork, or depends on such a change. Nodes may hold
+//!   different branches, so the original must stay hidden (invariant 6). Its edit is written again as a new change.
+//! - An *overdue* edit needs history that was pruned or erased, so it is written again too.
 
 use std::collections::BTreeSet;
 
@@ -18,6 +26,7 @@ pub struct Preview {
 }
 
 /// Tries a readmission of changes from [`Reader::hidden`]. Where a cut change would open a conflict, its value is shown.
+/// With `is_forced`, an overdue edit overwrites values that its author had not seen; otherwise it stays hidden.
 ///
 /// # Errors
 /// [`ReadFault`].
@@ -48,7 +57,8 @@ pub fn preview_readmission(
     Ok(Preview { values: [before, value(&document)?], remaining: &selected - &done })
 }
 
-/// Builds the document with the selected late changes, and writes the selected cut ones again.
+/// Builds the document with the selected late changes, and writes the selected cut ones again. Adds the changes
+/// that it restores to `done`.
 fn with_quarantined(
     source: Source<'_>,
     hidden: &[Hidden],
@@ -76,6 +86,7 @@ fn with_quarantined(
         return Err(StoreError::Corrupt(format!("a change of {name:?} {}", poison.reason)));
     }
     done.extend(late);
+    // `document` is the result. `full` also gets the changes that stay hidden, to read each cut edit in its context.
     let mut document = full.without_size_limit();
     full.apply(&Vec::from_iter(
         left_out.iter().filter(|_| !cut.is_empty()).map(|change| change.bytes.as_slice()),

@@ -1,5 +1,9 @@
-//! The final check of `starling lab run`: evaluates the scenario's assertions, and summarises what happened to the
+//! The final check of `starling lab run`: reports on the scenario's assertions, and summarises what happened to the
 //! data.
+//!
+//! Two parties write in a lab: the user's command (`starling lab run FILE -- COMMAND`), and `Application`, whose tasks
+//! make the scenario's writes and watch the nodes. The *journal* records what those tasks wrote and saw, and evaluates
+//! the assertions. *Coverage* sets the faults and writes that took place beside those that the scenario declares.
 
 use jiff::Timestamp;
 use starling_api::ClientError;
@@ -38,6 +42,7 @@ pub(super) struct Origin {
     pub(super) changes: Vec<String>,
 }
 
+/// Stops `application` and judges the run. `contents` holds the final documents of each serving, unrevoked node.
 pub(super) async fn judge(
     lab: &Lab<'_>,
     application: Application,
@@ -45,9 +50,12 @@ pub(super) async fn judge(
     origin: &Origin,
 ) -> Result<Judgement, ClientError> {
     let scenario = &lab.loaded.scenario;
+    // The journal has evaluated the `always` assertions on each value that the tasks saw. This call evaluates all
+    // assertions on the final values, and `journal.finish` below turns the failures into violations.
     let mut journal = application.finish(contents).await?.journal;
     let names = Vec::from_iter(scenario.nodes().into_iter().map(|node| node.name));
-    // The command writes too, and only the history shows those writes.
+    // A failed assertion lists its document's writes. The user's command writes too, without the journal, so only the
+    // history shows those writes.
     if let Some(client) = contents.client() {
         for document in journal.failed_documents() {
             let changes = history(client, &document).await?.into_iter().rev();
@@ -57,6 +65,8 @@ pub(super) async fn judge(
         }
     }
     let nodes = names.into_iter().map(|name| NodeRecord { name, ..NodeRecord::default() }).collect();
+    // A fault has *fired* if it stopped a process or affected traffic. The schedule has recorded the first kind, and
+    // the proxies have counted the second.
     lab.schedule.borrow_mut().fired.extend(lab.nodes.borrow().fleet.network().counts().fired.keys());
     let (coverage, undecided) = lab.schedule.borrow_mut().judge(scenario, &lab.extensions);
     let record = RunRecord { nodes, undecided, ..RunRecord::default() };
