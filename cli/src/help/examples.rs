@@ -13,7 +13,7 @@ pub(super) const EXAMPLES: &[&str] = &[
     "compare",
     "compare shop-2",
     "compare config/web shop-2 shop-3",
-    "completions bash > ~/.local/share/bash-completion/completions/starling",
+    "completions bash > /etc/bash_completion.d/starling",
     "completions zsh > ~/.zfunc/_starling",
     "completions fish > ~/.config/fish/completions/starling.fish",
     "config show",
@@ -72,7 +72,7 @@ pub(super) const EXAMPLES: &[&str] = &[
     "man ~/.local/share/man/man1",
     "members --state away",
     r#"patch config/web '{"limits": {"cpu": 2}, "old": null}'"#,
-    r#"patch config/web '[{"op": "add", "path": "/hosts/-", "value": "web-3"}]'"#,
+    r#"patch config/web '[{"op":"add","path":"/hosts/-","value":"web-3"}]'"#,
     "peers add hub.example.org:4710",
     "peers block shop-2",
     "peers list",
@@ -143,8 +143,23 @@ pub(super) const EXAMPLES: &[&str] = &[
 /// The most examples in one help text.
 const SHOWN_MAX: usize = 5;
 
-/// The section with the examples that start with `path`, such as `"lab run "`.
+/// An example that is longer continues on another line, so that it can be pasted from a terminal of 80 columns.
+const COLUMNS: usize = 76;
+
+/// The examples that start with `path`, such as `"lab run "`.
+pub(super) fn of(path: &str) -> impl Iterator<Item = String> {
+    let own = EXAMPLES.iter().filter(move |line| format!("{line} ").starts_with(path));
+    own.take(SHOWN_MAX).map(|line| format!("starling {line}"))
+}
+
+/// The section of a help text with the examples that start with `path`.
 pub(super) fn section(path: &str) -> String {
-    let own = EXAMPLES.iter().filter(|line| format!("{line} ").starts_with(path)).take(SHOWN_MAX);
-    own.fold("Examples:".to_owned(), |text, line| format!("{text}\n  starling {line}"))
+    of(path).fold("Examples:".to_owned(), |text, line| format!("{text}\n  {}", folded(&line)))
+}
+
+fn folded(line: &str) -> String {
+    match line.get(..COLUMNS).and_then(|start| start.rfind(" --")) {
+        Some(at) => format!("{} \\\n       {}", &line[..at], &line[at..]),
+        None => line.to_owned(),
+    }
 }

@@ -22,21 +22,32 @@ pub(crate) fn for_terminal(root: Command, detail: Detail) -> Command {
     root.mut_args(|arg| compact(arg, detail)).mut_subcommands(|sub| arrange(sub, "", detail))
 }
 
-/// Appends the examples to the text of each command's manual page.
+/// Prepares the program's command for the manual pages, whose descriptions start as the help does.
 pub(crate) fn for_manual(root: Command) -> Command {
-    fn with_examples(command: Command, parent: &str) -> Command {
-        let path = format!("{parent}{} ", command.get_name());
-        let after =
-            paragraphs([command.get_after_help().map(ToString::to_string), Some(examples::section(&path))]);
-        command.after_help(after).mut_subcommands(|sub| with_examples(sub, &path))
-    }
-    root.mut_subcommands(|sub| with_examples(sub, ""))
+    root.mut_subcommands(|sub| describe(sub, ""))
+}
+
+fn describe(command: Command, parent: &str) -> Command {
+    let path = format!("{parent}{} ", command.get_name());
+    let summary = command.get_about().map(ToString::to_string);
+    // A manual page joins lines, so each example is a paragraph.
+    let examples = ["Examples:".to_owned()].into_iter().chain(examples::of(&path));
+    let parts = summary.into_iter().chain(examples).chain(details(&command)).chain(variables(&command));
+    let description = Vec::from_iter(parts).join("\n\n");
+    command
+        .long_about(description)
+        .mut_args(|arg| arg.hide_short_help(false))
+        .mut_subcommands(|sub| describe(sub, &path))
+}
+
+/// A command's description after its summary.
+fn details(command: &Command) -> Option<String> {
+    Some(command.get_long_about()?.to_string().split_once("\n\n")?.1.to_owned())
 }
 
 fn arrange(command: Command, parent: &str, detail: Detail) -> Command {
     let path = format!("{parent}{} ", command.get_name());
-    let long = command.get_long_about().filter(|_| detail == Detail::Full).map(ToString::to_string);
-    let details = long.and_then(|text| Some(text.split_once("\n\n")?.1.to_owned()));
+    let details = details(&command).filter(|_| detail == Detail::Full);
     let after = paragraphs([command.get_after_help().map(ToString::to_string), variables(&command)]);
     let command = if after.is_empty() { command } else { command.after_help(after) };
     command
@@ -104,6 +115,14 @@ mod tests {
             assert!(!help.contains("see a summary"), "clap has chosen its long layout:\n{help}");
             let second = help.split("\n\n").nth(1).unwrap_or_default();
             assert!(second.starts_with(&format!("Examples:\n  starling {}", path.trim_end())), "{help}");
+        }
+    }
+
+    #[test]
+    fn every_example_fits_80_columns() {
+        for path in paths(&command(), "") {
+            let section = examples::section(&path);
+            assert!(section.lines().all(|line| line.len() <= 80), "{section}");
         }
     }
 
