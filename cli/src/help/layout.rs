@@ -118,6 +118,22 @@ mod tests {
         }
     }
 
+    /// The compatibility test derives each option's variable from the rule in the help, so the rule must be true.
+    #[test]
+    fn the_rule_for_variables_holds_for_every_option() {
+        let root = command();
+        for path in paths(&root, "") {
+            let found = path.split_whitespace().try_fold(&root, |above, name| above.find_subcommand(name));
+            let own = found.expect("a command").get_arguments().filter(|arg| !arg.is_global_set());
+            let mut prefixes = Vec::from_iter(own.filter_map(|arg| {
+                let flag = arg.get_long()?.to_uppercase().replace('-', "_");
+                Some(arg.get_env().and_then(|variable| variable.to_str()?.strip_suffix(&flag)))
+            }));
+            prefixes.dedup();
+            assert!(matches!(prefixes[..], [] | [Some(_)]), "{path}: {prefixes:?}");
+        }
+    }
+
     #[test]
     fn every_example_fits_80_columns() {
         for path in paths(&command(), "") {
