@@ -87,13 +87,18 @@ impl Sandbox {
         self.open_log("operator")?.write_all(text.as_bytes())
     }
 
-    fn open_log(&self, name: &str) -> io::Result<File> {
+    pub(super) fn open_log(&self, name: &str) -> io::Result<File> {
         File::options().create(true).append(true).open(self.log(name))
+    }
+
+    /// A whole log, which is empty if nothing was logged.
+    pub(super) fn read_log(&self, name: &str) -> String {
+        fs::read_to_string(self.log(name)).unwrap_or_default()
     }
 
     /// The last lines of a node's log.
     pub(super) fn log_tail(&self, name: &str) -> String {
-        let log = fs::read_to_string(self.log(name)).unwrap_or_default();
+        let log = self.read_log(name);
         let lines: Vec<&str> = log.lines().collect();
         lines[lines.len().saturating_sub(3)..].join("; ")
     }

@@ -15,15 +15,13 @@ mod taking_back;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use tokio::time::sleep;
-
 pub(super) use self::partition::Stage;
 use super::Halt;
 use super::agreement::Agreement;
 use super::effects::Outcome;
 use super::followers::Followers;
 use super::model::{Atom, Content, Edit, Log, Place, Version};
-use super::reading::{self, DATA, Listing, POLL};
+use super::reading::{self, DATA, Listing};
 use super::secrets::SHARED;
 use super::site::Site;
 use super::writes::{Handle, Writer};
@@ -247,28 +245,13 @@ impl Documents {
                 record.log.observe(&mut record.versions[side], shown.as_ref());
             }
         }
-        if space == SHARED && agreement.partition.is_none() {
-            self.wait_for_followers(site, agreement, &hosts, &listing).await?;
+        if space == SHARED
+            && agreement.partition.is_none()
+            && let Some(followers) = &mut self.followers
+        {
+            followers.wait_for(site, agreement, &hosts, &listing.contents()).await?;
         }
         Ok(listing)
-    }
-
-    async fn wait_for_followers(
-        &mut self,
-        site: &Site<'_>,
-        agreement: &Agreement,
-        hosts: &[usize],
-        listing: &Listing,
-    ) -> Result<(), Halt> {
-        let Some(followers) = &mut self.followers else { return Ok(()) };
-        let since = agreement.now();
-        while let Some(finding) = followers.behind(site, hosts, &listing.contents())? {
-            if agreement.is_overdue(since) {
-                return Err(Halt::Violated(vec![finding]));
-            }
-            sleep(POLL).await;
-        }
-        Ok(())
     }
 
     /// Notes that the next command may delete a document.

@@ -209,7 +209,13 @@ impl<'a> Site<'a> {
             self.fleet.name(node),
             arguments.join(" ")
         ))?;
-        Ok(self.command(node).args(arguments).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?)
+        let log = self.sandbox.open_log(arguments[0])?;
+        Ok(self.command(node).args(arguments).stdout(Stdio::null()).stderr(log).spawn()?)
+    }
+
+    /// The standard error of the background commands with this name.
+    pub(super) fn background_log(&self, command: &str) -> String {
+        self.sandbox.read_log(command)
     }
 
     fn command(&self, node: usize) -> Command {
