@@ -131,8 +131,8 @@ fn dispatch(global: &Global, command: Command, definition: Definition, out: &mut
             runtime()?.block_on(commands::watch::run(global, args, out))
         }
         Command::Watch(args) => interruptible(commands::watch::run(global, args, out)),
-        // Handles interrupts itself, to stop its command.
         Command::Sql(args) => interruptible(commands::sql::run(global, args, out)),
+        // Handles interrupts itself, to stop its command.
         Command::Sync(args) => runtime()?.block_on(commands::sync::run(global, args)),
         // Handles interrupts itself, to remove its entry.
         Command::Register(args) => commands::register::run(global, args, &runtime()?),

@@ -144,6 +144,7 @@ impl From<ClientError> for Failure {
         let exit = error.exit_code();
         match error {
             ClientError::Refused(problem) => Self::from(*problem),
+            // TLS errors, such as an untrusted certificate, have the kind `InvalidData`.
             ClientError::Unreachable(attempts)
                 if attempts.iter().any(|attempt| attempt.error.kind() == io::ErrorKind::InvalidData) =>
             {

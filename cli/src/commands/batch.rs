@@ -234,6 +234,8 @@ impl Target<'_> {
         let send = async {
             let mut next = Some((first.origin, first.read.line));
             while let Some((origin, line)) = next.take() {
+                // Results arrive in the order of the lines, so the reader below pairs each with the next queued origin.
+                // A failed send means that the request has ended.
                 let line = (sent.send(origin).await.is_ok(), sender.send(&line).await.is_ok());
                 if line != (true, true) {
                     break;
@@ -331,6 +333,7 @@ const COMPLAINTS_MAX: usize = 50;
 /// Totals of the lines' results.
 #[derive(Default)]
 struct Tally {
+    /// The writes that `--confirm` waits for.
     own_writes: write::OwnWrites,
     unit: Unit,
     written: u64,

@@ -1,4 +1,7 @@
 //! Progress, output and exit code of the commands that undo, revert or compare many documents.
+//!
+//! A unit is an ID that all writes of one command carry, so that `starling undo` can take them back together. A place
+//! is a location in a document, named by a JSON pointer. The empty pointer names the whole document.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, IsTerminal, Write};
@@ -31,6 +34,7 @@ pub(crate) struct Report {
     first_failure: Option<Exit>,
     remarks: u64,
     printed: Printed,
+    /// The writes that `--confirm` waits for.
     pub(crate) own_writes: OwnWrites,
 }
 
@@ -80,6 +84,7 @@ impl Report {
 
     fn item(&mut self, item: &DocumentDiff, out: &mut Output) {
         let doc = &item.doc;
+        // The unit's ID is printed at the first write, because a command that writes nothing leaves no unit.
         if item.heads.is_some() && !std::mem::replace(&mut self.has_written, true) {
             self.unit.announce(out);
         }

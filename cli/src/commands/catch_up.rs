@@ -4,6 +4,9 @@
 //! `starling wait` shows only that others have this node's changes, and accepts an old heartbeat. A deployment must
 //! also know that they have no other changes. So this compares with each member, between two equal listings, until
 //! anti-entropy has removed the differences.
+//!
+//! Behind a load balancer, each request may reach another node. The listings and comparisons must all come from one, so
+//! a request is repeated if its answer names another store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -61,7 +64,8 @@ pub(crate) struct Agreement {
     /// The node whose documents are read: its key, and the ID of its store.
     own_key: Option<String>,
     store: Option<String>,
-    /// True once a comparison has shown that both belong to one node.
+    /// True once a comparison has succeeded. A node refuses to compare with itself, so the one that answered is taken
+    /// to have `own_key`. Until then, `store` may be that of another node, and can be replaced.
     is_pinned: bool,
 }
 
@@ -70,6 +74,7 @@ impl Agreement {
         self.select(|key| self.equal.contains(key))
     }
 
+    /// The members that are not known to hold `documents`, whether or not they have answered.
     pub(crate) fn not_asked(&self) -> Vec<Holder> {
         self.select(|key| !self.equal.contains(key))
     }
@@ -98,6 +103,7 @@ impl Agreement {
         has_count && quorum.confirm_from.iter().all(is_matched)
     }
 
+    /// A member that may have changes which this node lacks blocks the agreement, even if the quorum is met without it.
     fn is_reached(&self, quorum: &ConfirmArgs) -> bool {
         self.own_key.is_some()
             && !self.differing.values().any(|is_ahead| *is_ahead)
@@ -215,6 +221,7 @@ impl CatchUp<'_> {
             }
         };
         let is_selected = |doc: &String| doc.starts_with(self.prefix) && (self.selects)(doc);
+        // A run is a difference in one actor's changes to one document. One without a name may be selected too.
         let runs =
             Vec::from_iter(found.differences.iter().filter(|run| run.doc.as_ref().is_none_or(is_selected)));
         if runs.is_empty() && found.complete && found.charters_equal {
@@ -230,9 +237,12 @@ impl CatchUp<'_> {
         let own_key =
             members.iter().find(|member| member.state == MemberState::Own).map(|own| own.key.clone());
         state.own_key = state.own_key.take().or(own_key.clone());
+        // A written-off member is one that an admin has declared lost, so no answer is expected from it.
         members.retain(|member| Some(&member.key) != state.own_key.as_ref() && !is_written_off(member));
         for member in &mut members {
             let is_fresh = member.age_ms.is_some_and(|age| Duration::from_millis(age) < fresh_for);
+            // `in_sync` compares the member's last heartbeat with the node that sent this list. It counts only if the
+            // heartbeat arrived during this command, and that node is the one whose documents are read.
             member.in_sync.take_if(|_| !is_fresh || own_key != state.own_key);
         }
         let is_named = |member: &Member| {
@@ -252,6 +262,7 @@ impl CatchUp<'_> {
         }
         let is_unchanged = documents.as_ref() == Some(&state.documents);
         if !is_unchanged {
+            // The members that agreed count as possibly ahead (`true`) until the next round.
             state.differing.extend(std::mem::take(&mut state.equal).into_iter().map(|key| (key, true)));
             state.documents = documents.unwrap_or_default();
         }
@@ -289,6 +300,7 @@ impl CatchUp<'_> {
     }
 }
 
+/// Extracts the store's ID from a change feed position, which has the form `STORE-COMMIT`.
 fn store_of(position: &Position) -> String {
     position.0.split('-').next().unwrap_or_default().to_owned()
 }

@@ -82,6 +82,7 @@ pub(crate) async fn run(global: &Global, args: CompareArgs, out: &mut Output) ->
 /// The keys of the members that are alive. Those that are left out are named on stderr.
 async fn live_members(session: &Session, space: &str) -> Result<Vec<String>, Failure> {
     let mut members = session.client.expected_members(space).await?.items;
+    // A written-off member is one that an admin has declared lost, so it is not reported as absent.
     members.retain(|member| member.state != MemberState::Own && !health::is_written_off(member));
     let (alive, absent): (Vec<_>, Vec<_>) =
         members.into_iter().partition(|it| it.state == MemberState::Alive);
@@ -139,6 +140,7 @@ async fn doc_and_nodes(
     Ok((None, words))
 }
 
+/// Returns true if `text` is the member's name, or a prefix of its key with at least four digits.
 pub(super) fn answers_to(member: &Member, text: &str) -> bool {
     member.name == text || (text.len() >= 4 && member.key.starts_with(&text.to_ascii_lowercase()))
 }

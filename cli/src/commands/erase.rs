@@ -120,6 +120,7 @@ async fn submit((session, space): (&Session, &str), args: EraseArgs) -> Result<E
         request.dry_run = false;
         erasure = session.client.erase(space, &request).await?;
     }
+    // With an offline admin key, the node returns unsigned statements (drafts), which this process signs.
     if let Some(key) = key {
         let names = erasure.names.take().unwrap_or_default();
         erasure.applied =

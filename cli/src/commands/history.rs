@@ -102,6 +102,7 @@ pub(crate) struct Printer {
     left: u64,
     seen: u64,
     ended: bool,
+    /// The changes by removed members that their removal did not accept, but that stay because others built on them.
     late: LateChanges,
     pruned: Option<OldestVersion>,
 }

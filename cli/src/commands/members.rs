@@ -1,4 +1,7 @@
 //! `starling members`: lists the members of a space and their states.
+//!
+//! Two kinds of member in the state `left` are not expected back. One is gone if it has left the space, or was an
+//! ephemeral host that has ended. One is written off if an admin has declared it lost without revoking it.
 
 pub(super) mod health;
 pub(crate) mod overdue;
@@ -51,6 +54,7 @@ pub(crate) async fn run(global: &Global, args: MembersArgs, out: &mut Output) ->
     if out.is_json() {
         out.json(&list)?;
     } else if out.is_terminal() && !args.verbose {
+        // A gone member stays in the table if it has overdue edits, because they may exist nowhere else.
         let is_folded = |full: &mut FullMember| full.gone && full.overdue.is_none() && args.state.is_none();
         let gone = list.items.extract_if(.., is_folded).count();
         print_summary(&list.items, session.client.space(&space).await?.changes, out)?;
@@ -134,6 +138,7 @@ fn rights(FullMember { member, rights, .. }: &FullMember, out: &Output) -> Strin
     if rights.len() <= 1 {
         return describe(member.role, Vec::from_iter(member.prefix.as_deref()));
     }
+    // Rights are sorted strongest first. Every member can read, so a reader's right beside a stronger one is omitted.
     let groups = rights
         .chunk_by(|a, b| a.role == b.role)
         .filter(|group| group[0].role == member.role || group[0].role > Role::Reader);

@@ -1,4 +1,7 @@
 //! `starling space retention`: sets the retention policy, or shows it with the progress of pruning.
+//!
+//! With `--admin-key`, a request names that key as its `issuer`. The node then commits nothing and returns unsigned
+//! statements (drafts), which this process checks, signs and submits.
 
 use std::io;
 use std::time::Duration;
@@ -168,6 +171,7 @@ async fn set(
     request.allow_stale = args.admin.allow_stale;
     request.dry_run = args.admin.dry_run || !args.yes;
     let mut change = session.client.set_retention(space, &request).await?;
+    // There is no statement if the requested policy is already in force.
     if args.admin.dry_run || change.statement.is_none() {
         change.drafts = None;
         return Ok(change);

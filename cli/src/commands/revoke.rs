@@ -1,4 +1,8 @@
 //! `starling revoke`: removes members from a space. `starling invite close` shares its steps.
+//!
+//! The node plans the removal, first as a dry run if the user is to be asked. With `--admin-key`, it returns unsigned
+//! statements, which this process checks, signs and submits. A late change is one by a removed key that the removal did
+//! not accept.
 
 mod spaces;
 
@@ -128,7 +132,7 @@ pub(crate) async fn remove(
         Some(key) => Some(key.charter(&session, &space).await?),
         None => None,
     };
-    // A revocation drops the member's report.
+    // The members' counts of overdue edits are read first, because a revocation drops the member's report.
     let overdue = Overdue::load(&session, &space).await;
     let mut change = match session.client.revoke(&space, &request).await {
         // A node before 0.4.0 does not know the field.
@@ -145,6 +149,7 @@ pub(crate) async fn remove(
     };
     let overdue =
         overdue.warn(|member| change.members.iter().chain(&change.revoked).any(|it| it.key == member.key));
+    // An admin cannot revoke a more senior one, such as the founder. Writing it off declares it lost instead.
     for Holder { key, name } in &change.senior {
         note(&format!(
             "{name} is a more senior admin and stays; write it off with `{}`",

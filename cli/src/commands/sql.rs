@@ -69,6 +69,7 @@ pub(crate) async fn run(global: &Global, args: SqlArgs, out: &mut Output) -> Out
 
     let session = Session::open(global)?;
     let selection = Selection { prefix: args.prefix, filter: args.filter, entries: args.entries };
+    // A temporary database has no earlier rows to adopt (`false`), and the copy stops once it has caught up (`true`).
     let mut copy = Copy::open(&session, "sql", selection, Database::temporary()?, false).await?;
     copy.run(true).await?;
     if !args.entries && copy.may_omit_entries().await {

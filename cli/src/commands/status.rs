@@ -1,6 +1,10 @@
 //! `starling status`: shows whether a node and its spaces are healthy.
 //!
 //! A terminal gets the summary in `screen`. This file has the details, for `--verbose` and for pipes.
+//!
+//! A space's freshness says whether, and when, another member confirmed that this node's copy is current. The copy is
+//! assumed while the node takes itself for the fleet's first host. A hub is a host that is in most of this node's
+//! spaces. A leaf, which a metered node is too, connects only to hubs and does not track (follow) the other hosts.
 
 mod check;
 mod screen;

@@ -1,4 +1,9 @@
 //! `starling sync`: keeps files equal to the documents and entries under a prefix.
+//!
+//! A `Follower` delivers the node's complete state, then `Synced`, then each change. A `Mirror` keeps the values in
+//! memory, and a pass writes them to the files and runs the command. In a failover, the watch has reconnected to
+//! another node, which may be behind. The mirror then holds back that node's older versions, and reviews them
+//! periodically until the node has caught up or a time limit passes.
 
 mod access;
 mod files;
@@ -161,6 +166,7 @@ pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
         }
     };
     files.access = Access { mode: args.mode, owner: args.owner.unwrap_or_default() };
+    // This keeps a new node that has not synced with any member from replacing the files with its empty state.
     let follower = match files.position() {
         Some(position) => follower.replacing(position).await?,
         None => follower,

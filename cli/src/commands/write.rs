@@ -83,6 +83,9 @@ impl Write {
                  to record a value anyway",
             );
         }
+        // This limits the wait to this write, so that older overdue edits do not fail it. The new change is known only
+        // if it is the sole head; several heads are joined by commas. A node behind a load balancer first waits for
+        // `heads`.
         let mut own = WaitQuery::default();
         own.since = Some(written.position.to_string());
         own.change = Some(written.heads.to_string()).filter(|heads| written.changed && !heads.contains(','));

@@ -34,6 +34,7 @@ pub(super) fn records(
     };
     let rows = Some(header.end);
     let doubts = if header_line.is_some() { Doubts::AreData } else { Doubts::AreReported };
+    // In a file from `starling export`, column 0 has the document's name and is no field.
     let first_field = usize::from(header.is_export(&text));
     Ok(Box::new(Table { text, header, first_field, rows, doubts, origin }))
 }
@@ -66,6 +67,7 @@ impl Iterator for Table {
             let origin = self.origin.at(row.line);
             let header = &self.header.row;
             let is_repeat = row.has_titles_of(header);
+            // A row of width 0 is blank. In a table of one column, a repeat of the header could be data.
             if row.flaw.is_none() && (row.width() == 0 || is_repeat && header.width() > 1) {
                 continue;
             }

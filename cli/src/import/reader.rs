@@ -1,6 +1,7 @@
 //! The parsing pipeline of `starling import`: reads each file in its format, splits it into records and names them.
 //!
-//! A record is one document to write.
+//! A record is one document to write. A part is a record's JSON text before it is parsed. Its spellings are the same
+//! text with each number as a string, exactly as the file wrote it, so that a name such as `1.50` survives.
 
 use std::iter::once;
 
@@ -203,6 +204,7 @@ impl Reader {
 
     /// Returns the document name and content of a record.
     fn name(&self, source: &Source, mut record: Value, written: &str) -> Result<(String, Value), String> {
+        // `starling export` writes lines with exactly three members: `op`, `doc` and `value`.
         let is_export_line = source.format == FileFormat::Ndjson
             && record["op"] == "put"
             && record["value"].is_object()

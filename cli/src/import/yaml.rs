@@ -96,7 +96,8 @@ struct Converter<'a> {
     anchors: HashMap<usize, Anchored>,
     copied: usize,
     depth: usize,
-    /// The deepest level at which a record may start.
+    /// The deepest level at which a record, the value of one imported document, may start: 0 for a whole file, 1 for
+    /// the items or members of the root, and 2 for the `items` of a Kubernetes `List`.
     record_depth: usize,
     /// Values in the current record, aliases not expanded.
     values: usize,

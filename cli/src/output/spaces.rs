@@ -31,7 +31,9 @@ pub(crate) enum Layout {
 pub(super) struct Sink {
     stdout: BufWriter<Stdout>,
     prefix: String,
+    /// True in the middle of a line, whose prefix is already written.
     is_in_line: bool,
+    /// The JSON output of the current space, which `leave_space` labels and prints.
     held: Option<Vec<u8>>,
 }
 
@@ -74,6 +76,7 @@ pub(super) struct Spaces {
     current: Option<(SpaceLabel, Layout)>,
     items: usize,
     header: Vec<String>,
+    /// The columns that may be dropped if the table is too wide for the terminal.
     spare: Vec<String>,
     rows: Vec<Vec<String>>,
 }

@@ -197,12 +197,14 @@ fn hosts(spaces: &[(&Space, MemberList)]) -> Vec<Check> {
     let mut all = Vec::from_iter(
         spaces.iter().flat_map(|(space, list)| others(list).map(move |member| (*space, member))),
     );
+    // Of a host's entries, the one with the best state is kept, and among those one that is out of sync.
     all.sort_by_key(|(_, member)| (&member.name, &member.key, member.state, member.in_sync != Some(false)));
     all.dedup_by_key(|(_, member)| member.key.clone());
     let items = all.iter().map(|(_, member)| (*member).clone()).collect();
     let mut checks = check_members(&counted(spaces.len() as u64, "space"), &MemberList { items });
     let apart =
         all.iter().find(|(_, member)| member.state == MemberState::Alive && member.in_sync == Some(false));
+    // The warning about members that are out of sync comes last. With several spaces, its command must name one.
     if let Some((check, (space, member))) = checks.last_mut().zip(apart) {
         check.command = Some(format!("starling compare {:.12} --space {:.12}", member.key, space.id));
     }
@@ -221,6 +223,7 @@ fn check_members(place: &str, list: &MemberList) -> Vec<Check> {
     for (state, words) in
         [(MemberState::Away, "away"), (MemberState::Suspect, "suspect"), (MemberState::Left, "shut down")]
     {
+        // A written-off member is one that an admin has declared lost, so its absence is expected.
         let absent = others(list).filter(|member| member.state == state && !is_written_off(member));
         let named = named(absent.map(|member| match member.since_ms {
             Some(since) => format!("{} for {}", member.name, age(since)),
@@ -309,6 +312,8 @@ pub(super) fn unconnected(spaces: &[(&Space, MemberList)], peers: &PeerList) -> 
 }
 
 /// Reports the node's own failed dials, in place of probes that could not pass its proxy.
+/// `silent` is the severity of an unreachable address. It is `Failed` if no peer is connected, and only then are
+/// addresses other than seeds reported.
 pub(super) fn dials_through_proxy(network: &Network, silent: State) -> Vec<Check> {
     let proxy = network.proxy.as_deref().unwrap_or_default();
     let note = format!(

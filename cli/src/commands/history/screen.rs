@@ -42,6 +42,7 @@ struct Listing {
 #[derive(Default)]
 struct Marks {
     concurrent: BTreeSet<String>,
+    /// The branch lines that `--graph` draws around each change.
     rows: BTreeMap<String, Row>,
     /// The places at which an open conflict hides the change's value.
     lost: BTreeMap<String, Vec<String>>,
@@ -91,6 +92,7 @@ async fn read(reader: &Reader, args: &HistoryArgs) -> Result<Listing, Failure> {
             // The sort is stable, so a document's changes within one second stay in causal order.
             listing.changes.sort_by_cached_key(|change| Reverse(time(change)));
             listing.changes.truncate(wanted);
+            // A change that is older than all those kept cannot enter the listing, so later pages omit it.
             if is_full && query.per_document.is_some() {
                 query.since = listing.changes.last().and_then(time).map(|time| time.to_string());
             }
@@ -159,6 +161,7 @@ async fn surrounding(
 ) -> Result<Vec<AnnotatedChange>, Failure> {
     let mut changes = Vec::new();
     let mut query = ChangesQuery::default();
+    // These are the heads and dependencies that are not read yet. With at most one left, all branches have joined.
     let mut unread = BTreeSet::from_iter(heads);
     let mut further = 0;
     loop {
@@ -168,6 +171,7 @@ async fn surrounding(
             further += usize::from(listed.is_empty());
             listed.remove(change.item.writer.change.as_str());
             unread.remove(&change.item.writer.change);
+            // An annotated deletion depends on an unlisted change that holds the annotation. `follows` skips that one.
             unread.extend(
                 if change.follows.is_empty() { &change.item.rests_on } else { &change.follows }.clone(),
             );

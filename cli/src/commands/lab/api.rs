@@ -1,6 +1,8 @@
 //! The web page and HTTP API that control the test fleet of `starling lab`.
 //!
 //! The API injects faults, and reads and writes documents. It runs no commands.
+//!
+//! Every URL path starts with a secret, which the server checks and removes before a request arrives here.
 
 use std::time::Duration;
 

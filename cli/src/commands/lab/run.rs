@@ -59,6 +59,7 @@ pub(super) fn run(dir: Option<&Path>, args: &RunArgs) -> Outcome {
     std::process::exit(code)
 }
 
+/// Locks a lab's directory. The lab publishes its URL there, so that other `starling lab` commands can find it.
 fn claim(path: &Path) -> Result<(Directory, Claim), Failure> {
     let directory = Directory::choose(Some(path))?;
     let claim = directory.claim()?;
@@ -160,6 +161,7 @@ fn command(words: &[OsString]) -> Command {
 struct Job {
     child: Child,
     group: Option<Pid>,
+    /// A process in the group that ends the group if this process dies, even by SIGKILL.
     reaper: Option<Child>,
 }
 

@@ -39,8 +39,10 @@ pub(crate) struct AdminKey(pub(super) Identity);
 /// The change that the user requested. The node may be compromised, so nothing else is signed.
 #[derive(Clone, Copy)]
 pub(crate) enum Intent<'a> {
+    /// The keys that may be revoked and the invites that may be closed.
     Remove(&'a Removable),
     Grant(&'a Grant),
+    /// The dismissal of a warning by `starling dismiss`, which is recorded in `Frontier` statements.
     Dismiss,
     /// The ID of the prune.
     AcceptPrune(&'a str),
@@ -189,11 +191,15 @@ impl Intent<'_> {
             }
     }
 
+    /// Returns true if the request permits this statement.
     fn covers(self, statement: &VerifiedStatement) -> bool {
         match (self, statement.kind()) {
+            // The signing key may revoke itself only if the user named each member unambiguously.
             (Self::Remove(allowed), StatementKind::Revoke(revoke)) => {
                 (revoke.member != statement.issuer || allowed.is_by_name) && allowed.permits(revoke)
             }
+            // A `Frontier` lists the changes that a removal or erasure accepts. An `AcceptBaseline` keeps a baseline
+            // valid after its signer stops being a keeper. `is_complete` checks the extent of an erasure.
             (Self::Remove(_) | Self::Dismiss | Self::Erase(..), StatementKind::Frontier(_))
             | (Self::Remove(_) | Self::Retention(_), StatementKind::AcceptBaseline(_))
             | (Self::Erase(..), StatementKind::Erasure(_)) => true,

@@ -257,6 +257,7 @@ async fn rotate_in_one(global: &Global, args: &RotateAdminArgs, out: &mut Output
             .because("the fleet would never hear of the rotation")
             .next("use the node of a current member"));
     }
+    // Exactly one of `--out` and `--to` is given. If its key has already replaced the old one, this is a repeated run.
     let file = String::from_iter(args.out.iter().chain(&args.to).map(|path| path.display().to_string()));
     if let Ok(AdminKey(new)) = AdminKey::load(file.as_ref()) {
         let charter = old.charter(&session, &space).await?;
@@ -266,6 +267,7 @@ async fn rotate_in_one(global: &Global, args: &RotateAdminArgs, out: &mut Output
         }
     }
     if !args.allow_stale {
+        // The result is not needed: the request makes the node sync with its connected members.
         session.client.export_checked_charter(&space).await?;
     }
     let export = export_current(
@@ -286,6 +288,8 @@ async fn rotate_in_one(global: &Global, args: &RotateAdminArgs, out: &mut Output
         return Err(Failure::usage("--to and --admin-key are the same key").next("pass the new key to --to"));
     }
     let mut issuer = Issuer::from_export(&export, &old.0)?;
+    // A node's key may have signed changes, which the succession must accept. Only the node can list them, so it
+    // prepares the unsigned statements (drafts).
     let is_of_node = issuer.charter().is_admin(old.0.key()) && !issuer.charter().is_offline_key(old.0.key());
     let closed = if is_of_node {
         issuer.rotate_with(&new, succession(&session, &space, &old, &new).await?)

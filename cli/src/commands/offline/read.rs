@@ -1,6 +1,7 @@
 //! The queries of `status`, `get`, `ls`, `export` and similar commands on a stopped node's store.
 //!
-//! They return the same types as the API.
+//! They return the same types as the API. Reading a document also yields its `poison`: the changes that were rejected
+//! and left out when it was built.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -87,6 +88,7 @@ impl StoppedSpace {
         Inspector::new(&self.node.reader, self.space, BTreeMap::new())
     }
 
+    /// Returns the changes by removed members that their removal did not accept.
     pub(crate) fn late_changes(&self, query: &LateQuery) -> Option<LateChanges> {
         read::late_changes(&self.node.reader, self.space, query).ok()
     }
@@ -131,6 +133,7 @@ impl StoppedSpace {
     /// Reads a document's value for an export.
     pub(crate) fn export_value(&self, name: &str) -> Result<Value, Failure> {
         let name = document_name(name)?;
+        // The last argument accepts the first result, because the current value needs no older history.
         let seen =
             self.node.reader.recent(self.space, &name, |view, _| view.document().read(None, None), |_| true);
         let (value, poison) = seen.map_err(ServiceError::from)?;

@@ -65,6 +65,7 @@ pub(crate) fn run(global: &Global, args: &RotateArgs) -> Result<(), Failure> {
     let old = identity::load(&directory).map_err(id::refused)?.ok_or_else(id::gone)?;
     let unfinished = identity::load_file(next.clone()).map_err(id::refused)?;
     let new = unfinished.map_or_else(identity::generate, Ok).map_err(id::refused)?;
+    // No document is built, so the reader gets a cache of 0 bytes.
     let (batch, notes) = successions(&directory, &Reader::new(store.reader(), 0), &old, new.key(), args)?;
     let failed = |error: io::Error| {
         Failure::failed("cannot write the new key").caused_by(&error).next("fix the cause and run this again")
@@ -92,6 +93,7 @@ fn successions(
         let space = reader.space(id).map_err(ServiceError::from)?;
         let planner = Planner::new(reader.store(), &space, old.key(), now).map_err(stopped::damaged)?;
         let charter = planner.charter();
+        // If the new key is a member instead, an interrupted run has already committed this succession.
         if !charter.is_member(old.key()) {
             notes.extend(
                 (!charter.is_member(new))
@@ -110,6 +112,7 @@ fn successions(
         let plan = planner.rotate(new).map_err(ServiceError::from)?;
         notes.extend(plan.closed.iter().map(|invite| format!("{name}: invite {invite:.12} no longer works")));
         let mut rotated = charter.clone();
+        // Drafts are unsigned statements. Adding each to a copy of the charter checks its limits before the commit.
         for draft in plan.drafts {
             let statement =
                 draft.sign(old).map_err(|error| Failure::failed("cannot sign").caused_by(&error))?;
@@ -136,6 +139,7 @@ fn stale(space: &str, why: &str) -> Failure {
 
 /// The members that were live and on an older release when the node stopped.
 fn outdated(store: &dyn StoreRead, index: SpaceIndex, charter: &Charter) -> Vec<String> {
+    // A sighting is the stored state of a member, with its last heartbeat.
     let name_if_outdated = |key| {
         let seen: SightingRecord =
             record(&store.value(Table::Sightings, &index.sighting(key)).ok()??, "sighting").ok()?;

@@ -116,18 +116,20 @@ pub(super) async fn run(
     let session = Session::open(global)?;
     let memberships = Memberships::load(&session).await?;
     let named_in = matching.as_ref().unwrap_or(&memberships.spaces);
-    // The node also knows the members that a space has already revoked.
+    // This dry run only resolves names. The node also knows former names, and members that a space has already revoked.
     let mut request = Revoke::default();
     request.issuer = args.removal.key.load()?.map(|key| key.public());
     request.dry_run = true;
     request.allow_stale = args.removal.allow_stale;
     request.force = true;
     let hosts = match global.space.as_ref().filter(|_| matching.is_none() && !args.members.is_empty()) {
+        // With `--all-spaces` and one selected space, the names are resolved in that space.
         Some(space) => {
             request.members.clone_from(&args.members);
             session.client.revoke(space, &request).await?.members
         }
         None => {
+            // A name that is unique among the current members may still be ambiguous to the node.
             for space in named_in {
                 request.members = args
                     .members
@@ -180,6 +182,7 @@ pub(super) async fn run(
     .await;
     memberships.name_others(&spaces.iter().map(|space| space.id.as_str()).collect(), &hosts);
     if outcome.is_ok() && !args.removal.dry_run && !spaces.is_empty() {
+        // The argument says that members were revoked, which adds the advice about their API tokens.
         advise(true);
     }
     outcome

@@ -1,6 +1,11 @@
 //! Replicates the documents under a prefix into SQLite, for `starling sql` and `starling sync --sqlite`.
 //!
 //! It follows the node's change feed and applies each change to a [`Database`].
+//!
+//! Unless it can resume, the feed starts with an initial state: all selected documents, followed by `Synced`. The
+//! database collects that state apart from the visible rows, which is called loading. If it comes from another node
+//! than those rows, `Failover` holds back each change that could take a row back in time. It is switching while that
+//! state arrives, and afterwards reviews the held changes until the node has caught up or a time limit passes.
 
 use std::pin::pin;
 use std::time::{Duration, Instant};
@@ -97,6 +102,7 @@ impl<'a> Copy<'a> {
         query.filter = self.selection.filter.clone();
         query.initial = true;
         query.since = self.database.position()?;
+        // This keeps a new node that has not synced with any member from replacing the rows with its empty state.
         query.replaces = self.database.complete_at()?;
         query.entries = self.selection.entries;
         let session = self.session;
@@ -196,6 +202,7 @@ impl<'a> Copy<'a> {
         let mut absent = self.database.not_loaded()?;
         self.failover.held().for_each(|key| _ = absent.remove(key));
         for key in absent {
+            // For a pattern, the row's column `space` (`key.0`) identifies the space. `key.1` is the document's name.
             let space = if self.space_name.is_some() { &self.space } else { &key.0 };
             let change = absence(space, key.1.clone());
             self.admit(key, change).await?;
@@ -313,6 +320,7 @@ impl<'a> Copy<'a> {
         let mut query = FeedQuery::default();
         query.since = self.database.position()?;
         query.prefix = Some(self.selection.prefix.clone());
+        // Only the store that the rows come from accepts a watch from their position.
         if left.is_empty() || client.follow(&self.space, query).await.is_err() {
             return Ok(false);
         }

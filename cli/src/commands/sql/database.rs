@@ -2,6 +2,9 @@
 //!
 //! A full load is collected in `starling_load`, and reaches `docs` in one transaction once it is complete. Readers
 //! therefore never see a part of it. Every transaction also stores the change feed position of its rows.
+//!
+//! In a failover, the rows are loaded again from another node, which may be behind. To detect that, `starling_deleted`
+//! keeps the heads of recent deletions. `starling_sync` holds the settings, such as the position and the node's key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -116,6 +119,8 @@ impl Database {
         if has_table("starling_sync")? {
             database.committed = database.complete_at()?;
         }
+        // After an unclean exit, SQLite may have applied a leftover WAL to a restored backup, which then has old rows
+        // and a new position.
         database.is_trusted = was_closed;
         database.connection.busy_timeout(BUSY_TIME_MAX)?;
         Ok(database)
@@ -191,6 +196,7 @@ impl Database {
                 "DELETE FROM starling_deleted; DELETE FROM starling_sync WHERE key = 'node'",
             )?;
         } else if is_old {
+            // An empty key marks rows from an unknown node, so the next load counts as a failover.
             self.set("node", "")?;
         }
         let can_resume = self.is_trusted && !is_old && (has_docs || has_load) && self.position()?.is_some();

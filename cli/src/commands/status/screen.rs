@@ -45,6 +45,7 @@ struct Section {
 struct Row {
     health: Health,
     name: String,
+    /// The state, and a detail such as the round-trip time.
     cells: [String; 2],
 }
 
@@ -119,6 +120,7 @@ fn space_section(
     mut members: Vec<Member>,
     conflicts: Option<String>,
 ) -> Section {
+    // A written-off member is one that an admin has declared lost, so its absence is no finding.
     members.retain(|member| !health::is_written_off(member));
     let total = members.len();
     members.retain(|member| member.state != MemberState::Own && follows(full, member.state));
@@ -223,6 +225,7 @@ async fn read_fleet(client: &Client, full: &FullStatus) -> Section {
     let spaces = &full.status.spaces;
     let hosts = Vec::from_iter(full.hosts.iter().filter(|host| follows(full, host.state)));
     // An older node lacks this route.
+    // Each site is the summary of one space.
     let sites = client.fleet().await.map(|fleet| fleet.sites).unwrap_or_default();
     let states = Vec::from_iter(hosts.iter().map(|host| host.state));
     let mut findings = Vec::from_iter(absences(&states, hosts.len() + 1, "host"));

@@ -2,6 +2,9 @@
 //!
 //! A record in that directory lists the files and directories that the sync made, and nothing else is ever replaced or
 //! removed. A path is recorded before it is created, so a crash leaves no orphan. Links are never followed.
+//!
+//! The record also says whether the files are announced, which means that the `--exec` command has succeeded since they
+//! last changed. Its versions are the heads of their documents, by which a node that is behind is detected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, TryLockError};
@@ -103,6 +106,7 @@ impl Files {
         let directory =
             path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let files = Self::open(directory, format!(".{name}{RECORD_SUFFIX}"), existing)?;
+        // Only the error matters: something that is in the file's way is reported at the start.
         files.is_outdated(name, Some("")).map_err(|error| unusable(path, &error))?;
         Ok((files.with_source(path, source)?, name.to_owned()))
     }
@@ -141,6 +145,7 @@ impl Files {
 
     /// A position in the store that the files come from, if there are any. An unknown store counts as another one.
     pub(super) fn position(&self) -> Option<String> {
+        // A position has the form `STORE-COMMIT`. An ID of zeros stands for the unknown store.
         self.made().next().map(|_| self.record.position.clone().unwrap_or_else(|| format!("{:032}-0", 0)))
     }
 
@@ -209,6 +214,7 @@ impl Files {
             let is_done = done.map_err(|error| failed(path, error)).is_ok();
             changed += u64::from(is_done);
             removed += u64::from(is_done && text.is_none());
+            // A file that could not be created leaves the record, or the sync would own whatever appears there later.
             if text.is_some() && self.kind(path).is_ok_and(|kind| kind.is_none()) {
                 record.files.remove(path);
             }

@@ -1,6 +1,10 @@
 //! The in-memory copy of the values that `starling sync` follows, from which it generates its files.
 //!
 //! The output is one JSON file for each name under the prefix, or one file rendered from a template.
+//!
+//! A watch starts with an initial state, which has every current value. If that comes from another node than the files
+//! do, `Failover` is switching: it holds back each change that could take a file back in time, until a review finds
+//! that the node has caught up or a time limit has passed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -37,6 +41,7 @@ pub(super) struct Mirror {
     dirty: BTreeSet<String>,
     /// True until the files of an earlier state have been removed.
     has_leftovers: bool,
+    /// The heads of each document and recent deletion. Unlike `values`, they are saved for the next run.
     versions: Versions,
     pub(super) failover: Failover<String>,
     /// The names that are gone unless the initial state sends them again.
@@ -155,6 +160,7 @@ impl Mirror {
         Ok(())
     }
 
+    /// Returns the contents of the files for these names, by path. `None` removes a file.
     fn wanted<'a>(&self, names: impl IntoIterator<Item = &'a String>) -> Wanted {
         let mut wanted = Wanted::new();
         if self.has_leftovers {

@@ -49,10 +49,12 @@ struct Done {
 /// The event loop's state.
 struct Work<'a> {
     queue: Queue,
+    /// The change feed position that `--resume` keeps in a file.
     place: Option<SavedPosition>,
     out: &'a mut Output,
     bounds: Bounds,
-    /// The watched space, if the command also runs for the `synced` marker.
+    /// The watched space, if the command also runs for the `synced` marker. That event ends the documents of
+    /// `--initial`, and is queued as a change without a name.
     marker_space: Option<String>,
 }
 

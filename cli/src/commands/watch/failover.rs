@@ -4,6 +4,9 @@
 //! Where the new node's version differs from the copy's, its change is held back until it includes the copy's heads.
 //! Other documents are not delayed. Heads can vanish for good, through a lost disk, pruning or erasure, so the wait is
 //! limited. A node that was restored keeps its key, and is followed at once. So is one whose fleet was started anew.
+//!
+//! The caller passes each change through `admit`. It calls `review` once the new node has sent its initial state, which
+//! has all its current documents, and again at each `review_at`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -26,6 +29,7 @@ pub(crate) const DELETIONS_MAX: usize = 10_000;
 /// `Key` identifies a document in the copy.
 pub(crate) struct Failover<Key> {
     filter: Option<String>,
+    /// The key of the node that is followed. It is `None` or empty if that is unknown.
     node: Option<String>,
     /// The node before it, until the first review.
     previous: Option<String>,
@@ -84,6 +88,7 @@ impl<Key: Ord + Clone> Failover<Key> {
     /// Returns the change unless it is held back. `shown` are the copy's heads for the document or its deletion.
     pub(crate) fn admit(&mut self, key: &Key, shown: Option<Heads>, change: Change) -> Option<Change> {
         let held = self.held.remove(key).map(|(heads, _)| heads);
+        // A further change to a held document may be the one that catches up, so the next review comes soon.
         if held.is_some() && !self.is_switching {
             self.review_at = self.review_at.min(Instant::now() + RECONNECT.first());
         }
@@ -117,6 +122,7 @@ impl<Key: Ord + Clone> Failover<Key> {
                 // A deletion keeps its heads, for the next failover.
                 Ok(Some(heads)) if change.deleted => heads,
                 Ok(Some(_)) => change.heads.clone(),
+                // The node is unavailable, so the remaining changes wait for the next review.
                 Err(error) if error.is_transient() || error.problem().is_none() => break,
                 _ if is_late => {
                     given_up += 1;

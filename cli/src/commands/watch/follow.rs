@@ -2,6 +2,9 @@
 //!
 //! Delivery is at least once: no change is missed while the node keeps the same store. Each disconnect and reconnect is
 //! logged once. If the store was replaced, the follower reports this and can send every document again.
+//!
+//! A position has the form `STORE-COMMIT`, and is valid only in that store. A watch may begin with an initial state:
+//! all current documents, followed by the marker `Synced`.
 
 use starling_api::client::{ClientError, Watch};
 use starling_api::feed::{Change, FeedQuery, Update};
@@ -65,6 +68,7 @@ impl<'session> Feed<'session> {
     /// Starts the watch. Waits for a node behind a proxy, and fails without retrying if nothing answers.
     pub(crate) async fn open(mut self) -> Result<Follower<'session>, Failure> {
         let mut has_started_over = false;
+        // The node holds the marker back until its own first sync. This asks it to name the spaces that it waits for.
         self.query.waiting = self.query.initial;
         let watch = past_proxy(self.command, async || match self.watch(self.query.clone()).await {
             Err(error) if self.other_store == OtherStore::ResendAll && is_of_another_store(&error) => {
@@ -174,6 +178,8 @@ impl Follower<'_> {
                 }
                 Ok(_) => {}
                 Err(error) => {
+                    // The consumer has a complete state. `replaces` keeps a new node that has not synced with any
+                    // member from declaring its own state complete.
                     if has_data && !marker_due {
                         self.feed.query.replaces = self.watch.position().map(ToString::to_string);
                     }

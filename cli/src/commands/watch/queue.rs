@@ -85,6 +85,7 @@ impl Entry {
 pub(super) struct Queue {
     bounds: Bounds,
     documents: BTreeMap<String, Entry>,
+    /// The positions that are not released yet, each with the number of changes that were pushed before it.
     marks: VecDeque<(u64, Position)>,
     pushed: u64,
     running: usize,
@@ -138,6 +139,7 @@ impl Queue {
             return None;
         }
         let first = self.documents.values().filter_map(Entry::oldest).min();
+        // The empty key is the `synced` marker's. It may start only when it is the oldest work.
         let ready = self.documents.iter_mut().filter_map(|(key, entry)| {
             Some((entry.ready(now).filter(|oldest| !key.is_empty() || Some(*oldest) == first)?, entry))
         });

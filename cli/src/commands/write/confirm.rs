@@ -1,4 +1,7 @@
 //! `--confirm` and `--confirm-from`: waits for other nodes to confirm a write, and reports those that did not.
+//!
+//! A holder is a node that is known to have the data. The argument `own` identifies the command's own writes, so that
+//! older overdue edits do not fail the wait.
 
 use std::io::{self, IsTerminal as _};
 use std::time::{Duration, Instant};
@@ -189,6 +192,7 @@ pub(super) fn judge(confirmed: &Confirmed) -> Result<(), Failure> {
     };
     let what = format!("written locally, but confirmed by {} of {asked} other nodes", confirmed.count);
     if let Some(problem) = &confirmed.problem {
+        // This code means that the wait met overdue edits, which do not replicate.
         if problem.code == Code::OnlyCopy {
             return Err(undelivered("written locally, but not delivered", problem));
         }

@@ -2,6 +2,9 @@
 //!
 //! The header is the first row with the key column, which `--key-field` names. Rows above it are skipped with a
 //! warning. If they look like a part of the table, the key may be a cell of its data, so the file is refused.
+//!
+//! A row's `titles` are its cells that are not blank, and its `width` counts the columns up to the last of those. A row
+//! that is itself called a title is a caption above the table.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -90,6 +93,7 @@ impl Header {
             let titles = row.titles().map(str::to_lowercase).collect();
             Some(Self { row, key_column, end, above: Vec::new(), titles, renamed: BTreeMap::new() })
         });
+        // A row with several names is preferred, then the earliest, then the separator that yields the most names.
         candidates.min_by_key(|header| {
             let named = header.row.titles().count();
             (named == 1, header.row.line, Reverse(named))

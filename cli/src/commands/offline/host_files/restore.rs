@@ -1,6 +1,9 @@
 //! Restores a host's configuration, its tokens and the files that its settings name, for `starling restore`.
 //!
 //! It also reports what the restored host still needs.
+//!
+//! Each file in a backup has a `name`, its path within the restored data directory, and an `origin`, its path on the
+//! original host. If a setting names a directory, all files in it carry that `setting`.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};
@@ -129,6 +132,8 @@ impl Restored {
             let depth = Path::new(&file.origin).strip_prefix(&needed.path).ok()?.components().count();
             Path::new(&file.name).ancestors().nth(depth)
         });
+        // If the setting names another path than on the original host, its first file stands for the copy, unless the
+        // files were restored to that very path.
         let is_in_place = copies.clone().any(|file| directory.join(&file.name).starts_with(&needed.path));
         let copy = exact.or_else(|| copies.next().filter(|_| !is_in_place).map(|file| Path::new(&file.name)));
         let copy = copy.map(|name| directory.join(name));
