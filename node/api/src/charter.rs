@@ -1,6 +1,9 @@
 //! Request and response types for a space's membership log (its *charter*): revocations, grants and invites.
 //!
 //! These types can gain fields. Build one from `default()` and set what you need.
+//!
+//! An admin is *senior* to another if fewer grants separate it from a founder, and a junior admin cannot revoke it. A
+//! member *stalls* if its release is too old to understand a new statement, and catches up once it is upgraded.
 
 use serde::{Deserialize, Serialize};
 

@@ -62,8 +62,11 @@ const WAIT_TIME_EXTRA: Duration = Duration::from_secs(10);
 /// A client for one node. It is cheap to create and connects on its first request. A clone has its own connections.
 #[derive(Clone)]
 pub struct Client {
+    /// Records each `set` even if it repeats the node's value, so that it conflicts with concurrent writes.
     always_sets: bool,
+    /// Makes a splice or JSON Patch count once if another writer concurrently makes an equal one.
     declarative_edits: bool,
+    /// The message of each write, and the ID under which the writes can be undone together.
     annotation: Option<Box<AnnotationQuery>>,
     authorization: Option<tokens::Authorization>,
     /// Precedes every route; empty unless a proxy serves the node below a path.
@@ -443,6 +446,7 @@ impl Client {
     ) -> Result<BatchResults, ClientError> {
         let mut request = self.batch_request(space, name)?;
         *request.body_mut() = RequestBody::Whole(Some(body.into()));
+        // The channel tells a streaming sender that results are no longer read. A whole batch has no such sender.
         self.batch_results(request, mpsc::channel(1).1).await
     }
 

@@ -1,4 +1,7 @@
 //! Request and response types for node status, health and the log level.
+//!
+//! A member is *written off* when an operator declares it lost without revoking it. A *seed* is an address that a node
+//! dials to find peers.
 
 use serde::{Deserialize, Serialize};
 

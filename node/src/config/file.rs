@@ -99,6 +99,8 @@ impl ConfigFile {
             let known = keys().find(|known| *known == name.as_ref());
             lines.insert(known.ok_or_else(|| wrong(line, &unknown_key_message(name)))?, line);
         }
+        // Extra keys are the settings that `Config` has no fields for. They are parsed later, from text, and must leave
+        // the table first because deserialisation rejects unknown keys.
         let mut extras = BTreeMap::new();
         for key in Extras::KEYS {
             let Some(value) = table.get_mut().remove(key.name) else { continue };

@@ -1,6 +1,8 @@
 //! Records where each configuration value came from (flag, environment, file or default), for `config show` and errors.
 //!
 //! Printed settings never contain a secret.
+//!
+//! *Extras* are the settings that `Config` has no fields for. They are kept as text and parsed on demand.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -131,6 +133,8 @@ impl Explained {
         };
         let origins = keys().map(|key| (key, origin(key))).collect();
         let extras = file.extras.clone();
+        // `leaf` and `metered` both parse as `Profile::Wan`, so the name is read again from its source. A flag's text
+        // is not available here, and the caller passes it to `refine_profile`.
         let profile = match origin("profile") {
             Origin::File { .. } => file.profile_name.clone(),
             Origin::Environment(variable) => environment(&variable).and_then(|name| name.into_string().ok()),

@@ -87,6 +87,7 @@ impl Outlet {
                     self.network.set_members(&members);
                 }
                 Action::TopicMembers(members) => self.network.set_topic_members(members),
+                // `is_here` is membership of this topic's space, and `is_anywhere` of any space on this node.
                 Action::Member { topic, key, name, is_here, is_anywhere } => {
                     if let Some(name) = name {
                         crate::monitoring::logging::remember_first_name(key, name);
@@ -121,6 +122,7 @@ impl Outlet {
                 }
                 Action::Publish { topic, payload, except, .. } => heartbeats.push((topic, payload, except)),
                 Action::Flood(payload) => _ = flooded.insert(payload),
+                // These leaves do not need the accepted message, so it is not forwarded to them.
                 Action::Withhold(token, peers) => {
                     self.shared
                         .state()
@@ -222,6 +224,7 @@ impl Outlet {
             Effect::Unblock(peer) => self.send(Command::Unblock { peer }),
             Effect::Changed(change) => self.handle.announce_changes(vec![change]),
             Effect::Build { space, document } => self.build(space, document),
+            // A doubt is a transition between alive and suspect. Only the other transitions are deduplicated.
             Effect::MemberChanged { ref change, .. } if !change.is_doubt() => {
                 if self.shared.state().logged_states.insert(change.author, change.to) != Some(change.to) {
                     report(self.metrics(), &effect);
@@ -276,6 +279,7 @@ impl Outlet {
             // Ignore read errors here. A client that reads the document will get them.
             let built =
                 catch_unwind(AssertUnwindSafe(|| reader.recent(space, &name, |_, _| (), |()| true).ok()));
+            // The only result needed is `poison`: the changes that the build rejected, for the replica to quarantine.
             let poison = built.ok().flatten().map(|((), poison)| poison).unwrap_or_default();
             inbox.push_unchecked(Input::Built { space, document: name, poison });
         });
@@ -434,10 +438,12 @@ impl Intake {
                     None
                 }
             },
+            // A second process is running with this peer's key.
             Event::Doubled { peer, address } => {
                 self.metrics.doubled(*peer, address);
                 None
             }
+            // This peer closes every connection from this node immediately.
             Event::TurnedAway { peer } => {
                 self.metrics.turned_away(*peer);
                 None

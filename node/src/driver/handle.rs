@@ -96,6 +96,7 @@ impl NodeHandle {
         Self { link, ..self }
     }
 
+    /// The network's outbound settings and diagnostics.
     pub(crate) fn link(&self) -> &Link {
         &self.link
     }
@@ -139,6 +140,7 @@ impl NodeHandle {
         charter.await.map_err(|_| AskError::Stopped)
     }
 
+    /// Checks that this node's copy of a space is as current as `request` demands. The inner error says why it is not.
     pub(crate) async fn check(
         &self,
         space: SpaceId,
@@ -238,6 +240,7 @@ impl NodeHandle {
         &self.entries
     }
 
+    /// The replica's latest reports on each space's freshness, hidden changes and retention.
     pub(crate) fn recovery(&self) -> &RecoveryReports {
         &self.recovery
     }

@@ -137,6 +137,7 @@ fn check_origin(uri: &Uri, headers: &HeaderMap) -> Result<(), ServiceError> {
 fn is_loopback(authority: &str) -> bool {
     let (host, port) = match authority.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((host, "")) => (host, None),
+        // Text after the bracket that lacks a colon is replaced by an invalid port, so that the check fails.
         Some((host, port)) => (host, Some(port.strip_prefix(':').unwrap_or("x"))),
         None => authority.split_once(':').map_or((authority, None), |(host, port)| (host, Some(port))),
     };

@@ -146,6 +146,8 @@ async fn connection<S>(
             return;
         }
     };
+    // Authentication records each request's caller here. The connection is closed shortly after the latest caller's
+    // token expires or is revoked, even if the client has stopped sending or reading.
     let caller = LatestCaller::none();
     let for_requests = caller.clone();
     let router = MapRequest::new(router, move |mut request: Request<Incoming>| {

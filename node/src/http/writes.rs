@@ -1,4 +1,9 @@
 //! Routes that put, patch, delete or apply an operation to one document.
+//!
+//! In each handler, `place` is the space and the document name from the path. Among the query parameters, `unit` is an
+//! ID under which several writes can be undone together. `holder` is the start time of the calling process, which keeps
+//! it from overwriting a later process's expiring entry. `always` records a set even if it repeats the current value,
+//! and `declarative` makes equal concurrent splices or JSON Patches count once.
 
 use axum::{
     http::{StatusCode, header, request::Parts},

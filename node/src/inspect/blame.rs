@@ -36,6 +36,8 @@ impl Inspector<'_> {
         let pointer = pointer.map_err(|error| problem(Code::BadPointer, error.to_string()))?;
         query.at.as_deref().map_or(Ok(()), moment::check)?;
         let mut witness = self.reader.witness(self.space).map_err(|fault| load_problem(&fault))?;
+        // A version of a long history is first tried as a separate document. If that fails with `UnknownHeads`, the
+        // result is not final, and `recent` below retries from successively older snapshots.
         if let Some(text) = &query.at
             && let Some((version, heads)) = self.version(name, text)?
         {
@@ -54,6 +56,7 @@ impl Inspector<'_> {
         };
         let outcome = self.reader.recent(self.space, name, look, super::is_final);
         let (page, poison) = outcome.map_err(|fault| load_problem(&fault))?;
+        // `poison` lists the changes that the build rejected. The caller reports them for quarantine.
         if !poison.is_empty() {
             self.unbuilt.push((name.clone(), poison));
         }
@@ -80,6 +83,8 @@ impl Inspector<'_> {
         let heads = heads_of(&at.unwrap_or_else(|| document.heads()));
         let mut full = FullBlamePage::default();
         full.page = BlamePage { heads, items, next: page.next.map(|next| next as u64) };
+        // A pruned change has no signature left to check, so a keeper attests its author. `last` is the actor's last
+        // pruned sequence number.
         if let Some(pruned) = self.pruned(name)? {
             let changes = writers.0.keys().filter_map(|hash| document.change(hash));
             let attested = changes.filter(|change| {

@@ -78,8 +78,10 @@ impl Inspector<'_> {
         Ok((document_diff(name.as_str(), before.as_ref(), after.as_ref())?, remaining))
     }
 
+    /// Describes a quarantined (*kept out*) change.
     fn kept_out(&self, document: &DocumentName, kept: &KeptOut) -> QuarantineItem {
         let writer = kept.writer;
+        // This value only serves to describe the author, so its depth (`step`) and `deletes` are placeholders.
         let change = PastChange {
             hash: kept.change,
             actor: writer.actor,
@@ -162,6 +164,8 @@ impl Inspector<'_> {
 const FORK_ADVICE: &str = "stop all but one of the processes that use this author's identity; if there is only one, treat its key \
  as compromised and run `starling revoke`";
 
+/// Returns the advice for a quarantine code. A `PoisonReason` says why building the document rejected a change. A
+/// forked change is *reissued* once its edit has been written again.
 fn advice(code: &str) -> &'static str {
     if code == PoisonReason::Crash.code() {
         "report this as a bug; other nodes may show the change"

@@ -1,4 +1,7 @@
 //! Lists the change history of one document or of a whole space, filtered and in pages.
+//!
+//! An *annotation* is a change's message, API token name and *unit*, the ID under which several writes can be undone
+//! together. A deletion's annotation is in a *carrier*: an empty change by the same actor directly before it.
 
 use std::{collections::BTreeSet, time::Instant};
 
@@ -194,6 +197,7 @@ impl Inspector<'_> {
             poison = found;
             part?
         };
+        // `poison` lists the changes that the build rejected. The caller reports them for quarantine.
         if !poison.is_empty() {
             self.unbuilt.push((name.clone(), poison));
         }
@@ -212,6 +216,9 @@ impl Inspector<'_> {
         let document = view.document();
         let mut matching_changes = matching_changes(document, name, history_filter, range, witness)?;
         let more = matching_changes.len() > history_filter.limit;
+        // A document built from a snapshot does not list the changes that the snapshot covers, and `trimmed_until` is
+        // their latest timestamp. They do not matter if the page is full, every selected change is listed, or `since`
+        // excludes them. Otherwise the read is retried from an older snapshot.
         let has_oldest = range.selected.as_ref().is_some_and(|selected| {
             document.timeline(None).is_ok_and(|listed| {
                 listed.iter().filter(|change| selected.contains(&change.hash)).count() == selected.len()

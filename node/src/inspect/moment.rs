@@ -175,6 +175,7 @@ pub(super) fn has_fraction(text: &str) -> bool {
 /// The heads at a time; none if the document did not exist yet.
 pub(super) fn heads_up_to(document: &Document, seconds: i64) -> Inspected<Vec<ChangeHash>> {
     let heads = document.heads_up_to(seconds);
+    // A trimmed document was built from a snapshot and lacks the earlier versions, so it may have existed by then.
     if heads.is_empty() && document.trimmed_until().is_some() { Err(too_old()) } else { Ok(heads) }
 }
 

@@ -1,4 +1,7 @@
 //! Plans the writes that undo changes or revert documents, and compares many documents, one page at a time.
+//!
+//! An *undo* reverses selected changes and keeps later and concurrent ones. A *revert* restores an earlier version. A
+//! *unit* is an ID that several writes share so that they can be undone together.
 
 use std::time::Instant;
 
@@ -58,6 +61,7 @@ struct Target {
     /// The remarks for the document's item.
     remarks: DocumentDiff,
     annotation: Annotation,
+    /// True if one write cannot reverse all the selected changes, so that the older ones need another.
     is_partial: bool,
 }
 
@@ -96,6 +100,7 @@ impl Inspector<'_> {
         self.plan(&documents, |inspector, name| {
             let selected = inspector.reader.undoable(inspector.space, name, (&filter, own), &mut witness);
             let selected = selected.map_err(|fault| load_problem(&fault))?;
+            // The undo fails if it needs a version before `oldest`, the start of a pruned or erased history.
             if filter.unit.is_none()
                 && let Some(oldest) = inspector.oldest(name)?
                 && oldest.is_reached_by(&filter, selected.is_some())

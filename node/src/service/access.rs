@@ -250,6 +250,7 @@ impl Service {
             return Ok(None);
         }
         let prefix = self.narrowed(prefix);
+        // Only the role and the prefix are checked here. A scope without a space accepts any ID, so zeros stand in.
         self.scope.check(
             Role::Reader,
             Target::Space(self.scope.space.unwrap_or(SpaceId([0; 32])), Part::Named(prefix)),

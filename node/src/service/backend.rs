@@ -2,6 +2,9 @@
 //!
 //! Writes and node-wide requests go through the driver. Reads use the store's last commit and never wait for the
 //! replica thread. Nothing here checks access, but everything is charged to the caller's allowances.
+//!
+//! An *allowance* is a caller's share of a limited resource, such as slots (*places*) in the replica's request queue.
+//! The *next base* of a put is the version from which the same editor makes its next put.
 
 pub(super) mod allowance;
 mod reads;
@@ -430,6 +433,7 @@ impl Backend {
         Ok(self.select(space, Selection::default()).await?.charter)
     }
 
+    /// Returns a space's charter, with reports on the members that `selection` asks for.
     pub(super) async fn select(
         &self,
         space: SpaceId,
@@ -440,6 +444,7 @@ impl Backend {
         charter.map_err(|error| self.freshness().note_unfinished_join(space, to_service_error(error)))
     }
 
+    /// Checks that this node's copy of a space is as current as `request` demands. The inner error says why it is not.
     pub(super) async fn check(
         &self,
         space: SpaceId,

@@ -47,11 +47,14 @@ impl Service {
             let record = reader.space(space)?;
             let charter = Charter::load(&*reader.store().snapshot()?, &record)?;
             let key = EpochKey::from_bytes(record.epoch_key);
+            // The template only carries the genesis, gossip key and addresses. Its invite ID and key are placeholders,
+            // so it admits nobody.
             let nobody = Identity::from_seed(&[0; 32]);
             let template =
                 Ticket::new(charter.genesis().clone(), key, StatementId([0; 32]), &nobody, addresses);
             let mut export = CharterExport::default();
             export.template = template.to_text().to_string();
+            // `Waiting` means that the node still awaits its first sync since a join or a restore.
             export.stale = checked == Err(Shortfall::Waiting);
             export.unconfirmed = checked.is_err();
             export.statements = charter.statements().map(encode_statement).collect();

@@ -5,6 +5,12 @@
 //!
 //! A plan is a list of unsigned statements (*drafts*). A revocation is preceded by *frontier parts*: statements that
 //! list the revoked key's changes that remain accepted.
+//!
+//! A plan made on a stale copy can do harm, so requests state a `Need`. In rising order: the node awaits no sync
+//! (`Synced`), it has caught up (`Current`), or a member has confirmed its copy within an hour (`Recent`). Removing a
+//! keeper other than this node needs a confirmation during the request.
+//!
+//! An admin is *senior* to another if fewer grants separate it from a founder, and a junior admin cannot revoke it.
 
 mod dismiss;
 pub(crate) mod issuer;
@@ -257,6 +263,7 @@ fn plan_grant(planner: &Planner<'_>, roster: &Roster, request: Grant) -> Planned
     let role = report::role_for_core(request.role.unwrap_or(Role::Writer));
     let member = find_member(planner.charter(), roster, &request.member)?;
     let grant = charter::Grant { member, role, prefix, name };
+    // This node refuses to sync with a member that another space shows as revoked from all spaces.
     let plan =
         if roster.refused.contains(&member) { planner.grant_again(grant) } else { planner.grant(grant) }?;
     let mut change = describe(&plan, roster, [member]);

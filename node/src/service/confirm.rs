@@ -128,6 +128,7 @@ impl Service {
     }
 }
 
+/// Identifies the caller's writes, so that edits which were overdue before them do not fail the wait.
 fn own_writes(node: &Backend, query: &WaitQuery) -> Result<Option<OwnWrites>, ServiceError> {
     let invalid = |detail| refused(Code::BadRequest, detail);
     let change = query
@@ -145,6 +146,7 @@ fn own_writes(node: &Backend, query: &WaitQuery) -> Result<Option<OwnWrites>, Se
     Ok(is_of_store(since, node.store().store_id()).then_some(OwnWrites { since: since.commit, change }))
 }
 
+/// Converts a required count to a count of other nodes. `own` is 1 if `nodes` includes this node, and otherwise 0.
 fn others(nodes: Nodes, own: usize) -> replica::Nodes {
     match nodes {
         Nodes::All => replica::Nodes::All,
@@ -174,6 +176,7 @@ pub(super) async fn wait(
 }
 
 async fn wait_for(node: &Backend, space: SpaceId, wait: WaitRequest) -> Result<FullWaited, ServiceError> {
+    // `OnlyCopy` means that overdue edits keep the data from other nodes. It is reported inside the answer.
     let outcome = match node.wait(space, wait).await {
         Err(error) if error.code() != Code::OnlyCopy => return Err(error),
         outcome => outcome,

@@ -1,6 +1,9 @@
 //! Puts, reads and removes expiring entries: values with a TTL and no history.
 //!
 //! They share their names with documents, and a stored document hides an entry.
+//!
+//! Several processes may refresh one entry through this node. Each can identify itself by a *holder* number, its start
+//! time. The highest keeps the entry for as long as it refreshes it.
 
 mod allowance;
 mod holders;

@@ -53,6 +53,8 @@ impl Lags {
         for space in spaces {
             let period = own_beacon_period(space.members.len());
             for member in space.members.iter().filter(|member| member.connected) {
+                // `last_word` is the member's last heartbeat or confirmation. Its `own_changes` is this node's count
+                // now.
                 let Some(word) = member.last_word.as_ref().filter(|word| !word.in_sync) else { continue };
                 let key = member.member.key;
                 let current = Checkpoint { at: now, own: word.own_changes, theirs: word.changes };
@@ -86,6 +88,7 @@ pub(super) fn hosts<'a>(spaces: impl Iterator<Item = &'a SpaceSnapshot> + Clone)
         let mut host = Host::new(member.name, member.key, member.state);
         host.since_ms = member.since_ms;
         host.spaces = (memberships - lost.unwrap_or(&0)) as u64;
+        // A hub is a host that is in most spaces. Sites omit hubs, so that they show the state of their own hosts.
         host.hub = memberships > 2 && memberships * 2 > count;
         host
     };
@@ -101,6 +104,7 @@ fn site(space: &SpaceSnapshot, mut members: Vec<Member>, hubs: &BTreeSet<&str>) 
     let lags = space.lags.iter().filter(|(key, _)| !hubs.contains(key.to_string().as_str()));
     let lag = lags.map(|(_, lag)| *lag).max().unwrap_or_default();
     let has = |state| members.iter().any(|member| member.state == state);
+    // These are in the order of `SITE_STATES`. If none holds, the state is the last one, `ok`.
     let conditions = [
         space.report.membership.is_none(),
         has(MemberState::Away),

@@ -117,6 +117,7 @@ fn read_documents(space: &mut SpaceSnapshot, reader: &Reader, now: WallTime) -> 
     space.unsafe_names = reader.dot_segment_documents(id, UNSAFE_NAMES_MAX).unwrap_or_default();
     space.large = reader.large_documents(id, &space.report.large)?;
     space.quarantine = reader.kept_out_counts(id)?;
+    // The count is corrected only if all forks fit in one page, that is, if no cursor is returned.
     if space.quarantine.forks > 0
         && let Ok((forks, None)) = reader.forks(id, None, None)
     {
@@ -124,6 +125,8 @@ fn read_documents(space: &mut SpaceSnapshot, reader: &Reader, now: WallTime) -> 
         let is_member = |key| space.members.iter().any(|report| report.member.key == key);
         space.quarantine.forks = forks.iter().filter(|kept| is_member(kept.fork.author)).count() as u64;
     }
+    // Release 0.1.0 applies the size limits to a document's whole history. A member without a known heartbeat
+    // (`last_word`) is assumed to run it.
     let is_current = |word: &LastWord| Feature::RELEASE_0_2.is_supported_by(&word.version);
     let has_old = space
         .members
@@ -133,6 +136,7 @@ fn read_documents(space: &mut SpaceSnapshot, reader: &Reader, now: WallTime) -> 
     Ok(())
 }
 
+/// Collects a space's sync and pruning state and its *incidents*, such as hidden changes or struck statements.
 async fn recovery_snapshot(node: &Backend, space: SpaceId) -> RecoverySnapshot {
     let (report, retention) = tokio::join!(node.recovery(space), node.retention(space));
     let mut names = BTreeMap::new();

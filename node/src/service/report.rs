@@ -157,6 +157,7 @@ pub(super) fn members(reports: &[MemberReport], unchanged_for: Duration, uptime:
 /// Computes the replication lag of a space. Returns `None` if it has no other members.
 pub(super) fn lag(space: &SpaceSnapshot, mut others: Vec<Member>) -> Option<Lag> {
     // Only a member that was written off has left without a reason.
+    // An operator writes a member off by declaring it lost without revoking it.
     let is_written_off = |member: &Member| member.state == MemberState::Left && member.reason.is_none();
     others.retain(|member| member.state != MemberState::Own && !is_written_off(member));
     let own = space.report.changes;
@@ -192,6 +193,7 @@ const fn state(state: State) -> MemberState {
     }
 }
 
+/// Converts a peer's report. The core counts penalty points in thousandths, and the API in whole points.
 pub(super) fn peer(report: &PeerReport, bytes: Option<PeerBytes>) -> Peer {
     let connection = report.connection.as_ref();
     Peer {

@@ -1,4 +1,8 @@
 //! A space's current and former members, to resolve names to keys and check which features their releases support.
+//!
+//! A member is *written off* when an operator declares it lost without revoking it. `gone_members` are short-lived
+//! hosts that have been absent for longer than their bootstrap secret allows. In a report, `last_word` is the last
+//! heartbeat or confirmation, and a former member has no rights.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

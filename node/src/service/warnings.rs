@@ -78,6 +78,7 @@ pub(crate) struct SpaceSnapshot {
     pub(crate) unsafe_names: Vec<(DocumentName, AuthorKey)>,
     /// Documents with open conflicts.
     pub(crate) conflicted: usize,
+    /// Documents with long histories, and how much of a size limit each has used.
     pub(crate) long: Vec<LongDocument>,
     pub(crate) recovery: RecoverySnapshot,
     /// The time for which each connected member and this node have not caught up with each other.
@@ -331,6 +332,7 @@ fn mib(bytes: u64) -> f64 {
     bytes as f64 / (1024.0 * 1024.0)
 }
 
+/// Warns if this node is not a member, or is one by its own charter while a peer refuses its join.
 fn not_joined(space: &SpaceReport) -> Option<Warning> {
     if space.membership.is_some() && (space.has_ticket || space.join_refused.is_none()) {
         return None;
@@ -360,6 +362,7 @@ fn not_joined(space: &SpaceReport) -> Option<Warning> {
 }
 
 fn revoked(space: &SpaceReport) -> Option<Warning> {
+    // If the node is neither a member nor waiting to join, `join_refused` describes its removal.
     let how = space.join_refused.as_ref().filter(|_| space.membership.is_none() && !space.has_ticket)?;
     Some(warning::REVOKED.warn(format!("this node's membership in {:?} was {how}", space.name)))
 }

@@ -66,7 +66,7 @@ pub struct Watch {
     node: Backend,
     began: Position,
     spaces: Followed,
-    /// See [`spaces::Page::empty_until`].
+    /// For each space, the commit up to which it is known to have no further change, so that reads can skip ahead.
     empty_until: BTreeMap<SpaceId, u64>,
     prefix: String,
     live: Subscription<Arc<Vec<DocumentChange>>>,
@@ -112,6 +112,7 @@ impl Service {
         // Subscribe before reading the position, so that no change falls between the two.
         let live = node.handle.changes_under(spaces.single(), &prefix);
         let now = read::position(node.reader())?;
+        // The timeline maps commit numbers to positions, and tells this store's positions from those of another.
         let timeline = Timeline::load(node.store())?;
         let began = match since {
             None => now,
@@ -211,6 +212,7 @@ impl Watch {
             if let Some(mut current) = current {
                 return Ok((current.page(reader, &spaces, &prefix, (since, opened))?, Some(current)));
             }
+            // This reader serves one page of the change feed, so it needs no document cache.
             let reader = Reader::new(reader.store().snapshot()?, 0);
             if let Followed::One(space) = spaces {
                 return Ok((spaces::read_one(&reader, space, since, needed_from)?, None));

@@ -4,6 +4,11 @@
 //! restored, copied or rolled back. A snapshot of the whole file system keeps all three, so only its age reveals it. A
 //! directory without the file comes from an older release and counts as synced. If it names spaces of
 //! another store that this one lacks, the store was lost.
+//!
+//! The file also keeps each space's `CopyState`. A copy is `Current` once it has caught up, and `Assumed` if the node
+//! takes the fleet for new without evidence. Otherwise it waits for a sync: after a join with the space's first
+//! bootstrap secret (`Founding`), after another join (`Joined`), knowing that the fleet has data (`Behind`), or because
+//! its store was `Restored` or `Lost`. `Ready` names the readiness checks, from weakest to strictest.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -284,6 +289,8 @@ impl SyncRecord {
             if secret.is_reissued() { WaitReason::Joined } else { WaitReason::Founding },
             reader,
         );
+        // A secret that was issued without a node may lack revocations. The key of the secret that it replaces is
+        // recorded, so that the node can wait for a member to show that key's withdrawal.
         let replaced = secret
             .replaced_key()
             .filter(|_| self.entry(space).awaits.is_some() && !secret.has_admitted(reader, own));

@@ -1,4 +1,7 @@
 //! The client side of a watch: reads Server-Sent Events, and resumes at the last position after a broken connection.
+//!
+//! A *position* is a resume cursor that is valid on one node. The `synced` event says that the watch has caught up.
+//! Expiring entries have no history, so the node resends the live ones after a reconnect.
 
 mod entries;
 
@@ -182,6 +185,7 @@ impl<'client> Watch<'client> {
 
     /// Processes an event, and returns its change if that is to be delivered.
     fn take(&mut self, Event { id, name, data }: Event) -> Result<Option<Change>, ClientError> {
+        // Of the events of one commit, only the last has an ID. Only expiring entries have a `ttl_ms`.
         let completes = id.is_some();
         self.position = id.map(Position).or(self.position.take());
         if name == SYNCED_EVENT {
@@ -196,6 +200,8 @@ impl<'client> Watch<'client> {
         if let Some(position) = self.position.as_ref().filter(|_| !completes && change.ttl_ms.is_none()) {
             change.event.position = position.clone();
         }
+        // `note` returns false for an entry that was resent unchanged. A `present` event lists an entry that was live
+        // when the watch began, so it is recorded but not delivered.
         let is_news = self.entries.note(&change) && name.is_empty();
         change.value.take_if(|_| !(self.query.values || self.query.initial));
         Ok(is_news.then_some(change))

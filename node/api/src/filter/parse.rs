@@ -83,7 +83,9 @@ struct Parser<'a> {
     text: &'a str,
     at: usize,
     depth: usize,
+    /// True once the descendant segment `..` has occurred, which a filter may use only once.
     descends: bool,
+    /// The remaining size budget that all the filter's literal regular expressions share when compiled.
     pattern_bytes_left: usize,
 }
 

@@ -1,4 +1,8 @@
 //! Runs reads on blocking threads, a bounded number at a time.
+//!
+//! A read needs a permit from its caller's allowance and one from the node's semaphores (`turns`). Reads of one
+//! document queue behind each other, as do scans of one space, whose target has no document name. Historical reads can
+//! be slow and have separate queues.
 
 use std::collections::BTreeMap;
 
@@ -114,6 +118,7 @@ impl Backend {
         permits
     }
 
+    /// Asks the replica to quarantine `poison`, the changes that were rejected when the document was built.
     fn quarantine(&self, space: SpaceId, document: DocumentName, poison: Vec<Poison>) {
         if !poison.is_empty() {
             // If the request queue is full, the next read reports these changes again.

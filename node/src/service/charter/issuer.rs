@@ -1,6 +1,9 @@
 //! Issues tickets and bootstrap secrets with an admin key, outside any node, so that the key can stay offline.
 //!
 //! A *ticket* is an invitation to join a space. A *bootstrap secret* lets a host join without reaching a member.
+//!
+//! A *draft* is an unsigned statement. An *offline key* is a member that runs no node, marked by a grant with a
+//! reserved name. It is either an admin key or the invite key of a bootstrap secret.
 
 use std::{path::Path, time::Duration};
 
@@ -128,6 +131,7 @@ impl<'a> Issuer<'a> {
                 _ => return Err(internal("the node prepared something other than this rotation")),
             };
             let id = self.add(statement)?;
+            // `beyond` lists the statements outside the succession's causal past, which it would not accept.
             if is_succession && self.charter.beyond(&[id]).next().is_some() {
                 return Err(refused(Code::Busy, "the membership log changed during the rotation"));
             }

@@ -1,4 +1,6 @@
 //! Lists a space's membership log and its invites, in a form that people can read.
+//!
+//! The log omits *frontier parts*, the statements that only list the changes which a removal accepts.
 
 use std::sync::Arc;
 
@@ -144,6 +146,7 @@ fn describe_policy(policy: &RetentionPolicy, who: impl Fn(AuthorKey) -> String) 
     format!("set retention to {period}, grace {grace}, kept by {keepers}{rules}")
 }
 
+/// Names a key. An offline key runs no node, so it is shown as a bootstrap secret or as an admin key.
 fn display_name(charter: &Charter, roster: &Roster, key: AuthorKey) -> String {
     let name = match charter.is_offline_key(key) {
         true => match charter.invites().find(|state| state.invite().invite_key == key) {

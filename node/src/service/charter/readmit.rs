@@ -1,4 +1,8 @@
 //! Readmission: restores, on request, the valid changes that a removal, a fork, a prune or an erasure hides.
+//!
+//! A change is *cut* if a fork hides it. Several members (*holders*) can have the same overdue edit. While any member
+//! runs a release before 0.4.0, it would apply twice if two restored it at once, so `check_turn` refuses it when
+//! another live holder goes first.
 
 mod holders;
 
@@ -65,6 +69,7 @@ impl Service {
         let mut asked = hidden.iter().filter(|hidden| hidden.change == change);
         asked.try_for_each(|hidden| holders.check_turn(&name, hidden))?;
 
+        // One command may restore only some of the changes, so it is repeated while fewer remain hidden.
         loop {
             let command = match request.force && is_overdue {
                 true => Command::ReadmitForced { document: name.clone(), changes: [change].into() },
@@ -188,6 +193,7 @@ impl Selection<'_> {
             self.node
                 .command(self.space, Command::ReadmitAll { document: self.name.clone(), changes })
                 .await?;
+            // The left side is the count before this round, so the condition means that there was no progress.
             if std::mem::replace(hidden, self.hidden().await?).len() <= hidden.len() {
                 hidden.iter().try_for_each(turn)?;
                 return Err(self.not_restorable(hidden.iter().any(|hidden| hidden.is_overdue)));

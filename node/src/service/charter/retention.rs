@@ -1,4 +1,7 @@
 //! Sets retention policies, starts erasures of document history, and reports the progress of both.
+//!
+//! Both are planned as unsigned statements (*drafts*), which this node or an admin key kept elsewhere then signs. A
+//! space *opts in* with its first policy or erasure, after which releases before 0.3.0 cannot read it.
 
 use std::time::Duration;
 
@@ -65,6 +68,8 @@ impl Service {
                 .await?;
             let ((_, policy), _) = signing.preview().run(node, space, plan.clone()).await?;
             let RetentionStatus { policy: old, mut keepers, .. } = node.retention(space).await?;
+            // Changing the keepers or turning retention off can invalidate prunes that this node lacks. A member must
+            // have confirmed its copy recently, or must do so now if another member stops being a keeper.
             if old.is_some_and(|old| old != policy)
                 && (keepers != policy.keepers() || policy.period().is_none())
             {

@@ -1,4 +1,7 @@
 //! Warnings about other hosts. Each is raised once, however many spaces the host is in.
+//!
+//! A *hub* is a host that is in most spaces of a fleet, and a *site* is one of those spaces. In a member's report,
+//! `last_word` is its last heartbeat or confirmation.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -65,6 +68,8 @@ pub(super) fn warnings<'a>(
         _ => "this node's spaces".to_owned(),
     };
     let mut hosts = Vec::from_iter(each_host(spaces.clone()).into_iter().map(|(report, _)| report));
+    // An operator has declared these members lost (written them off) by force, so they no longer hold back newer
+    // features and need no warning.
     let forced = std::collections::BTreeSet::from_iter(
         spaces.clone().flat_map(|space| &space.recovery.report.forced_write_offs),
     );
@@ -94,6 +99,7 @@ pub(super) fn partly_revoked<'a>(
     let warn = |(member, space): (&MemberReport, &SpaceSnapshot)| {
         let key = member.member.key;
         let host = name(member);
+        // This node does not sync with a member that was revoked from all spaces. That warning does not age out.
         let is_refused = space.recovery.report.refused.contains(&key);
         let (other, _) =
             *revoked.get(&key)?.iter().find(|(_, age)| is_refused || *age < PARTLY_REVOKED_MS)?;
@@ -104,6 +110,7 @@ pub(super) fn partly_revoked<'a>(
             other.report.name, space.report.name
         ));
         let revoke = suggest("revoke").operand(key).flag("--all-spaces");
+        // The suggested command leaves the host's invite open unless it is closed in the other space.
         let is_closed = other.recovery.report.closed_joins.contains(&key);
         warning.command = if is_closed { revoke } else { revoke.flag("--keep-invite") }.to_string();
         Some(warning)

@@ -2,6 +2,10 @@
 //!
 //! A *hidden* change is stored but not applied. A *struck* statement is a membership record that a removal made void.
 //! Each warning names its cause and the command that repairs it.
+//!
+//! An *incident* is one such event, reported until it is repaired or dismissed. A *late* change is one that a removal
+//! did not accept, but that is shown because a member built on it. A member is *written off* when an operator declares
+//! it lost without revoking it.
 
 use std::collections::BTreeMap;
 
@@ -180,6 +184,8 @@ impl RecoverySnapshot {
         };
         let seeds = self.report.missing_seeds.iter().map(|address| format!("the seed {address}"));
         let members = join_names(self.report.awaited_members.iter().map(|key| self.name(*key)).chain(seeds));
+        // A node `withholds` documents from all but its seeds, the addresses that it dials to find peers, while its
+        // charter may lack a revocation. `is_own_seed` means that one of those addresses leads to the node itself.
         let awaited = match members {
             _ if self.report.withholds && self.report.is_own_seed => {
                 "it exchanges no documents until a member shows that the previous \

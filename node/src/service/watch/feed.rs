@@ -100,6 +100,8 @@ impl Service {
     /// Like [`Service::follow`], without parsing the values.
     pub(crate) fn follow_text(&self, space: &str, query: &FeedQuery) -> Result<TextFeed, ServiceError> {
         let selection = query.filter.as_deref().map(Selection::new).transpose()?;
+        // `state` is the position at which the current state is taken. A cursor from inside that state names it too, so
+        // that a resumed feed continues the same state.
         let (since, state) = query.since.as_deref().map(Positions::parse).transpose()?.unzip();
         let mut state = state.flatten();
         let mut watch = self.watch(space, query.prefix.as_deref(), state.or(since))?;
@@ -129,6 +131,7 @@ impl Service {
         let replaces_other = replaced.is_some_and(|(position, _)| {
             !starling_crdt::internal::is_of_store(position, watch.node.store().store_id())
         });
+        // The wait has only just begun, so it is not long yet.
         let marker = if watch.awaited(replaces_other, false).is_some() {
             Marker::AwaitingFirstSync { replaces_other }
         } else {
@@ -196,10 +199,12 @@ impl Watch {
 struct Source {
     watch: Watch,
     entries: Option<EntryWatch>,
+    /// The value filter. It remembers the names that match, so that it can report those that stop matching.
     selection: Option<Selection>,
     /// True until the selection knows what matched when the watch began.
     must_scan: bool,
-    /// Unknown while a watch that did not start with the current state catches up.
+    /// Says whether the filter knows if the value that a change replaces had matched. It does not while a watch that
+    /// did not start with the current state catches up. `Absent` is used where the watcher has no value yet.
     earlier: Earlier,
     values: bool,
     sends_present: bool,
