@@ -217,12 +217,15 @@ impl Freshness {
     }
 
     /// Applies the events that follow from the seeds and the answers so far.
+    ///
+    /// `seeds.has_own` means that this node is one of its own seeds, and `has_other` that it has any other.
     fn review(&mut self, charter: &Charter, presence: &Presence, own: AuthorKey, seeds: Seeds) {
         self.seeds = Seeds { has_own: self.seeds.has_own || seeds.has_own, ..seeds };
         if self.withholds() {
             return;
         }
         self.copy.has_synced = !self.is_awaited();
+        // A node that is its own seed, or that joined with a secret and has no seed, may be the fleet's first host.
         if self.seeds.has_own || (self.search_began.is_some() && !self.seeds.has_other) {
             self.apply(Event::MayBeFirst);
         }
@@ -265,6 +268,8 @@ impl Space {
         self.charter.is_member(peer) && !self.all_spaces.refused().contains(&peer)
     }
 
+    /// Applies a finished session with a member. Changes that a partial session left unfetched are recorded as *kept
+    /// out*, so that checks know that their documents are stale.
     fn on_answer(&mut self, step: &mut Step<'_>, peer: AuthorKey, answer: &Answer) {
         let wanted = answer.wanted.iter().flatten().copied();
         let unfetched = Vec::from_iter(wanted.filter(|change| kept_out::lacks(&self.items, *change)));

@@ -12,6 +12,10 @@
 //!
 //! Documents are loaded and written through a [`DocumentWriter`](super::documents::writer::DocumentWriter). Requests
 //! for sync sessions are returned to the caller.
+//!
+//! A baseline's signed header names its *blobs*, the content-addressed pieces of its ledger and bases. Its *height* is
+//! one more than that of the baselines that it supersedes. A *dormant* document is deleted and pruned, but keeps its
+//! rows until every member knows that.
 
 mod admission;
 mod apply;
@@ -106,6 +110,7 @@ pub(crate) struct Retention {
     work: Work,
     /// Bytes of the blobs that were fetched since unused ones were last removed.
     fetched: u64,
+    /// Baselines that are concurrent with the installed one, and wait for a keeper to merge them.
     rivals: Vec<Candidate>,
     /// Baselines that this node will not install, newest first.
     ignored: VecDeque<BaselineId>,
@@ -229,6 +234,7 @@ impl Retention {
                 && charter.stands(**id)
         };
         let added = added.map(|added| Vec::from_iter(added.iter().filter(is_standing_erasure).copied()));
+        // A single new erasure that sorts last is appended, which avoids indexing all of them again.
         let is_erasure = match (added.as_deref(), charter.erasures().next_back()) {
             (Some([]), _) => false,
             (Some([new]), Some((last, erasure, entries))) if *new == last => {

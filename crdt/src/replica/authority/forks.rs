@@ -182,6 +182,8 @@ pub(crate) fn recover_next(
 }
 
 /// Returns true if the recovery is complete, and false if it is scheduled again.
+///
+/// `losers` are the actors whose local branch may have lost to a pin.
 fn recover(
     writer: &mut DocumentWriter<'_>,
     step: &mut Step<'_>,
@@ -195,6 +197,8 @@ fn recover(
         space.forks.schedule_recovery(now, document, losers);
         return Ok(false);
     }
+    // At first, an insertion waits for another author to re-issue its neighbouring elements (`Fit::Same`). After a
+    // while it is written without them (`Fit::Shifted`).
     let keeps_order = space.forks.waits_for_order(now, document);
     if reissue(writer, step, document, if keeps_order { Fit::Same } else { Fit::Shifted })?.has_more {
         writer.space_mut().forks.schedule_recovery(now, document, losers);

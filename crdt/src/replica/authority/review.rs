@@ -10,6 +10,9 @@
 //!
 //! A document is reviewed before this node writes to it (invariant 15), at the end of a step that admitted a late
 //! change, and by the *sweep*, a background scan of the space after its removals change.
+//!
+//! A fork *cuts* its actor's changes from the point where the branches diverge, except up to a *pin*: a change that a
+//! revocation accepted. Fork recovery then *re-issues* the hidden edits, by writing them again as new changes.
 
 mod evaluate;
 mod findings;
@@ -158,6 +161,7 @@ pub(crate) fn review(
     let Exclusions { excluded, withheld, losers } =
         space.evaluate(&step.transaction, document, history, own)?;
     if is_forked {
+        // Nodes hold different branches, so their items can match only without the cut changes.
         space.items.replace(&Arc::new(document.clone()), &history.tips_without(&withheld));
         if !losers.is_empty() || excluded.keys().any(|hash| history.shows(hash)) {
             space.forks.schedule_recovery(step.now.monotonic, document, losers);
@@ -179,6 +183,7 @@ fn exclude(
 ) -> Result<(), Refusal> {
     let Space { id, index, .. } = *writer.space();
     let mut rows = quarantine_rows(&step.transaction, index, document)?;
+    // A row without a code only depends on a quarantined change. An overruled one is due to a fork or a removal.
     let is_invalid = |row: &QuarantineRecord| row.code.is_some() && !row.is_overruled();
     let invalid = rows.iter().filter(|(_, row)| is_invalid(row)).map(|(hash, _)| hash);
     let history = writer.history(document)?;

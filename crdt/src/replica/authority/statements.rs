@@ -40,6 +40,8 @@ impl Core {
                 return Err(IssueError::Void(VoidReason::CitesVoid).into());
             }
             charter.check(&statement).map_err(IssueError::from)?;
+            // An *offline key* has rights but runs no node. Once replaced, it may have leaked, and one backdated
+            // removal by it would void its replacement.
             if charter.is_retired_offline_key(statement.issuer)
                 && charter.is_excess_removal(&statement)
                 && charter.statement(statement.id()).is_none()
@@ -188,6 +190,7 @@ impl Core {
             return Ok(inserted);
         }
         let admitted: Vec<_> = effective.iter().filter_map(|id| space.charter.admitted_by(*id)).collect();
+        // The revision is 0 until the first removal, and increases whenever rights may have been removed or restored.
         let removes = space.charter.revision() != revision;
         // The failure detector knows only the connections of members. A removal can also restore one.
         for (key, peer) in self.anti_entropy.peers() {
@@ -197,6 +200,8 @@ impl Core {
             }
         }
         let statements = Vec::from_iter(effective.iter().filter_map(|id| space.charter.statement(*id)));
+        // A *marker* is a record that changes no right, such as the dismissal of a warning. It is encoded as frontier
+        // entries with sequence number 0, which accept no change.
         let has_marker = statements.iter().any(|statement| {
             matches!(statement.kind(), StatementKind::Frontier(part) if part.entries.iter().all(|entry| entry.seq == 0))
         });
@@ -207,6 +212,7 @@ impl Core {
         let named_keepers = space.charter.retention_policy().map_or(&[][..], |policy| policy.keepers());
         let may_change_keepers = admitted.iter().any(|key| named_keepers.contains(key))
             || statements.iter().any(|statement| matches!(statement.kind(), StatementKind::Retention(_)));
+        // Unless the charter was evaluated again, the statements affect only the keys and invites that they name.
         let is_reevaluated = space.charter.evaluations() != evaluations;
         if is_reevaluated {
             space.members_changed(step.now);
@@ -262,7 +268,9 @@ impl Core {
         Ok(inserted)
     }
 
-    /// Merges the tips that ephemeral hosts leave. It runs after a heartbeat, so members seldom do it at the same time.
+    /// Reduces the charter's *tips*, the statements that no other cites, by signing *anchors*, which do nothing but
+    /// cite them. Each join of a short-lived (*ephemeral*) host leaves a tip, and peers compare charters by their tips.
+    /// This runs after a heartbeat, so members seldom do it at the same time.
     pub(crate) fn merge_tips(&mut self, step: &mut Step<'_>, id: SpaceId) {
         let is_due = |space: &&Space| !space.ephemeral.is_empty() && !space.freshness.is_awaited();
         let Some(space) = self.spaces.get(&id).filter(is_due).filter(|_| !self.peers.policy().is_leaf())

@@ -1,6 +1,8 @@
 //! Timer-driven work: heartbeats, dials, sync sessions, cache eviction and store maintenance.
 //!
 //! An idle node sleeps: a component requests a wake-up only while it has work pending.
+//!
+//! A tick visits only the spaces that are *awake*: those that were borrowed mutably, have work or have a timer due.
 
 use super::{Core, SyncParts};
 use crate::replica::authority::{forks, review};
@@ -61,7 +63,7 @@ impl Core {
         }
     }
 
-    /// Continues the sweep of one space.
+    /// Continues one space's *sweep*, the background scan that applies removals and forks to each document.
     fn sweep_tick(&mut self, step: &mut Step<'_>) {
         let now = step.now.monotonic;
         if self.sweep_wakeup().is_none_or(|due| due > now) {

@@ -15,7 +15,8 @@ use crate::store::{StoreRead, Table};
 use std::collections::BTreeSet;
 
 impl Core {
-    /// Excludes invalid changes and their descendants from the view.
+    /// Excludes invalid changes and their descendants from the view. `poison` lists the changes that a build of the
+    /// document rejected, each with its reason.
     pub(crate) fn quarantine(
         &mut self,
         step: &mut Step<'_>,
@@ -38,7 +39,7 @@ impl Core {
         if !reasons.keys().any(|hash| history.contains(hash)) {
             return Ok(());
         }
-        // Every dependency of such a change is shown, but the change has not seen enough of the base.
+        // If the build missed a dependency that is shown and valid, the change needs history that pruning has dropped.
         let is_overdue = |reason: &PoisonReason| matches!(reason, PoisonReason::Dependency(hash) if history.is_pruned() && history.shows(hash) && !reasons.contains_key(hash));
         let overdue = BTreeSet::from_iter(
             reasons.iter().filter(|(_, reason)| is_overdue(reason)).map(|(hash, _)| *hash),

@@ -50,9 +50,11 @@ impl Core {
         space: Option<SpaceId>,
         frame: ScreenedFrame,
     ) -> Result<Verdict, StoreError> {
+        // An old delta or statement that this node already has is not forwarded again.
         let replayed = space
             .and_then(|id| self.spaces.get(&id))
             .is_some_and(|space| space.is_replayed(step.now.wall, &frame));
+        // No documents are gossiped while a member that may be revoked has the gossip key.
         let withholds =
             space.and_then(|id| self.spaces.get(&id)).is_some_and(|space| space.withholds_gossip());
         let verdict = match (space, frame) {
@@ -171,6 +173,7 @@ impl Core {
             return Ok(Verdict::Ignore);
         }
         if self.quota_refusal(space).is_some() {
+            // Freshness checks must know that the quota has left this document stale.
             self.spaces.entry(space).and_modify(|space| space.keep_out(step, from, (key, announced.seq)));
             return Ok(Verdict::Ignore);
         }

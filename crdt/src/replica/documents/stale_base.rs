@@ -7,6 +7,7 @@
 //!
 //! An editor that saves again needs a version whose value is the body that it sent. If the result differs from the
 //! body, only the change on the base is such a version. So for an editor it is kept even without a conflict.
+//! That version is returned to the editor as its *next base*.
 
 use super::loads::WriteError;
 use crate::chunk::Serial;

@@ -29,7 +29,7 @@ use crate::view::Size;
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct WriteOutcome {
     pub(super) written: Written,
-    /// See [`Action::NextBase`].
+    /// The version whose value is the body of a put, if the client asked for it as the base of its next put.
     pub(super) next_base: Option<Vec<ChangeHash>>,
 }
 
@@ -122,6 +122,7 @@ impl Core {
             }
             _ => self.apply_edit(step, write, annotation)?,
         };
+        // This node's overdue edits must not be written again automatically over this newer write.
         let space = self.spaces.require_mut(write.space)?;
         space
             .hold_superseded(step, self.identity.key(), &write.document, &write.edit, &outcome.written.heads)
@@ -267,6 +268,7 @@ impl Core {
         loop {
             // A build can quarantine local changes, which retires the actor, so fetch it on each attempt.
             let actor = self.own_actor(step, write.space)?;
+            // With a retention policy, each actor numbers its writes, so that the ledger can list them as ranges.
             let serial = self.space(write.space)?.next_serial(changes == 0);
             let message = serial
                 .map(|serial| annotation.numbered_message(serial))
@@ -283,6 +285,8 @@ impl Core {
             view.document_mut().into_iter().for_each(|document| document.write_whole_lines(whole_lines));
             view.limit_live_size(live_size_only);
             let snapshot_changes = view.extent().changes;
+            // The reach is `None` for a view from the newest snapshot. Otherwise the view was asked to start from a
+            // snapshot of fewer changes than the reach, and if it could not, another attempt is useless.
             let reach = view.reach();
             let may_use_older_snapshot =
                 snapshot_changes > 1 && reach.is_none_or(|reach| snapshot_changes < reach);
@@ -318,6 +322,8 @@ impl Core {
                         space: self.space(write.space)?.index,
                         name: &write.document,
                     };
+                    // A *floor* is the prefix of the history that a snapshot covers. The new view must start from a
+                    // snapshot that is older than the present one and does not go beyond the base.
                     let floor_changes = source.floor(|floor| floor.seq(author) <= seq)?.held.changes;
                     self.build(
                         step,

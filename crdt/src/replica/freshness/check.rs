@@ -3,6 +3,9 @@
 //! A *check* passes when the copy meets its [`Need`]. From [`Need::Recent`] on, each member that is connected at any
 //! time during the check must also answer a sync that began after the request. A timeout or a disconnect only makes it
 //! fail.
+//!
+//! A complete sync with a member that is up to date *confirms* the copy. A copy is *assumed* if the node takes the
+//! fleet for new, without such evidence.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -138,6 +141,7 @@ impl Check {
                 situation.connected.iter().filter(|key| !self.is_confirmed || self.unanswered.contains(key)),
             );
         }
+        // The first request goes out at once. Each one counts as a failure, so that the next waits longer.
         if asked.is_empty() {
             self.retry = RetryTimer::default();
         } else if self.retry.wakeup().is_none() || self.retry.take_due(now) {
@@ -178,6 +182,7 @@ impl Check {
             _ if !unanswered.is_empty() => Err(Shortfall::Unanswered(unanswered)),
             (CopyState::Waiting(_), _) => Err(Shortfall::Waiting),
             _ if *need == Need::Synced || situation.is_sole => Ok(()),
+            // An assumed copy is enough only if every member that it still waits for is being revoked.
             (CopyState::Assumed, _) if uncompared.is_empty() || !uncompared.is_subset(revoked) => {
                 Err(Shortfall::Assumed)
             }

@@ -1,6 +1,10 @@
 //! Peer management: addresses, dials, blocks, rate limits and penalties for protocol violations.
 //!
 //! The sync state of connected peers is in `sync::sessions`, and the liveness of members in each space's `presence`.
+//!
+//! A `Sighting` is a member's liveness record in one space. A *wanted* member is one that the connection policy dials
+//! when it needs more connections. A short-lived member is *gone* after its final leave announcement or a long absence.
+//! It is then not wanted, and `presence.members()` omits it, but it keeps its rights.
 
 mod persist;
 pub(crate) mod seeds;
@@ -225,6 +229,7 @@ impl Peers {
             self.connect.set_left(now, *member, !staying.contains(member));
         }
         let members = spaces.values().flat_map(|space| space.presence.all_members());
+        // The flag is true if the member may still be running, so that it is worth an occasional dial.
         let gone = BTreeMap::from_iter(
             members
                 .filter(|(key, _)| !counts.contains_key(key))

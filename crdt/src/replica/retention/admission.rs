@@ -23,7 +23,9 @@ use crate::store::retention::{DECISIONS_SUFFIX, DormantRecord};
 use crate::store::{StoreError, StoreRead, Table};
 
 impl Space {
-    /// The serial number for this node's next write, if the space has a retention policy.
+    /// The serial number for this node's next write, if the space has a retention policy. Each actor numbers its writes
+    /// across documents, so that the ledger can list them as ranges. A document's first change also carries the
+    /// *height* of its author's baseline, which increases with each baseline.
     pub(crate) fn next_serial(&self, is_first_change: bool) -> Option<Serial> {
         let own = self.own.as_ref().filter(|_| self.retention.terms.policy.is_some())?;
         let baseline = Some(self.retention.height()).filter(|height| is_first_change && *height > 0);
@@ -79,10 +81,12 @@ impl Space {
             return false;
         };
         let erasure = retention.terms.erasures.last(&delta.delta().document);
-        // The sender's baseline may be a rival, which decides whether erasing this node's base loses an edit.
+        // The sender's baseline may be a *rival*, one that is concurrent with this node's. That decides whether erasing
+        // this node's base loses an edit.
         let may_be_rival =
             erasure.is_some_and(|id| !retention.state.applied.contains(&id)) && !retention.agrees_with(from);
-        // Beyond the next baseline, only until a sync shows that the claim is false.
+        // The next height is always awaited. A greater one is awaited only until both nodes have processed each other's
+        // baselines, which shows that the claimed height is false.
         may_be_rival
             || retention.progress == Progress::Unfinished
             || height
@@ -154,6 +158,7 @@ pub(crate) fn without_pruned(
         && space.retention.state.dormant.is_some()
         && DormantRecord::of(source.store, space.index, &name)?.is_some()
     {
+        // The change may create a dormant document again on top of its deletion. The keeper must then give it a base.
         let schedule = &mut writer.space_mut().retention.schedule;
         schedule.needs_repair = true;
         schedule.wake();

@@ -2,6 +2,10 @@
 //!
 //! It deletes the dropped changes, stores the snapshot (*base*) that replaces them, and updates the frontier and the
 //! document's record. Changes that no longer apply are saved as *overdue* edits.
+//!
+//! A *dormant* document is deleted and pruned, but keeps its rows until every member knows that. A member that does not
+//! know yet may *revive* it by writing on top of the deletion. A keeper then *repairs* the baseline, by signing one
+//! with a base for that document.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -56,6 +60,8 @@ impl Space {
         let source = Source { store: &step.transaction, space: index, name };
         let old = source.frontier()?;
         let mut new = prune.base.as_ref().map(|base| base.tips()).unwrap_or_default();
+        // An actor keeps the changes after its last pruned one (`dropped`) and before its first overdue one
+        // (`rejected`).
         let dropped = |actor: Actor| prune.dropped.get(&actor).map_or(0, |tip| tip.seq);
         for (&actor, &tip) in &old {
             let last = match prune.rejected.get(&actor).map(|first| first - 1) {
@@ -89,6 +95,7 @@ impl Space {
                 Ok(())
             })?;
         }
+        // A fork proof is obsolete once the point of the fork (`cut`) is pruned, or the document has no change left.
         let mut settled = Vec::new();
         walk_prefix(source.store, Table::Forks, &rows, |key, row| {
             if let Some((actor, _)) =
@@ -214,6 +221,8 @@ pub(super) fn apply_prune(
             }
         }
         (None, _) if frontier.is_empty() => {}
+        // The heads are unchanged, so the record is updated without loading the history. `removed` holds the number and
+        // the size of the dropped changes, and the new base counts as one change.
         (Some(old @ DocumentRecord { bytes: Some(bytes), pending: None, .. }), Some((base, removed))) => {
             let changes = (old.changes + 1).saturating_sub(removed.0);
             let bytes = Some((bytes + base.held.bytes).saturating_sub(removed.1));

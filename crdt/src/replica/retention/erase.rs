@@ -4,6 +4,9 @@
 //! Another node drops the history in the commit that admits that value, so that the document never seems absent. It
 //! drops the remaining documents once a *receipt*, a member's signed progress report, shows that it has all the new
 //! values.
+//!
+//! An erasure's *writer* is the node that writes the new values. The erasure is *pending* on a node until it is applied
+//! to every document there.
 
 use std::collections::BTreeSet;
 
@@ -124,6 +127,8 @@ impl Space {
             return Ok(None);
         };
         let source = Source { store, space: self.index, name };
+        // The outline is the row that describes the base. It names the document's last erasure when the base was
+        // installed, and so shows whether the base predates this one.
         let outline = source.outline()?;
         if outline
             .as_ref()
@@ -198,7 +203,7 @@ pub(super) fn erase_page(
         space.retention.overdue.erase(step, space.index, &erasures, released, &space.charter.lineage(own))?;
     }
     next.has_skipped |= run_page(step, "erase", names, |step, name| {
-        // The new value may be a base of a rival baseline, which can be merged only after the erasure.
+        // The new value may be a base of a concurrent (*rival*) baseline, which can be merged only after the erasure.
         let is_in_rival =
             writer.space().retention.rivals.iter().any(|rival| rival.baseline.manifest.contains_key(name));
         let if_empty = if is_in_rival { IfEmpty::Replace } else { IfEmpty::Report };
@@ -228,6 +233,7 @@ pub(super) fn erase_document(
     let value = if is_own { space.erased_value(store, name)? } else { None };
     let mut prune = space.rules(step.now, writer.own_key(), None, Deleted::Drop).erase(source)?;
     match space.retention.terms.erasures.coverage(name, &source.frontier()?, space.retention.height()) {
+        // This node lacks some of the changes that the erasure lists, so it reports that its value may be an older one.
         Coverage::Partial if is_own => prune.overdue.extend(of_missed(source, None, step.now.wall, erasure)?),
         // No new value has come, so its writer lacked the document.
         Coverage::Whole if !is_own && if_empty == IfEmpty::Report => {

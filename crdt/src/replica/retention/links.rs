@@ -3,6 +3,9 @@
 //!
 //! Two nodes reconcile only when each has processed the other's baselines. Otherwise one would fetch what it has just
 //! pruned, or changes that build on a snapshot that it lacks.
+//!
+//! A node *offers* the baselines whose *blobs*, the pieces of the ledger and the bases, it can serve: the installed one
+//! and its concurrent *rivals*. It has *processed* one that it has installed completely, keeps as a rival or ignores.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,12 +29,15 @@ use crate::time::Moment;
 /// Bounds on the delay before another session, while receipts wait for a complete one.
 const RETRY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(60));
 
+/// The state of this exchange with one connected peer.
 #[derive(Default)]
 pub(super) struct Link {
     /// The peer's last known state.
     pub(super) summary: Option<Summary>,
+    /// The position in the peer's list of receipts after which the next request continues.
     cursor: u64,
-    /// Receipts to accept once a session with the peer is complete.
+    /// Receipts to accept once a session with the peer is complete. Only then does this node hold every change that
+    /// their authors held.
     held_back: BTreeMap<AuthorKey, Signed<Receipt>>,
     retry_at: Option<Moment>,
     retry_delay: Duration,
@@ -231,6 +237,7 @@ impl Space {
                 false => has_unknown_author |= !self.charter.is_removed(receipt.author()),
             }
         }
+        // An unknown author's join may still arrive. The cursor stays, so that a later session gets the receipt again.
         let has_more = has_more && !has_unknown_author;
         if !has_unknown_author {
             link.cursor = cursor;

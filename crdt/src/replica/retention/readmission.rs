@@ -3,6 +3,10 @@
 //!
 //! Where this node cannot write its edits yet, its clients go on without them. Those that a newer write supersedes are
 //! then *held* for an operator's decision.
+//!
+//! An edit that is not held is *automatic*: its author's node writes it again unasked. The new change is a *repeat*, or
+//! *re-issue*, of the original. Several nodes may repeat one edit, and releases before 0.4.0 would count each repeat,
+//! so automatic edits wait until no member runs one of those.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -137,6 +141,8 @@ impl Space {
         for mut record in OverdueRecord::all(&step.transaction, self.index, name)? {
             let is_open = keys.contains(&record.author) && record.is_superseded.is_none();
             let Some(mut edit) = is_open.then(|| record.saved_edit()).flatten() else { continue };
+            // Both decisions hold the edit, but only `Superseded` makes its readmission need `--force`. An edit that
+            // only adds cannot overwrite the newer write.
             if !write.supersedes(&mut edit) {
                 overdue.amend(step, self.index, name, &mut record, &edit);
             } else if !edit.only_adds() {
@@ -267,6 +273,7 @@ fn write(
     let shown = ShownEdits::read(Source { store: &step.transaction, space: index, name })?;
     let rules = writer.space().rules(step.now, writer.own_key(), None, Deleted::Drop);
     let history = writer.history(name)?;
+    // A record can also stand for a whole base that was replaced. Its hash is then derived from that base's head.
     let is_in_base = |record: &mut OverdueRecord| {
         let head = history.tip(record.id.actor).filter(|(_, hash)| history.shows(hash));
         rules.is_applied(name, record)

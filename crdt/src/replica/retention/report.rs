@@ -1,5 +1,8 @@
 //! Status reports on a space's pruning and erasure: the last and next prune, the members that delay it, erasure
 //! progress, storage use, and the incidents that need an operator.
+//!
+//! A *cut* is a keeper's making of a baseline. Before it, the keeper waits for each member's *receipt*, a signed
+//! progress report, to confirm its mark, for at most the policy's *grace period*.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +27,7 @@ pub struct RetentionStatus {
     pub policy: Option<RetentionPolicy>,
     /// The named keepers that can still prune, in order.
     pub keepers: Vec<AuthorKey>,
-    /// The keepers that are written off.
+    /// The keepers that are written off: an admin has declared that they are not expected back.
     pub written_off_keepers: Vec<AuthorKey>,
     /// The last prune that this node has installed.
     pub last_prune: Option<Prune>,
@@ -156,7 +159,7 @@ impl Space {
     pub(crate) fn retention_status(&self, now: Moment) -> RetentionStatus {
         let retention = &self.retention;
         let policy = retention.terms.policy.as_ref().filter(|policy| policy.period().is_some());
-        // Late changes belong to documents, which are counted in full.
+        // The changes that a removal hides are also part of their documents' sizes, so they are subtracted below.
         let quarantined = self.review.findings.late_bytes();
         let mut status = RetentionStatus {
             has_opted_in: retention.is_enabled(),
@@ -185,6 +188,7 @@ impl Space {
             },
             ..RetentionStatus::default()
         };
+        // Only a keeper knows the time left. Other nodes use the keepers' receipts. In both cases, zero means absent.
         let waiting: Vec<(AuthorKey, Option<Duration>)> = match retention.keeper.as_ref().zip(policy) {
             Some((keeper, policy)) => {
                 status.next_prune_in = policy.period().and_then(|period| keeper.time_left(now, period));

@@ -2,6 +2,10 @@
 //!
 //! It also signs this node's *receipt*, the progress report that keepers wait for before they prune (*cut*), and
 //! selects the peers to tell of it.
+//!
+//! A *rival* is a baseline that is concurrent with the installed one, and that a keeper must merge. A *dormant*
+//! document is deleted and pruned, but keeps its rows until every member has installed the baseline. A keeper's *rank*
+//! is its position among the keepers, and `links` holds the pruning state of each connected peer.
 
 mod advance;
 
@@ -191,6 +195,7 @@ impl Space {
     /// Starts a periodic cut, or one that only merges a rival, repairs a document or renews the signature.
     fn next_cut(&mut self, now: Now, own: AuthorKey, may_cut: bool, is_due: bool) -> Option<Stage> {
         let retention = &mut self.retention;
+        // The context is a digest of the keepers and the erasures.
         let is_outdated =
             retention.installed.as_ref().is_some_and(|header| header.context != retention.terms.context);
         let must_sign = is_outdated || retention.schedule.needs_repair || !retention.rivals.is_empty();
@@ -205,6 +210,7 @@ impl Space {
         }
         retention.schedule.sign_at = None;
         retention.schedule.needs_repair = false;
+        // Only a periodic cut uses the mark. Any other has the arrival number 0, and so prunes nothing new.
         let mark = retention.keeper.as_ref().and_then(Keeper::mark).filter(|_| !must_sign);
         let rival = retention.rivals.first();
         let installed = retention.ledger.clone().unwrap_or_default();
@@ -212,6 +218,7 @@ impl Space {
         rival.inspect(|rival| ledger.merge(&rival.baseline.ledger));
         let last = retention.installed.as_deref().cloned().unwrap_or_default();
         let height = last.height.max(rival.map_or(0, |rival| rival.header.height)).saturating_add(1);
+        // The height increases with every baseline, and the generation only with a periodic cut.
         let header = Header {
             height,
             mark: mark.map_or(last.mark, |mark| mark.id),
@@ -269,6 +276,8 @@ impl Space {
         let retention = &self.retention;
         let ledger_only =
             || Baseline { ledger: retention.ledger.clone().unwrap_or_default(), ..Baseline::default() };
+        // Heights below `ordered_from` may be a rival's and cannot be compared. Until a rival is merged, that is all of
+        // them.
         crate::retention::Rules {
             saves_revoked: baseline.is_none()
                 || self.review.findings.has_open_exclusion(&self.charter.dismissed(own)),

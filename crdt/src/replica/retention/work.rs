@@ -15,6 +15,10 @@
 //!
 //! The commit that starts an installation stores the header, so the new ledger applies from then on. After a kill the
 //! installation starts over, and skips the documents that are done. All other work is repeated.
+//!
+//! The ledger and the snapshots are stored as content-addressed *blobs*, and the *manifest* lists each document's. A
+//! baseline's *height* is one more than that of the baselines that it supersedes. A *dormant* document is deleted and
+//! pruned, but keeps its rows until every member knows that.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -88,7 +92,7 @@ pub(super) enum Stage {
     Idle,
     Open(Signed<Header>),
     Fetch(Signed<Header>, BTreeSet<BlobId>),
-    /// If this node made the baseline, the cut is kept for one more attempt.
+    /// If this node made the baseline, the cut is kept for one more attempt. The flag is true during that attempt.
     Check(Candidate, Checked, Option<(Arc<Cut>, bool)>),
     Cut(Box<Cutting>),
     /// Installs the baseline, or only drops the dormant documents if the rules say [`Deleted::DropUnused`].
@@ -197,6 +201,7 @@ impl Retention {
             self.fetched += bytes.len() as u64;
             step.transaction.put_bytes(Table::Meta, id.key(index), bytes);
         }
+        // The peer is asked again only if it sent a missing blob and others remain.
         let has_more = (1..before).contains(&missing.len());
         if missing.is_empty() {
             self.work = Stage::Open(header.clone()).into();
@@ -224,6 +229,7 @@ impl Retention {
     /// Keeps a baseline that cannot be ordered with the installed one, for a keeper to merge. One per signer is enough.
     pub(super) fn add_rival(&mut self, rival: Candidate) {
         let replaced = self.rivals.iter().position(|other| other.header.author() == rival.header.author());
+        // The installed baseline counts towards `OFFERED_MAX` too. At the limit, the oldest rival is dropped.
         if let Some(at) = replaced.or((self.rivals.len() + 1 == OFFERED_MAX).then_some(0)) {
             let old = self.rivals.remove(at);
             self.ignore(old.header.id());
@@ -323,6 +329,7 @@ impl Opening {
             return Ok(Output::Ignored);
         };
         let includes = self.installed.as_ref().is_none_or(|(old, _)| ledger.includes(old));
+        // A baseline that prunes less is outdated. Between equal ledgers, the greater height and then ID wins.
         if self.installed.as_ref().is_some_and(|(old, rank)| {
             old.includes(&ledger) && (!includes || *rank > (header.height, header.id()))
         }) {

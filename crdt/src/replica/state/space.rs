@@ -332,6 +332,8 @@ impl Space {
             Some(new) => step.transaction.put(Table::Documents, key, new),
             None => step.transaction.remove(Table::Documents, key),
         }
+        // The catalog lists *runs* of consecutive deleted documents. Writing a live document changes none of them if it
+        // already existed, or if the space has no deleted documents.
         let exists = |record: Option<&DocumentRecord>| record.is_some_and(|record| !record.deleted);
         if self.has_catalog
             && !(exists(new) && (exists(old) || self.usage.deleted_documents == 0))
@@ -352,7 +354,8 @@ impl Space {
         }
     }
 
-    /// Returns the bytes that count against the quota. Late changes in quarantine have a budget of their own.
+    /// Returns the bytes that count against the quota. *Late* changes, which are in quarantine because a removal did
+    /// not accept them, have a budget of their own.
     pub(crate) fn quota_bytes(&self) -> u64 {
         self.totals.bytes.saturating_sub(self.review.findings.late_bytes()).max(self.retention.quota_bytes())
     }

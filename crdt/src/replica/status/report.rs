@@ -1,4 +1,8 @@
 //! Builds the status reports for this node and its spaces, members and peers.
+//!
+//! A `Sighting` is the failure detector's record of a member, and a `LastWord` is the progress that it last reported. A
+//! short-lived member is *gone* after its final leave announcement or a long absence. A member is *written off* if an
+//! admin has declared that it is not expected back. Both are reported as left.
 
 use std::collections::BTreeSet;
 
@@ -184,8 +188,10 @@ impl Reporter<'_> {
     fn member_report(&self, now: Moment, space: &Space, member: Member) -> MemberReport {
         let sighting = space.presence.member(member.key);
         let is_gone = space.presence.is_gone(member.key);
+        // A leaf tracks the liveness of only its neighbours and hubs.
         let followed = sighting.filter(|_| is_gone || self.peers.policy().follows(member.key));
         let is_written_off = is_gone || space.presence.write_off(member.key).is_some();
+        // A connected member that omits this space from its sync sessions is reported as away.
         let lacking = self.connected.get(&member.key).filter(|peer| peer.lacking.contains(&space.id));
         let standing = followed.map(|sighting| match space.presence.isolated_since() {
             _ if is_written_off => (State::Left, sighting.reason, sighting.since.age(now)),
@@ -218,7 +224,8 @@ impl Reporter<'_> {
         }
     }
 
-    /// One failure of a member that is gone may be just its departure.
+    /// Returns true if syncs with a member are failing. For a disconnected member that takes two failures, because one
+    /// may be just its departure.
     fn cannot_sync(&self, member: AuthorKey) -> bool {
         self.failures.of(member) > u32::from(!self.connected.contains_key(&member))
     }
@@ -312,6 +319,8 @@ fn last_word(space: &Space, now: Moment, sighting: &Sighting) -> Option<LastWord
             && (facts.statements == space.charter.fingerprint()
                 || space.earlier_charters.contains(facts.statements)),
     };
+    // Newer evidence overrides the heartbeat: first the progress that the member has confirmed since, and then the
+    // fingerprint in a later `Hello`.
     let word = match sighting.confirmed {
         Some((progress, at)) => {
             let in_sync = progress.fingerprint == space.items.fingerprint();

@@ -144,6 +144,7 @@ impl Core {
             return Ok(Response::Busy { retry_after_ms: UNCERTAIN_COMMIT_RETRY_MS });
         }
         let Some(space) = self.spaces.get(&id) else { return Ok(not_admitted()) };
+        // A node that has begun to stop confirms nothing.
         if self.waits.is_draining() {
             return Ok(Response::Confirmed(vec![false; 1 + documents.len().min(CONFIRMED_DOCUMENTS_MAX)]));
         }
@@ -173,6 +174,7 @@ impl Core {
             return Ok(true);
         };
         let index = space.index;
+        // The outline is the row that describes a document's base. Without one, its history is complete.
         if (Source { store: &step.transaction, space: index, name }).outline()?.is_none() {
             return Ok(true);
         }
@@ -211,6 +213,7 @@ impl Core {
             }
             let unread =
                 Source { store: &step.transaction, space: space.index, name: document }.unsummarised()?;
+            // The cost is the average size of a change times the number of changes that the load must read.
             let usage = Usage::HistoryRead(known.bytes.unwrap_or(0).div_ceil(known.changes.max(1)) * unread);
             if let Err(over) = self.peers.charge(step.now.monotonic, peer, usage) {
                 return Ok(Err(over));
@@ -220,6 +223,8 @@ impl Core {
             return Ok(Ok(false));
         }
         self.load_history(step, id, document)?;
+        // A request for an unknown hash has nearly always overtaken the gossip with that change. Older history is
+        // therefore searched only if the request is repeated.
         if self.loaded_history(id, document).is_ok_and(|history| history.missed_before(heads)) {
             self.load_history_for(step, (id, document), &[], heads)?;
         }

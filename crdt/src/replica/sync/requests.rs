@@ -209,6 +209,8 @@ impl Core {
         })
     }
 
+    /// Answers a `Hello`, which has one *greeting* with fingerprints for each space. Extra greetings carry the sender's
+    /// *claim* of how current its copy is, the *mark* that identifies a leaf, and a space's number of items.
     fn greet(&mut self, step: &mut Step<'_>, peer: AuthorKey, greetings: &[Greeting]) -> Response {
         let tagged = tagged(greetings);
         let mut sessions = self.sessions();

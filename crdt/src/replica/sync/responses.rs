@@ -1,6 +1,9 @@
 //! Handles responses from peers: applies the statements and deltas in them, and advances the sync session.
 //!
 //! Responses to confirmation requests, comparisons and notices are passed to those components.
+//!
+//! A *greeting* is the part of a `Hello` for one space. With it comes the peer's *claim* of how current its copy is
+//! and, from a leaf, a *mark* that identifies it as one.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -280,6 +283,7 @@ impl Core {
                 InFlight::Fetch { space, goals, rest, round, at },
                 ScreenedAnswer::Deltas { incarnations, deltas, more },
             ) => {
+                // The latency sets the size of later responses, so only a large fetch is measured.
                 if more || !rest.is_empty() || goals.len() > FETCH_WANTS_MAX / 2 {
                     self.anti_entropy.record_fetch_latency(key, step.now.monotonic.since(at));
                 }
@@ -322,6 +326,9 @@ impl Core {
     }
 
     /// Admits the deltas of a fetch response independently of each other, then plans the next fetch.
+    ///
+    /// `goals` are the requested items, and `rest` those that did not fit in the request. `round` is present if one
+    /// document is being fetched in rounds. `more` is true if the peer has further deltas for `goals`.
     fn receive_deltas(
         &mut self,
         step: &mut Step<'_>,
@@ -373,6 +380,7 @@ impl Core {
             round.on_response(goals, &received, !grown.is_empty());
             return self.sessions().continue_round(key, space, !grown.is_empty(), round);
         }
+        // Deltas that added nothing may lack dependencies. Their items are retried after another fetch makes progress.
         let unproductive = |item: &ItemKey| received.contains(item) && !grown.contains(&item.document());
         let (again, goals): (Goals, Goals) = goals.into_iter().partition(|(item, _)| unproductive(item));
         // Stop if the peer claims to have more but sent nothing that was requested.

@@ -10,6 +10,11 @@
 //!
 //! An edit of a list or text may refer to elements from another author's lost change. It then waits for that change's
 //! re-issue: briefly if only the order of elements depends on it, and indefinitely if it removes or alters them.
+//!
+//! A `Fit` grades how well the lists and texts match those that the edit's author saw: they are the `Same`, lack a
+//! neighbour of an insertion (`Shifted`), or lack elements that the edit removes (`Partial`). A change is *late* if a
+//! removal did not accept it, and *suspect* if it is late or its author is an *equivocator*, one with a proven fork in
+//! the document.
 
 use std::collections::BTreeSet;
 
@@ -112,11 +117,13 @@ fn reissue_pass(
         return Ok(progress);
     }
     let tips = frontier(&step.transaction, index, document)?;
+    // The origin is the document before its first stored change. It is empty unless the history was pruned.
     let origin = Source { store: &step.transaction, space: index, name: document }.origin()?;
     let changes = changes_up_to(&step.transaction, index, document, &tips, &seqs(&origin.tips()), &|hash| {
         origin.can_follow(hash)
     })?;
     let after_others = history.descendants(others.into_iter().filter(is_trusted));
+    // The replay omits a field that one of these overwrote later, because that change's author writes it again.
     let overwriters: Hashes = history.excluded().difference(&lost).copied().filter(is_trusted).collect();
     let full = build(&origin, &changes, &history.ancestors(overwriters.union(&lost).copied()));
     let base = build(&origin, &changes, &base(history, (&origin, &changes), &lost, &authorship));
@@ -145,6 +152,7 @@ fn reissue_pass(
                 progress.has_more = true;
                 continue;
             }
+            // An earlier pass has already recorded and logged the failure.
             _ if rows.get(&hash).is_some_and(|row| row.code.as_deref() != Some(FORKED)) => continue,
             _ => NOT_REISSUED,
         };

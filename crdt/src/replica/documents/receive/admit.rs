@@ -1,5 +1,8 @@
 //! Admission of received deltas: checks the author's rights, the quota, sequence numbers and dependencies, and adds the
 //! changes to history one by one. A delta that lacks a dependency waits for it as an *orphan*.
+//!
+//! A change is *late* if a removal of its author did not accept it. It is stored in quarantine, because a member may
+//! have built on it. A forked actor's *cut* is the sequence number of its earliest proven fork.
 
 use std::collections::VecDeque;
 
@@ -58,7 +61,8 @@ impl Core {
     /// Admits the stored deltas whose dependencies have arrived.
     pub(crate) fn admit_unblocked(&mut self, step: &mut Step<'_>) -> Result<(), StoreError> {
         while let Some(delta) = self.documents.take_unblocked() {
-            // Skip a pinned actor: the stored tail of its evicted branch would displace the pinned branch again.
+            // A forked actor is *pinned* to the branch that a revocation accepted, and its other branch is evicted.
+            // Skip such an actor, or the stored tail of the evicted branch would displace the pinned one again.
             let sent = delta.delta();
             if self
                 .spaces
@@ -180,6 +184,7 @@ impl Core {
                 }
                 Ok(DeltaOutcome::AuthorsFault)
             }
+            // The change lies on the other branch of a fork but does not prove it. The sender's change at `seq` does.
             Misfit::OtherRun { seq, .. } => {
                 step.count(Counted::Refused("other_run"), 1);
                 if self
@@ -228,6 +233,7 @@ impl Core {
         let sent = delta.delta();
         let last =
             (ItemKey::of(&sent.document, sent.actor), delta.chunks().last().map_or(0, |chunk| chunk.seq));
+        // Freshness checks must know that the quota has left this document stale.
         self.spaces.entry(sent.space).and_modify(|space| space.keep_out(step, from, last));
         step.count(Counted::Refused("space_full"), 1);
         Ok(DeltaOutcome::Deferred)

@@ -19,6 +19,9 @@ use crate::time::WallTime;
 
 impl Core {
     /// Stores a delta of which at least one change was admitted.
+    ///
+    /// `last_seq` and `last_hash` identify the last admitted change, and `out_of_view` lists those that depend on a
+    /// quarantined one. `unstored` is the actor's incarnation, if the store lacks it.
     #[expect(clippy::too_many_arguments, reason = "one place writes all that an admission means")]
     pub(super) fn store_admitted(
         &mut self,
@@ -53,6 +56,8 @@ impl Core {
             }
             step.count(Counted::Quarantined, out_of_view.len() as u64);
         }
+        // The cutoff is the actor's last change that a removal accepted. A review decides whether later changes, and
+        // those that depend on quarantined ones, are shown.
         let cutoff = self
             .spaces
             .get_mut(&space_id)

@@ -3,6 +3,10 @@
 //! Each call starts the background read for one page of documents, or writes its result and selects the next stage. The
 //! stages make (*cut*), verify and install a *baseline*, a keeper's signed record of what is pruned. They also apply
 //! erasures and collect garbage.
+//!
+//! A baseline's *blobs* are the pieces of its ledger and bases. Its *height* increases with every baseline, and its
+//! *generation* only with a periodic cut. Two baselines are *rivals* if neither ledger includes the other. A *dormant*
+//! document is deleted and pruned, but keeps its rows until every member knows that.
 
 use std::sync::Arc;
 
@@ -99,6 +103,7 @@ impl Space {
     ) -> Result<Work, StoreError> {
         let retention = &mut self.retention;
         retention.schedule.has_garbage = true;
+        // This pass only dropped the dormant documents, and installed no baseline.
         if rules.deleted == Deleted::DropUnused {
             retention.state.dormant = None;
             retention.save(step, self.index);
@@ -210,6 +215,7 @@ fn transition(
     let at = |stage, page| Work { stage, page, ..Work::default() };
     Ok(match (stage, output) {
         (Stage::Open(header), Some(Output::Missing(missing))) => space.on_missing(header, missing),
+        // `includes` is true if the new ledger includes the installed one.
         (Stage::Open(header), Some(Output::Opened(baseline, includes))) => {
             let candidate = Candidate { header, baseline };
             if space.retention.is_installed(&candidate.header) {
@@ -294,6 +300,8 @@ fn sign_cut(
     let is_unchanged = retention.installed.as_ref().map_or(baseline.ledger.is_empty(), |old| {
         old.context == header.context && old.pages().eq(header.pages())
     });
+    // An arrival number of 0 means that the cut prunes nothing new. Any other cut is signed while documents may be
+    // dormant, because the next generation drops them.
     if is_unchanged && cut.rival.is_none() && (cut.arrival == 0 || retention.state.dormant.is_none()) {
         if retention
             .keeper
@@ -314,6 +322,8 @@ fn sign_cut(
 
 impl Space {
     /// Installs a baseline that passed its check, and refuses any other.
+    ///
+    /// `cut` is present if this node made the baseline, and its flag is true on the second attempt.
     fn on_checked(
         &mut self,
         step: &mut Step<'_>,
@@ -335,6 +345,8 @@ impl Space {
             checked.changed.filter(|_| is_periodic && checked.held.includes(&candidate.baseline.ledger));
         let is_accepted =
             || self.charter.dismissed(own).contains(&std::array::from_fn(|at| header.id().0[at]));
+        // A `wrong` base is malformed or differs from its history, and is always refused. An operator can accept a
+        // `changed` document by dismissing the warning.
         let Some(name) = checked.wrong.or(changed.filter(|_| !is_accepted())) else {
             return Ok(self.begin_install(step, own, candidate));
         };

@@ -4,6 +4,8 @@
 //! not know that of each other, so a node also *probes*: it greets in other spaces, under tags that only a holder of the
 //! space recognises. A node with few spaces always probes. One with many probes only peers that also have many, once
 //! for each connection. A node that recognises a probe introduces itself in that space.
+//!
+//! An *introduction* is a push of the statements that prove this node's own join.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -123,6 +125,8 @@ impl Sessions<'_> {
                     .values()
                     .any(|space| !space.charter.is_member(key) && space.charter.has_bootstrap_secret())
         };
+        // A session is needed to probe a peer that turns out to have many spaces, or to answer a new probe. A node with
+        // one space needs it only if it has yet to introduce itself.
         if (must_probe && (spaces.len() > FEW_SPACES_MAX || (spaces.len() == 1 && awaits_introduction())))
             || (discovery.named.len() > before && (spaces.len() > 1 || awaits_introduction()))
         {

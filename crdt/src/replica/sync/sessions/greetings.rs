@@ -1,6 +1,10 @@
 //! The handshake of a sync session: builds this node's greetings, and plans statement transfers and reconciliations
 //! from the peer's. A *greeting* is the part of a `Hello` for one space, with the fingerprints of its statements and
 //! items.
+//!
+//! Extra greetings carry a node's *claim* of how current its copy is, and the *mark* that identifies a leaf. An
+//! `Answer` is a session's result in one space, from which this node decides whether its own copy is current. A sync is
+//! *stalled* if the items differ but reconciling them yields nothing to fetch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -68,6 +72,7 @@ impl Sessions<'_> {
                     && space.charter.is_member(own)
                     && (space.charter.is_member(key) || !peer.discovery.named.contains(&space.id)) =>
                 {
+                    // Once that `Hello` has had time to arrive, the answer is that the peer does not hold the space.
                     let began = peer.session_started_at;
                     if began >= peer.since + CONNECT_TIME {
                         self.state.completed.push((
@@ -116,6 +121,7 @@ impl Sessions<'_> {
         for (id, greeting) in theirs {
             let Some(peer) = self.state.peers.get_mut(&key) else { return };
             let Some(space) = self.context.spaces.get(id) else { continue };
+            // No documents are exchanged with a member that may be revoked, so its claim must not count.
             let is_partial = space.withholds_from(key);
             let theirs =
                 Some(if is_partial { Claim::Waiting.into() } else { Claimed::of(greetings, greeting.tag) });
@@ -167,12 +173,14 @@ impl Sessions<'_> {
         let mut equal = BTreeSet::new();
         let mut common: Vec<(&SpaceId, &Greeting)> = theirs.iter().collect();
         if let Some(peer) = self.state.peers.get(&key) {
+            // Spaces in which a fetch got no response go last, so that they do not block the others.
             common.sort_by_key(|(space, _)| peer.pace.loss_rank(**space));
         }
         for (id, greeting) in common {
             let Some(space) = self.context.spaces.get(id) else { continue };
             let fingerprints = Fingerprints { mine: space.items.fingerprint(), theirs: greeting.items };
             let total = declared_size(greetings, greeting.tag);
+            // A peer that is far behind fetches for itself. Reconciling with it is costly, and so is done rarely.
             if self.leaves_to_catch_up(now, key, *id, total) {
                 self.state.leave_incomplete(key, *id);
             } else if fingerprints.mine == fingerprints.theirs {
