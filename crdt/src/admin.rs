@@ -6,6 +6,11 @@
 //!
 //! This module only reads a snapshot of the store, so it can run alongside the replica on a space of any size. A
 //! [`Plan`] takes effect when its drafts are signed and submitted.
+//!
+//! A *draft* is an unsigned statement. A frontier is stored as a chain of statements, its *parts*. Parts also carry
+//! *markers*: entries that accept no change and record something else, such as a dismissal or a write-off. A key's
+//! *lineage* is the key and those from which it inherited rights by rotation. A *void* statement is an unauthorised
+//! one.
 
 mod first_seen;
 mod frontier;
@@ -172,7 +177,8 @@ impl<'a> Planner<'a> {
         self.charter.is_revoked_for(self.issuer, key)
     }
 
-    /// Plans the dismissal of incidents: on every node if the issuer is an admin, and otherwise on its own.
+    /// Plans the dismissal of *incidents*, the reports of hidden work or reversed decisions: on every node if the
+    /// issuer is an admin, and otherwise on its own.
     ///
     /// # Errors
     /// [`PlanError::NotAdmin`] if the issuer is not a member.
@@ -185,7 +191,8 @@ impl<'a> Planner<'a> {
         Ok(Plan { drafts: drafts.finish(), ..Plan::default() })
     }
 
-    /// Plans the write-off of members that are gone. With `is_forced`, they no longer hold back newer features.
+    /// Plans a *write-off*, which declares that absent members are gone. It lapses if a member is heard from again.
+    /// With `is_forced`, they no longer hold back newer features.
     ///
     /// # Errors
     /// [`PlanError::NotAdmin`], or an error of the store.
@@ -248,8 +255,9 @@ impl<'a> Planner<'a> {
         revoked.extend(retired.iter().map(|key| (*key, None)));
         for id in &invites {
             let key = base.invite(*id).ok_or(PlanError::UnknownStatement(*id))?.invite().invite_key;
-            // A bootstrap secret's key is itself a member, so revoke it with its invite. Check that the key is an
-            // offline writer, because an invite could name any other member's key.
+            // A bootstrap secret is a ticket whose invite key is itself a member, so revoke that key with its invite.
+            // Check that it is an offline writer (one that runs no node), because an invite could name any other
+            // member's key.
             let is_bootstrap_key = base.is_offline_key(key)
                 && base.rights_of(key).iter().map(|right| right.role).max() == Some(Role::Writer);
             revoked.extend((is_bootstrap_key && !removal.members.contains(&key)).then_some((key, None)));
@@ -411,12 +419,14 @@ impl<'a> Planner<'a> {
                 && concurrent.contains(&statement.id())
                 && !named.contains(&join.member)
             {
+                // Concurrent statements have no causal order, so the commit in which each reached this node decides.
                 match arrival(statement.id()).cmp(&arrival(from)) {
                     Ordering::Greater => continue,
                     Ordering::Equal => unordered.push(join.member),
                     Ordering::Less => {}
                 }
             }
+            // This skips a statement that cites a missing one, which drops the descendants of the rejected ones too.
             charter.restore(statement.clone());
         }
         Ok((charter, unordered))

@@ -126,6 +126,10 @@ pub struct MissingTips {
 }
 
 /// The charter of one space as this node knows it.
+///
+/// A statement's *position* is its index in the order in which statements took effect on this node. Its *rank* is a
+/// sort key for a causal order that is the same on every node. *Frontier parts* are the statements that list the
+/// changes which a removal accepts or an erasure drops.
 #[derive(Debug, Clone)]
 pub struct Charter {
     genesis: Genesis,
@@ -138,7 +142,8 @@ pub struct Charter {
     retention: SharedMap<(u32, StatementId), usize>,
     /// The same for the policies alone.
     policies: BTreeMap<(u32, StatementId), usize>,
-    /// The positions of the frontier parts that hold markers.
+    /// The positions of the frontier parts that hold *markers*: entries with sequence number 0, which accept no change
+    /// and record something else, such as a dismissed warning.
     markers: Vec<usize>,
     /// The positions of the grants and joins by each issuer. A join also counts for the issuer of its invite.
     admissions: SharedMap<AuthorKey, SharedVec<usize>>,
@@ -146,8 +151,10 @@ pub struct Charter {
     names: SharedMap<(u32, u32), ()>,
     /// Number of statements that each issuer has added beyond the ordinary bounds.
     reserve_used: BTreeMap<AuthorKey, usize>,
+    /// The missing statements that admins' removals depend on. They may exceed the ordinary bounds.
     needed: capacity::ReservedIds,
     invites: SharedMap<StatementId, InviteState>,
+    /// The keys that are marked as running no node, each with the grant that marks it.
     offline_keys: BTreeSet<(AuthorKey, StatementId)>,
     /// Number of statements that count towards the bound on joins.
     joins: usize,
@@ -416,6 +423,7 @@ impl Charter {
         invites: impl IntoIterator<Item = StatementId>,
     ) -> Vec<StatementId> {
         let titles = self.authority.live(author).iter().map(|title| self.authority.title(*title));
+        // A title's links are the statements that gave it and passed it on. The last has the others in its past.
         let link_of = |right: Right| titles.clone().find(|title| title.right == right)?.links().next_back();
         let links = self.rights_of(author).into_iter().filter_map(link_of);
         let invites = invites.into_iter().filter_map(|invite| self.graph.position(invite));
@@ -459,6 +467,7 @@ impl Charter {
         self.index_frontier(position);
         self.index(position);
         invite::apply(self, position);
+        // The counter changes when all rights are evaluated again, which can close or reopen any invite.
         if self.evaluations() != evaluations {
             invite::update_closed(self);
         }

@@ -161,8 +161,11 @@ pub struct ConnectPolicy {
     closing: BTreeSet<AuthorKey>,
     /// Members of this node's spaces, other than itself.
     wanted: WantedPeers,
+    /// Short-lived members that are no longer expected back. Those that may still run are dialled occasionally.
     gone: gone::GonePeers,
+    /// Unknown hosts that mDNS found. They are dialled in case they are members, which `is_trying` reports.
     strangers: strangers::Strangers,
+    /// True if this node saves traffic by dialling only its *hubs*: its seeds and the peers that it has reached before.
     is_leaf: bool,
     /// Earliest time for the next dial to bridge a partition or, on a leaf, to find a hub.
     bridge_next: Moment,
@@ -268,7 +271,8 @@ impl ConnectPolicy {
             self.strangers.add(now, peer);
             self.wake(now);
         }
-        // Reaching a host of another space must not make it a possible hub, which would be sent an introduction.
+        // A peer with a `Dialled` address counts as a possible hub, and would be sent this node's proof of membership.
+        // A host of another space must not become one, so the source is capped.
         let source =
             if is_stranger && self.is_trying(peer) { source.min(AddressSource::Connection) } else { source };
         let worth = |peer: &AuthorKey| self.wanted.worth(*peer, self.connected.contains_key(peer));
@@ -389,6 +393,7 @@ impl ConnectPolicy {
 
     /// Records the source address of a direct inbound connection. That of a WebSocket is usually a reverse proxy's.
     pub(crate) fn on_connection_from(&mut self, peer: AuthorKey, address: &Address) {
+        // A multiaddr spells a WebSocket with a path as `/x-parity-ws/PATH`.
         if !address.as_str().contains("/ws") && !address.as_str().contains("-ws/") {
             self.known.on_connection_from(peer, address);
         }

@@ -84,17 +84,22 @@ pub struct Presence {
     /// True if this node is itself a member.
     belongs: bool,
     members: BTreeMap<AuthorKey, Sighting>,
-    /// The members that are not [gone](departure).
+    /// The members that are not *gone*. Only an ephemeral member can be gone: after its final leave announcement, or a
+    /// set time of absence. It keeps its rights, but is no longer counted or waited for.
     expected: BTreeSet<AuthorKey>,
+    /// The members that have gone or returned since the caller last took this set.
     gone_changes: BTreeSet<AuthorKey>,
+    /// True if this node is *ephemeral*: it joined with a secret for short-lived hosts.
     is_ephemeral: bool,
     /// Set once this node has begun to stop.
     departure: Option<Departure>,
+    /// The *write-offs*: admins' statements that an absent member is not expected back.
     write_offs: WriteOffs,
     connected: BTreeSet<AuthorKey>,
     /// Time at which a connection last closed, even to a non-member: the peer may have just been revoked.
     last_loss: Option<Moment>,
     deadlines: Deadlines,
+    /// Lengthens the suspicion timeout after signs that this node itself is at fault.
     health: Health,
     /// Members whose stored record must be written or deleted promptly: after a state change other than between alive
     /// and suspect, a first or relayed heartbeat, or a removal. Other updates only set `modified` on the member's record.
@@ -453,6 +458,8 @@ impl Presence {
     ) -> VerifiedBeacon {
         let counter = self.schedule.next_counter();
         let lost = self.schedule.take_reports(now.monotonic);
+        // Reserved values of `period_ms` mark a leave announcement as final: an ephemeral node has nothing more to
+        // deliver (`Drained`), or the node has deleted the space. Older nodes ignore the field in an announcement.
         let beacon = Beacon {
             space: self.space,
             author: self.own,

@@ -3,6 +3,9 @@
 //! A removal (a revocation or key rotation) lists them in its *frontier*: the last accepted change of each actor in
 //! each document. This module builds the frontier of a new removal, and finds the *late* changes beyond those of
 //! existing ones.
+//!
+//! An actor's *warrant* is the set of titles under which it writes. Its *cutoff* in a document is the last of its
+//! changes that the removals accept. A revocation *pins* the changes in its frontier: a fork does not exclude them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -128,10 +131,12 @@ pub fn late_runs(
     document: Option<&DocumentName>,
     mut each: impl FnMut(LateRun),
 ) -> Result<(), StoreError> {
+    // The revision is zero until the first removal.
     if charter.revision() == 0 {
         return Ok(());
     }
     let mut limited = warrants(store, index, charter)?;
+    // With a `prior_len` of 0, every removal in the charter counts.
     limited.retain(|_, (_, warrant)| charter.limits(warrant, 0));
     walk_documents(
         store,
@@ -142,6 +147,7 @@ pub fn late_runs(
                 let cutoff = charter.cutoff(warrant, name, ItemKey::of(name, actor));
                 let Some(mut cutoff) = cutoff.filter(|cutoff| cutoff.seq < tip.seq) else { continue };
                 let source = Source { store, space: index, name };
+                // No removal excludes a pruned change.
                 cutoff.seq = cutoff.seq.max(source.last_pruned(actor)?);
                 if cutoff.seq >= tip.seq {
                     continue;

@@ -1,6 +1,10 @@
 //! Plans the charter statements that set a retention policy, erase the history of documents, or keep the pruning done
 //! by a former keeper valid. Planning only reads the store: the statements take effect once they are signed and
 //! submitted.
+//!
+//! An erasure lists its changes in a *frontier*: each actor's last change (its *tip*) in each document. The frontier is
+//! a chain of statements, its *parts*, that precedes the erasure. A *draft* is an unsigned statement, and a change is
+//! *shown* unless it is in quarantine.
 
 use std::collections::BTreeSet;
 
@@ -159,6 +163,7 @@ impl Planner<'_> {
         entries.extend(absent.iter().map(entry_without_changes));
         let mut drafts = self.drafts();
         let frontier = drafts.frontier(entries).ok_or(PlanError::NothingToErase)?;
+        // The height increases with each baseline. It is recorded because the frontier omits what was already pruned.
         let height = installed.map_or(0, |header| header.height);
         drafts.amend(Amendment::Erasure(Erasure { frontier, height, writer: node }));
         plan.documents = names.len() as u64;
@@ -205,5 +210,6 @@ impl Planner<'_> {
 
 /// An entry that names a document and matches none of its changes.
 fn entry_without_changes(name: &DocumentName) -> Accepted {
+    // The sequence number is 1 because entries with 0 encode unrelated records, such as dismissed warnings.
     Accepted::new(name, Actor([0; 16]), 1, ChangeHash([0; 32]))
 }

@@ -1,4 +1,7 @@
 //! The streaming backup reader. It decodes a backup from pieces of any size, and detects truncation and alteration.
+//!
+//! A backup is a magic number followed by frames. Each frame has a 5-byte head: its kind in one byte, then the length
+//! of its content in four.
 
 use std::cmp::Ordering;
 

@@ -5,6 +5,9 @@
 //! A removal also needs every statement that it cites, and nodes can fill up with different statements. A full node
 //! therefore records the missing ancestors of an admin's waiting removal, and admits exactly those IDs when a sync
 //! sends them again.
+//!
+//! A statement is *waiting* while one that it cites is missing. *Frontier parts* are the statements that list the
+//! changes which a removal accepts. An *offline key* has rights but runs no node.
 
 use std::collections::BTreeSet;
 

@@ -9,6 +9,9 @@
 //! - A *write-off* dismisses the absence of one member.
 //! - One before a revocation says that it is meant for all of its issuer's spaces.
 //! - One makes a bootstrap secret [ephemeral](super::ephemeral).
+//!
+//! An *incident* is hidden work or a reversed decision. A *bootstrap secret* is a ticket whose holder approves its own
+//! join. If it is *ephemeral*, nodes stop waiting for its hosts after a set time of absence.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -66,6 +69,7 @@ pub(crate) struct Revocation {
 
 impl Accepted {
     pub(crate) fn write_off(member: AuthorKey, counter: u64, is_forced: bool) -> Self {
+        // A marker names no change, so its hash field carries data: the counter in the low 64 bits, and the flag above.
         let hash = (u128::from(is_forced) << 64 | u128::from(counter)).to_be_bytes();
         Self { hash, ..Self::marker(marker_id(WRITE_OFF, member)) }
     }
@@ -95,6 +99,7 @@ impl Charter {
         let mut rest = self.graph.tips(usize::MAX);
         rest.retain(|tip| first.binary_search(tip).is_err());
         let mut drafts = Drafts::new(self.space, issuer, first, time);
+        // Each iteration adds an anchor. The next statement must cite it, which leaves room for `TIPS_MAX - 1` tips.
         for tips in rest.chunks(TIPS_MAX - 1) {
             drafts.frontier(vec![Accepted::marker([0; 16])]);
             drafts.cite(tips);

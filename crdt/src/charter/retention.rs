@@ -3,6 +3,8 @@
 //! The policy says how long history is kept and which members, the *keepers*, may prune it. An *erasure* drops the
 //! whole history of some documents. An *acceptance* keeps a *baseline*, a keeper's signed record of what it pruned,
 //! valid after its signer stops being a keeper.
+//!
+//! Limits marked **P** are part of the protocol, so every node must use the same values.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -137,7 +139,8 @@ pub struct Erasure {
     /// The last part of the frontier, which lists the erased changes.
     #[n(0)]
     pub(crate) frontier: StatementId,
-    /// The height of the issuing node's baseline. The frontier omits the changes that it had pruned.
+    /// The height of the issuing node's baseline, a number that increases with each baseline. The frontier omits the
+    /// changes that it had pruned.
     #[n(1)]
     pub(crate) height: u64,
     /// The node that planned it, which writes the present values again.

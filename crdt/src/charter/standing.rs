@@ -3,6 +3,10 @@
 //! A *title* is one source of a key's rights, such as a grant. A statement *stands* unless a concurrent removal
 //! *strikes* (cancels) it. An incarnation's *warrant* is the titles under which it writes, and a *cutoff* is the last
 //! of its changes to a document that removals accept.
+//!
+//! `Authority::carry` computes a cutoff from titles, the removals that the incarnation cites, and the sequence number
+//! that each removal accepts. It returns the last valid sequence number and the removal that sets it, if any. A
+//! statement is identified by its index, usually named `at`, and a frontier is a chain of statements, its *parts*.
 
 use std::collections::BTreeSet;
 
@@ -166,8 +170,8 @@ impl Charter {
     /// Returns true if documents may be synced with `peer`.
     ///
     /// Non-members are excluded after any removal, because one may be a removed host under a new key. They are also
-    /// excluded if the space has a bootstrap secret: bootstrapped hosts reveal the space ID, so knowing it proves
-    /// nothing.
+    /// excluded if the space has a bootstrap secret, a ticket whose holder approves its own join: such hosts reveal the
+    /// space ID, so knowing it proves nothing.
     pub(crate) fn syncs_with(&self, peer: AuthorKey) -> bool {
         self.is_member(peer) || (self.revision() == 0 && !self.has_bootstrap_secret())
     }
@@ -202,6 +206,7 @@ impl Charter {
     /// For each title of a removed key, a removal that ended it.
     fn ending_removals(&self, key: AuthorKey) -> Vec<usize> {
         let titles = if self.is_member(key) { &[] } else { self.authority.given(key) };
+        // If no removal is cited or accepts any change, the one that sets the cutoff is one that ended the title.
         titles.iter().filter_map(|title| self.authority.carry(&[*title], &[], &|_| 0).1).collect()
     }
 
@@ -229,6 +234,7 @@ impl Charter {
     /// Looks up an item in a removal's frontier, by binary search over its parts and then within one part.
     fn accepted(&self, removal: usize, item: ItemKey) -> Option<Accepted> {
         let parts = self.frontiers.get(&removal)?;
+        // The parts are indexed last first, so their items descend from one part to the next.
         let is_above = |part: &usize| self.entries(*part).first().is_some_and(|first| first.item > item);
         let entries = self.entries(*parts.get(parts.partition_point(is_above))?);
         entries.binary_search_by_key(&item, |entry| entry.item).ok().map(|at| entries[at])

@@ -2,6 +2,9 @@
 //!
 //! The verdict depends only on the statement's *closure* (its causal past), so it is permanent and the same on every
 //! node. An unauthorised statement is *void*.
+//!
+//! A statement's *support* is the set of titles that authorise it. `Act::Record` stands for a statement that changes no
+//! right, such as a *frontier part*: one page of the list of changes that a removal accepts.
 
 use super::authority::{Act, Authorised, TitleId};
 use super::graph::Closure;
@@ -122,7 +125,8 @@ impl Charter {
         let is_named =
             self.genesis.is_founder(to) || self.authority.links_of(to).any(|link| cited.contains(link));
         support.retain(|title| !is_named && self.authority.title(*title).chain.len() < TITLE_KEYS_MAX);
-        // Every host has a bootstrap secret's key, and rotating it would strike the joins that it approved.
+        // A bootstrap secret is a ticket whose invite key is a member, so that hosts approve their own joins. Every
+        // host has that key, and rotating it would strike the joins that it approved.
         support.retain(|title| !self.is_bootstrap_title(*title));
         Authorised::by(Act::Succession { from: issuer, to }, support)
     }

@@ -83,11 +83,15 @@ pub(crate) struct Operations<'a> {
     /// Per actor: true once an operation has referenced it.
     is_referenced: Vec<bool>,
     is_canonical_so_far: bool,
+    /// The actor and counter columns of the target object's ID.
     object: (Runs<'a, u64>, Runs<'a, u64>),
+    /// The actor and counter columns of an element's ID, and the column of map field names.
     key: (Runs<'a, u64>, Differences<'a>, Runs<'a, &'a str>),
     insert: Booleans<'a>,
     action: Runs<'a, u64>,
+    /// The column of each value's type and length, and the values' bytes.
     value: (Runs<'a, u64>, Reader<'a>),
+    /// The column of predecessor counts, then the predecessors' actor and counter columns.
     predecessor: (Runs<'a, u64>, Runs<'a, u64>, Differences<'a>),
     /// Predecessors of the last operation read.
     predecessors: Vec<OpId>,
@@ -231,6 +235,7 @@ impl<'a> Operations<'a> {
 
     /// Reads the operation's value; `None` for an unknown type.
     fn scalar(&mut self) -> Result<Option<Scalar<'a>>, NonCanonical> {
+        // The low four bits are Automerge's type code, and the rest is the value's length in bytes.
         let meta = self.value.0.next()?.ok_or(NonCanonical)?;
         let bytes = self.value.1.take(usize::try_from(meta >> 4).map_err(|_| NonCanonical)?)?;
         let mut reader = Reader::new(bytes);

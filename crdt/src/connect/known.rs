@@ -1,4 +1,8 @@
 //! The address book: each known peer's addresses, ranked by how far their source is trusted, and its dial history.
+//!
+//! A host has *answered* if a dial reached the peer there, or the peer connected from it. Addresses on other hosts are
+//! *unverified*. Most are private addresses at other sites, so they get only a few attempts. *Pruning* here means
+//! closing excess connections.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,7 +22,8 @@ use crate::time::{Moment, Now, WallTime};
 /// Time for which an address keeps the rank of its source without being seen again. It is twice the longest heartbeat
 /// interval; heartbeats list all of a member's addresses.
 const ADDRESS_TRUSTED: Duration = Duration::from_secs(2 * 60 * 60);
-/// Places among the addresses of a peer that mDNS can always take. After a move, it has the only ones that work.
+/// Number of a peer's addresses that mDNS can always supply, even by evicting more trusted ones. After a move to
+/// another network, they are the only ones that work.
 const LOCAL_PLACES: usize = 4;
 
 /// The source of an address, from least to most trusted.
@@ -96,6 +101,7 @@ struct KnownPeer {
     /// The hosts at which a dial has reached the peer, or from which it has connected. The peer is dialled there
     /// indefinitely.
     answered: BTreeSet<String>,
+    /// The attempts at unverified addresses. Its `pause` is the delay before the next, or `None` if none is left.
     attempts: Attempts,
     /// True if a dial has ever reached the peer.
     reached: bool,
@@ -295,7 +301,7 @@ impl KnownPeers {
     }
 
     /// Records addresses, and returns true if the peer may now be worth dialling. At capacity, evicts the stalest peer
-    /// of the least `worth`.
+    /// of the least `worth`, which ranks non-members below absent members, and those below running ones.
     pub(super) fn learn(
         &mut self,
         now: Moment,
@@ -316,7 +322,8 @@ impl KnownPeers {
         if source == AddressSource::Beacon {
             if !relayed.is_empty() {
                 known.attempts.on_relayed_address();
-                // A firewall lets connections out of a host that it lets none into.
+                // A peer that needs a relay may be behind a firewall, so a connection from it does not show that it can
+                // be dialled. Its hosts count as answered only if a dial has reached it.
                 known.answered.retain(|_| known.reached);
             }
             known.relayed = relayed.into_iter().cloned().collect();

@@ -1,4 +1,8 @@
 //! One tick of the connection policy: disconnects, dials and the next wake-up.
+//!
+//! A *wanted* peer is a member of one of this node's spaces, and the *degree* is the number of direct connections to
+//! such peers. At the target degree, the node dials only to *bridge* a possible partition. A *stranded* node has lost
+//! all or most of its peers. To *prune* is to close excess connections. A *leaf* saves traffic by keeping only a few.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -57,6 +61,8 @@ pub(super) fn tick(policy: &mut ConnectPolicy, now: Moment, rng: &mut ChaCha8Rng
         let next_dial = dial(policy, now, rng, &mut actions);
         next_dial.into_iter().chain(redial(policy, now, rng, &mut actions)).min()
     };
+    // Two kinds of peer are dialled at their own rates although they are not wanted: short-lived members that are
+    // presumed gone, and unknown hosts that mDNS found.
     let occasional = [
         super::gone::dial(policy, now, rng, &mut actions),
         super::strangers::tick(policy, now, &mut actions),

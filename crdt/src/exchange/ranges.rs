@@ -46,7 +46,9 @@ const HASHED_ITEMS_MIN: usize = 4_096;
 /// A half-open range of keys. An end of `None` is unbounded.
 type Span = (ItemKey, Option<ItemKey>);
 
-/// The key of an item or a bucket, and its term in the fingerprint of any range that contains it.
+/// The key of an item or a bucket, and its *term*: the hash that it adds to the fingerprint of any range that contains
+/// it. A *bucket* is all items whose keys share their first two bytes. A large space keeps the sum of each bucket under
+/// one salt, `summed_salt`, so that it need not hash every item.
 type FingerprintTerm = (ItemKey, u32);
 
 pub(crate) fn offered(key: ItemKey, item: &Item) -> OfferedItem {
@@ -58,6 +60,7 @@ pub(crate) fn offered(key: ItemKey, item: &Item) -> OfferedItem {
 /// The terms of a range. There are more than `listed_max` exactly if the range has more items than that.
 fn terms(items: &Items, salt: u64, (start, end): Span, listed_max: usize) -> Vec<FingerprintTerm> {
     match items.terms(salt, start, end) {
+        // One bucket can stand for many items, so a short list is expanded to one term per item.
         few if few.len() <= listed_max && items.summed_salt() == Some(salt) => {
             items.item_terms(salt, start, end).collect()
         }

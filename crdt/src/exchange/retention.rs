@@ -17,7 +17,8 @@ use crate::store::retention::{BlobId, Kind};
 use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, StoreRead};
 
-/// Most baselines that a node offers: the installed one and its rivals.
+/// Most baselines that a node offers: the installed one and its *rivals*, concurrent baselines that a keeper has yet to
+/// merge with it.
 pub(crate) const OFFERED_MAX: usize = 8;
 /// Most other baselines that a node remembers having processed.
 pub(crate) const PROCESSED_MAX: usize = 32;
@@ -85,7 +86,7 @@ pub struct Receipt {
 /// The overdue edits that a member holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub(crate) struct OverdueSummary {
-    /// The ID of their incident.
+    /// The ID of their *incident*, the report that lasts until they are repaired or it is dismissed.
     #[cbor(n(0), with = "minicbor::bytes")]
     pub(crate) id: [u8; 16],
     #[n(1)]

@@ -85,7 +85,7 @@ pub struct Beacon {
     /// Neighbours that the sender has just lost; at most 16.
     #[cbor(n(6), decode_with = "decode_lost")]
     pub lost: Vec<Lost>,
-    /// Send time by the sender's clock, for display only.
+    /// Send time by the sender's clock. Failure detection does not use it.
     #[n(7)]
     pub time: WallTime,
     /// Signature of [`Beacon::signable`] by the author.

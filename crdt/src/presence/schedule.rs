@@ -80,7 +80,8 @@ pub(super) struct HeartbeatSchedule {
     pub(super) member_returned: bool,
     /// Number of consecutive heartbeats with no change, which is the backoff exponent.
     idle_backoff: u32,
-    /// Pending loss reports: each member with its last known heartbeat counter, or with 0 for a prompt (see `probe`).
+    /// Pending loss reports: each member with its last known heartbeat counter, or with 0 for a *prompt*, which asks
+    /// the member for a heartbeat without making it suspect.
     pub(super) lost: BTreeMap<AuthorKey, u64>,
     /// Duplicate identity detection.
     duplicate: DuplicateIdentity,

@@ -169,9 +169,11 @@ pub struct Sighting {
     pub(super) heartbeats: Bucket,
     /// The progress that the member has confirmed since its last heartbeat, and the time of that confirmation.
     pub(crate) confirmed: Option<(Progress, Moment)>,
-    /// The items fingerprint in a greeting that is newer than both, if it differed from this node's.
+    /// The items fingerprint in the member's *greeting* (the `Hello` of a sync session), if it differed from this
+    /// node's and is newer than both the last heartbeat and `confirmed`.
     pub(crate) greeted: Option<u64>,
-    /// The roster's summary of the last heartbeat.
+    /// A hash of the name, version and direct addresses in the last heartbeat. Nodes that skip most heartbeats compare
+    /// these hashes to find the ones that they need.
     pub(super) summary: Option<u32>,
     /// Number of changes that the member has written or sent to this node since it last reported its progress.
     pub(crate) delivered: u64,
@@ -184,7 +186,7 @@ pub struct Sighting {
     pub(super) former_neighbour: bool,
     /// Number of loss reports since the member's last heartbeat or connection.
     pub(super) loss_reports: u8,
-    /// For an ephemeral member, the absence after which it is gone.
+    /// For a short-lived host, the absence after which it is no longer counted or waited for.
     pub(super) gone_after: Option<Duration>,
 }
 

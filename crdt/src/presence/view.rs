@@ -4,6 +4,10 @@
 //! The higher heartbeat counter wins. If the counters are equal and only one side considers the member up, that side
 //! reports it lost, as in SWIM (Das, Gupta and Motivala, 2002). A live member responds with a heartbeat, which corrects
 //! every node. A neighbour's membership view alone never marks an alive member as away.
+//!
+//! A view omits the members that are *gone*: short-lived hosts that have left for good, or been absent for their
+//! `gone_after`. A state is `Remembered` if the member was up when this node stopped or lost its last connection, and
+//! has not been heard from since.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -152,6 +156,7 @@ impl Presence {
             }
         }
         // A whole view omits the members that its sender takes for gone, perhaps only because it never heard of them.
+        // One in which the sender's counter is `u64::MAX` is not whole: it only requests this node's view.
         if theirs.get(&from.into()).is_some_and(|(counter, _)| *counter < u64::MAX) {
             let omitted = self
                 .members()

@@ -5,6 +5,8 @@
 //!
 //! Earlier releases do not update the catalog. The totals therefore name the last commit that did, and the catalog
 //! counts as outdated if the change feed has a later one. The replica rebuilds it at its next start.
+//!
+//! A *dot segment* is `.` or `..`, which is unsafe in a URL. `seal` and `open` here add and verify a row's checksum.
 
 use std::ops::Bound;
 
@@ -86,6 +88,7 @@ impl Catalog {
             return Ok(totals == counted);
         }
         // A space without documents has no catalog yet.
+        // The catalog's three kinds of row have adjacent prefixes, from `Totals` to `DotSegment`.
         let (start, end) = (self.totals_key(), after_prefix(&Cache::DotSegment.prefix(self.0)));
         let rows = store.rows(Table::Meta, range(Bound::Included(&start), end.as_deref()), 1)?;
         Ok(rows.is_empty() && counted == Totals::default())
@@ -126,6 +129,7 @@ impl Catalog {
         let own = name.as_str().as_bytes();
         let key = self.0.document(name.as_str());
         let covering = self.run_at(transaction, own)?;
+        // The runs are already right if a deleted document is inside one, or an existing document is outside all.
         if new.is_some_and(|new| new.deleted == covering.is_some()) {
             return Ok(());
         }
@@ -139,6 +143,8 @@ impl Catalog {
             };
             Ok(self.run_at(transaction, &name)?.map(|run| (name, run)))
         };
+        // The runs of the two adjacent documents are cut off at those documents. An existing document keeps the pieces
+        // apart, and otherwise they merge into one run.
         let (before, after) = (with_run(previous)?, with_run(next)?);
         for (first, _) in covering.iter().chain(before.iter().chain(&after).map(|(_, run)| run)) {
             transaction.remove(Table::Meta, self.key(Cache::Run, first));

@@ -15,7 +15,7 @@ use super::{StoreError, StoreRead, Table};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, StatementId};
 use crate::time::WallTime;
 
-/// The kinds of row, each with the rest of its key.
+/// The kinds of row. Where a description has a colon, the rest of the key precedes it and the value follows.
 #[derive(Clone, Copy)]
 pub(crate) enum Kind {
     /// The signed header of the installed baseline.
@@ -30,7 +30,8 @@ pub(crate) enum Kind {
     Receipt = 4,
     /// A [`BlobId`]: a page of a baseline, or a part of a base.
     Blob = 5,
-    /// A document's name: the outline of its base.
+    /// A document's name: the *outline* of its base, which lists its blobs, its heads and the pruned changes that a
+    /// later one may depend on.
     Base = 6,
     /// A document's name: a [`DormantRecord`].
     Dormant = 7,
@@ -130,7 +131,7 @@ pub(crate) struct ChangeId {
 /// that does not know yet may create it again on top of the deletion.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct DormantRecord {
-    /// The generation of the baseline that pruned it.
+    /// The generation of the baseline that pruned it: the number of periodic prunes in that baseline's ancestry.
     #[n(0)]
     pub(crate) generation: u64,
     /// Each actor's last pruned change.
@@ -165,8 +166,8 @@ pub(crate) struct OverdueRecord {
     /// Sorts a document's edits causally.
     #[n(5)]
     pub(crate) order: (u64, u64),
-    /// For a record without `edit`, the places that it changed, as JSON before and after it. `to` is absent for a deletion,
-    /// and empty if there are no values, so that release 0.3.0 refuses to readmit it.
+    /// For a record without `edit`, the parts of the document that it changed, as JSON before and after it. `to` is
+    /// absent for a deletion, and empty if there are no values, so that release 0.3.0 refuses to readmit it.
     #[n(6)]
     pub(crate) from: String,
     #[n(7)]
@@ -195,10 +196,11 @@ pub(crate) struct OverdueRecord {
     /// The commit that saved it. Absent before 0.5.0.
     #[n(15)]
     pub(crate) commit: Option<u64>,
-    /// Present if its author has since written the same place, which counts as a clash.
+    /// Present if its author has since written the same field or list, which counts as a clash.
     #[n(16)]
     pub(crate) is_superseded: Option<bool>,
-    /// Present for a re-issue whose original is certainly not in the base.
+    /// Present for a *re-issue*, a change that writes an earlier edit again, whose original is certainly not in the
+    /// base.
     #[n(17)]
     pub(crate) is_only_copy: Option<bool>,
 }

@@ -1,5 +1,7 @@
 //! Table scans for store verification. They find the documents that any table names, the rows of unknown spaces, and
 //! damage in rows that nothing else depends on, such as request IDs.
+//!
+//! The keys of a space's rows start with its 4-byte number in this store, the `SpaceIndex`.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;

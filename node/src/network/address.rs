@@ -370,6 +370,8 @@ fn named(address: &Multiaddr) -> Result<(), AddressError> {
 pub(crate) fn seed_hosts(join: &[String], advertise: &[String]) -> Vec<SeedHost> {
     let endpoint = |text: &String| {
         let address = parse(text).ok()?.first()?.address.to_string();
+        // The form is `/PROTOCOL/HOST/TRANSPORT/PORT/...`. A relayed address, or a WebSocket with a path
+        // (`x-parity-ws`), is kept whole, because its host and port can lead to several nodes.
         let parts = Vec::from_iter(address.split('/'));
         Some(match parts[..] {
             [_, _, host, _, port, ..] if !parts.contains(&"p2p-circuit") && !address.contains("-ws") => {

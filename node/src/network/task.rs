@@ -2,6 +2,10 @@
 //!
 //! It handles one command or event at a time, and no handler blocks. It has three timers: a retry for the driver's full
 //! inbox, the gossip router's, and a periodic tick for liveness, the directory and relays.
+//!
+//! The *swarm* is libp2p's connection manager, and the *directory* is the DHT in which members find each other. A
+//! *leaf* saves traffic by connecting only to a few members, its *hubs*. A *metered* node is a leaf that also hardly
+//! pings.
 
 mod events;
 mod gossiping;
@@ -68,6 +72,7 @@ pub(crate) struct SwarmTask {
     own: AuthorKey,
     /// The start of the router's clock.
     started: Instant,
+    /// The time of each topic's next registration and lookup in the directory.
     agenda: Agenda,
     /// The connections to each peer that has been reported as up, oldest first.
     connections_by_peer: BTreeMap<AuthorKey, Vec<PeerConnection>>,
@@ -77,12 +82,13 @@ pub(crate) struct SwarmTask {
     announced: BTreeSet<String>,
     /// Members that are waiting for a dial by every route, including relays, and their addresses.
     reach_queue: BTreeMap<AuthorKey, Vec<String>>,
-    /// Planned canary dials (see `liveness::restart_detection`). `None` if the connection timeout is short enough
-    /// without them.
+    /// Planned dials of *canaries*: TCP connections beside a lone QUIC one, which are reset at once if the peer
+    /// restarts. `None` on a metered node, or if the connection timeout is short enough without them.
     canaries: Option<Canaries>,
     liveness: Liveness,
     transfers: Transfers,
-    /// `None` unless this node is a leaf. A hub sends to its leaves in parallel.
+    /// Keeps a leaf from sending the same large response to two hubs at once. `None` on other nodes, because a hub
+    /// sends to its leaves in parallel.
     uploads: Option<Uploads>,
     traffic: TrafficByPeer,
     new_connections: NewConnections,
@@ -214,6 +220,7 @@ impl SwarmTask {
             if self.outbox.has_backlog() {
                 self.outbox.retry();
             }
+            // With many topics the choice of subscriptions is slow, so it waits for the periodic tick.
             if !self.topics.has_many() {
                 self.choose_topics();
             }
@@ -291,6 +298,7 @@ impl SwarmTask {
         let now = Instant::now();
         for (peer, connections) in &self.connections_by_peer {
             let received = self.traffic.read(*peer).unwrap_or_default().received;
+            // Only the receiver sees that a large transfer is making progress, so it reports that with keepalives.
             if self.transfers.count(*peer, received, now) {
                 push::send_keepalive(&mut self.swarm.behaviour_mut().push.inner, peer);
             }

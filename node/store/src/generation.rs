@@ -2,6 +2,9 @@
 //!
 //! A commit appends to the WAL and then updates the *WAL overlay*, the in-memory copy of its rows that readers see.
 //! After an error, `crate::store` retires the generation and opens a new one, which replays the WAL.
+//!
+//! The *medium* is the file or backend that holds the store. A WAL segment is *frozen* from when it is full until its
+//! checkpoint ends.
 
 mod snapshot;
 
@@ -78,6 +81,7 @@ fn check_creation(medium: &Medium, layout: Layout) -> Result<(), OpenFailure> {
 struct Writer {
     wal: Wal,
     checkpointer: Checkpointer,
+    /// Paces a checkpoint's syncs by its `Load`: whether commits run beside it, and whether they are about to wait.
     pace: Arc<Throttle>,
 }
 
@@ -336,6 +340,7 @@ impl Generation {
     /// Synchronously commits the whole WAL and `batch` to redb.
     fn checkpoint_all(&self, writer: &mut Writer, batch: &WriteBatch) -> Result<(), StoreError> {
         writer.wait()?;
+        // `batch` takes the next batch number although it never enters the WAL.
         let checkpointed = writer.wal.last() + 1;
         self.tables().checkpoint_all(batch, checkpointed)?;
         writer.wal.restart(checkpointed);

@@ -209,7 +209,7 @@ impl Wal {
         }
     }
 
-    /// Appends a batch durably, with one sync. The batch must fit in the [active segment](Place::Here).
+    /// Appends a batch durably, with one sync. The batch must fit in the active segment.
     pub(crate) fn append(&mut self, handle: &Handle, batch: &WriteBatch) -> Result<(), StoreError> {
         let blocks = encode_blocks(self.last + 1, batch);
         let at = (self.current * self.segment_blocks + self.used) * BLOCK_BYTES;

@@ -8,6 +8,13 @@
 //! For example, if a founder and an admin that it appointed revoke each other concurrently, the founder's revocation
 //! stands at level 0 and strikes the other. If two founders do so, each revocation depends on the other, and both
 //! stand.
+//!
+//! Founders act at level 0, an admin appointed at level n acts at n + 1, and all other members act at the last level,
+//! `MEMBER_LEVEL`. A statement is identified by its index, usually named `at`. Its *support* is the titles that
+//! authorised it, and a title's *links* are the statements that gave it and passed it on.
+//!
+//! An `Outcome` maps each standing statement to the level at which it was decided: in `removals` if it removes rights,
+//! and in `links` for any other effect. Its `depth` is one past the highest admin level at which anything stands.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +27,7 @@ pub(super) fn decide(
     mut outcome: Outcome,
     statements: impl IntoIterator<Item = usize>,
 ) -> Outcome {
+    // A statement waits in `later` for the first level at which it can stand, and then in `pending` until it does.
     let mut later: BTreeSet<(Level, usize)> =
         statements.into_iter().map(|at| (authority.level_min(at), at)).collect();
     let mut level = later.first().map_or(MEMBER_LEVEL, |(level_min, _)| *level_min);
@@ -121,6 +129,8 @@ impl Stratum<'_> {
                     Answer::DependsOn(on) => drop(waits.insert(question, on)),
                 }
             }
+            // Every open facet waits for another. Only a cycle that waits for nothing outside itself may be broken,
+            // because its result can still decide the others.
             if self.open.len() == before {
                 self.break_cycle(&sink_component(&waits));
             }
@@ -153,6 +163,8 @@ impl Stratum<'_> {
         let any_holds =
             |titles: &[TitleId]| Answer::any(titles.iter().map(|title| self.supports(*title, at)));
         let Act::Join { invite, witness, .. } = &statement.act else { return any_holds(&statement.support) };
+        // A join needs its invite, a title of the invite's issuer (its support) and one of its witness. A concurrent
+        // close strikes it, but for an admin invite only one from the invite's level or a more senior one.
         let closes = self.authority.closes_of(*invite);
         let closes =
             closes.filter(|close| self.authority.may_close(self.outcome, self.level_of(*close), *invite));
@@ -181,6 +193,9 @@ impl Stratum<'_> {
     }
 
     /// Checks whether `at` is a succession whose old key acts on this level through a concurrently granted right.
+    ///
+    /// A succession ends every title of its old key, so it is decided at the first level where that key acts. Otherwise
+    /// the key's statements under the more senior right would stand before the succession could strike them.
     fn retires_here(&self, at: usize) -> Answer {
         let Act::Succession { from, .. } = self.authority.statements[at].act else { return Answer::No };
         Answer::any(self.authority.links_of(from).map(|link| {
@@ -199,6 +214,7 @@ impl Stratum<'_> {
 
     /// Checks that no standing removal in `removals` strikes the statement `at`.
     fn survives(&self, at: usize, removals: impl Iterator<Item = usize>) -> Answer {
+        // A removal strikes only concurrent statements. Two are ordered if either is in the causal past of the other.
         let striking = removals.filter(|removal| *removal != at && !self.authority.is_ordered(*removal, at));
         Answer::any(striking.map(|removal| self.stands((removal, Facet::Removes)))).negated()
     }

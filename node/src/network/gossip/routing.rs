@@ -6,6 +6,9 @@
 //! gossipsub announces every subscription to every neighbour. A node with several spaces therefore subscribes only to a
 //! large space that all members of its other spaces share, and to those with a member that takes no pushes. A leaf
 //! subscribes only for the sake of such a member.
+//!
+//! Each space has one *topic*, which this node *holds* while it has the space. The *directory* is the DHT in which
+//! members find each other by topic. A *leaf* is a node that saves traffic by connecting only to a few members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -141,6 +144,7 @@ impl Topics {
                 largest.len() >= LARGE_MEMBERS_MIN && others.iter().all(|members| members.is_subset(largest));
             is_shared.then_some(largest.len())
         });
+        // A topic is public if announcing it tells no member about a space that it is not in.
         let is_public = |topic: &&Topic| {
             self.members.is_none()
                 || self.held.len() == 1
@@ -160,6 +164,7 @@ impl Topics {
             }
             new.unserved += usize::from(!new.subscribed.contains(topic));
         }
+        // A space with no connected member is listed even if it is not public, so that its members can be found.
         let is_cut_off = |topic: &&Topic| {
             !self.is_leaf
                 && self.held.len() <= LISTED_SPACES_MAX
@@ -195,6 +200,7 @@ impl Topics {
                 route.pushed_to.push(*peer);
             }
         };
+        // If only members can be recipients, either list gives the same result, so the shorter one is scanned.
         match members.filter(|members| !serves_subscribers && members.len() < self.neighbours.len()) {
             Some(members) => {
                 members.iter().filter_map(|peer| self.neighbours.get_key_value(peer)).for_each(add)

@@ -5,6 +5,10 @@
 //! bounds their number. The metrics hold the totals for all peers, past and present.
 //!
 //! Closing a connection takes at most [`CLOSE_TIMEOUT`], whatever the peer does.
+//!
+//! An outbound stream that is dropped before its first read *lingers*: it is closed in the background. libp2p drops a
+//! one-way stream right after writing, and the peer would otherwise fail to confirm the protocol and discard the
+//! message.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,4 +1,8 @@
 //! Translates swarm events into events for the driver.
+//!
+//! The *swarm* is libp2p's connection manager. *Identify* is the protocol in which peers exchange their versions,
+//! protocols and addresses, and `introductions` limits its rate. A *canary* is a TCP connection beside a lone QUIC one,
+//! which is reset at once if the peer restarts. A *suspect* connection must answer its next ping promptly.
 
 use std::collections::BTreeMap;
 
@@ -113,6 +117,7 @@ impl SwarmTask {
 
     fn connected(&mut self, peer: &PeerId, connection: ConnectionId, endpoint: &ConnectedPoint) {
         let bytes = self.new_connections.take(*peer, endpoint.get_remote_address());
+        // This is `Some` only if the connection results from a `Dial` command, which is always direct.
         let requested_addresses = self.dials.succeeded(connection);
         let Some(author) = peer_id::author_key(peer) else {
             self.counters.connections_refused.increment();
@@ -202,6 +207,7 @@ impl SwarmTask {
         let Some(connections) = self.connections_by_peer.get_mut(&peer) else {
             return;
         };
+        // Connections are listed oldest first, so index 0 is the oldest direct one.
         let direct_index =
             connections.iter().filter(|link| !link.relayed).position(|link| link.id == connection);
         let was_reset = self.canaries.is_some() && by == ClosedBy::Peer && !never_answered_ping;

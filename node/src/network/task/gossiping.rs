@@ -1,4 +1,10 @@
 //! Publishes, receives and forwards gossip, by gossipsub and by push.
+//!
+//! *Push* is Starling's own protocol, which sends to one neighbour at a time: by requests in version 0, and on a stream
+//! in version 1. gossipsub *bypasses* (sends no messages to) neighbours with version 1. `topics` chooses the recipients
+//! and their protocol, and `router` drops duplicates and decides which recipients of a push get only the message's ID.
+//!
+//! A received message is forwarded only after the driver has validated it and returned a *verdict*.
 
 use std::time::Duration;
 
@@ -36,7 +42,8 @@ impl SwarmTask {
         }
     }
 
-    /// Updates the subscriptions and the directory's agenda, if the spaces, members or neighbours have changed.
+    /// Updates the subscriptions and the topics registered for peer discovery, if the spaces, members or neighbours
+    /// have changed.
     pub(super) fn choose_topics(&mut self) {
         let Some((old, new)) = self.topics.choose() else { return };
         let protocols = self.swarm.behaviour_mut();
@@ -155,7 +162,8 @@ impl SwarmTask {
         }
         let mut route = self.topics.route(topic, Some(*from));
         withhold(&mut route.pushed_to, withheld_from);
-        // A leaf does not carry gossip from one of its hubs to another.
+        // A leaf does not carry gossip from one of its hubs to another. Its hubs are the peers that it dialled, and
+        // `relays` has an address only for those.
         let is_hub = |peer: &AuthorKey| self.relays.address(&peer_id::peer_id(peer)).is_some();
         if self.link.is_leaf && is_hub(from) {
             route.pushed_to.retain(|peer| !is_hub(peer));
