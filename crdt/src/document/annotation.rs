@@ -11,6 +11,10 @@
 //! The user's message is a line that starts with `> `. The rest are words of the merge tag (see `tag`), which older
 //! releases ignore. A deletion's message is fixed apart from a serial number, so its annotation is in a *carrier*: an
 //! empty change directly before it, with the word `rm`. See `docs/internals/decisions/0076-undo.md`.
+//!
+//! The *merge tag* is the message's last line. Its first word, such as `~set`, is the *intent*, which says how the
+//! change merges with equal concurrent ones. Here `u` starts the unit, `t` the token, `s` the skipped pointer and `z` a
+//! range of undone changes. A *serial number* counts an actor's writes across documents, for the ledger.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

@@ -8,6 +8,10 @@
 //!
 //! A hidden value that equals the visible one is *dormant*: it is not listed, but would be once the visible value
 //! changed. So a write settles the dormant conflicts that it could wake.
+//!
+//! To *settle* a conflict is to mark it as resolved by a *settlement*, a note in a change's message. An edit is *lost*
+//! if the value that it changed was concurrently removed or replaced. Concurrently created maps can merge into one, so
+//! a field has a *place* in each of them. Its *live* values are those that no operation has replaced or deleted.
 
 mod deletion;
 mod exchange;
@@ -73,6 +77,8 @@ impl Document {
                 .transpose()?;
             let mut walk = ConflictCollector::new(view);
             walk.found.extend(deletion_conflict);
+            // Writers that replaced a map's only key with different keys are in conflict, and each one's map is listed.
+            // `report` does that for every map but the root.
             let maps = view.maps_by_key(&view.root().node)?;
             if let Some(last) = maps.last().filter(|_| walk.found.is_empty()) {
                 let shown = ConflictValue { value: Some(view.json(&view.root().node)?), ..*last };
@@ -169,6 +175,7 @@ impl<'a, R: ReadDoc> ConflictCollector<'a, R> {
     fn hidden_changes(view: &'a View<'a, R>, node: &Node, maker: OpRef) -> Result<Vec<ChangeRef>, Crashed> {
         let index = view.scope.index;
         let mut walk = Self::new(view);
+        // `true` marks the node as the only value at its place.
         let entry = Entry::new(vec![(node.clone(), bridge::object_id(index.id(maker)))], true);
         walk.visit(String::new(), entry.as_ref(), &[], &[])?;
         let hidden = walk.found.iter().flat_map(|conflict| conflict.values.iter().skip(1));
@@ -363,6 +370,7 @@ pub(super) fn value(scope: &Scope<'_>, json: Json, id: &ObjId) -> Option<Conflic
 }
 
 /// A value, attributed to a change.
+/// `op` is the counter of the operation that wrote it, or 0 for a removal or a whole document, list or text.
 pub(super) fn attributed_to_change(
     scope: &Scope<'_>,
     value: Option<Json>,

@@ -135,6 +135,8 @@ impl Locations<'_> {
             .object(&object)
             .map(|made| index.object(made))
             .ok_or(AutomergeError::NotAnObject)?;
+        // `maker` is the operation that created the object. Its key is a field name, or in a list the operation that
+        // inserted the element.
         let (parent_object, key) = index.place(made.maker);
         // Recursion is bounded by the validator's depth limit.
         let parent_object =
@@ -200,6 +202,7 @@ struct Describer<'a, 'b> {
     locations: &'a mut Locations<'b>,
     /// The change's actors, its own first.
     actors: &'a [Actor],
+    /// The values that this change has created so far. Its later operations fill in their contents.
     drafts: Drafts,
     /// The descriptions so far. One with an index into `drafts` holds a placeholder value, which `end` replaces.
     operations: Vec<(Told, Option<usize>)>,
@@ -213,6 +216,7 @@ impl Describer<'_, '_> {
     }
 
     fn op(&mut self, this_op: Id, op: &Operation<'_, '_>) -> Result<(), AutomergeError> {
+        // Actor 0 is the change's own, so this matches an operation inside an object that the same change created.
         if let Some(OpId { counter, actor: 0 }) = op.object
             && let Some(parent_object) = self.drafts.made(counter)
         {

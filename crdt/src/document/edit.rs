@@ -332,6 +332,8 @@ impl Document {
         edit: &Edit,
         deletion: Deletion,
     ) -> Result<Edited, EditError> {
+        // After a put on the current version, the document equals the put's value. The next put can compare with that
+        // value instead of reading automerge.
         let resulting_value = match edit {
             Edit::Put { value, base } if base.as_ref().is_none_or(|base| same_heads(base, &self.heads())) => {
                 Some(value)
@@ -344,6 +346,8 @@ impl Document {
     }
 
     /// Makes an edit, or else runs the script that it outlines.
+    /// A *script* is several writes in one change, which reapply or undo an earlier edit. `edit` is then not written:
+    /// it only stands in for the script in the checks, and reaches every value that the script does.
     fn make(
         &mut self,
         commit: Commit<'_>,
@@ -381,6 +385,8 @@ impl Document {
             }
             changes = self.merge_heads(commit, edit)?;
         }
+        // A deletion has a fixed message, so metadata such as the user's message goes into a *carrier*: an empty change
+        // directly before it.
         if matches!(edit, Edit::Remove) && !is_deleted {
             let carrier = carrier(commit, &self.index, self.capacity);
             changes.extend(carrier.and_then(|carrier| self.add_empty(&carrier).ok()));

@@ -13,6 +13,9 @@
 //! Changes and operations are numbered in the order in which they were added. That order is causal, but differs between
 //! nodes. The index takes 32 bytes per operation. Rolling back a partly added change leaves only its actor's entry
 //! behind.
+//!
+//! An index that was restored from a snapshot has a `base`, and lacks the changes that the snapshot dropped. An actor
+//! is *retired* if all its changes were dropped; only its last sequence number and hash remain.
 
 mod clocks;
 mod past;
@@ -125,8 +128,12 @@ struct OpRange {
 pub(super) struct ChangeNode {
     pub(super) hash: ChangeHash,
     pub(super) actor: ActorRef,
+    /// Says whether equal concurrent writes count once. Like the next two fields, it comes from the change's message.
     pub(super) intent: Intent,
+    /// True if the change rewrites whole lines of a text instead of words.
     pub(super) whole_lines: bool,
+    /// Present if the change reapplies or undoes an earlier edit. Nodes that do so independently use the same edit ID,
+    /// so that their changes can count once.
     pub(super) origin: Option<Origin>,
     /// Position of the change's first operation in the index.
     first_op: OpRef,
@@ -233,6 +240,7 @@ pub(super) struct Index {
     names_by_key: Vec<Arc<str>>,
     /// The newest change's predecessor references, as (value, referring operation) pairs.
     new_predecessors: Vec<(OpRef, OpRef)>,
+    /// Records which writes were concurrent, for the merge rules.
     races: Races,
     /// Present if the index was restored from a snapshot.
     base: Option<Box<trimmed::Base>>,
@@ -416,6 +424,7 @@ impl Index {
     /// Returns true if the change brings back a deleted document with the fields that it had.
     pub(super) fn revives(&self, change: ChangeRef) -> bool {
         let node = self.node(change);
+        // Undoing a deletion writes an empty change with an origin. A change at step 1 has no deletion before it.
         node.counts_once()
             && node.is_empty()
             && node.intent == Intent::Explicit

@@ -58,6 +58,7 @@ pub(super) struct Scope<'a> {
 impl<'a> Scope<'a> {
     /// Creates a scope for the heads `at`, which must be known, or else for the current version.
     pub(super) fn new(index: &'a Index, at: Option<&[ChangeHash]>) -> Self {
+        // After a restore from a snapshot, automerge holds a shortened history, in which changes have other hashes.
         let alias =
             |hash| index.base().map_or(Some(bridge::automerge_hash(hash)), |base| base.aliases.of(hash));
         Self {
@@ -169,6 +170,8 @@ impl<'a> Scope<'a> {
     pub(super) fn is_declarative(&self, op: OpRef) -> bool {
         match self.intent(op) {
             Intent::Set => true,
+            // An insert or append counts even beside an equal one. Only the contents of the new value, and operations
+            // that insert nothing, are declarative.
             Intent::Add => !self.index.op(op).insert || self.is_initial(op),
             Intent::Explicit | Intent::Increment => false,
         }

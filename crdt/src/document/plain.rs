@@ -119,6 +119,8 @@ impl PlainDocument {
     }
 
     fn change(&mut self, commit: Commit<'_>, edit: &Edit, deletion: Deletion) -> Option<Edited> {
+        // Only the full document can merge more heads than one change may depend on, or mark a write so that it leaves
+        // a conflict between a deletion and edits open.
         if self.index.heads_count() > MERGED_HEADS_MAX || DeletionConflict::needs_tagged_write(&self.index) {
             return None;
         }
@@ -142,6 +144,7 @@ impl PlainDocument {
                 draft.change_members(&ObjectId::Root, &mut self.members, wanted)?;
                 false
             }
+            // A set that is marked `always` must also write unchanged values, which the fast path skips.
             Edit::Set { pointer, value } if !is_always(commit.message) => {
                 self.set(&mut draft, pointer, value)?;
                 false
@@ -173,6 +176,8 @@ impl PlainDocument {
             return None;
         }
         let mut changes = Vec::new();
+        // A deletion has a fixed message, so metadata such as the user's message goes into a *carrier*: an empty change
+        // directly before it.
         if matches!(edit, Edit::Remove)
             && let Some(carrier) = edit::carrier(commit, &self.index, self.capacity)
         {

@@ -4,6 +4,11 @@
 //! concurrent writes leave several. Automerge supplies the live values, and the rules in `merge` decide which are
 //! visible. Those rules can show several concurrently created objects as one, so most functions here take a slice of
 //! object IDs, winner first. Recursion is bounded by the validator's depth limit.
+//!
+//! Equal concurrent insertions into a list or text are *copies*, which are shown as one element. A sequence that may
+//! have copies has a *layout*, which gives each visible element's *spots*: the object and position of each live copy.
+//! Without a layout there is only one object, and automerge's positions are the visible ones. A `Scope` is the history
+//! of the version being read. A *trimmed* document was restored from a snapshot.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};

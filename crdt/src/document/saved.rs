@@ -7,6 +7,11 @@
 //! A saved edit holds the values that its author wrote, and only digests of those that it replaced. It *clashes* where
 //! it meets a write that its author had not seen, unless the merge rules would keep both. See
 //! `docs/internals/decisions/0086-saved-edits.md`.
+//!
+//! A *re-issue* is a change that writes a saved edit again. It keeps the original's edit ID, which is the start of the
+//! original's hash. A *place* is a map field or list element, and a `Span` identifies adjacent elements across
+//! versions. The *intent* says how the edit merges: a *declarative* edit (`Intent::Set`) states the wanted value and
+//! counts once beside an equal one, while an *explicit* insertion always counts. A *unit* is the ID of a bulk write.
 
 mod describe;
 mod elements;
@@ -262,6 +267,7 @@ impl SavedEdit {
                 pointer.push_step(field.clone());
                 is_kept &= !is_skipped(&pointer);
             }
+            // The pointer stops at the first list. If it is longer than `parents`, it leads to the map itself.
             if let Action::Set(Set { value: Value(Json::Map(members)), .. }) = &mut operation.action
                 && pointer.steps().len() > operation.parents.len()
             {

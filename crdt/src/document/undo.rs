@@ -4,6 +4,10 @@
 //! concurrent changes included. So undoing a write that won a conflict shows the value that it hid. The effects are
 //! reversed newest first, except where a later change has touched the same field or element. Each inverse is a *saved
 //! edit*, which can be applied without its history.
+//!
+//! A *run* is a chain of one actor's changes that is reversed in one step. A *place* is a field or element. The
+//! *annotation* is metadata in a change's message. That of an undo records the reversed changes, in a limited number of
+//! sequence ranges, so that they are not undone twice.
 
 mod planner;
 
@@ -172,6 +176,8 @@ impl Document {
         all
     }
 
+    /// The change that removed a deleted document's old fields for this increment. The two come from one write, so they
+    /// have the same actor and timestamp.
     fn clearing_of(&self, increment: &ChangeHash) -> Option<ChangeHash> {
         let index = &self.index;
         let change = self.index.node_of(increment)?;

@@ -5,6 +5,10 @@
 //! document, with a loadable file. Each rule has a [`PoisonReason`].
 //!
 //! Stateless rules are in `chunk` and `canonical`, and document size limits are in `capacity`.
+//!
+//! A *trimmed* document was restored from a snapshot (`Index::base`). Its *horizon* is the causal past that every later
+//! change must include. A *retired* actor has no change left in the snapshot, and a *stub* is an operation kept without
+//! its value. An operation's *predecessors* are the values that it replaces, deletes or increments.
 
 use super::apply::PoisonReason;
 use super::digest;
@@ -119,6 +123,7 @@ impl Checker<'_> {
             Some(kind) => Some(Object { kind, depth: deeper(holder.depth)?, maker: this_op }),
         };
         let replaced = self.check_predecessors(op, object, key, effect, counter)?;
+        // The merge rules need the element that an insertion follows, and for any other operation the previous value.
         let link = match op.key {
             Key::Element(anchor) if op.insert => self.resolve(anchor).unwrap_or(NONE),
             _ => replaced,

@@ -10,6 +10,9 @@
 //!
 //! A *declarative* write, such as a put, states the wanted value instead of an action. Equal values from concurrent
 //! declarative writes are *copies*, which are shown once (see `merge`).
+//!
+//! A *spot* is the position of one copy of a list element in automerge. A value's *rivals* are the concurrent values
+//! that it hides. The *merge tag* is a line in the change's message, and its *settlements* mark conflicts as resolved.
 
 mod last_put;
 mod lines;
@@ -274,6 +277,7 @@ impl<'d> Writer<'_, 'd> {
         }
         let (target, live) = match slot {
             Slot::Element { lists, position } => {
+                // Only one copy is overwritten, so the others are deleted first.
                 let spot = self.thin(lists, *position)?;
                 let list = &lists[spot.copy];
                 (Target::Element(list, spot.position), self.view().values(list, spot.position)?)

@@ -2,6 +2,11 @@
 //!
 //! A change is *admitted* once it is in the index. The *view* is the admitted changes that are not *excluded*
 //! (quarantined). A pruned history starts from a *base*, the snapshot that replaces its first changes.
+//!
+//! An `Outline` is a base's metadata: its heads, its totals and the pruned changes that later ones may depend on. An
+//! actor is *retired* if the base keeps only its last sequence number and hash. A long history evicts its old changes
+//! from memory to the *archive* in the store; otherwise it is *whole*. A *floor* is a prefix of the history that is
+//! entirely in the view, given by its frontier, heads and totals.
 
 mod ancestry;
 mod archive;
@@ -130,6 +135,7 @@ pub struct DocumentHistory {
     archive: Archive,
     /// For a history that is only partly in memory: every change after this floor is in `nodes`.
     floor: Option<Box<Floor>>,
+    /// Earlier sizes of the history, from which its growth per day is estimated.
     growth: Growth,
     /// Each actor's last sequence number in the base, if the history is pruned.
     pruned: BTreeMap<Actor, u64>,

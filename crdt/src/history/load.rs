@@ -19,6 +19,7 @@ pub struct StoredChange {
     pub chunk: ChangeChunk,
     /// Its bytes.
     pub bytes: Vec<u8>,
+    /// The arrival number of its delta, which increases with each stored delta, then its own sequence number.
     arrival: (u64, u64),
 }
 
@@ -264,6 +265,7 @@ pub(super) fn load_whole(
     signatures: Signatures,
 ) -> Result<(DocumentHistory, Vec<Pending>), StoreError> {
     let tips = source.frontier()?;
+    // The *outline* of a pruned document's base lists the pruned changes that stored ones may depend on.
     let base = if tips.is_empty() { None } else { source.outline()? };
     let mut history = DocumentHistory::starting_from(base.as_ref());
     let pruned = history.actors().collect();

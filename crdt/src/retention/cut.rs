@@ -5,6 +5,11 @@
 //! *ledger* of pruned changes. It can also merge a *rival*: another keeper's concurrent result.
 //!
 //! A base can be larger than the history that it replaces, as for a small document that was rewritten only once.
+//!
+//! A document's *prefix* is its old base and the changes to prune; `Prefix::later` has the dependencies of each actor's
+//! next shown change. To *fold* a prefix is to replay it into a new base, and the replay's *poison* is the changes that
+//! it rejects. A base is stored in blobs, its *parts*, which the baseline's *manifest* lists. Its *outline* is the row
+//! with its metadata.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,6 +31,7 @@ use crate::time::WallTime;
 /// The inputs of one cut.
 #[derive(Clone, Debug)]
 pub(crate) struct Cut {
+    /// The new baseline's height: one more than that of the installed baseline or the rival, whichever is higher.
     pub(crate) height: u64,
     pub(crate) time: WallTime,
     /// The arrival number of the last delta before the mark. 0 prunes nothing new.
@@ -57,7 +63,9 @@ pub(crate) struct CutPage {
 enum Outcome {
     /// It has this base, or none, and no further change is pruned.
     Listed(Option<Vec<BlobId>>),
+    /// It is deleted, so these changes are pruned and no base replaces them.
     Dropped(Ledger),
+    /// These changes are pruned, and this encoded base replaces them.
     Folded(Ledger, Vec<u8>),
 }
 
@@ -79,6 +87,7 @@ impl Cut {
                 }
                 outcome => outcome?,
             };
+            // `writes` estimates the cost in row writes, which bounds the page. A base counts one more for every 2 KiB.
             let (ledger, parts, writes) = match outcome {
                 Outcome::Listed(parts) => (Ledger::default(), parts, 0),
                 Outcome::Dropped(ledger) => (ledger, None, 0),
@@ -162,6 +171,7 @@ impl Cut {
         let arrival = if source.has_rows(Table::Forks)? { 0 } else { self.arrival };
         let mut is_required = false;
         let mut is_closed = true;
+        // `follows` is true if the change is shown and all its dependencies are in the prefix.
         let prefix = Prefix::select(source, outline, frontier, |change, follows| {
             let is_listed = self.required.contains(source.name, (&change.chunk).into());
             is_required = is_required || is_listed;
@@ -197,6 +207,7 @@ impl Cut {
         for actor in prefix.tips.keys() {
             authors.insert(*actor, overdue::author(source, old.as_ref(), *actor)?);
         }
+        // The base must remember each actor that has later changes, or may still make some.
         let snapshot = replayed.snapshot.into_base(|actor| {
             frontier.get(actor) != prefix.tips.get(actor)
                 || authors.get(actor).is_some_and(|key| self.unconfirmed.contains(key))

@@ -2,6 +2,11 @@
 //!
 //! A change is overdue if it needs history that has been dropped. It is saved as an edit that can be applied without
 //! that history. A snapshot (*base*) or a value that is lost in a merge or an erasure gets a record too.
+//!
+//! A *rival* is a concurrent baseline or erasure. A *re-issue* is a change that writes an earlier edit again. A record
+//! has either an encoded `edit`, or JSON values in `from` and `to`. There, `to` is `None` for a deletion and empty if
+//! there is no value, and the intent `~set` marks a write of the whole value. `order` sorts the records causally; it
+//! starts with 0 for a base or lost value, which therefore precedes every change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -116,6 +121,7 @@ pub(super) struct Recorder {
     annotations: Annotations,
     /// The conflicts that each applied change has settled.
     resolutions: BTreeMap<ChangeHash, Vec<Resolution>>,
+    /// True if the document itself records decisions about overdue edits.
     holds_decisions: bool,
     /// Number of changes recorded. It orders a deletion and the next change, whose counters are equal.
     count: u64,
@@ -130,6 +136,7 @@ pub(super) struct Recorder {
 
 impl Recorder {
     pub(super) fn new(document: Document, rules: &Rules, name: &DocumentName, old: Option<&Base>) -> Self {
+        // A base whose baseline has a height below `ordered_from` may be a rival's.
         let may_lose_base = old.is_some_and(|old| {
             old.height < rules.ordered_from
                 || !old.heads.iter().all(|id| rules.baseline.ledger.contains(name, *id))
@@ -151,6 +158,7 @@ impl Recorder {
     }
 
     pub(super) fn apply(&mut self, changes: &[StoredChange]) -> Result<(), ReadError> {
+        // A change that resolves conflicts is applied alone, so that the conflicts before and after it can be compared.
         for run in
             changes.chunk_by(|one, next| !Resolution::is_in(&one.chunk) && !Resolution::is_in(&next.chunk))
         {

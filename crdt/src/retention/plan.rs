@@ -6,6 +6,11 @@
 //!
 //! If two members create a name again while its deletion is being pruned, one creation can become overdue instead of
 //! conflicting with the other.
+//!
+//! A document's *prefix* is its old base and the changes to drop. A base is stored in blobs, its *parts*, which the
+//! baseline's *manifest* lists. Its *outline* is the row with its metadata. A replay's *poison* is the changes that it
+//! rejects, and a *re-issue* is a change that writes an earlier edit again. A baseline's *height* rises with every
+//! baseline, and its *generation* only with each periodic prune. A *rival* is another keeper's concurrent baseline.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -102,6 +107,7 @@ impl Rules {
         }
         let outline = source.outline()?;
         let mut frontier = source.frontier()?;
+        // `verify --repair` of release 0.2.0 removes a base's actors from the frontier. Installation restores them.
         let damaged = outline.as_ref().filter(|base| !base.is_in(&frontier));
         for (actor, tip) in damaged.iter().flat_map(|base| base.tips()) {
             frontier.entry(actor).or_insert(tip);
@@ -112,6 +118,7 @@ impl Rules {
             return Ok(None);
         }
         let old = source.base()?;
+        // If the old base has changes that the new ledger lacks, it gets an overdue record.
         let is_replaced = old
             .as_ref()
             .is_some_and(|old| !old.heads.iter().all(|id| self.baseline.ledger.contains(name, *id)));
@@ -190,6 +197,7 @@ impl Rules {
         prefix: &Prefix,
         rest: Rest,
     ) -> Result<Prune, StoreError> {
+        // `invalid` holds the remaining changes that no longer apply. `None` stands for all of them.
         let (invalid, base) = match rest {
             Rest::On(base) if frontier == prefix.tips => (Some(BTreeSet::new()), base),
             Rest::On(base) => {
@@ -230,6 +238,7 @@ impl Rules {
         let keeps_heads = rejected.is_empty()
             && !source.has_rows(Table::Quarantine)?
             && base.as_ref().is_some_and(|base| base.heads == prefix.heads());
+        // A base counts as one change.
         let (old_changes, old_bytes) = old.map_or((0, 0), |old| (1, old.snapshot.held.bytes));
         Ok(Prune {
             old_parts: source.base_parts()?,
@@ -284,9 +293,11 @@ impl Rules {
                 let edit = recorder.record(chunk, overdue::author(source, old, chunk.actor)?);
                 let edit = edit.map_err(corrupt)?.filter(|edit| !self.is_repeated(source.name, edit));
                 saved.extend(match quarantine_code(source, chunk.hash)?.as_deref() {
+                    // The edit has been written again, or its author saves it.
                     Some(REISSUED | OVERDUE) => None,
 
                     Some(REVOKED) if !self.saves_revoked => None,
+                    // The change was hidden, so only a person may decide to write it again.
                     Some(_) => edit.map(|edit| OverdueRecord { is_automatic: None, ..edit }),
                     None => edit,
                 });

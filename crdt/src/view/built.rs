@@ -1,6 +1,9 @@
 //! Builds a document from its stored changes, and keeps it up to date by applying only the new ones.
 //!
 //! A change that cannot be applied is left out with its descendants, and returned so that it can be quarantined.
+//!
+//! Such a change is a `Poison`. A view can start from a cached snapshot or from the base of a pruned history. `trimmed`
+//! is the number of changes that this starting point stands for, and a base counts as one.
 
 mod recent;
 
@@ -25,7 +28,7 @@ pub struct BuiltView {
     quarantined: BTreeSet<ChangeHash>,
     /// This node's own actor, whose latest changes may not be in the store yet.
     own_actor: Option<Actor>,
-    /// See [`BuiltView::before`].
+    /// If set, the view serves queries about the past, and starts from a snapshot of fewer than this many changes.
     before: Option<u64>,
     /// The blobs of the base that the history started from when the view was built.
     base: Vec<BlobId>,

@@ -157,6 +157,8 @@ impl Reader {
             },
         };
         let all = Hidden::all(Source { store: self.store(), space: index, name: &name })?;
+        // Only an edit that is no longer in history has its author in its record. It is overdue, or was dropped with a
+        // fork's branch.
         let (dropped, held): (Vec<_>, Vec<_>) = all.into_iter().partition(|hidden| hidden.author.is_some());
         let rows = BTreeMap::from_iter(held.into_iter().map(|hidden| (hidden.change, hidden.row)));
         // The edits are listed even if their document cannot be built.
@@ -210,6 +212,7 @@ impl Reader {
             listed.swap(DOCUMENT_CHANGES_MAX - 1, newest);
         }
         listed.truncate(DOCUMENT_CHANGES_MAX);
+        // The signature check does not use `step`, the depth in the graph.
         let past = listed.iter().map(|chunk| PastChange {
             hash: chunk.hash,
             actor: chunk.actor,

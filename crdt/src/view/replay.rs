@@ -7,6 +7,9 @@
 //!
 //! Concurrent changes cannot be trimmed, so merging a partition holds every side's changes in memory, except what the
 //! longest side wrote beyond the others.
+//!
+//! A snapshot's *horizon* is the changes that all later ones must have seen. Only data within it is trimmed. A
+//! snapshot's *floor* gives the frontier at its end.
 
 use std::collections::BTreeSet;
 
@@ -22,6 +25,7 @@ const FULL_PERCENT: u64 = 90;
 
 pub(crate) struct Replayed {
     pub(crate) snapshot: Snapshot,
+    /// The rejected changes and their descendants, which the snapshot leaves out.
     pub(crate) poison: Vec<Poison>,
 }
 
@@ -162,6 +166,7 @@ impl Source<'_> {
         [after, until]: [&Frontier; 2],
         later: &[Vec<ChangeHash>],
     ) -> Result<Replayed, StoreError> {
+        // With 0 recent changes, none is left outside the horizon merely because it is new.
         (Replay { source: self, until, offer: None, later }).on_origin(origin, after, 0).map_err(|stop| {
             match stop {
                 Stop::Store(error) => error,

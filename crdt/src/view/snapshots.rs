@@ -1,6 +1,10 @@
 //! Stores and looks up the cached snapshots from which a long history is built, and decides which to keep.
 //!
 //! The gaps between kept snapshots grow with age. A build makes a `SnapshotOffer`, and the replica stores it.
+//!
+//! A snapshot's `held` totals are those of the whole history that it stands for, and its `working` totals those of the
+//! part that it keeps. Its *floor* is the frontier, heads and totals at its end. An *outline* is the row that describes
+//! a base.
 
 use std::collections::BTreeMap;
 
@@ -97,6 +101,7 @@ impl SnapshotOffer {
 
 pub(super) struct StoredSnapshot {
     pub(super) changes: u64,
+    /// The key and the encoded snapshot.
     pub(super) row: Row,
 }
 

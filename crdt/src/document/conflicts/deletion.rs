@@ -2,6 +2,10 @@
 //!
 //! If A deletes the document while B edits it, the document survives. The conflict is reported at the root, and stays
 //! *open* until a user resolves it or deletes the document again.
+//!
+//! A deletion either removes the root's fields, or is an empty change that leaves them for the next creation to remove.
+//! A *tag* is a line in a change's message that says how it merges; a change without one has `Intent::Explicit`. A
+//! *settlement* is a word in the tag that marks a conflict as resolved.
 
 use std::cmp::Reverse;
 
@@ -52,6 +56,7 @@ fn has_untagged_successor(scope: &Scope<'_>, deletion: ChangeRef) -> bool {
     let index = scope.index;
     successors(scope, deletion).into_iter().any(|change| {
         // A snapshot from before 0.5.0 may have dropped the real successor.
+        // A rank starts with the change's depth in the graph, which a snapshot preserves.
         let is_direct =
             index.dependencies(change).iter().any(|below| index.rank(*below).0 + 1 == index.rank(change).0);
         !is_direct || index.node(change).intent == Intent::Explicit
@@ -127,6 +132,7 @@ impl DeletionConflict {
         let shown = view.json(&view.root().node)?;
         let mut bytes = shown.weight();
         let mut omitted = self.deletions.len().saturating_sub(VERSIONS_MAX);
+        // The highest ranked edit is first. No single operation wrote these values, so their operation counter is 0.
         let mut values: Vec<ConflictValue> =
             vec![attributed_to_change(view.scope, Some(shown), self.edits[0], 0)];
         for (rank, edit) in self.edits.iter().enumerate().filter(|_| self.is_cleared) {

@@ -11,6 +11,12 @@
 //! ```
 //!
 //! There is no move operation. A *move* is a removal together with the insertion of the same record elsewhere.
+//!
+//! A *declarative* write, such as a put, states the wanted value. Equal values from concurrent declarative writes are
+//! *copies*, which are shown once. An element has a *place* for each copy: its object and the operation that inserted
+//! it. A value is *raced* if it was removed or replaced concurrently with an edit, and that edit is *lost*. A *dispute*
+//! is a line or a run of elements on which two concurrent versions, the *sides*, disagree. *Rank* orders changes in the
+//! same way on every node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -86,6 +92,7 @@ impl<R: ReadDoc> View<'_, R> {
         if !scope.may_have_copies(ids) && !raced.any(|value| self.has_open_edit(value, &is_open)) {
             return Ok(findings);
         }
+        // The full layout has every element that the sequence has ever had. `true` asks for its disputes too.
         let full_layout = self.full_layout(ids, true)?;
         let shown = self.json(node)?;
         if let Json::List(items) = &shown {
@@ -93,6 +100,7 @@ impl<R: ReadDoc> View<'_, R> {
         }
         let elements = Shown::new(&full_layout, &shown);
         let open = full_layout.disputes.iter().filter(|dispute| is_open(&dispute.changes.concat()));
+        // A dispute in a text is not listed if a writer that had seen both sides has since written the lines of one.
         let (adopted, open): (Vec<_>, Vec<_>) =
             open.partition(|dispute| elements.has_adopted_side(scope, dispute));
         findings.has_dormant |= !adopted.is_empty();

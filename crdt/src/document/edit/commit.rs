@@ -1,4 +1,8 @@
 //! Turns an edit into a change: the automerge transaction, its limit checks, and rollback.
+//!
+//! The change's message ends in a *tag*. It holds the *intent*, which says whether equal concurrent writes count once,
+//! and *settlements*, which mark conflicts as resolved. A *trimmed* document was restored from a snapshot
+//! (`Index::base`), so automerge holds a shortened history under other hashes, the *aliases*.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
@@ -45,6 +49,7 @@ pub(super) struct Start<'a> {
 /// Result of an edit that changes the document. `change` is `None` after a dry run.
 pub(super) struct Outcome {
     pub(super) change: Option<LocalChange>,
+    /// True if an increment created its counter.
     pub(super) created: bool,
 }
 
@@ -77,7 +82,10 @@ impl Document {
         let declared = is_declarative(commit.message).then_some(Intent::Set);
         let exists = self.exists();
         let counters_left = self.counters_left();
+        // The flag is true for a deletion, which may use a reserve beyond the size limits.
         let capacity = self.capacity.ops_available(&self.index, matches!(edit, Edit::Remove));
+        // A conflict is *dormant* while its hidden value equals the visible one. Unless it is settled now, it would
+        // appear when this edit changes the visible value.
         let settlements = self.dormant_settlements(edit)?;
         self.automerge.set_actor(bridge::actor_id(commit.actor));
         let mut tx = self.automerge.transaction();
@@ -142,6 +150,8 @@ impl Document {
             return Ok(Some(Outcome { change: None, created }));
         }
         tag.intent = declared.unwrap_or(tag.intent);
+        // The intent was chosen as if no counter were created. `Increment` otherwise merges like `Explicit`, but is
+        // written as a tag. An untagged write could end an open conflict between a deletion and edits.
         if created || (tag.intent == Intent::Explicit && DeletionConflict::needs_tagged_write(&self.index)) {
             tag.intent = Intent::Increment;
         }

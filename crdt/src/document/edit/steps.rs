@@ -50,6 +50,7 @@ pub(super) fn set(writer: &mut Writer<'_, '_>, pointer: &Pointer, value: &Json) 
         }
         Node::List(list) => match list_target(writer.view().length(&list)?, step) {
             Some(ListTarget::End(position)) => {
+                // Equal concurrent sets count once, but each append must count. `Add` tells the merge rules so.
                 if step == "-" {
                     writer.tag.intent = Intent::Add;
                 }

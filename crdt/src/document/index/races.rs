@@ -12,6 +12,11 @@
 //! The tables are updated as changes are applied. Query results depend only on the set of changes, not on arrival
 //! order. A query's cost depends on the contents of one place; it never scans the document's history. The rules
 //! themselves are in `merge`.
+//!
+//! A *declarative* write, such as a put, states the wanted value; the change's *intent* marks it. Equal values from
+//! concurrent declarative writes are *copies*, which are shown once. A change's *edit ID* is the start of its hash,
+//! unless it reapplies or undoes an earlier edit: then its message gives the ID, as its *origin*. Concurrent changes
+//! with one edit ID are *repeats*.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -192,6 +197,7 @@ impl Index {
 
     /// Returns true if the only later operations at the counter's place are increments of it by other changes.
     pub(in crate::document) fn is_only_incremented(&self, counter: OpRef) -> bool {
+        // An increment's `link` is the value that was at its place before its change.
         let place = self.place(counter);
         let chains = self.races.last.range((place, 0)..=(place, NONE));
         let later = chains.flat_map(|(_, last)| self.chain(*last).take_while(|op| *op > counter));

@@ -13,6 +13,11 @@
 //! - Group the objects that merge into one.
 //!
 //! The first remaining value is visible. The others are its rivals, which `conflicts` reports if they differ from it.
+//!
+//! A *declarative* write, such as a put, states the wanted value. The *merge tag* in a change's message marks it.
+//! *Repeats* are concurrent changes that reapply or undo the same edit, and count once. In the index, an operation's
+//! `content` is a digest of its value, or the amount of a counter or increment. Unless it inserts, its `link` is the
+//! value that was at its place before its change.
 
 use automerge::ObjId;
 

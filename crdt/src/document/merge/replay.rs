@@ -16,6 +16,10 @@
 //! rewrite whole lines are left to `disputes`.
 //!
 //! A change that has seen all others is compared with nothing, so a local edit never regroups the elements it read.
+//!
+//! *Repeats* are concurrent changes that reapply or undo the same edit, and so share an *edit ID*. In the index, an
+//! operation's `key` is the insertion of its element and its `content` is a digest of its value. An insertion's `link`
+//! is the element that it follows.
 
 mod align;
 mod clashes;
@@ -78,6 +82,8 @@ pub(super) fn replay<R: ReadDoc>(
     });
     let mut order = Order::new();
     earlier.iter().for_each(|op| order.add(*op, index.op(*op)));
+    // Nodes with and without a snapshot must agree, so the comparison ignores anything that a snapshot may have
+    // dropped.
     if !ops.is_empty() {
         let firsts = scope.first_by_actor(&ops);
         let referenced = ops.iter().flat_map(|op| [index.op(*op).key, index.op(*op).link]).collect();
@@ -101,6 +107,7 @@ pub(super) fn replay<R: ReadDoc>(
         work_left: Cell::new(WORK_MAX),
     };
     ops.iter().try_for_each(|op| replay.step(*op))?;
+    // Spending nothing only tests whether the work limit was reached.
     let is_partial = !replay.spend(0);
     let hides = replay.clashes.iter().any(|(_, hides)| *hides);
     let clashes = if is_text && (needs_clashes || hides) { replay.settle_clashes(&ops) } else { Vec::new() };

@@ -91,6 +91,7 @@ impl Draft {
             (Value::Map(inner), Json::Map(wanted)) => {
                 return self.change_members(&ObjectId::Id(member.id.clone()), inner, wanted);
             }
+            // The full document rejects this edit, and supplies the error.
             (Value::Scalar(Json::Counter(count)), Json::Counter(wanted))
                 if count.abs_diff(*wanted) > COUNTER_STEP_MAX.unsigned_abs() =>
             {
@@ -103,6 +104,8 @@ impl Draft {
             }
             _ => {}
         }
+        // Automerge may skip a write of one counter over another, so the full document writes another value in between.
+        // The fast path must produce the same operations.
         if let Value::Scalar(old) = &member.value
             && let Some(intermediate_value) = intermediate_value(old, wanted)
         {

@@ -1,5 +1,9 @@
 //! Stable references to the elements of a list or text, by which a *saved edit* (a change kept for reapplying) finds
 //! them in another version of the document, where their positions differ.
+//!
+//! *Copies* are equal elements that *declarative* writes, such as puts, inserted concurrently. They are shown as one
+//! element, which is named after its first insertion. An `EditId` stays the same when its edit is written again. A
+//! *record* is a map or list inside a list, and is recognised by fields such as `id`.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -154,6 +158,7 @@ impl<'a> Elements<'a> {
         Ok(match range.len() {
             _ if self.is_text() => Json::Text(self.values()?[range].iter().filter_map(character).collect()),
             0 => Json::List(Vec::new()),
+            // An append needs only the last element, so the other values stay unread.
             1 if range.end == self.len() => {
                 let last = self.version.element(self.node.objects(), range.start)?;
                 Json::List(last.iter().map(|entry| self.version.json(&entry.node)).collect::<Result<_, _>>()?)
@@ -257,6 +262,7 @@ impl<'a> Elements<'a> {
                 .map(|offset| self.position(index.op_by_id((counter + offset as u64, actor))?))
                 .collect(),
             Name::Edit { id, rank, count } => {
+                // A rank identifies an element only while the edit has as many visible elements as when it was named.
                 let siblings = Some(self.of_edit(id)).filter(|siblings| siblings.len() == count);
                 offsets.map(|offset| Some(siblings?.get(rank + offset)?.1)).collect()
             }
@@ -293,6 +299,8 @@ impl<'a> Elements<'a> {
         for from in (0..kept.len()).filter(|from| kept[*from].is_none()) {
             by_remover.entry(removals.of(&earlier.insertions[from])).or_default().push(from);
         }
+        // A restored element is a new insertion. It is matched through the undos of the edits that removed the old one,
+        // if they put back the same records in the same order.
         for (removers, removed) in by_remover {
             let restorers = removals.restorers(removers);
             let restored =

@@ -3,6 +3,11 @@
 //!
 //! It finds the edit's targets, and its *clashes*: the fields and elements where it meets a write that its author had
 //! not seen.
+//!
+//! A *place* is a map field or list element. `Seen` holds digests of a value that the edit replaced, and of the edits
+//! that wrote it. An object's *maker* is the edit or operation that created it, and a *hunk* replaces adjacent elements
+//! of a list or text. The *intent* says how a change merges with an equal concurrent one: with `Set` they count once,
+//! with `Add` both insertions count, and with `Explicit` or `Increment` every operation counts.
 
 mod sequence;
 
@@ -55,6 +60,7 @@ pub(in crate::document) struct Later<'a> {
 }
 
 impl Later<'_> {
+    /// Returns true if a change is later than the version and still in effect, so that an undo must preserve it.
     fn stands(&self, change: ChangeRef) -> bool {
         !self.version.includes(change) && !(self.is_cancelled)(change)
     }
@@ -89,6 +95,7 @@ pub(super) enum Write {
 
 impl Document {
     pub(in crate::document) fn locate(&self, edit: &SavedEdit, rule: Rule<'_>) -> Result<Located, ReadError> {
+        // These are the open conflicts that the edit resolves. One that differs from what its author saw is `changed`.
         let unresolved = self.unresolved(edit)?;
         self.with_view(None, |present| {
             let earlier =
@@ -325,6 +332,7 @@ impl<'a> Locator<'a> {
         let scope = self.present.scope;
         let index = self.present.scope.index;
         // Without a digest, only a value that the document has had from its first change is known to be untouched.
+        // A rank starts with the change's depth in the graph, which is 1 if it has no dependencies.
         let is_original = |op| index.rank(scope.change(op)).0 == 1 && index.edits(op).next().is_none();
         let is_equal = match seen.value {
             Some(digest) => value_digest(&self.present.json(&entry.node)?) == digest,
@@ -368,6 +376,7 @@ impl<'a> Locator<'a> {
         if let (Node::Scalar(Json::Counter(count)), Json::Counter(wanted)) = (&entry.node, value) {
             match (self.rule, set.replaced.zip(set.moved_by)) {
                 (Rule::Ancestor, _) => {}
+                // Only increments have changed the counter. Moving it by the author's amount keeps them.
                 (_, Some((seen, by))) if self.has_same_writers(entry, &seen)? => {
                     return Ok(count.checked_add(by).map(Json::Counter));
                 }

@@ -2,6 +2,10 @@
 //!
 //! The operations of a change say where to look and what its author did there; the versions before and after it supply
 //! the values as the merge rules show them. Recursion is bounded by the document depth limit.
+//!
+//! A *place* is a map field, or an element of a list or text. A *hunk* replaces adjacent elements. An object's *maker*
+//! is the operation or edit that created it. A *carrier* is an empty change that holds the metadata of the deletion
+//! after it. With `Intent::Set` equal concurrent writes count once, and with `Intent::Add` each insertion counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -189,6 +193,8 @@ impl Recorder<'_> {
         let index = self.from.scope.index;
         let &[op] = ops else { return None };
         let by = (index.op(op).effect == Effect::Increment).then(|| index.op(op).content.cast_signed())?;
+        // The increment may have had no effect if a concurrent change made the same edit (a *repeat*), or if its
+        // counter (`link`) was concurrently removed or replaced (*raced*). The inverse must then read the values.
         let counts = !index.may_be_repeat(index.op(op).change) && !index.is_raced(index.op(op).link);
         if self.is_inverse { counts.then(|| by.wrapping_neg()) } else { Some(by) }
     }
@@ -256,6 +262,7 @@ impl Recorder<'_> {
     fn sequence(&mut self, old: &Elements<'_>, new: &Elements<'_>) -> Result<Vec<Hunk>, Crashed> {
         let index = self.from.scope.index;
         let mut hunks = Vec::new();
+        // These are the positions in `old` and in `new` after the last element that both have.
         let mut done = (0, 0);
         for (from, insertions) in old.insertions.iter().enumerate() {
             let to = match new.insertions.get(done.1) == Some(insertions) {
@@ -318,6 +325,7 @@ impl Recorder<'_> {
         is_compared.then(|| list.count_similar(values, self.intent)).transpose()
     }
 
+    /// Digests a value that the edit replaces, so that reapplying the edit can detect a write that came in between.
     fn seen(&self, entry: &Entry) -> Result<Seen, Crashed> {
         let writers = matches!(self.matching, Matching::History(_)).then(|| writers_digest(self.from, entry));
         Ok(Seen { value: Some(value_digest(&self.from.json(&entry.node)?)), writers: writers.transpose()? })

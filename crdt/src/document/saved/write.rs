@@ -1,6 +1,10 @@
 //! Reapplies a *saved edit* (a change kept apart from its history) to a document, entirely or not at all.
 //!
 //! The caller chooses what happens on a *clash*, where the edit meets a write that its author had not seen.
+//!
+//! The new change's message holds the *annotation* (the user's message and other metadata) and the edit's ID.
+//! Concurrent changes with one ID are *repeats*. A *serial number* counts an actor's writes across documents, for the
+//! ledger. `PENDING_INTENT` is a placeholder for the word, such as `~op`, that says how the change merges.
 
 use super::SavedEdit;
 use super::locate::{Fit, Located, Rule, Write};
@@ -95,8 +99,12 @@ impl Document {
         on_clash: OnClash,
         how: &mut Rewrite,
     ) -> Result<Vec<LocalChange>, NotWritten> {
+        // `Fit` grades how well the lists and texts match those that the author saw. `Partial` is the worst grade, so
+        // it sets no limit.
         let (rule, fit_max) = match on_clash {
             OnClash::Ancestor(fit_max) => (Rule::Ancestor, fit_max),
+            // Several edits that were saved from undos or reapplied changes can share an ID, so for them it proves
+            // nothing.
             _ if !edit.is_derived() && self.index.writes_of(edit.id).next().is_some() => {
                 return Ok(Vec::new());
             }
@@ -155,6 +163,7 @@ impl Document {
             Write::Delete => self.edit_with(commit, &Edit::Remove, deletion)?,
             Write::Nothing if !changes.is_empty() => return Ok(()),
             Write::Nothing if self.exists() => self.run(commit, &Script::default())?,
+            // An empty change alone would create the document. So it carries the message, and a deletion follows it.
             Write::Nothing => {
                 changes.push(self.commit_empty(Commit {
                     message: carrier_message(commit.message).as_deref(),

@@ -2,6 +2,11 @@
 //!
 //! Unlike a cached snapshot, a base is part of the protocol. It comes from another node, and every later release must
 //! read it.
+//!
+//! A *cut* is one round of pruning, and a baseline's *height* is one more than that of its highest predecessor. A
+//! snapshot's *horizon* is the changes that every later one must have seen, and its *floor* is the frontier and heads
+//! at its end. A *retired* actor has no kept change, only a last sequence number and hash. An operation's `holder`
+//! created its object. Its `link` is the element that an insertion follows (the *anchor*), or else the previous value.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -57,6 +62,7 @@ impl Snapshot {
         Self { has_branches: false, ..self }
     }
 
+    /// A base counts as one change, however many it keeps.
     fn base_totals(&self) -> HistoryTotals {
         HistoryTotals { changes: 1, ..self.working() }
     }

@@ -65,6 +65,7 @@ impl Compactor {
 
     /// Returns true if a rejection is final, meaning that the whole history would give it too.
     pub(crate) fn is_final_rejection(&self, reason: PoisonReason) -> bool {
+        // These four reasons can also mean that the change refers to something that the snapshot dropped.
         use PoisonReason::{Dependency, Predecessor, UnknownElement, UnknownObject};
         self.index.base().is_none()
             || !matches!(reason, Dependency(_) | Predecessor | UnknownElement | UnknownObject)
@@ -109,6 +110,7 @@ impl Compactor {
         let is_end_of_history = upcoming.peek().is_none();
         let newest = (0..index.changes() as ChangeRef).rev().take(recent + 1).map(|change| vec![change]);
         // Skip an upcoming change with an unknown dependency: it follows another upcoming change, which is counted.
+        // A dependency on a *retired* actor, whose changes the snapshot dropped, is within the horizon and is ignored.
         let next = upcoming.filter_map(|hashes| {
             hashes
                 .iter()

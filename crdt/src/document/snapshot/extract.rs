@@ -1,5 +1,9 @@
 //! Assembles a snapshot from the operations that `prune` chose to keep, and the changes that the validator and the
 //! merge rules still need.
+//!
+//! The *horizon* is the changes that all future ones are expected to have seen. A *stub* is an operation kept without
+//! its value, because a kept operation refers to it. A *settlement* is a note in a change that marks a conflict as
+//! resolved. Of a *retired* actor, only the last sequence number and hash are kept.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -154,6 +158,8 @@ impl Extraction<'_> {
         let is_stub = pruned.keep[op as usize] == Keep::Stub;
         let holder = index.object(found.object);
         let has_races = !is_stub && matches!(found.effect, Effect::Make | Effect::Counter);
+        // `sums` holds the increments that absorbed dropped ones, and `anchors` the insertions that must follow another
+        // element. `races` stores the flags for concurrent edits, which may stem from dropped operations.
         Some(KeptOp {
             counter: u32::try_from(index.id(op).0).ok()?,
             holder: if holder.maker == NONE { None } else { Some(self.ops.of(holder.maker)?) },

@@ -12,6 +12,11 @@
 //!   readable although it may not have seen the whole horizon.
 //! - The merge rules examine expired operations that a remaining value had not seen, so some of those are kept. If A
 //!   set 2 and then 3 while B set 2, A's expired 2 is the reason why B's 2 is hidden.
+//!
+//! A *place* is a map field or a sequence element, and a value is *live* until an operation removes or replaces it. If
+//! that is concurrent with an edit of the value, the value is *raced* and the edit is *lost*. *Copies* are equal values
+//! that were written concurrently and are shown once. *Repeats* are concurrent changes that reapply or undo the same
+//! edit.
 
 mod counters;
 mod sequence;
@@ -343,6 +348,7 @@ impl Pruner<'_> {
         sequences.sort_by_key(content);
         for equal in sequences.chunk_by(|one, next| content(one) == content(next)) {
             for &object in equal {
+                // The flag says that the list or text may have such a copy.
                 let inner = self.sequence(object, bound, equal.len() > 1);
                 self.mark_old_edits(index.object(object).maker, ops, &inner);
             }

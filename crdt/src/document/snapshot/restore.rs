@@ -2,6 +2,9 @@
 //!
 //! Automerge requires consecutive operation counters within a change and consecutive sequence numbers per actor.
 //! Pruning leaves gaps in both, so each kept change is split at the gaps and the parts are renumbered.
+//!
+//! A document that was loaded this way is *trimmed*. A kept operation refers to others by their positions in the
+//! snapshot: `holder` created its object, and an insertion's `link` is its *anchor*, the element that it follows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
@@ -145,6 +148,8 @@ fn synthetic_changes(snapshot: &Snapshot, highest: Option<u32>) -> Option<Vec<Sy
                 _ => synthetic_changes.push(SyntheticChange { start, change, operations: vec![operation] }),
             }
         }
+        // Automerge numbers new operations from its highest counter. An empty change restores that counter even if the
+        // operation that had it was dropped.
         if synthetic_changes.len() == first || Some(kept.max_op) == highest {
             synthetic_changes.push(SyntheticChange {
                 start: u64::from(kept.max_op) + 1,

@@ -1,6 +1,9 @@
 //! Computes the edits of an undo, by reversing the changes one after another on a copy of the document.
 //!
 //! A *run* is a chain of one actor's changes that is reversed in one step.
+//!
+//! Its inverse is a *saved edit*, which can be applied without its history. Locating it in the copy gives the writes to
+//! make, and the *clashes*: the fields and elements that a later change has touched, which are skipped.
 
 use std::collections::BTreeSet;
 
@@ -79,6 +82,7 @@ impl<'a> Planner<'a> {
                 scope.latest(tips.copied().collect()).into_iter().map(|head| index.node(head).hash),
             )
         });
+        // A document that was restored from a snapshot cannot read the version before its first change.
         if without.is_empty() && index.base().is_some() {
             return Err(ReadError::UnknownHead(index.node(run[0]).hash));
         }
@@ -107,7 +111,9 @@ impl<'a> Planner<'a> {
         let copy = &self.copy;
         let index = &self.copy.index;
         let [with, mut without] = heads.each_ref().map(|heads| Scope::new(index, Some(heads)));
+        // If the version without the run has no heads, the document did not exist.
         without.is_deleted |= heads[1].is_empty();
+        // A change beyond the original index is one of this undo's own writes on the copy, and causes no clash.
         let is_cancelled = |change: ChangeRef| {
             change as usize >= self.scope.index.changes()
                 || self.selection.cancelled.contains(&index.node(change).hash)
@@ -134,6 +140,8 @@ impl<'a> Planner<'a> {
 
     /// Writes an inverse, and returns it in the terms of the present document.
     fn write(&mut self, mut edit: SavedEdit, located: Located) -> Result<SavedEdit, EditError> {
+        // The ID derives from the reversed edit and the number of its earlier undos. Nodes that undo it concurrently
+        // get the same ID, so their undos count once.
         let mut ids = (0..).map(|earlier| edit.id.undo(earlier));
         let id = ids.find(|id| self.copy.index.writes_of(*id).next().is_none()).ok_or(EditError::Crash)?;
         edit.id = id;

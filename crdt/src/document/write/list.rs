@@ -3,6 +3,11 @@
 //! If the client read `[a, b]` and sends `[a, b, c]`, a list that has since become `[x, a, b]` ends as `[x, a, b, c]`.
 //! If it has become `[a, b, c]` through another put, nothing is written. Elements are matched by the keys from
 //! `record`.
+//!
+//! A *record* is a map or list inside a list. Its key comes from identifying fields such as `id`; an element without an
+//! identity is keyed by its whole value. A *revision* is a counter that replaces a counter, or a text that keeps more
+//! than half of the old one. A value of depth 0 is a scalar. A *declarative* write, such as a put, states the wanted
+//! value.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -98,6 +103,7 @@ struct Planner<'a> {
     old: &'a [Json],
     new: &'a [Json],
     present: &'a [Json],
+    /// Maps each position in `old` to its position in `present`, unless the element has been deleted since.
     drift: &'a Drift,
     /// Positions of elements that other declarative writes have added since, and that match none of the client's
     /// additions yet.
@@ -145,6 +151,7 @@ impl<'a> Planner<'a> {
         }
         let moved: BTreeSet<usize> = moves.values().copied().collect();
         let last = Hunk { old: self.old.len()..self.old.len(), new: self.new.len()..self.new.len() };
+        // These are the positions in `old` and in `new` at which the previous hunk ended.
         let mut done = (0, 0);
         for Hunk { old, new } in hunks.into_iter().chain([last]) {
             (done.0..old.start).zip(done.1..).for_each(|(from, to)| self.edit(from, to));

@@ -3,6 +3,9 @@
 //! Equal concurrent insertions are shown as one element, so it can have several *copies*. Each is at a *spot*: a
 //! position in one of the merged automerge objects. The *layout* maps visible positions to spots (see `merge::layout`).
 //! A deletion removes every copy. An insertion is written once, after the first copy of the preceding element.
+//!
+//! A *declarative* write, such as a put, states the wanted value. Two of them *clash* if they concurrently rewrite the
+//! same words differently. The *losers* are the characters that the merge hides, until the next edit deletes them.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -100,6 +103,7 @@ impl Writer<'_, '_> {
     /// Deletes the characters of a text that lost a clash, if one change can.
     pub(in crate::document) fn remove_losers(&mut self, texts: &[ObjId]) -> WriteResult {
         self.tag.whole_lines |= self.whole_lines;
+        // Every removal also deletes the losers, so an empty range deletes only them.
         if self.can_apply_diff(texts, texts)? { self.remove_elements(texts, 0..0) } else { Ok(()) }
     }
 

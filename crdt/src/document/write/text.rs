@@ -4,6 +4,9 @@
 //! There are three exceptions, in which only the changed words are rewritten: a space with members before 0.5.0, a text
 //! that users splice, and a very long line. Concurrent edits of one line may then blend, which is reported as a
 //! conflict.
+//!
+//! A *declarative* write, such as a put, states the wanted text. An *explicit* one, a splice, names the positions to
+//! change.
 
 use std::ops::Range;
 
@@ -20,12 +23,15 @@ const LINE_CHARS_MAX: usize = 4_096;
 const CJK_START: char = '\u{2e80}';
 
 impl Writer<'_, '_> {
+    /// Applies the difference between the text that the client `read` and `wanted` to the `current` text.
     pub(super) fn change_text(&mut self, read: &[ObjId], current: &[ObjId], wanted: &str) -> WriteResult {
         let old: Vec<char> = self.base_view().text(read)?.chars().collect();
         let new: Vec<char> = wanted.chars().collect();
         if old == new {
             return Ok(());
         }
+        // The drift has the present position of each character that the client read, and of those that declarative
+        // writes have added since. A hunk's *gap* is the present range between its neighbours.
         let drift = self.drift(read, current)?;
         let present: Vec<char> = self.view().text(current)?.chars().collect();
         // Work backwards, so that earlier positions stay valid.
@@ -46,6 +52,8 @@ impl Writer<'_, '_> {
             gone.retain(|at| (gap.start..end).contains(at));
             gone.sort_unstable();
             gone.dedup();
+            // The lines are replaced in one piece only if nothing in the gap must stay, and no later hunk has changed
+            // it.
             if is_whole && gap.end <= end && gone.len() == gap.len() {
                 end = gap.start;
                 self.replace_lines(current, &present, gap, &inserted)?;

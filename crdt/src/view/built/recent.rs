@@ -67,7 +67,9 @@ impl Size {
 /// The by-products of a refresh.
 #[derive(Default)]
 pub(crate) struct Refreshed {
+    /// The changes that could not be applied, which must be quarantined.
     pub(crate) poison: Vec<Poison>,
+    /// New snapshots for the replica to store, and obsolete ones for it to remove.
     pub(crate) offer: Option<SnapshotOffer>,
 }
 
@@ -85,6 +87,7 @@ impl<'a> Goal<'a> {
     fn new(source: Source<'a>, frontier: Frontier, effort: Effort) -> Result<Self, StoreError> {
         let outline = source.outline()?;
         let sum = |tips: &Frontier| tips.values().map(|tip| tip.seq).sum::<u64>();
+        // Sequence numbers include pruned changes. The base, which the outline describes, counts as one in their place.
         let changes = sum(&frontier).saturating_sub(outline.as_ref().map_or(0, |base| sum(&base.tips()) - 1));
         let base = outline.map(|outline| outline.parts).unwrap_or_default();
         // Estimate the bytes pro rata, because the record includes quarantined changes and lacks those of the current
@@ -172,6 +175,7 @@ impl BuiltView {
         let mut candidates = source.snapshots_before(u64::MAX);
         loop {
             let stored = candidates.next().transpose()?;
+            // A row is a key and a value, here the encoded snapshot.
             if goal.effort == Effort::Brief
                 && stored.as_ref().is_some_and(|stored| stored.row.1.len() > BRIEF_SNAPSHOT_BYTES)
             {

@@ -2,6 +2,10 @@
 //! write).
 //!
 //! It reads their headers, and builds no document.
+//!
+//! An *annotation* is metadata in a change's message. That of an undo lists the changes that it reversed (`undone`),
+//! and where it left values alone because later changes had touched them (`skipped`). *Repeats* are changes that
+//! reapply or undo the same edit; they share the edit ID in their `Origin`. A `Witness` verifies authors.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -169,6 +173,8 @@ impl Reader {
                 None if is_selected => found.changes.push(change.hash),
                 _ => {}
             }
+            // A cancelled change does not stop this undo from reversing earlier writes to the same values. A change
+            // that was only partly undone still does.
             let is_cancelled = undo.map_or(is_selected || is_undo, |undo| undo.skipped.is_none());
             found.cancelled.extend(is_cancelled.then_some(change.hash));
             Ok(())

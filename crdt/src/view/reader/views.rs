@@ -1,4 +1,8 @@
 //! Builds documents for readers: from a snapshot for the present, and from further back for the past.
+//!
+//! A view's `trimmed` count is the number of changes that its snapshot stands for. Only a *long* history, one with many
+//! changes or bytes, has cached snapshots. *Poison* is the changes that could not be applied. Readers cannot write, so
+//! they queue new snapshots as *offers* for the replica to store.
 
 use std::sync::Mutex;
 
@@ -148,6 +152,7 @@ fn refresh(view: &mut BuiltView, source: Source<'_>, is_long: bool) -> Result<Re
         }
     };
     let first = attempt(view, source);
+    // Every space that uses pruning or erasure has a `Kind::State` row. In any other, the first result is final.
     if first.as_ref().is_ok_and(|refreshed| refreshed.poison.is_empty())
         || !matches!(source.store.value(Table::Meta, &Kind::State.key(source.space, &[])), Ok(Some(_)))
     {

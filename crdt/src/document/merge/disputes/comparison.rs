@@ -2,6 +2,10 @@
 //!
 //! A *region* is a stretch in which the sides differ, like a hunk in git. It reaches to the next line or list element
 //! that neither side touched, and includes that. Its cost depends on its length, not on that of the sequence.
+//!
+//! The two versions are the *sides*, 0 and 1, so `1 - side` is the other one. *Copies* are equal concurrent insertions
+//! that are shown as one element, and a `Group` holds the operations on an element and its copies. A *dispute* is a
+//! disagreement between the sides, which is reported as a conflict.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -153,6 +157,8 @@ impl<'a> Comparison<'a> {
         let common = || seen(0).filter(|op| self.has_seen(1, *op));
         let is_known = [0, 1].into_iter().all(|side| seen(side).next().is_some());
         let shown = [0, 1].map(|side| scope.shown_after(seen(side)));
+        // An element that neither side shows matters only if both know it and it was not removed in their common past.
+        // If only one shows it, the other has either removed it or never seen it.
         let status = match shown.map(|op| op.is_some()) {
             [true, true] => Status::Kept,
             [false, false]
@@ -181,6 +187,8 @@ impl<'a> Comparison<'a> {
     }
 
     fn items(&self, range: Range<usize>) -> impl DoubleEndedIterator<Item = Item> {
+        // Changes are numbered in causal order. A block can be skipped if it was removed before the sides diverged, or
+        // inserted after both versions.
         let blocks = (range.start / BLOCK..range.end.div_ceil(BLOCK)).filter(|block| {
             let lifetime = &self.sequence.lifetimes[*block];
             lifetime.end >= self.first_unseen

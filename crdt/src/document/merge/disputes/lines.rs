@@ -7,6 +7,11 @@
 //!
 //! Different insertions are both shown. Otherwise the loser's characters are hidden, until the next edit deletes them.
 //! Removed characters cannot be shown again, so a side can win only if it shows nothing that the other removed.
+//!
+//! The sides are 0 and 1, so `1 - side` is the other one, and their *base* is the text before they diverged. An `Item`
+//! is one character, with each side's own last operation on it. A change rewrites either whole lines or words; rival
+//! rewrites of the same words are a *clash*, which is decided before this merge. An *explicit* operation, such as a
+//! splice, counts even beside an equal concurrent one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -75,6 +80,7 @@ impl<'a> Losers<'a> {
             let changes = items.iter().filter_map(|item| item.ops[side]).map(|op| scope.change(op));
             let rank = changes.map(|change| scope.index.rank(change)).max();
             let removes = contents(items, side).next().is_none();
+            // The criteria are in order of priority. Rank, which orders changes alike on every node, breaks a tie.
             (self.can_win(items, side), !restores(items, side), removes, preferred == Some(side), rank)
         };
         usize::from(strength(1) > strength(0))
@@ -106,6 +112,8 @@ pub(super) fn disputes(
 ) -> Vec<Dispute> {
     let mut found = Vec::new();
     for items in regions {
+        // The same insertion can sit at two positions, such as `} b {` before a closing brace and `b { }` after it.
+        // `later` is the side whose insertion comes second.
         for (later, both) in comparison.shifted_insertions(items) {
             if added(&both, later).any(is_in_word) {
                 if losers.may_hide(&both) && losers.can_win(&both, 1 - later) {
@@ -176,6 +184,7 @@ impl Region<'_> {
             if may_hide && (is_equal || !only_inserts_lines(items)) {
                 losers.decide(items, preferred);
             }
+            // No edit is lost if one side has won, and the other wrote the same lines or only restored the base's.
             if !(0..2).any(|side| (is_equal || restores(items, 1 - side)) && losers.has_won(items, side)) {
                 found.push(self.dispute(block));
             }

@@ -7,6 +7,10 @@
 //!
 //! Sides are compared in pairs. Copies of one rewrite have different ranks, so a rival can lose to one copy and win
 //! against another, which would hide both. A clash that closes such a cycle is reversed.
+//!
+//! *Rank* orders changes in the same way on every node. *Copies* are equal concurrent insertions by *declarative*
+//! writes, such as puts. A *group* is a character with its copies, and a *gap* is the stretch between two characters
+//! that both sides show. The arrays of a `Clash` have the winner at index 0 and the loser at index 1.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,6 +47,7 @@ impl<R: ReadDoc> Replay<'_, R> {
             return;
         }
         let mut latest = self.actors.values().filter_map(|actor_ops| actor_ops.ops.last());
+        // An edit that has seen both sides has deleted the loser, which leaves nothing to hide.
         let hides =
             !latest.any(|op| clash.changes.iter().all(|change| scope.has_seen(scope.change(*op), *change)));
         self.clashes.push((clash, hides));
@@ -77,6 +82,7 @@ impl<R: ReadDoc> Replay<'_, R> {
         let scope = self.scope;
         let index = self.scope.index;
         let deletions = |group| self.order.ops(group).iter().filter(|op| !index.op(**op).insert).count();
+        // A clash needs a character that both sides deleted.
         if self.order.all().all(|group| deletions(group) < 2) {
             return Vec::new();
         }

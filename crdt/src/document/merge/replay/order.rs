@@ -45,6 +45,8 @@ impl Order {
 
     /// Adds an operation. Given in the order of their ids, insertions end up in automerge's order.
     pub(super) fn add(&mut self, id: OpRef, op: Op) {
+        // An insertion's `link` is the element that it follows, or `NONE` at the start. Any other operation's `key` is
+        // the insertion of the element that it changes.
         let group = if op.insert {
             self.groups.push(Group::default());
             self.link(self.groups.len() - 1, self.group_of(op.link));

@@ -2,6 +2,11 @@
 //!
 //! Each *hunk*, a removal and insertion at one position, is located in the present sequence by its elements and their
 //! neighbours. It may *clash* with another write that has changed that part.
+//!
+//! The `Rule` is the test for a clash. `Digests` compares with the values that the author saw, and `History`, for an
+//! undo, looks for later changes that *stand* (are neither undos nor undone). `Overwrite` and `Ancestor` write in any
+//! case; with `Ancestor`, the author had seen the whole present version. A *declarative* edit (`Intent::Set`), such as
+//! a put, states the wanted value. An *explicit* one, such as a splice, counts even beside an equal edit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -97,6 +102,8 @@ impl<'a> Locator<'a> {
         elements.insertions[position].iter().map(|op| self.present.scope.index.place(*op)).collect()
     }
 
+    /// Returns true if the list has more elements like `values` than the author saw (`before`), which means that
+    /// another write has added them too.
     pub(super) fn has_gained_similar(
         &self,
         list: &Elements<'_>,
@@ -174,6 +181,8 @@ impl<'a> Locator<'a> {
 
     fn place<'h>(&mut self, elements: &Elements<'_>, hunk: &'h Hunk) -> Result<Placed<'h>, Crashed> {
         let after = |span| Ok(elements.find_first(span)?.map(|at| at + 1));
+        // `previous` has the element before the hunk, then earlier ones in case that is gone. It is empty at the start
+        // of the sequence, and `next` is `None` at the end.
         let anchors = hunk.previous.iter().map(after).collect::<Result<Vec<_>, Crashed>>()?;
         let start = anchors.first().copied().unwrap_or(Some(0));
         let end = hunk.next.as_ref().map_or(Ok(Some(elements.len())), |span| elements.find_first(span))?;
@@ -271,6 +280,8 @@ impl<'a> Locator<'a> {
             return Ok(false);
         }
         placed.changed.iter().for_each(|at| self.clash(&pointer.child(at.to_string())));
+        // A hunk that only removes tolerates a missing element, provided that the element was certainly removed: it is
+        // named by its operation (`is_exact`), and cannot have been moved.
         let clashes = if elements.is_text() && is_declarative {
             !placed.has_same_lines(elements)?
         } else if hunk.inserts() {

@@ -2,6 +2,10 @@
 //!
 //! A *group*, such as an edit with its undos, is written entirely or not at all. Only writing an edit shows whether its
 //! undo fits, so groups are tried on a copy of the document.
+//!
+//! An edit *clashes* if it meets a write that its author had not seen. An *automatic* edit may be written without a
+//! person's decision, and a *held* one may not. An edit that is held or awaited *blocks* later edits of the same field
+//! or list, which keeps their order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,6 +67,7 @@ impl OverdueEdits<'_> {
     ) -> Rewritten {
         let on_clash = if let Choice::Named(_, on_clash) = choice { on_clash } else { OnClash::Refuse };
         let mut groups = self.groups(choice);
+        // A single edit is written entirely or not at all anyway, so only a group of several needs a trial.
         let is_tried = |(first, group): (&usize, &Group)| group.last > *first && group.mode == Mode::Write;
         for _ in 0..if groups.iter().any(is_tried) { TRIALS_MAX } else { 0 } {
             let mut copy = document.clone();
@@ -187,11 +192,15 @@ impl<'a> Pass<'a> {
         if !reversed.is_empty() {
             edit.set_undone(&reversed);
         }
+        // The undo of a counter's first increment has two halves: one subtracts (`empties_counter`), and one removes
+        // the counter if it is unused (`is_conditional`). Neither may overwrite another write.
         let is_forced = self.on_clash == OnClash::Overwrite && !entry.is_cancelled && !entry.is_conditional;
+        // Only a record of release 0.3.0 has `before`, the whole document before the edit.
         if let Some(before) = entry.record.before.as_ref().filter(|_| is_forced && !self.document.exists()) {
             edit = edit.restoring(Json::parse(before).ok()?)?;
         }
         let is_omitted = entry.is_cancelled && mode == Mode::OmitCancelled;
+        // A *doubt* is a reason to require force whatever the present value is, such as a risk of counting twice.
         let outcome = if is_forced {
             let on_clash = if entry.empties_counter { OnClash::Refuse } else { OnClash::Overwrite };
             self.document.write_saved(&edit, on_clash, self.how)
