@@ -2,6 +2,11 @@
 //!
 //! Every new *base*, the snapshot that replaces a document's pruned changes, must be well formed. A node that holds
 //! those changes also replays them and compares the result.
+//!
+//! The baseline's *manifest* lists the blobs (*parts*) of each base. The *outline* describes the base that this node
+//! has now, and the *prefix* is that base with the stored changes that the ledger lists. A *dormant* document is
+//! deleted and pruned, but keeps its rows until every member knows that. A replay's *poison* is the changes that it
+//! rejects.
 
 use std::sync::Arc;
 
@@ -48,6 +53,7 @@ impl Check {
         page: &Page,
     ) -> Result<(Checked, Page), StoreError> {
         let mut checked = Checked::default();
+        // The closure returns the number of row writes that a document needs, and a check needs none.
         let next = page.next((store, space), Names::All(&self.baseline.manifest), |source| {
             match self.document(source, &mut checked) {
                 // This node's copy is damaged, so it proves nothing.
@@ -65,6 +71,7 @@ impl Check {
         let outline = source.outline();
         let is_same =
             outline.as_ref().is_ok_and(|outline| outline.as_ref().map(|base| &base.parts) == listed);
+        // For a new base, this becomes its value, its open conflicts and (`.2`) its heads.
         let mut contents = None;
         let mut is_deleted = false;
         if let Some(parts) = listed.filter(|_| !is_same) {
@@ -114,8 +121,10 @@ impl Check {
             }
             // A keeper lists a deletion again if a member built on it. This node may have dropped it already.
             Some(_) => !(is_deleted && prefix.is_empty()),
+            // Without a new base the prefix's changes are lost, unless the whole document is deleted and dropped.
             None => listed.is_some() || !prefix.is_deleted(),
         };
+        // A difference is expected after an erasure, or if this node's base has changes that the ledger lacks.
         let is_replaced = old.is_some_and(|old| !old.heads.iter().all(|id| ledger.contains(name, *id)));
         if is_changed && !is_replaced && self.erasures.last(name).is_none() {
             checked.changed = Some(name.clone());

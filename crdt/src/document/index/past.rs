@@ -1,5 +1,10 @@
 //! Queries on a document's change graph, for history listings and reads of earlier versions: by hash prefix, by
 //! timestamp and by ancestry.
+//!
+//! A *trimmed* document was restored from a snapshot (`Index::base`), and lacks the changes that the snapshot dropped.
+//! `extent().changes` is the number of changes that the snapshot stands for: 0 without one, 1 for the base of a pruned
+//! history, and more for a cached snapshot, whose dropped changes are still in the store. A *retired* actor has no
+//! change left in the snapshot.
 
 use std::collections::BTreeSet;
 
@@ -46,6 +51,7 @@ impl Index {
         let unlisted = self.snapshot_step_max();
         let kept = |node: &ChangeRef| below.as_ref().is_none_or(|below| below.contains(node));
         // Nothing precedes the base of a pruned history, so all changes after it are listed.
+        // The base's changes come first in the index, and `creates` has one entry for each.
         let after_base = self.base().filter(|_| self.extent().changes == 1).map(|base| base.creates.len());
         let is_listed = |node: ChangeRef| {
             after_base.map_or(self.node(node).step > unlisted, |first| node as usize >= first)
@@ -89,6 +95,7 @@ impl Index {
     /// Heads of the largest causally closed set of changes with timestamps up to `time_seconds`. A change is excluded
     /// if any ancestor has a later timestamp than that.
     pub(in crate::document) fn heads_up_to(&self, time_seconds: i64) -> Vec<ChangeHash> {
+        // The result would exclude part of the snapshot, and a trimmed document cannot read such a version.
         if self.base().is_some_and(|base| base.latest_time > time_seconds) {
             return Vec::new();
         }
