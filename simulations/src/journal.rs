@@ -2,6 +2,10 @@
 //!
 //! It also plans the scenario's `[[write]]` tables, and records what happened to the data for the report. Simulated
 //! runs and runs on real processes share it.
+//!
+//! A *timeline* is the sequence of values that each node showed of one document. The scenario's *own* data and writes
+//! are those that its file lists, as opposed to the random workload. A run is *undecided* if nothing failed but it did
+//! not test all that it declares.
 
 mod writes;
 

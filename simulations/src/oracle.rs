@@ -5,6 +5,10 @@
 //! collects facts; [`crate::properties`] checks them.
 //!
 //! A *chain* is the sequence of one actor's changes to one document. Identifiers such as `RunKey` call it a run.
+//!
+//! A `RunKey` is a (document, actor) pair, and a chain's *tip* is its last sequence number and hash. The *shared* space
+//! is the one that has every node. Among the anomalies, `Bare` is a change that is held without a dependency, and
+//! `Hollow` is a node's own change that is in its frontier but not in its store.
 
 pub(crate) mod archive;
 pub mod causal;

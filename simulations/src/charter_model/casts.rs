@@ -7,6 +7,10 @@
 //! `Forge` and `Plot` do so from any past. An *equivocator* is an author that forks, and to *clear* it is to resolve
 //! the fork by an admin's statement. To *endorse* a change is to build on it, which keeps it despite its author's
 //! removal.
+//!
+//! The arguments of `Write` and `Forge` are the author, the document and the edit, and those of `Join` the joiner and
+//! its witness. The search fills in the empty `accepts`, `frontier` and `proofs` sets and the number of an invite. To
+//! *re-issue* an edit is to write it again after a fork has excluded it.
 
 use super::families::{Edit, Family, Move};
 use super::records::{Key, Kind, Prefix, Role};
@@ -69,6 +73,8 @@ fn clear(of: Key) -> Kind {
     Kind::Clear { of, proofs: Set::EMPTY, frontier: Set::EMPTY }
 }
 
+/// Limits the records that the search adds to the initial history: `depth` in total, and at most this many of each
+/// kind.
 fn bounded(mut family: Family, depth: usize, statements: usize, changes: usize) -> Family {
     family.depth = depth;
     family.statements_max = statements;

@@ -9,8 +9,11 @@
 //! A title *carries* a change past a removal if the removal cannot end the title, accepts the change, or is cited by
 //! the change's incarnation. A change in G that is not standing is thus clean only if a standing one depends on it,
 //! which *endorses* it. A *re-issue* repeats an edit that was lost to a fork, and *gives up* the original so that the
-//! edit counts once. `forks.rs` defines cuts and pins. Branches on a `Defect` are deliberately wrong rules, from
-//! `rules.rs`.
+//! edit counts once. Branches on a `Defect` are deliberately wrong rules, from `rules.rs`.
+//!
+//! A fork's *cut* excludes an actor's changes to a document from its earliest proven fork on. A change is *pinned* if a
+//! standing revocation or clearing accepts it, and none accepts the other change of its fork. The *links* of a title
+//! are the grants, joins and successions that it consists of.
 
 use super::charter::{Charter, Support, Title, Verdict};
 use super::forks;
@@ -58,6 +61,7 @@ pub fn admissible(charter: &Charter<'_>, known: &Known, verdict: &Verdict) -> Se
     let pinned = forks::pinned(charter, verdict);
     let raw =
         grow(charter, known, |id| has_right(charter, verdict, id) && !forks::is_cut(charter, &cuts, id));
+    // A re-issue can give up only a change that would be excluded without pins.
     let given_up = given_up(charter, known).minus(raw);
     grow(charter, known, |id| {
         let survives = !forks::is_cut(charter, &cuts, id) || pinned.contains(id);

@@ -4,6 +4,10 @@
 //! A statement is *void* if it does not stand. A *cycle* is a set of removals that strike each other, as when two
 //! admins revoke each other concurrently; all of them stand. *Nearer* and *farther* compare levels: distances from the
 //! founders. An *overrun* is an invite that admitted more keys than it allows.
+//!
+//! The verdict lists the standing statements: in `removals` those that take rights, and in `links` the grants, invites,
+//! joins, clearings and successions. A title's `line` is the chain of keys that have held it, and its *links* are the
+//! statements that added them. A statement's *support* is the titles that authorised it in its own past.
 
 use super::charter::MEMBER_LEVEL;
 use super::properties::Evaluated;
@@ -46,6 +50,7 @@ fn is_validly_voided(evaluated: &Evaluated<'_, '_>, id: StatementId) -> bool {
         || !admitted.is_subset(evaluated.verdict.links)
 }
 
+/// A statement with several titles can stand although a removal ends one of them, so it need not be on a cycle.
 fn rests_on_several(evaluated: &Evaluated<'_, '_>, id: StatementId) -> bool {
     evaluated.charter.support(id).own.len() != 1
 }

@@ -5,6 +5,10 @@
 //!
 //! A *suspect*, or equivocator, is an author that has forked. Re-issuing must also end: an increment is re-issued at
 //! most once per suspect, and once more per suspect for each *clearing*, an admin's statement that resolves a fork.
+//!
+//! The model's document has a counter (`increments`) and a register (`put`). A re-issue lists the changes that it
+//! replaces in `gives_up`. The *clean* changes are those that documents are built from. A node's `floor` is the least
+//! set of records that it can hold, and `holdings` lists the closed sets that contain it.
 
 use super::behaviour::{floor, holdings};
 use super::charter::Charter;
@@ -138,6 +142,7 @@ fn edits_are_not_lost(family: &Family, history: &History, rules: Rules) -> Resul
         let own = keys.iter().fold(Set::EMPTY, |own, key| own.union(history.of_author(*key)));
         for id in own.iter() {
             let change = &history.changes[id];
+            // A change that a removal excludes need not be recovered.
             let lost = !clean::stands(&charter, &verdict, id);
             if change.document != DOCUMENT || !change.gives_up.is_empty() || lost {
                 continue;

@@ -41,6 +41,7 @@ enum Aspect {
 }
 
 impl Aspect {
+    /// Numbers the aspects of all statements, so that a `Set` can hold them. `code / 2` is the statement's number.
     fn code(self, id: StatementId) -> usize {
         id * 2 + usize::from(self == Self::Gives)
     }
@@ -54,6 +55,7 @@ impl Aspect {
     }
 }
 
+/// A result in three-valued logic. `Waits` holds the codes of the undecided aspects on which it depends.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Answer {
     Yes,
@@ -84,7 +86,7 @@ struct Stratum<'c, 'h> {
     level: Level,
     statements: Set,
     verdict: &'c mut Verdict,
-    /// Faces not decided yet, by code.
+    /// Aspects not decided yet, by code.
     open: Set,
 }
 
@@ -94,6 +96,7 @@ impl<'c, 'h> Stratum<'c, 'h> {
         for id in statements.iter() {
             let kind = &charter.history.statements[id].kind;
             let stands = verdict.removals.contains(id) || verdict.links.contains(id);
+            // A join whose invite grants less than the admin role is decided only in the last stratum.
             let later = matches!(*kind, Kind::Join { invite, .. } if charter.invite(invite).0 < Role::Admin);
             if !(stands || later && level != MEMBER_LEVEL) {
                 open = Aspect::of(kind).iter().fold(open, |open, face| open.with(face.code(id)));

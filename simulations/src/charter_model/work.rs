@@ -5,6 +5,9 @@
 //! A removal *accepts* the changes in its *frontier*, which stay in effect despite it. A change is *outcast* if its
 //! author was removed or never validly admitted, and it was not accepted. A key's *admissions* are the grants, joins
 //! and successions that gave it rights. In messages, `c3` is change 3 and `s3` is statement 3.
+//!
+//! The verdict lists the standing statements: in `removals` those that take rights, and in `links` the others. A
+//! succession can be in both. A statement's *level* is its issuer's distance from the founders, who have level 0.
 
 use super::properties::Evaluated;
 use super::records::{ChangeId, History, Key, Kind, Prefix, Role, StatementId};
@@ -73,6 +76,8 @@ fn is_outcast(evaluated: &Evaluated<'_, '_>, id: ChangeId) -> bool {
         && admissions.iter().all(|id| gives_less_than_admin(evaluated, id));
     let never_admitted = !evaluated.history.founders.contains(change.author)
         && admissions.intersection(evaluated.verdict.links).is_empty();
+    // An admin is immune to revocations from higher levels than its own, so only those of level 0 count against one
+    // here.
     let removed = evaluated.verdict.removals.iter().any(|removal| {
         let names = matches!(statements[removal].kind, Kind::Revoke { of, scope: Prefix::All, .. } if of == change.author);
         let knew = change.cites.contains(removal) || admissions.iter().any(|id| statements[id].past.contains(removal));
@@ -119,6 +124,8 @@ pub(super) fn accepted_work_stays(evaluated: &Evaluated<'_, '_>) -> Result<(), S
     Ok(())
 }
 
+/// Returns true if nothing else may exclude a change: no close stands, and every removal accepts it or is cited by it.
+/// Neither it nor an ancestor may be replaced in fork recovery, or be on a fork whose other branch is accepted.
 fn is_accepted_by_all(evaluated: &Evaluated<'_, '_>, id: ChangeId) -> bool {
     let changes = &evaluated.history.changes;
     let statements = &evaluated.history.statements;

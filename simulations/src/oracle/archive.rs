@@ -3,6 +3,9 @@
 //! It is the reference for runs that prune or erase, where it replaces the oracle's ledger of stored changes. Changes
 //! are numbered in causal order. A *view* is the set of changes behind a node's heads, and its *twin* is the document
 //! that those changes build without any pruning.
+//!
+//! A *readmission* writes an overdue or quarantined edit again. If a base is *replaced* by a rival one, its value is
+//! saved as a single overdue edit, under a hash that is derived from one of its heads.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -101,6 +104,7 @@ impl Archive {
             return Some(number);
         }
         let dependencies = Vec::from_iter(self.numbers(&chunk.dependencies)?);
+        // A change that writes others again lists their hashes in the first line of its message.
         let line = chunk.message.as_deref().and_then(|message| message.lines().next());
         let originals = line.and_then(|line| line.strip_prefix("reissue "));
         let named = originals.into_iter().flat_map(|hashes| hashes.split(' '));

@@ -1,5 +1,9 @@
 //! Checks the observations of a run on real processes and builds its run record, using the simulator's properties and
 //! definitions.
+//!
+//! A *sighting* records that a node showed certain heads of a document at a certain time, and a *band* is an interval
+//! in which a partition was active. A fault has *fired* if it had an effect, and is *drawn* if it was chosen at random.
+//! Properties have the numbers of the invariants.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -294,6 +298,7 @@ pub(super) fn add_curves(record: &mut RunRecord, samples: &[(Time, Vec<bool>)], 
                 .filter(|delivery| delivery.is_missing(node, *at_us))
                 .map(|delivery| delivery.number)
                 .collect();
+            // The record uses -1 for a node that is down.
             row.push(if running[node] { lacks.len() as i64 } else { -1 });
             if running[node] && !revoked[node] {
                 missing += lacks.len() as u64;

@@ -1,6 +1,10 @@
 //! Fault lifecycle in a simulated run: schedules, starts and ends each fault.
 //!
 //! A fault can repeat, and each repetition is an *occurrence*. A `time` parameter is the index of an occurrence.
+//!
+//! A *span* records the interval of an occurrence, and a *band* one in which a partition was active. Both end at
+//! `u64::MAX` while they last. `added` returns a fault's link impairment, if it has one, and `strike` applies any other
+//! fault to one node. In a key of `handles`, the node `usize::MAX` stands for the whole occurrence.
 
 use std::collections::BTreeSet;
 

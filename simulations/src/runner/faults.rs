@@ -2,6 +2,10 @@
 //!
 //! All random choices are made before the run, from streams keyed by the fault's position in the file and its
 //! occurrence (the index of its repetition). Removing the last fault therefore changes no other.
+//!
+//! A *swizzle-clog* partition isolates nodes one by one and reconnects them in another order. A *bridge* has one node
+//! on both sides, and the sides of a *non-transitive* partition form a ring. Large constants in the key of a random
+//! stream, such as `1 << 40`, only keep it apart from other streams.
 
 use crate::scenario::extensions::Extensions;
 use crate::scenario::fault::{DISK_KINDS, Occurrence, Partition, Shape};

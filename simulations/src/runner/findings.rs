@@ -1,4 +1,7 @@
 //! Violation tracking: deduplicates findings and picks the fault most likely to have caused each.
+//!
+//! Properties have the numbers of the invariants. A fault's *spans* are the intervals in which it was active, and a
+//! *band* is such an interval of a partition, with its sides. `added` returns a fault's link impairment, if it has one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -218,6 +221,7 @@ pub(crate) fn cut_between<'a>(
 /// Returns true if a partition separates the two nodes.
 fn parts(band: &Band, (node, other): (usize, Option<usize>)) -> bool {
     let side = |node: usize| band.sides.iter().position(|side| side.contains(&(node as u32)));
+    // A partition with one side isolates each of its nodes.
     let apart = other.is_none_or(|other| band.sides.len() == 1 || side(node) != side(other));
     apart && (side(node).is_some() || other.is_some_and(|other| side(other).is_some()))
 }

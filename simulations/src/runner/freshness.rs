@@ -3,6 +3,9 @@
 //!
 //! A revocation or an erasure must first pass the freshness check of a real node. A host that lost its disk must have
 //! caught up when it reports its copy as current.
+//!
+//! A *bootstrap secret* lets a host approve its own join. A *chain* (`RunKey`) is one actor's changes to one document,
+//! keyed by (document, actor), and its *tip* is the last (sequence number, hash). *Sound* nodes are honest and running.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -117,6 +120,8 @@ impl Run<'_> {
             return;
         };
         keepers.retain(|keeper| revoked.is_none_or(|revoked| revoked == *keeper));
+        // Erasing, or revoking a keeper, could destroy what a keeper has pruned. It therefore needs a member's
+        // confirmation as well as a current copy.
         let need = match revoked {
             Some(_) if keepers.is_empty() => Need::Current,
             _ => Need::of_keepers(&keepers, self.world.node(admin).key),
@@ -159,6 +164,7 @@ impl Run<'_> {
             && (self.freshness.wiped.is_empty() || nodes.iter().any(|node| self.is_current(*node)))
         {
             self.count_check(CURRENT);
+            // With `true`, the copy must also be current on more than the node's own word.
             let is_late =
                 |node: &usize| self.world.node(*node).copy.is_some_and(|copy| !copy.is_complete(true));
             if let Some(node) = nodes.into_iter().find(is_late) {

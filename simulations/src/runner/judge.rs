@@ -2,6 +2,11 @@
 //!
 //! A *sweep* inspects the store and documents of every running honest node. One runs at the final heal, when all faults
 //! end, and one at the end of the run.
+//!
+//! Checks are counted under the numbers of the invariants. *Sound* nodes are honest and running. A node is *harmed*
+//! while a disk or process fault keeps it from serving, and *bare* while it lacks initial documents after losing its
+//! disk. A *run* in the oracle's ledger is one actor's changes to one document, keyed by (document, actor), and its
+//! *tip* is the last (sequence number, hash). *Further* spaces are those besides the one that all nodes share.
 
 use std::collections::BTreeMap;
 
@@ -165,6 +170,7 @@ impl Run<'_> {
             as u64
     }
 
+    /// Checks that no acknowledged write of an honest node is lost (invariant 3).
     fn fates(&mut self, sound: &[usize]) {
         let holdings = self.oracle.ledger.holdings();
         let holds = |node: usize, key: &RunKey, seq: u64| {
@@ -195,6 +201,7 @@ impl Run<'_> {
         }
     }
 
+    /// Checks the writes that never got a reply (invariant 13). `fair.0` counts the writes to unharmed nodes.
     fn answers(&mut self) {
         let now = self.world.now();
         self.clients.counts.unanswered += self.application.scripts.unanswered();
@@ -267,6 +274,7 @@ impl Run<'_> {
             Some(HealNoted { at: self.world.now(), bytes: self.world.traffic().total(), lacking });
     }
 
+    /// Checks that the traffic since the final heal is in proportion to the data that nodes lacked (invariant 14).
     fn storm(&mut self, nodes: &[usize]) {
         // The allowance does not cover baselines.
         let applies = self.oracle.hostile.is_empty() && !self.retention.is_on();

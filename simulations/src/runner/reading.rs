@@ -2,6 +2,10 @@
 //!
 //! Heads are read at every node. JSON is read at a sample of nodes and at the first node with each distinct set of
 //! heads, so every state of a document is read at least once.
+//!
+//! A *sweep* reads all documents, once when the last faults end and once at the end of the run. *Sound* nodes are
+//! honest and running. `perhaps` holds writes that may or may not have been applied. A `Past` maps each actor to its
+//! last sequence number behind some heads. Checks are counted under the numbers of the invariants.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -3,6 +3,11 @@
 //!
 //! In such a run, `observe` copies every commit into the archives (unpruned histories kept outside the nodes), and
 //! `judge` checks properties 29 to 34 against them.
+//!
+//! In an archive, a node's *view* is the changes behind its heads. A change is *held* by the nodes that have had it,
+//! and *listed* once one reports it as overdue or quarantined. To *readmit* it is to write it again. *Short-lived*
+//! documents are extra ones that writers create, edit and delete repeatedly. *Incidents* are the problems that a
+//! replica reports, such as overdue edits or a refused baseline.
 
 mod judge;
 mod observe;

@@ -1,6 +1,9 @@
 //! Runs a scenario's `[[revoke]]` events, and checks property 15: no node builds on changes that it knows are revoked.
 //!
 //! The changes that a revocation accepts are determined from its issuer's store, independently of the statement.
+//!
+//! A change is *late* if the revoked member made it and the revocation does not accept it. *Sound* nodes are honest and
+//! running. The keys of the oracle's ledger are (document, actor) pairs.
 
 use std::collections::BTreeSet;
 
@@ -33,6 +36,7 @@ pub(super) struct Revocation {
 impl Run<'_> {
     pub(super) fn plan_revocations(&mut self) {
         for (event, revoke) in self.extensions.revoke.iter().enumerate() {
+            // Counting the member as hostile exempts it from the checks of honest nodes.
             self.oracle.hostile.extend(revoke.member.candidates(self.scenario));
             self.put(revoke.at.0, Agenda::Guarded(Guarded::Revoke(event)));
         }
@@ -153,6 +157,8 @@ impl Run<'_> {
         findings.into_iter().for_each(|finding| self.find(finding));
     }
 
+    /// Finds a node's first violation at the end of the run: it lacks the revocation, has a late change as a head,
+    /// hides an accepted change, or the revoked member holds a change that it made after all nodes knew.
     fn breach(&self, node: usize, revocation: &Revocation, known_everywhere: Time) -> Option<Finding> {
         let ledger = &self.oracle.ledger;
         let member = revocation.member;

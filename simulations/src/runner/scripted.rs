@@ -2,6 +2,9 @@
 //!
 //! Each node runs one script, as an application would: a write begins, and its `if` is read, only when the node runs
 //! and the previous write has its reply and its confirmation.
+//!
+//! These are the scenario's *own* writes, as opposed to the random workload. The *journal* counts their outcomes and
+//! checks the scenario's assertions.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -165,6 +168,7 @@ impl Run<'_> {
     fn record_own_write(&mut self, at: Time, write: &OwnWrite, reply: &Result<Reply, Refusal>) {
         let is_healthy = !self.is_harmed(write.node);
         self.application.scripts.unanswered -= 1;
+        // `fair` counts the writes to unimpaired nodes, as (submitted, acknowledged).
         self.clients.fair.0 += u64::from(is_healthy);
         self.clients.fair.1 += u64::from(is_healthy && reply.is_ok());
         self.clients.counts.acknowledged += u64::from(reply.is_ok());

@@ -1,4 +1,8 @@
 //! Independent signature checks of the deltas and fork proofs that nodes store.
+//!
+//! They check invariant 5. A *chain* (`RunKey`) is one actor's changes to one document, keyed by (document, actor). A
+//! *sweep* inspects the store of every running honest node. `Taken` says whether a node stored a delta as history
+//! (`Work`) or in a fork proof.
 
 use sha2::{Digest, Sha256};
 use starling_crdt::codec;

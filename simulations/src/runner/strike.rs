@@ -1,4 +1,8 @@
 //! Applies process, disk, clock and hostile faults to a single node, and reverts them.
+//!
+//! `fault` is the index of a fault, and `time` the index of its repetition. `fired` counts its effects, and `unmet` the
+//! kills that found no disk operation to interrupt. `harm` tracks the impaired nodes so that checks can exempt them: a
+//! `destroyed` node may have lost data, and the store of an `unsound` one may fail to open.
 
 use starling_crdt::internal::WaitReason;
 

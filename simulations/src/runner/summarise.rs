@@ -1,4 +1,8 @@
 //! Builds the run record, from which every report is rendered.
+//!
+//! A *band* is an interval in which a partition was active. A *twin* is a clone of a node, and follows the scenario's
+//! nodes (`plans`) in the world's list. The oracle's *goal* is reached when every honest node has the writes that were
+//! acknowledged before the last fault ended.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,12 @@
 //! Dispatches the events of the simulated world to the test oracle, which records what each node holds, and to the
 //! invariant checks.
+//!
+//! Checks are counted under the numbers of the invariants. A `Wrong` is an anomaly that the oracle found in a store. A
+//! run that prunes or erases is compared with unpruned histories instead of the oracle's ledger.
+//!
+//! `harm` tracks the nodes that checks must exempt. A node is *struck* during a disk or process fault, `destroyed` from
+//! the loss of its disk until its next start, `bare` until it has the initial (*founding*) documents again, and
+//! `unsound` while bit rot may keep its store from opening.
 
 use starling_crdt::replica::Note;
 use starling_crdt::store::StoreError;

@@ -1,6 +1,10 @@
 //! The definition of the scenario file format: every key, with its type, range and meaning.
 //!
 //! Validation and the JSON Schema are both derived from it.
+//!
+//! `must` declares a required key and `may` an optional one. `added` declares an optional key that is read into
+//! `Extensions`, because the public `Scenario` type cannot gain fields. `Whole` is an integer in an inclusive range,
+//! `Span` a duration, and `Selector` a choice of nodes.
 
 pub(super) mod actions;
 mod application;

@@ -77,6 +77,7 @@ fn parse(text: &str, units: &[(&str, u64)], what: &str) -> Result<u64, String> {
 fn print(amount: u64, units: &[(&str, u64)], f: &mut fmt::Formatter<'_>) -> fmt::Result {
     let smallest = units.len() - 1;
     let fits = units.iter().find(|(_, factor)| amount != 0 && amount.is_multiple_of(*factor));
+    // Zero is printed in seconds, the time unit at index 4. The other tables are shorter, and use their smallest unit.
     let (unit, factor) = fits.unwrap_or(if amount == 0 { &units[smallest.min(4)] } else { &units[smallest] });
     write!(f, "{}{unit}", amount / factor)
 }

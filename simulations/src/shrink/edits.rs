@@ -132,6 +132,7 @@ fn at<'a>(file: &'a mut Value, path: &[String]) -> Option<&'a mut Value> {
 fn half(value: &Value) -> Option<Value> {
     match value {
         Value::Integer(count) => (*count > 1).then(|| (count / 2).into()),
+        // This halves the rate and rounds it down to tenths.
         Value::Float(rate) => (*rate >= 0.2).then(|| ((rate * 5.0).floor() / 10.0).into()),
         _ => {
             let seconds = value.as_str()?.parse::<Span>().ok()?.0 / 2_000_000;

@@ -3,6 +3,9 @@
 //! A founder creates each space, issues invites, admits every member and writes the initial documents, all through the
 //! real replica. Every member starts with a copy of the resulting rows, as if it had joined and synced earlier, so a
 //! run spends no time on setup.
+//!
+//! The *shared* space has every node. A *bootstrap secret* lets a host approve its own join. Members that join with an
+//! *ephemeral* invite count as gone after an absence of `gone_after`. *Drafts* are statements that are not signed yet.
 
 use std::collections::BTreeMap;
 

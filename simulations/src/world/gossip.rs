@@ -3,6 +3,10 @@
 //! A message reaches only the neighbours that subscribe to its topic. A leaf forwards nothing, and its hub can withhold
 //! a message from it. All nodes run the same release, so gossipsub is not modelled. A packet that brings its receiver
 //! nothing new costs bytes but no event.
+//!
+//! The router keeps a broadcast tree for each publisher and topic. It sends a message in full over the tree's *eager*
+//! links, and only its ID over the others. A control packet announces IDs (`have`), requests messages (`want`) and adds
+//! or removes eager links. A *leaf* is a node that connects only to its *hubs*, and a *parcel* is one frame.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -191,6 +195,8 @@ impl World {
             return;
         }
         let header = Header { number: message.id.0 as u32, tree: message.tree, mode: message.mode };
+        // A duplicate on a tree must still be delivered, because it can make the receiver prune the link. A leaf never
+        // prunes.
         if (message.mode != Mode::Tree || self.is_leaf(other)) && there.gossip.has_seen(self.now, message.id)
         {
             let is_data = self.messages.get(header.number).is_some_and(|message| message.is_data);

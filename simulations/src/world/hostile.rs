@@ -2,6 +2,9 @@
 //!
 //! A hostile node is a member with a valid key. It runs the real core and also sends messages that the core never
 //! would. It knows everything that a member knows, including the space's encryption key.
+//!
+//! Probabilities are in parts per million. An Automerge change starts with four magic bytes and a four-byte checksum.
+//! Its hash covers the rest, from offset 8, where the type byte is 1 for an uncompressed change.
 
 use sha2::{Digest, Sha256};
 use starling_crdt::codec::Signable;
@@ -121,6 +124,7 @@ impl World {
         let (name, _) = named_key(key)?;
         let (actor, first_seq) = delta_key(key)?;
         let held: DeltaRecord = record(value, "delta record").ok()?;
+        // The first four bytes of a row's key are the index of its space.
         let certificate = store.value(Table::Incarnations, &[&key[..4], &actor.0].concat()).ok()??;
         let incarnation: Incarnation = record(&certificate, "incarnation").ok()?;
         let delta = starling_crdt::delta::Delta {
@@ -155,6 +159,7 @@ impl World {
         sent
     }
 
+    /// Announces changes that do not exist, with valid signatures, so that peers try to fetch them.
     fn announce(&mut self, node: usize, draws: &mut Draws) -> u64 {
         let Some(tips) = self.own_tips(node) else { return 0 };
         let identity = self.nodes[node].identity.clone();
@@ -203,6 +208,8 @@ impl World {
         own.map(|incarnation| incarnation.tips.clone())
     }
 
+    /// Signs and gossips changes that `make` crafts. It gets two new incarnations: the first for a dependency that is
+    /// never sent, and the second for the change itself.
     fn send_made(
         &mut self,
         node: usize,

@@ -3,6 +3,10 @@
 //! As in a real node, a dial takes two round trips and times out after ten seconds, and a silent connection closes
 //! after the profile's timeout. Two nodes share at most one connection. A second dial reuses it, and a second process
 //! with the same key replaces the first one's connection.
+//!
+//! A `process` number identifies one start of a node, so that events for an earlier one are ignored. A connection is
+//! *half open* if the process at either end is gone. A `way` is a direction, given by the index of the sending end. The
+//! last argument of `deliver` is the number of signature checks to charge in virtual time.
 
 use starling_crdt::address::Address;
 use starling_crdt::connect::DialTarget;

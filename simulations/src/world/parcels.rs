@@ -1,6 +1,10 @@
 //! Simulated frame transport: sends and delivers gossip, requests and responses, and buffers them during a partition.
 //!
 //! A *parcel* is one frame on a connection.
+//!
+//! A `way` is a direction of a connection, given by the index of the sending end. `standing` returns a node's
+//! connection to a peer. The link model returns a `fare`: the frame's arrival time, any duplicate or damage, and the
+//! faults that affected it. The last argument of `deliver` is the number of signature checks to charge in virtual time.
 
 use std::sync::Arc;
 
@@ -88,6 +92,7 @@ impl World {
         let expected = connection.processes[1 - way];
         let faults = self.reach.cutting(from, to);
         let is_first = connection.stalled[way].is_empty();
+        // If retransmission is simulated, a frame also queues behind buffered ones after the partition has ended.
         if !faults.is_empty() || (self.transport.is_some() && !is_first) {
             connection.stalled[way].push(parcel);
             let breaks = connection.stalled[way].len() > STALLED_MAX;

@@ -145,6 +145,8 @@ impl World {
         if self.killed_meanwhile(node) {
             return;
         }
+        // `copy` stands for `sync.json`. Only nodes with a bootstrap secret have one, and a killed step does not update
+        // it.
         self.nodes[node].copy = self.nodes[node].copy.map(|stored| copy.unwrap_or(stored));
         let cost = STEP_COST + signatures * SIGNATURE_COST + if committed { sync } else { 0 };
         self.after_step(node, count, effects, cost);
@@ -236,6 +238,7 @@ impl World {
         let Some(reader) = self.nodes[node].reader() else { return };
         let built =
             catch_unwind(AssertUnwindSafe(|| reader.recent(space, &document, |_, _| (), |()| true).ok()));
+        // `poison` lists the invalid changes that the build found, which the replica then quarantines.
         let poison = built.map(|built| built.map(|((), poison)| poison).unwrap_or_default());
         let poison = poison.unwrap_or_else(|panic| {
             self.observe(Observation::Panicked { node, words: words(&*panic) });

@@ -8,6 +8,11 @@
 //! findings. It checks that confirmed writes are kept (invariant 25), that a hidden write or a reversed membership has
 //! a warning (26), and that a stale node refuses commands (27). A wait that is *overdue* has timed out; this is
 //! unrelated to overdue edits.
+//!
+//! An isolated host has kept running (`Apart`), restarted (`Behind`), started from a backup (`Restored`) or been
+//! replaced (`Empty`). A host's `view` holds the numbers of the writes that it shows now, and `shown` all that its
+//! present directory has shown. A write is *late* if its author was revoked by a node that may not have had it. It
+//! *must stay* if it is confirmed and not late.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,6 +6,9 @@
 //! The step chooses the command: a write, a write with `--confirm`, `wait` or `space leave`. A confirmed write must be
 //! on another member: shown, in a conflict or in quarantine. If `wait` or `space leave` succeeds, the operator destroys
 //! and replaces the host, so a write that it had not delivered is found missing later.
+//!
+//! A `Place` is a field of the document, and side 0 is the main side. An *unguarded token* is a unique value that the
+//! host may write before it knows of every revocation.
 
 use serde_json::json;
 use starling_api::ExitCode as Exit;

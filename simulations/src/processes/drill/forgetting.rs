@@ -5,6 +5,10 @@
 //! The *lease* is a document under an expiry rule, which the drill renews by writing it. It must not expire early
 //! (invariant 36). To *outlast* an isolated host is to keep the partition until the main side has pruned without it, so
 //! that its edits become overdue. Erased values are searched for in each member's files after a restart (34).
+//!
+//! A step's commands run at the member `by`, or at the host `on` for a write. A *hub* is a host that is not behind NAT,
+//! and `step.with` is one that must not become a keeper. The last argument of `Agreement::hosts` is a side of the
+//! partition, where 0 is the main side. A host is *unaware* while it is isolated with a restored or empty directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

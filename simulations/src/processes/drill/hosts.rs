@@ -6,6 +6,11 @@
 //! started, cut off, with the fleet's first bootstrap secrets. To *settle* is to wait until the members agree. The
 //! checks here are that a stale or empty host does not act as if it were current (invariant 27), and that a host with a
 //! rotated key warns of it (26).
+//!
+//! The *roster* is the expected membership. *Intruders* are processes that run with a removed key or a closed secret. A
+//! *hub* is a host that is not behind NAT, and with *sites* every other host has a space of its own. A host is
+//! *unaware* while it is isolated with a restored or empty directory. `Hearing::Alone` cuts each listed host off from
+//! all others, and `Hearing::Apart` separates the listed groups.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -335,6 +340,8 @@ impl<'a> Hosts<'a> {
             self.agreement.roster.replace(on, Some(self.site.key(on).await?));
         }
         self.site.reconnect(cut);
+        // Each replacement waits for the members to show the roster, so the roster must not expect a role that is yet
+        // to be granted to the other host.
         let admins =
             Vec::from_iter(pair.iter().copied().filter(|on| self.agreement.roster.admins.remove(on)));
         for (&on, lost) in pair.iter().zip(lost) {

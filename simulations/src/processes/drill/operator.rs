@@ -5,6 +5,10 @@
 //! (`Apart`), restarts (`Behind`), starts from a backup (`Restored`) or is replaced (`Empty`). A step that a partition
 //! prevents from finishing leaves a `Rest`, which runs after the heal. A heal also checks the merged documents, decides
 //! about quarantined edits and clears every warning. To *settle* is to wait until the members agree.
+//!
+//! The *roster* is the expected membership, and the *script* is a shell script of the commands so far. *Intruders* are
+//! processes with a removed key or a closed secret, which must read nothing new. *Followers* are clients that watch the
+//! documents. The background workload skips a host that is *in maintenance*.
 
 use std::rc::Rc;
 
@@ -179,7 +183,8 @@ impl<'a> Operator<'a> {
         if kind.writes() {
             return self.documents.write(&mut self.hosts.site, &self.hosts.agreement, step).await;
         }
-        // Every procedure has recent work of its host to lose.
+        // The kinds up to `Erase` act on a host's key, disk or release, a secret or the history. Each of them gets
+        // recent work of its host to lose.
         if kind <= Kind::Erase && self.hosts.agreement.roster.keys.contains_key(&on) {
             self.hosts.write(on).await;
         }

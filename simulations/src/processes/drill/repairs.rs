@@ -1,6 +1,9 @@
 //! Checks property 38 in a drill (a recovery rehearsal): every warning can be cleared as documented.
 //!
 //! The simulated operator pastes each warning's command, and then takes the step that the manual names.
+//!
+//! Hosts that still run the earlier release (`is_old`) are exempt. The *roster* is the expected membership, and side 0
+//! has all members unless there is a partition.
 
 use starling_api::ExitCode as Exit;
 use starling_api::status::Warning;
@@ -49,6 +52,7 @@ async fn paste(site: &Site<'_>, agreement: &Agreement, node: usize, warning: &Wa
         _ => return Ok(()),
     };
     let fault = |why: &str| Finding::at(REPAIRED, node, format!("warns {code}, and `{command}` {why}"));
+    // A word in capitals, such as `KEY`, is a placeholder that the node did not fill in.
     if words.iter().any(|word| word.len() > 2 && word.bytes().all(|byte| byte.is_ascii_uppercase())) {
         site.log(&["on", site.fleet.name(node), "status"]);
         agreement.report(fault("has a placeholder"));
@@ -56,6 +60,7 @@ async fn paste(site: &Site<'_>, agreement: &Agreement, node: usize, warning: &Wa
     }
     let mut flags = Vec::new();
     let mut output = site.paste(node, code, &words, &[]).await?;
+    // There are two passes, because a command may ask for the flags in either order.
     for (flag, value) in [("--admin-key", Some(site.secrets.admin_key.as_str())), ("--yes", None)].repeat(2) {
         let is_asked = output.stderr.contains(flag) || value.is_some() && output.code == Some(EXIT_DENIED);
         if !output.is_success() && is_asked && !flags.contains(&flag) {

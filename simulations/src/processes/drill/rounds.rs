@@ -6,6 +6,11 @@
 //! Those commands are its *mix*. A *hub* is a host that is not behind NAT. In a *long* round, the partition lasts until
 //! the main side has pruned (`Outlast`), so that the isolated side's edits become overdue. A round is *mixed* while one
 //! host still runs the earlier release. `Rules` tracks the plan so far, and rejects steps that are impossible.
+//!
+//! A step concerns the host `on`, and changes the membership at the member `by`. `with` is a second host to isolate or
+//! wipe, or for `Expire` a host that must not become a keeper. An isolated host keeps running (`Apart`), restarts
+//! (`Behind`), starts from a backup (`Restored`) or is replaced (`Empty`), and an `Arrival` is its first command at the
+//! heal. Repeating an element in a list makes it more likely to be drawn.
 
 use super::plan::Upgrade;
 use crate::scenario::drill::Kind::{

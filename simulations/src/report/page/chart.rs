@@ -77,6 +77,7 @@ impl Chart {
         begin(self.title, &self.words, HEIGHT, WIDTH, out);
         let xs = self.curves.iter().flat_map(|curve| &curve.points).map(|point| point.x);
         let (least, most) = xs.fold((f64::MAX, f64::MIN), |(least, most), x| (least.min(x), most.max(x)));
+        // The bounds are powers of ten of microseconds. Without any point, the axis runs from 1 ms to 1 s.
         let (least, most) =
             if least > most { (3.0, 6.0) } else { (least.floor(), most.ceil().max(least.floor() + 1.0)) };
         let x = |log: f64| LEFT + (RIGHT - LEFT) * (log - least) / (most - least);
@@ -161,6 +162,7 @@ fn time_marks((least, most): (f64, f64), x: impl Fn(f64) -> f64, out: &mut Strin
 /// The maximum of an axis: a round value in its unit. For counts it is a multiple of four, so that grid lines are
 /// integers.
 fn nice_top(most: f64, unit: fn(u64) -> String) -> f64 {
+    // A byte axis is recognised by its formatter's output. It is rounded in KiB, MiB or GiB.
     if unit(1 << 20) != figures::bytes(1 << 20) {
         return round_up(most.max(4.0) / 4.0).ceil() * 4.0;
     }

@@ -1,6 +1,12 @@
 //! Checks the retention properties of a simulated run that prunes or erases.
 //!
 //! It compares what the nodes show with the archives: unpruned histories kept outside the nodes.
+//!
+//! An archive numbers a document's changes. A node's *view* is the changes behind its heads, and its *twin* is the
+//! document that they build without pruning. A change is *held* by the nodes that have had it, and *listed* once one
+//! reports it as overdue or quarantined. It is *contested* if it creates the document concurrently with another. The
+//! *effects* of a view also include the changes that it writes again (*readmits*). The *grace period* is the time for
+//! which pruning waits for an absent member.
 
 use starling_crdt::document::Json;
 use starling_crdt::id::ChangeHash;
@@ -153,6 +159,8 @@ impl Run<'_> {
         increments.collect()
     }
 
+    /// Checks the counter against the acknowledged increments in the view (`sure`) and the unacknowledged ones
+    /// (`perhaps`). Also checks that `readmit` left out no increment that was listed well before it.
     fn check_counter(&mut self, node: usize, document: usize, value: Option<Json>) {
         let archive = &self.retention.archives[document];
         let increments = self.increments(document);

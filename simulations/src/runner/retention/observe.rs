@@ -2,6 +2,11 @@
 //!
 //! It reads each document after every commit that touches it, so that its changes are archived before a node prunes
 //! them.
+//!
+//! An archive numbers a document's changes. A node's *view* is the changes behind its heads, and its *twin* is the
+//! document that they build without pruning. An erasure's `rewrite` is the change that writes the present value again.
+//! In `harm`, a node is `destroyed` from the loss of its disk until its next start, then `bare` until it has the
+//! initial documents again, and `unsound` while bit rot may keep its store from opening.
 
 use starling_crdt::id::{ChangeHash, DocumentName};
 use starling_crdt::replica::IncidentKind;
@@ -28,7 +33,7 @@ struct Stored {
     hidden: Vec<KeptOut>,
 }
 
-/// The numbers of the documents that a row's key may name.
+/// The numbers of the documents that a row's key may name. Each name ends with its number, as in `doc/0042`.
 fn documents_in(key: &[u8]) -> impl Iterator<Item = usize> {
     key.split(|byte| *byte == b'/').skip(1).filter_map(|rest| {
         let digits = rest.split(|byte| !byte.is_ascii_digit()).next().filter(|digits| digits.len() >= 4)?;

@@ -2,6 +2,10 @@
 //!
 //! For example, a revoked host must be replaced before it acts again. The lint, the random plan and the simulated
 //! operator all apply these rules.
+//!
+//! A step concerns the host `on` and possibly a second one, `with`, and changes the membership at the member `by`. It
+//! *amends* if it changes members, keys or policies. A *hub* is a host that is not behind NAT. With *sites*, every
+//! other host also has its own space with the hubs.
 
 use std::collections::BTreeSet;
 
@@ -110,6 +114,7 @@ impl Rules {
         if let Some(source) = source.filter(|source| !self.done.contains(&(on, *source))) {
             return Err(format!("this needs an earlier {:?} action on {}", word(source), self.names[on]));
         }
+        // The states from `Restored` on are those in which the isolated host has a restored or an empty directory.
         let is_unaware = |host| self.isolated.contains(&host) && self.state >= State::Restored;
         let refusal = match kind {
             Kind::Heal | Kind::Outlast if self.isolated.is_empty() => {

@@ -8,6 +8,10 @@
 //! quarantine. A *rival* is a whole version that lost to a concurrent prune or erasure. The main side has *outlasted*
 //! the isolated one if it pruned the document during the partition. Besides the merged value, this checks that no
 //! overdue edit is held needlessly, and that `readmit --force` brings back no erased value.
+//!
+//! A `Record` is the model of one document, and its `Key` is (space, name). Its `log` numbers the operations, and its
+//! `versions` are those of the main side (0) and the isolated side (1). `a.beyond(b)` is the operations that only `a`
+//! has seen. `Evidence` is the value and the conflicts that a host shows.
 
 use std::collections::BTreeSet;
 
@@ -59,6 +63,7 @@ impl Record {
         items: &[&QuarantineItem],
         evidence: &Evidence,
     ) -> Vec<(u32, String)> {
+        // A merge can add its result to the log, so every stage starts again from the state before the first judgement.
         let (log, [main, isolated]) =
             self.heal.start.get_or_insert((self.log.clone(), self.versions.clone())).clone();
         self.log = log;

@@ -7,6 +7,10 @@
 //! An *item* is one written value in a field. From the two sides' operations, `Bounds` derives the items that must
 //! survive and those that may. A field is *contested* if a conflict may hide a value in it. `Evidence` is what the
 //! nodes show. A missing value violates invariant 25, a replaced or repeated one 29, and a wrong counter 31.
+//!
+//! A `Place` is a field. An atom with a `number` is unique in the drill, whereas the flag's two values repeat. An
+//! `Observed` operation is one of which only the result is known. A result is *open* if the rules allow several, and
+//! the model then adopts the one that is shown.
 
 use std::collections::BTreeSet;
 
@@ -39,6 +43,7 @@ impl Log {
         excused: &BTreeSet<usize>,
         evidence: &Evidence,
     ) -> (Version, Vec<(u32, String)>) {
+        // Each element holds the operations that only that side has seen.
         let own = [(one, other), (other, one)].map(|(this, that)| {
             Vec::from_iter(this.seen.difference(&that.seen).map(|number| &self.0[*number]))
         });
@@ -145,6 +150,7 @@ fn counter_fault(bounds: &Bounds, evidence: &Evidence) -> Option<(u32, String)> 
     let may = amounts(&bounds.may);
     let shown = evidence.shown.as_ref().map_or(0, Content::counter);
     let exact = must.iter().sum::<i64>();
+    // A listed conflict may hide any of the amounts. Without one, only the optional amounts may be missing.
     let is_right = match evidence.lists(bounds, Place::Counter).next() {
         Some(_) => sums(&[must, may].concat()).contains(&shown),
         None => sums(&may).contains(&(shown - exact)),

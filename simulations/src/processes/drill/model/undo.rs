@@ -5,6 +5,10 @@
 //! `target` is the number of the operation to undo. Where the result is defined, `undo` records the inverse operation:
 //! it subtracts an increment, removes an insertion, or restores the *places* (fields) that no later write replaced.
 //! Otherwise the result is *open*, and `undo_fault` checks only that the undo changed nothing that it could not have.
+//!
+//! `Log` is the list of all operations, and a `Version` holds those that one side has `seen`. An operation adds and
+//! removes *items*, each an atom in a place, and its `past` is the operations that its node had. An `Observed`
+//! operation is one of which only the result is known.
 
 use super::{Atom, Content, Effect, Item, Log, Operation, Place, Version};
 
@@ -82,6 +86,7 @@ impl Log {
         if undone.effect == Effect::Observed || later.iter().any(hides_history) {
             return false;
         }
+        // An early return means that the undo changes nothing, and `None` that its result is open.
         let inverse = match undone.effect {
             Effect::Delete if later.is_empty() => Some((Effect::Replace, Vec::new(), atoms(&undone.removed))),
             Effect::Delete => return true,
