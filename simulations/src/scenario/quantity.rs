@@ -70,7 +70,7 @@ fn parse(text: &str, units: &[(&str, u64)], what: &str) -> Result<u64, String> {
     }
     let scale = 10u128.pow(u32::try_from(fraction.len()).unwrap_or(9));
     let number: u128 = format!("{whole}{fraction}").parse().map_err(|_| wrong())?;
-    u64::try_from(number * u128::from(*factor) / scale).map_err(|_| wrong())
+    u64::try_from(number.saturating_mul(u128::from(*factor)) / scale).map_err(|_| wrong())
 }
 
 /// Prints `amount` in the largest unit that divides it.
@@ -188,7 +188,10 @@ mod tests {
 
     #[test]
     fn nonsense_is_refused_with_the_units_named() {
-        for text in ["", "s", "5", "5 parsecs", "-1s", "1.2.3s", "99999999999999999999w", "1e3s"] {
+        let wraps_to_zero = format!("{}w", 1_u128 << 127);
+        for text in
+            ["", "s", "5", "5 parsecs", "-1s", "1.2.3s", "99999999999999999999w", "1e3s", &wraps_to_zero]
+        {
             let error = text.parse::<Span>().expect_err(text);
             assert!(error.contains("ms"), "{error}");
         }
