@@ -1,6 +1,8 @@
 //! Reapplies a *saved edit* (a change kept apart from its history) to a document, entirely or not at all.
 //!
 //! The caller chooses what happens on a *clash*, where the edit meets a write that its author had not seen.
+//! `locate` finds the writes to make, the conflicts to resolve first and the clashes. By default it compares the present
+//! values with digests of those that the edit replaced.
 //!
 //! The new change's message holds the *annotation* (the user's message and other metadata) and the edit's ID.
 //! Concurrent changes with one ID are *repeats*. A *serial number* counts an actor's writes across documents, for the
@@ -25,7 +27,8 @@ pub(crate) enum OnClash {
     Refuse,
     /// The edit replaces them.
     Overwrite,
-    /// There are none: the document is part of the author's version. The edit waits if it fits worse than this.
+    /// There are none: the document is part of the author's version. Fork recovery uses this. If the edit fits worse
+    /// than this grade, it waits for other edits that may bring back its list elements.
     Ancestor(Fit),
 }
 
@@ -71,7 +74,8 @@ impl From<ReadError> for NotWritten {
 }
 
 impl SavedEdit {
-    /// The commit message. If it is too long, it loses the user's message first, and then the rest of the annotation.
+    /// The commit message: a line with the changes that the edit supersedes (`originals`), the user's message, and a
+    /// last line of metadata. If it is too long, it loses the user's message first, and then the rest of the annotation.
     fn message(&self, how: Rewrite) -> String {
         let names =
             (!self.originals.is_empty()).then(|| reissue_message(self.originals.iter().copied()) + "\n");
@@ -191,6 +195,7 @@ impl Document {
             pointer: Pointer::root().child(name),
             value: value.clone(),
         }));
+        // A deletion by `Deletion::Mark` leaves the fields in place, so an empty change after it shows them again.
         if self.is_deleted(None) && steps.len() < members.len() {
             changes.push(
                 self.commit_empty(Commit {

@@ -3,7 +3,10 @@
 //! A *run* is a chain of one actor's changes that is reversed in one step.
 //!
 //! Its inverse is a *saved edit*, which can be applied without its history. Locating it in the copy gives the writes to
-//! make, and the *clashes*: the fields and elements that a later change has touched, which are skipped.
+//! make, and the *clashes*: the fields and elements that a later change has touched, which are skipped. Undos,
+//! undone changes and the selected ones are *cancelled*, and cause no clash.
+//!
+//! A `Scope` is the history behind some heads, or behind the current version for `None`.
 
 use std::collections::BTreeSet;
 
@@ -103,6 +106,8 @@ impl<'a> Planner<'a> {
         Ok(reversed)
     }
 
+    /// Computes the difference from the version with the run to the one without it, and locates it in the copy. Its
+    /// targets are identified by their history, not by their values.
     fn inverses(
         &self,
         run: &[ChangeRef],

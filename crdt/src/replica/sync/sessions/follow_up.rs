@@ -1,4 +1,7 @@
 //! Plans the next steps of a sync session after a reconciliation, a detected fork or a failure.
+//!
+//! A session's *coverage* of a space records whether it fetches everything that the peer has, which freshness checks
+//! rely on. An item is *refused* if this node has fetched it from that peer and could not admit it.
 
 use std::time::Duration;
 
@@ -35,6 +38,8 @@ impl Sessions<'_> {
         }
     }
 
+    /// Requests the next ranges or, once the reconciliation is done, plans its offers and fetches. One that a limit has
+    /// ended is done but not complete. It began because the fingerprints differ, so nothing to fetch is a *stall*.
     pub(crate) fn continue_reconcile(
         &mut self,
         step: &Step<'_>,
