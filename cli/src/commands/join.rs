@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use starling_api::ExitCode as Exit;
 use starling_api::space::{JoinState, Joined};
-use starling_api::status::SyncProgress;
+use starling_api::status::{FreshnessState, FullStatus, SyncProgress};
 
 use crate::args::Global;
 use crate::commands::input;
@@ -115,7 +115,7 @@ async fn follow_first_sync(
                 .because(format!("the node runs {}, which does not report it", full.status.version))
                 .next("the join continues; restart the node with this release to follow it"));
         }
-        let progress = full.first_syncs.into_iter().find(|progress| progress.space == joined.space);
+        let progress = full.first_syncs.iter().find(|progress| progress.space == joined.space).cloned();
         let space = session.client.space(&joined.space).await?;
         joined.state = space.state;
         check_refusal(space.join_refused.filter(|_| space.state == JoinState::Joining))?;
@@ -123,7 +123,7 @@ async fn follow_first_sync(
         else {
             return Ok(progress);
         };
-        if space.bytes_max.is_some_and(|quota| space.bytes >= quota) && time_max.is_none() {
+        if time_max.is_none() && is_stopped_by_quota(&full, unfinished) {
             return Err(Failure::new(Exit::TryLater, "space-full", "the first sync cannot finish")
                 .because(format!(
                     "the space has used up its quota on this node, at {}",
@@ -140,6 +140,18 @@ async fn follow_first_sync(
         // The status of a hub with many spaces is costly.
         tokio::time::sleep(POLL_INTERVAL.max(asked.elapsed() * PAUSE_FACTOR)).await;
     }
+}
+
+/// Returns true if the quota is used up and changes may be missing. The last response of a complete sync can use it up
+/// too, and the join then only awaits a heartbeat.
+fn is_stopped_by_quota(full: &FullStatus, progress: &SyncProgress) -> bool {
+    let space = full.status.spaces.iter().find(|space| space.id == progress.space);
+    let is_full = space.is_some_and(|space| space.bytes_max.is_some_and(|quota| space.bytes >= quota));
+    let is_confirmed = full
+        .freshness
+        .iter()
+        .any(|copy| copy.space == progress.space && copy.state == FreshnessState::Confirmed);
+    is_full && (!is_confirmed || progress.total.is_some_and(|total| total > progress.changes))
 }
 
 /// Waits briefly for a member to witness the join, and returns the reason if one refused it. A member that has not yet

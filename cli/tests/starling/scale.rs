@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::node_with_shop;
-use crate::support::Node;
+use crate::support::{Node, Ran};
 
 fn status(node: &Node) -> Value {
     node.run(&["--output", "json", "status"]).expect(0).json()
@@ -22,16 +22,32 @@ fn a_node_warns_if_it_does_not_fit_in_its_memory_limit() {
     }
 }
 
-#[test]
-fn waiting_for_a_first_sync_ends_at_a_full_quota() {
+/// Joins a space of four documents of about `bytes` each, with a quota that the first response uses up. Returns the
+/// result of `join --wait` and the number of documents that arrived.
+fn join_with_a_small_quota(bytes: usize) -> (Ran, usize) {
     let (_first_directory, first) = node_with_shop("a");
-    for name in ["a", "b", "c"] {
-        first.run(&["put", name, "{}"]).expect(0);
+    for name in ["a", "b", "c", "d"] {
+        first.run(&["put", name, &json!({"text": name.repeat(bytes)}).to_string()]).expect(0);
     }
     let directory = tempfile::tempdir().expect("a directory");
     let second = Node::start(directory.path(), &["--space-quota", "1"]);
-    let ran = second.run(&["join", "--wait", first.run(&["invite"]).expect(0).line()]).expect(9);
+    let ran = second.run(&["join", "--wait", first.run(&["invite"]).expect(0).line()]);
+    (ran, second.run(&["ls"]).expect(0).stdout.lines().count())
+}
+
+#[test]
+fn waiting_for_a_first_sync_ends_at_a_full_quota() {
+    let (ran, documents) = join_with_a_small_quota(100_000);
+    let ran = ran.expect(9);
     assert!(ran.stderr.contains("--space-quota"), "{}", ran.stderr);
+    assert!(documents < 4);
+}
+
+#[test]
+fn a_first_sync_that_fills_the_quota_with_its_last_response_succeeds() {
+    let (ran, documents) = join_with_a_small_quota(1);
+    ran.expect(0);
+    assert_eq!(documents, 4);
 }
 
 #[test]
