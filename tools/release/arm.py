@@ -114,7 +114,8 @@ def read_recording(binary: str, archive: Path) -> dict[tuple[str, str], str]:
         return {
             (store, command): node.run("--output=json", command)
             for store, node in nodes.items()
-            for command in STORE_COMMANDS
+            # That host has left its only space, so it has no documents to read.
+            for command in (["verify"] if store == "freshness/left" else STORE_COMMANDS)
         }
 
 
@@ -125,7 +126,8 @@ def check_recordings(x86: str, arm: str) -> None:
         expected, actual = read_recording(x86, archive), read_recording(arm, archive)
         for key, output in expected.items():
             assert actual[key] == output, f"{archive.name} {key}\nx86-64: {output}\nARM64: {actual[key]}"
-        print(f"ok: {len(expected) // len(STORE_COMMANDS)} stores and backups of {archive.name} read the same")
+        stores = {store for store, _ in expected}
+        print(f"ok: {len(stores)} stores and backups of {archive.name} read the same")
 
 
 def trace_hash(binary: str, scenario: str, scratch: Path) -> str:
