@@ -364,8 +364,9 @@ impl<'a> Planner<'a> {
         draft: impl Fn(Vec<Accepted>) -> Vec<Draft>,
     ) -> Result<Plan, PlanError> {
         let removed = self.charter.with_more_rights_than(after);
-        let frontier =
+        let mut frontier =
             frontier::accepted(self.store, self.index, after, reduced, self.charter.len(), &removed)?;
+        frontier.entries.extend(self.baseline_marker(after)?);
         let closed = after
             .closed_since(&self.charter)
             .filter(|state| self.is_usable(state))

@@ -48,7 +48,7 @@ pub use genesis::{Genesis, GenesisError, Policy};
 pub use invite::{InviteState, JoinRefused, JoinRequest};
 pub use kind::StatementKind;
 pub use label::{Label, LabelError};
-pub(crate) use markers::{Revocation, WriteOff, WriteOffs};
+pub(crate) use markers::{IssuerBaseline, Revocation, WriteOff, WriteOffs};
 pub use members::{Admitted, Member};
 pub use offline::OFFLINE_KEY_NAME;
 pub use retention::{AcceptBaseline, Erasure, RetentionError, RetentionPolicy};

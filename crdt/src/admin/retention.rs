@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 use super::frontier::walk_documents;
 use super::{Plan, PlanError, Planner};
 use crate::charter::{
-    AcceptBaseline, Accepted, Amendment, Drafts, Erasure, RetentionPolicy, Role, StatementKind,
-    VerifiedStatement, covers,
+    AcceptBaseline, Accepted, Amendment, Charter, Drafts, Erasure, IssuerBaseline, RetentionPolicy, Role,
+    StatementKind, VerifiedStatement, covers,
 };
 use crate::document::repeated_by;
 use crate::exchange::Signed;
@@ -74,6 +74,18 @@ impl Planner<'_> {
             .installed()?
             .filter(is_needed)
             .map(|header| Amendment::AcceptBaseline(AcceptBaseline { baseline: header.digest() })))
+    }
+
+    /// The frontier entry that makes other nodes wait for this node's baseline, if that is still valid in `after`.
+    pub(super) fn baseline_marker(&self, after: &Charter) -> Result<Option<Accepted>, StoreError> {
+        let stands = |header: &Signed<Header>| {
+            after.keepers().contains(&header.author())
+                || after.accepts_baseline(header.digest(), header.author())
+        };
+        let Some(header) = self.installed()?.filter(stands) else { return Ok(None) };
+        let ledger = header.read_ledger(self.store, self.index)?;
+        Ok(ledger
+            .map(|ledger| Accepted::issuer_baseline(IssuerBaseline::new(header.author(), ledger.changes()))))
     }
 
     pub(super) fn drafts(&self) -> Drafts {

@@ -9,6 +9,7 @@
 //! - A *write-off* dismisses the absence of one member.
 //! - One before a revocation says that it is meant for all of its issuer's spaces.
 //! - One makes a bootstrap secret [ephemeral](super::ephemeral).
+//! - One at the end of a removal's own frontier describes what its issuer had pruned.
 //!
 //! An *incident* is hidden work or a reversed decision. A *bootstrap secret* is a ticket whose holder approves its own
 //! join. If it is *ephemeral*, nodes stop waiting for its hosts after a set time of absence.
@@ -20,13 +21,15 @@ use super::StatementKind;
 use super::{Accepted, Charter, Drafts};
 use crate::codec::Signable;
 use crate::history::ItemKey;
-use crate::id::AuthorKey;
+use crate::id::{AuthorKey, StatementId};
 use crate::limits::TIPS_MAX;
 use crate::time::WallTime;
 
 const WRITE_OFF: &str = "starling/write-off";
 const EPHEMERAL: &str = "starling/ephemeral";
 const ALL_SPACES: &str = "starling/all-spaces";
+/// It sorts last, because a part that starts with a marker is read as a list of markers.
+const ISSUER_BASELINE: ItemKey = ItemKey([0xff; 16]);
 
 fn marker_id(domain: &'static str, member: AuthorKey) -> [u8; 16] {
     let hash = Signable::new(domain).bytes(&member.0).hash();
@@ -67,7 +70,27 @@ pub(crate) struct Revocation {
     time: WallTime,
 }
 
+/// The baseline of the node that planned a removal. The removal's frontier can omit the changes in its ledger.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct IssuerBaseline {
+    /// The first bytes of its keeper's key.
+    pub(crate) signer: u64,
+    /// The number of changes in its ledger. A baseline with fewer cannot include it.
+    pub(crate) changes: u64,
+}
+
+impl IssuerBaseline {
+    pub(crate) fn new(signer: AuthorKey, changes: u64) -> Self {
+        Self { signer: u64::from_be_bytes(std::array::from_fn(|at| signer.0[at])), changes }
+    }
+}
+
 impl Accepted {
+    pub(crate) fn issuer_baseline(baseline: IssuerBaseline) -> Self {
+        let hash = (u128::from(baseline.signer) << 64 | u128::from(baseline.changes)).to_be_bytes();
+        Self { hash, ..Self::marker(ISSUER_BASELINE.0) }
+    }
+
     pub(crate) fn write_off(member: AuthorKey, counter: u64, is_forced: bool) -> Self {
         // A marker names no change, so its hash field carries data: the counter in the low 64 bits, and the flag above.
         let hash = (u128::from(is_forced) << 64 | u128::from(counter)).to_be_bytes();
@@ -113,6 +136,12 @@ impl Charter {
         let counts =
             |at: usize| self.authority.is_by_admin(at) || own_keys.contains(&self.graph.statement(at).issuer);
         self.markers().filter(|(at, _)| counts(*at)).map(|(_, entry)| entry.item.0).collect()
+    }
+
+    /// The baseline that a removal's frontier describes, if any.
+    pub(crate) fn issuer_baseline(&self, removal: StatementId) -> Option<IssuerBaseline> {
+        let fields = u128::from_be_bytes(self.accepted(self.graph.position(removal)?, ISSUER_BASELINE)?.hash);
+        Some(IssuerBaseline { signer: (fields >> 64) as u64, changes: fields as u64 })
     }
 
     /// The statements that mark secrets as ephemeral.
@@ -187,6 +216,11 @@ mod tests {
         for (marker, item, hash) in [
             (Accepted::write_off(member, 0x0102, false), write_off, 0x0102_u128),
             (Accepted::write_off(member, 0x0102, true), write_off, 0x0001_0000_0000_0000_0102),
+            (
+                Accepted::issuer_baseline(IssuerBaseline::new(member, 0x0102)),
+                u128::MAX,
+                0x0707_0707_0707_0707_0000_0000_0000_0102,
+            ),
             (Accepted::all_spaces(member), all_spaces, 0),
             (
                 Accepted::ephemeral(member, Duration::from_secs(3_600)),

@@ -51,9 +51,23 @@ impl Charter {
     /// The cutoff for the changes in `item`, made to `document` under `warrant`. `None` if no removal limits them.
     #[must_use]
     pub fn cutoff(&self, warrant: &Warrant, document: &DocumentName, item: ItemKey) -> Option<Cutoff> {
+        self.cutoff_with(warrant, document, item, |_| 0)
+    }
+
+    /// Like [`Self::cutoff`]. `unlisted` gives the last change that a removal accepts if its frontier lacks the item.
+    pub(crate) fn cutoff_with(
+        &self,
+        warrant: &Warrant,
+        document: &DocumentName,
+        item: ItemKey,
+        unlisted: impl Fn(StatementId) -> u64,
+    ) -> Option<Cutoff> {
         let mut titles = warrant.titles.clone();
         titles.retain(|title| self.authority.title(*title).right.allows(Role::Writer, document));
-        let accepted = |removal| self.accepted(removal, item).map_or(0, |entry| entry.seq);
+        let accepted = |removal| match self.accepted(removal, item) {
+            Some(entry) => entry.seq,
+            None => unlisted(self.graph.statement(removal).id()),
+        };
         let (seq, removal) = self.authority.carry(&titles, &warrant.cited, &accepted);
         Some(Cutoff { seq, removal: self.graph.statement(removal?).id() })
     }
@@ -232,7 +246,7 @@ impl Charter {
     }
 
     /// Looks up an item in a removal's frontier, by binary search over its parts and then within one part.
-    fn accepted(&self, removal: usize, item: ItemKey) -> Option<Accepted> {
+    pub(super) fn accepted(&self, removal: usize, item: ItemKey) -> Option<Accepted> {
         let parts = self.frontiers.get(&removal)?;
         // The parts are indexed last first, so their items descend from one part to the next.
         let is_above = |part: &usize| self.entries(*part).first().is_some_and(|first| first.item > item);

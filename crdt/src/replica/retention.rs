@@ -9,6 +9,7 @@
 //! - `apply` writes the plan for one document. `admission` keeps pruned and erased changes out.
 //! - `erase` applies erasures. `overdue` lists the edits that no longer apply, and `readmission` writes them again.
 //! - `decisions` replicates what was decided about those edits, and `delivery` makes waits account for them.
+//! - `removals` makes a revocation wait for the baseline that its issuer had.
 //!
 //! Documents are loaded and written through a [`DocumentWriter`](super::documents::writer::DocumentWriter). Requests
 //! for sync sessions are returned to the caller.
@@ -29,6 +30,7 @@ mod links;
 mod overdue;
 mod readmission;
 mod receipts;
+mod removals;
 pub(super) mod report;
 mod tick;
 mod work;
@@ -83,6 +85,9 @@ struct State {
     /// The members that were revoked on this node. It takes over their pending erasures.
     #[n(5)]
     revoked: Option<BTreeSet<AuthorKey>>,
+    /// The removals that wait for their issuers' baselines.
+    #[n(6)]
+    delayed: Option<Vec<StatementId>>,
 }
 
 /// The parts of the charter that retention depends on.
@@ -121,6 +126,7 @@ pub(crate) struct Retention {
     receipts: Receipts,
     links: BTreeMap<AuthorKey, Link>,
     overdue: OverdueIndex,
+    delayed: removals::DelayedRemovals,
     schedule: tick::Schedule,
 }
 
@@ -164,6 +170,7 @@ impl Retention {
             readable(Kind::Keeper.read(store, index, &[]), faults)?.map(|record| Keeper::resume(record, now));
         retention.receipts = Receipts::load(store, charter.space(), index, now)?;
         retention.overdue = OverdueIndex::load(store, index)?;
+        retention.delayed.add(charter, retention.state.delayed.as_deref().unwrap_or_default(), now);
         retention.schedule.restart();
         Ok(retention)
     }
@@ -324,4 +331,20 @@ fn readable<T>(
 fn digest(fields: Signable) -> u64 {
     let hash = fields.hash();
     u64::from_be_bytes(std::array::from_fn(|at| hash[at]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_state_row_opens_with_and_without_delayed_removals() {
+        let released = b"\xa3\x00\x80\x01\x80\x02\xf4".to_vec();
+        let with_delayed = [&b"\xa4\x00\x80\x01\x80\x02\xf4\x06\x81\x58\x20"[..], &[7; 32]].concat();
+        for (row, delayed) in [(released, None), (with_delayed, Some(vec![StatementId([7; 32])]))] {
+            let state: State = crate::codec::decode(&row, "state").unwrap();
+            assert_eq!(state.delayed, delayed);
+            assert_eq!(crate::codec::encode(&state), row);
+        }
+    }
 }

@@ -57,6 +57,12 @@ impl Ledger {
         self.serials.is_empty() && self.items.is_empty()
     }
 
+    /// The number of pruned changes.
+    pub(crate) fn changes(&self) -> u64 {
+        let ranges = self.serials.iter().map(|((_, first), last)| (last - first).saturating_add(1));
+        ranges.chain(self.items.values().copied()).fold(0, u64::saturating_add)
+    }
+
     pub(crate) fn contains(&self, name: &DocumentName, id: ChangeId) -> bool {
         match id.serial {
             Some(serial) => self.covers(id.actor, serial, serial),
@@ -164,6 +170,7 @@ mod tests {
             for (actor, serial) in (0..2).flat_map(|actor| (0..40).map(move |serial| (actor, serial))) {
                 assert_eq!(one.covers(Actor([actor; 16]), serial, serial), set.contains(&(actor, serial)));
             }
+            assert_eq!(one.changes(), set.len() as u64);
             assert_eq!(one.includes(&other), set.is_superset(&other_set));
             let mut read = Ledger::default();
             one.pages().for_each(|page| read.add_page(&page).expect("a page"));

@@ -4,6 +4,7 @@ mod erasure;
 mod expiry;
 mod keepers;
 mod late_gossip;
+mod removals;
 
 use std::time::Duration;
 

@@ -240,6 +240,9 @@ impl Core {
             // Only an incarnation that cites an erasure may write the erased documents.
             space.own = None;
         }
+        if removes {
+            space.retention.delay_removals(step, space.index, &space.charter, effective);
+        }
         // A new neighbour has not received this node's last heartbeat. Membership views bring it those of the others.
         if removes || admitted.iter().any(|key| *key == own || self.anti_entropy.peers().contains_key(key)) {
             space.presence.speak_soon(step.now.monotonic, &mut self.rng);

@@ -85,6 +85,7 @@ impl Retention {
             sign_at.filter(|_| is_idle),
             self.overdue.readmission.wakeup(),
             self.overdue.unrecorded.wakeup(),
+            self.delayed.wakeup(),
             self.expiry.wakeup(),
             self.keeper.as_ref().map(|keeper| keeper.check_at),
         ];
@@ -171,6 +172,8 @@ impl Space {
         if !released.is_empty() {
             return Stage::Erase(released);
         }
+        // A cut would keep for good the changes that a removal has yet to hide.
+        let is_cut_due = is_cut_due && retention.delayed.is_empty() && !self.review.is_sweeping();
         let may_cut = retention.pending_erasures().next().is_none() && !self.freshness.is_awaited();
         if let Some(stage) = self.next_cut(now, own, may_cut, is_cut_due) {
             return stage;
@@ -368,7 +371,10 @@ fn tend(
 ) -> Result<(), StoreError> {
     let now = step.now.monotonic;
     let own = writer.own_key();
-    let retention = &mut writer.space_mut().retention;
+    let Space { retention, index, charter, review, .. } = writer.space_mut();
+    if retention.release_removals(step, *index, charter) {
+        review.restart();
+    }
     let is_dirty = std::mem::take(&mut retention.schedule.is_dirty);
     let is_dirty = is_dirty | retention.schedule.retry.take_due(now);
     if is_dirty && !writer.space().is_rewriting() {

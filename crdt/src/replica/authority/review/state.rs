@@ -71,7 +71,11 @@ impl Review {
 
     /// Returns the time at which the sweep continues. Until this is `None`, any document may need a review.
     pub(crate) fn wakeup(&self, now: Moment) -> Option<Moment> {
-        if self.cursor.is_some() || !self.queue.is_empty() { Some(now) } else { self.retry.wakeup() }
+        if self.is_sweeping() { Some(now) } else { self.retry.wakeup() }
+    }
+
+    pub(crate) fn is_sweeping(&self) -> bool {
+        self.cursor.is_some() || !self.queue.is_empty()
     }
 
     pub(crate) fn retry_later(&mut self, now: Moment) {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::state::{Cached, Cursor};
 use crate::charter::Cutoff;
 use crate::delta::Delta;
-use crate::history::ItemKey;
+use crate::history::{ItemKey, Source};
 use crate::id::{Actor, DocumentName};
 use crate::replica::state::space::Space;
 use crate::store::tables::named_key;
@@ -39,12 +39,25 @@ impl Space {
             };
             self.review.remember(actor, cached);
         }
-        let warrant = self.review.warrant(actor).flatten();
-        let cutoff =
-            warrant.and_then(|warrant| self.charter.cutoff(&warrant, document, ItemKey::of(document, actor)));
+        let Some(warrant) = self.review.warrant(actor).flatten() else { return Ok(None) };
+        let source = Source { store, space: self.index, name: document };
+        let cutoff = self.retention.cutoff(&self.charter, &warrant, source, actor)?;
         let Some(mut cutoff) = cutoff else { return Ok(None) };
         cutoff.seq = cutoff.seq.max(self.last_pruned(store, document, actor)?);
         Ok(Some(cutoff))
+    }
+
+    /// Like [`Self::cutoff`], for a delta that is about to be stored and must not count as already shown.
+    pub(crate) fn cutoff_before_storing(
+        &mut self,
+        store: &dyn StoreRead,
+        delta: &Delta,
+    ) -> Result<Option<Cutoff>, StoreError> {
+        let cutoff = self.cutoff(store, &delta.document, delta.actor)?;
+        if let Some(cutoff) = cutoff {
+            self.retention.freeze_cutoff(ItemKey::of(&delta.document, delta.actor), cutoff);
+        }
+        Ok(cutoff)
     }
 
     /// Returns true if a removal accepts none of a delta's changes.

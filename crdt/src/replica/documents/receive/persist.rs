@@ -42,6 +42,10 @@ impl Core {
             }
             self.screener.learn_incarnation(incarnation);
         }
+        // The cutoff is the actor's last change that a removal accepted. A review decides whether later changes, and
+        // those that depend on quarantined ones, are shown.
+        let cutoff =
+            self.spaces.get_mut(&space_id).map(|space| space.cutoff_before_storing(&step.transaction, sent));
         let stored = self.store_delta(step, space_id, delta, last_seq, last_hash);
         if let (Some((first_seq, pending)), Ok(history)) =
             (stored, self.loaded_history(space_id, &sent.document))
@@ -56,12 +60,6 @@ impl Core {
             }
             step.count(Counted::Quarantined, out_of_view.len() as u64);
         }
-        // The cutoff is the actor's last change that a removal accepted. A review decides whether later changes, and
-        // those that depend on quarantined ones, are shown.
-        let cutoff = self
-            .spaces
-            .get_mut(&space_id)
-            .map(|space| space.cutoff(&step.transaction, &sent.document, sent.actor));
         let is_within_cutoff =
             matches!(cutoff, Some(Ok(cutoff)) if cutoff.is_none_or(|cutoff| last_seq <= cutoff.seq));
         if (!is_within_cutoff || !out_of_view.is_empty())

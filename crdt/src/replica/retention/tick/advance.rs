@@ -117,6 +117,7 @@ impl Space {
             retention.schedule.retry = RetryTimer::default();
             step.transaction.remove(Table::Meta, Kind::Unfinished.key(self.index, &[]));
         }
+        retention.delayed.check_at = step.now.monotonic;
         retention.overdue.on_installed(step, self.index, rules, retention.height())?;
         step.actions.extend(retention.last_prune().map(|prune| Action::Pruned(self.id, prune)));
         Ok(Stage::Collect(Default::default(), None).into())
