@@ -79,13 +79,19 @@ check_rustdoc() {
     RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps -F starling-bench/drivers
 }
 
+# Cargo takes another checkout's build of the same version as current, and would install that.
+install_afresh() { # ARGUMENT...
+    local profile=${STARLING_INSTALL_PROFILE:-release}
+    cargo clean --profile "$profile" --target-dir "$target" "${libraries[@]/#/--package=}" --package=starling-cli
+    cargo install --locked --profile "$profile" --target-dir "$target" "$@"
+}
+
 # The demo passes outside the checkout, installed from git and installed from the packaged crates.
 # STARLING_INSTALL_PROFILE=dev reuses the libraries of the test build.
 check_install() {
-    local repository patches=() profile=${STARLING_INSTALL_PROFILE:-release}
+    local repository patches=()
     repository=$(git rev-parse --path-format=absolute --git-common-dir)
-    cargo install --locked --profile "$profile" --target-dir "$target" --root "$scratch/git" \
-        --git "file://$repository" --rev "$(git rev-parse HEAD)" starling-cli
+    install_afresh --root "$scratch/git" --git "file://$repository" --rev "$(git rev-parse HEAD)" starling-cli
     (cd "$scratch" && git/bin/starling demo)
 
     rm -rf "$target/package"
@@ -97,7 +103,7 @@ check_install() {
     for library in "${libraries[@]}"; do
         patches+=(--config "patch.crates-io.$library.path='$scratch/$library'")
     done
-    cargo install --locked --profile "$profile" --target-dir "$target" --root "$scratch/packaged" --path "$scratch/starling-cli" "${patches[@]}"
+    install_afresh --root "$scratch/packaged" --path "$scratch/starling-cli" "${patches[@]}"
     (cd "$scratch" && packaged/bin/starling demo)
 }
 
