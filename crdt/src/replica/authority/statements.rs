@@ -241,7 +241,7 @@ impl Core {
             space.own = None;
         }
         if removes {
-            space.retention.delay_removals(step, space.index, &space.charter, effective);
+            space.retention.delay_removals(step, space.index, &space.charter, own, effective);
         }
         // A new neighbour has not received this node's last heartbeat. Membership views bring it those of the others.
         if removes || admitted.iter().any(|key| *key == own || self.anti_entropy.peers().contains_key(key)) {

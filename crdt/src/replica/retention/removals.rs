@@ -12,7 +12,7 @@ use super::work::Stage;
 use super::{Progress, Retention};
 use crate::charter::{Charter, Cutoff, IssuerBaseline, Warrant};
 use crate::history::{ItemKey, Source};
-use crate::id::{Actor, StatementId};
+use crate::id::{Actor, AuthorKey, StatementId};
 use crate::replica::state::step::Step;
 use crate::store::StoreError;
 use crate::store::tables::SpaceIndex;
@@ -57,13 +57,14 @@ impl Retention {
         step: &mut Step<'_>,
         index: SpaceIndex,
         charter: &Charter,
+        own: AuthorKey,
         added: &[StatementId],
     ) {
         if !self.is_enabled() {
             return;
         }
         self.delayed.add(charter, added, step.now.monotonic);
-        self.release_removals(step, index, charter);
+        self.release_removals(step, index, charter, own);
         let cut = match &self.work.stage {
             Stage::Cut(cutting) => &cutting.cut,
             Stage::Check(_, _, Some((cut, _))) => cut,
@@ -81,13 +82,14 @@ impl Retention {
         step: &mut Step<'_>,
         index: SpaceIndex,
         charter: &Charter,
+        own: AuthorKey,
     ) -> bool {
         let now = step.now.monotonic;
         if self.delayed.wakeup().is_none_or(|due| due > now) {
             return false;
         }
         let installed = self.installed.as_ref().filter(|_| self.progress != Progress::Unfinished);
-        let own = installed
+        let held = installed
             .zip(self.ledger.as_ref())
             .map(|(header, ledger)| IssuerBaseline::new(header.author(), ledger.changes()));
         let is_caught_up = self.is_caught_up(charter);
@@ -97,12 +99,13 @@ impl Retention {
             if !is_caught_up {
                 *since = now;
             }
-            let wait = match own.filter(|own| own.changes >= needed.changes) {
+            let wait = match held.filter(|held| held.changes >= needed.changes) {
                 None => MISSING_WAIT,
-                Some(own) if own.signer != needed.signer => RIVAL_WAIT,
+                Some(held) if held.signer != needed.signer => RIVAL_WAIT,
                 Some(_) => return false,
             };
-            now.since(*since) < wait && charter.stands(*id)
+            // No member sends a baseline to a removed node, which must report its unsent writes now.
+            now.since(*since) < wait && charter.stands(*id) && !charter.is_removed(own)
         });
         let left = (!waiting.is_empty()).then(|| Vec::from_iter(waiting.keys().copied()));
         if left.is_none() {

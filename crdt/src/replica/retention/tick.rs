@@ -372,7 +372,7 @@ fn tend(
     let now = step.now.monotonic;
     let own = writer.own_key();
     let Space { retention, index, charter, review, .. } = writer.space_mut();
-    if retention.release_removals(step, *index, charter) {
+    if retention.release_removals(step, *index, charter, own) {
         review.restart();
     }
     let is_dirty = std::mem::take(&mut retention.schedule.is_dirty);

@@ -176,3 +176,14 @@ fn a_node_that_has_the_baseline_applies_a_revocation_at_once() {
     mesh.run(Duration::from_millis(100));
     mesh.assert_shown(&[2], space, "late", None);
 }
+
+#[test]
+fn a_revoked_node_reports_its_unsent_write_without_the_baseline() {
+    let (mut mesh, space) = fleet_with_nodes_behind(&[0]);
+    mesh.put(2, space, "unsent", "{}");
+    mesh.revoke(0, space, 2).unwrap();
+    reconnect(&mut mesh, 0, 2);
+    wait(&mut mesh, 5);
+    mesh.assert_shown(&[2], space, "unsent", None);
+    assert!(matches!(incidents(&mut mesh, 2, space)[..], [IncidentKind::Excluded(..)]));
+}
