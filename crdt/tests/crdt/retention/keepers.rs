@@ -341,3 +341,29 @@ fn a_losing_base_stays_listed_after_only_its_last_change_is_written_again() {
     places.extend((0..3).flat_map(|index| mesh.quarantined(index, space, "doc")).map(|kept| kept.reason));
     assert!(places.iter().any(|text| text.contains("first")), "{places:?}");
 }
+
+#[test]
+fn accepting_a_prune_after_the_retention_ended_leaves_nothing_in_quarantine() {
+    let (mut mesh, space) = fleet(3, 3, &[2]);
+    (0..3).for_each(|node| mesh.restart_as(node, starling_crdt::feature::VERSION));
+    mesh.connect_all();
+    (0..2).for_each(|_| increment(&mut mesh, 0, space, "counter", 1));
+    wait(&mut mesh, 3 * PERIOD);
+    isolate(&mut mesh, 2);
+    for _ in 0..2 {
+        increment(&mut mesh, 1, space, "counter", 10);
+        increment(&mut mesh, 2, space, "counter", 100);
+    }
+    mesh.administer(0, space, |planner| planner.retention(RetentionPolicy::default())).unwrap();
+    wait(&mut mesh, GRACE + 5 * PERIOD);
+    mesh.heal();
+    wait(&mut mesh, 20);
+    assert_eq!(mesh.quarantined(2, space, "counter").len(), 2);
+
+    let prune = mesh.retention(2, space).invalid_prune.unwrap();
+    mesh.administer(0, space, |planner| planner.accept_baseline(prune)).unwrap();
+    wait(&mut mesh, 60);
+    mesh.assert_shown(&[0, 1, 2], space, "counter", Some(r#"{"n":{"$counter":222}}"#));
+    (0..3).for_each(|node| assert_eq!(mesh.quarantined(node, space, "counter").len(), 0, "node {node}"));
+    assert_settled(&mut mesh, &[0, 1, 2], space);
+}
