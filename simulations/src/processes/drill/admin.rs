@@ -74,6 +74,14 @@ pub(super) async fn close(
         .get(&slot)
         .filter(|secret| !agreement.roster.closed.contains_key(&secret.invite));
     let Some(Secret { invite, .. }) = open else { return Ok(true) };
+    if agreement.partition.is_none() {
+        // Another host may have issued it a moment ago.
+        let knows = async || {
+            let all = site.fleet.client(by).invites(&site.secrets.spaces[slot.0].name).await;
+            all.is_ok_and(|all| all.items.iter().any(|known| known.invite == *invite))
+        };
+        agreement.until(by, "does not learn of a new secret", knows).await?;
+    }
     let command = ["invite", "close", invite, "--admin-key", &site.secrets.admin_key];
     let is_done = agreement.amend(site, (by, slot.0), &command, Needs::Sync).await?.is_some();
     agreement.roster.closed.extend(is_done.then(|| (invite.clone(), slot.0)));

@@ -23,9 +23,9 @@ use super::Halt;
 use super::agreement::{Agreement, Needs};
 use super::documents::{self, Documents};
 use super::model::Atom;
-use super::reading;
 use super::site::Site;
 use super::traffic::INTERVAL;
+use super::{reading, repairs};
 use crate::processes::fleet::Outage;
 use crate::properties::Finding;
 use crate::properties::retention::{ERASURE, EXPIRY};
@@ -46,6 +46,8 @@ const PRUNE_TIMEOUT: Time = 30 * SECOND;
 pub(super) struct Forgetting {
     /// The spaces with a retention, and whether it has the short grace period and the expiry rule.
     policies: BTreeMap<usize, Kind>,
+    /// The spaces whose retention was turned off during the present partition.
+    ended_apart: BTreeSet<usize>,
     /// The latest erasure in each space.
     erasures: BTreeMap<usize, Step>,
     /// For each space, the time at which its expiring document was last written on the main side.
@@ -100,9 +102,36 @@ impl Forgetting {
         let is_done = agreement.amend(site, (step.by, step.space), &command, Needs::Nothing).await?.is_some();
         if is_done {
             self.policies.remove(&step.space);
+            self.ended_apart.extend(agreement.partition.is_some().then_some(step.space));
             agreement.count_action(Kind::RetentionOff);
         }
         Ok(is_done)
+    }
+
+    /// Returns true if an isolated keeper may have pruned after its role ended. Its writes then wait for the operator.
+    pub(super) fn may_have_invalid_prunes(&self) -> bool {
+        self.ended_apart.iter().any(|space| !self.policies.contains_key(space))
+    }
+
+    /// Accepts those prunes after the partition, as their warning says.
+    pub(super) async fn accept_prunes(&mut self, site: &Site<'_>, agreement: &Agreement) -> Result<(), Halt> {
+        let spaces = std::mem::take(&mut self.ended_apart);
+        for space in spaces.into_iter().filter(|space| !self.policies.contains_key(space)) {
+            for node in agreement.hosts(site, space, 0) {
+                let knows = async || {
+                    let known = site.fleet.client(node).retention(&site.secrets.spaces[space].name).await;
+                    known.is_ok_and(|known| known.policy.is_none())
+                };
+                // A new host may not sync yet. `Self::wait` judges every host later.
+                agreement.briefly(knows).await;
+                for warning in site.full_warnings(node).await {
+                    if warning.code == "prune-invalid" {
+                        repairs::paste(site, agreement, node, &warning).await?;
+                    }
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Erases a document. Returns false if that is refused.

@@ -377,6 +377,7 @@ impl<'a> Operator<'a> {
             }
         }
         let returned = self.reconnect(step).await?;
+        self.forgetting.accept_prunes(&self.hosts.site, &self.hosts.agreement).await?;
         // Membership comes first, because it decides which changes count.
         let (mut now, later): (Vec<_>, Vec<_>) = std::mem::take(&mut self.unfinished)
             .into_iter()
@@ -415,7 +416,8 @@ impl<'a> Operator<'a> {
             return Ok(None);
         };
         // The operator needs the host to finish a change of members, keys or policies.
-        if self.has_amended_apart && matches!(step.then, Arrival::Wait | Arrival::Leave) {
+        let is_needed = self.has_amended_apart && matches!(step.then, Arrival::Wait | Arrival::Leave);
+        if is_needed || self.forgetting.may_have_invalid_prunes() {
             step.then = Arrival::Nothing;
         }
         let backup = hosts.make_copy(host, Kind::Backup, Versions::new()).await?;

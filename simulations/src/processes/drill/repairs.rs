@@ -41,7 +41,12 @@ pub(super) async fn paste_all(site: &Site<'_>, agreement: &Agreement) -> Result<
     Ok(())
 }
 
-async fn paste(site: &Site<'_>, agreement: &Agreement, node: usize, warning: &Warning) -> Result<(), Halt> {
+pub(super) async fn paste(
+    site: &Site<'_>,
+    agreement: &Agreement,
+    node: usize,
+    warning: &Warning,
+) -> Result<(), Halt> {
     let words = split(&warning.command);
     let Warning { code, command, .. } = warning;
     // Other programs would act on the machine that runs the drill, and `top` needs a terminal.
