@@ -51,6 +51,23 @@ fn insert_at_one_place(base: &Json, sides: &[&Json]) -> bool {
     sides.iter().any(|one| sides.iter().any(|other| !places(one, other).is_disjoint(&places(other, one))))
 }
 
+/// The names of the lines that one side added between two old lines which another side removed.
+fn added_inside_removal(base: &Json, sides: &[&Json]) -> BTreeSet<String> {
+    let names = |text: &Json| Vec::from_iter(parts(text).into_iter().map(|(name, _)| name));
+    let old = names(base);
+    let sides = Vec::from_iter(sides.iter().map(|side| names(side)));
+    let mut found = BTreeSet::new();
+    for side in &sides {
+        let kept = Vec::from_iter((0..side.len()).filter(|at| old.contains(&side[*at])));
+        for pair in kept.windows(2) {
+            if sides.iter().any(|other| pair.iter().all(|at| !other.contains(&side[*at]))) {
+                found.extend(side[pair[0] + 1..pair[1]].iter().cloned());
+            }
+        }
+    }
+    found
+}
+
 impl<'a> Oracle<'a> {
     /// Returns why `merged` with `conflicts` is not a merge of the sides.
     pub(super) fn judge(
@@ -89,6 +106,10 @@ impl<'a> Oracle<'a> {
         {
             self.disputed.push(at.clone());
         }
+        let inside_removal = match base {
+            Some(base @ Json::Text(_)) => added_inside_removal(base, sides),
+            _ => BTreeSet::new(),
+        };
         let sides: Vec<_> = sides.iter().map(|side| named(side)).collect();
         for name in sides.iter().chain([&old, &new]).flat_map(BTreeMap::keys).collect::<BTreeSet<_>>() {
             let inner = match (merged, position(name)) {
@@ -97,7 +118,11 @@ impl<'a> Oracle<'a> {
                 _ => at.clone(),
             };
             let changed = sides.iter().map(|side| side.get(name)).filter(|side| *side != old.get(name));
-            self.place(&inner, old.get(name), &changed.collect::<Vec<_>>(), new.get(name))?;
+            if inside_removal.contains(name) && !new.contains_key(name) {
+                self.listed(&inner, None, &Vec::from_iter(changed.flatten()))?;
+            } else {
+                self.place(&inner, old.get(name), &changed.collect::<Vec<_>>(), new.get(name))?;
+            }
         }
         Ok(())
     }
@@ -146,6 +171,7 @@ fn the_oracle_rejects_the_merges_of_plain_automerge() {
         [r#"["x"]"#, r#"["x","y"]"#, r#"["x","y"]"#, r#"["x","y","y"]"#],
         [r#"{"$text":"v 1"}"#, r#"{"$text":"v 2"}"#, r#"{"$text":"v 3"}"#, r#"{"$text":"v 23"}"#],
         [r#"[{"name":1}]"#, r#"[{"name":2}]"#, r#"[{"name":1,"a":3}]"#, r#"[{"name":2,"a":3}]"#],
+        [r#"{"$text":"a\nb\nc"}"#, r#"{"$text":"a\nx\nb\nc"}"#, r#"{"$text":"c"}"#, r#"{"$text":"c"}"#],
         [r#"[{"name":1}]"#, "[]", r#"[{"name":1,"a":3}]"#, "[]"],
         [r#"{"a":1,"b":1}"#, r#"{"a":2,"b":1}"#, r#"{"a":1,"b":2}"#, r#"{"a":1,"b":2}"#],
     ] {
