@@ -193,10 +193,15 @@ fn undoing_any_subset_of_independent_edits_on_any_nodes_equals_never_making_them
         let mut draws = Draws(seed);
         let mut twin = Node::new(1);
         let fields = String::from_iter((0..12).map(|rank| format!(r#","f{rank}":{{"a":0}}"#)));
+        // Undos are declarative, so two in one line or in equal lines can be listed as a conflict. Both apply.
+        let is_one_line = seed % 2 == 1;
+        let (content, width) = match is_one_line {
+            true => ("ab".repeat(12), 2),
+            false => (('c'..='n').map(|letter| format!(r"a{letter}\n")).collect(), 3),
+        };
         let numbers = Vec::from_iter(0..24);
         let start = counters(&format!(
-            r#"put {{"n":#9,"log":[],"l":{numbers:?},"t":{{"$text":"{}"}}{fields}}}"#,
-            "ab".repeat(12)
+            r#"put {{"n":#9,"log":[],"l":{numbers:?},"t":{{"$text":"{content}"}}{fields}}}"#
         ));
         fleet.run(0, &name, &start);
         twin.run(&start);
@@ -210,7 +215,7 @@ fn undoing_any_subset_of_independent_edits_on_any_nodes_equals_never_making_them
                 4 => format!("rm /f{rank}"),
                 5 => format!("rm /l/{}", 2 * rank),
                 6 => format!("set /l/{} 99", 2 * rank),
-                7 => format!("splice /t {} 1 {}", 2 * rank, "b".repeat(draws.below(3))),
+                7 => format!("splice /t {} 1 {}", width * rank, "b".repeat(draws.below(3))),
                 _ => format!("inc /c{rank} 3"),
             };
             fleet.wait(1);
@@ -237,7 +242,9 @@ fn undoing_any_subset_of_independent_edits_on_any_nodes_equals_never_making_them
         }
         fleet.heal();
         assert_eq!(fleet.shown(&name), twin.value().to_text(), "seed {seed}");
-        assert_eq!(fleet.document(0, &name).conflicts().unwrap(), [], "seed {seed}");
+        let mut conflicts = fleet.document(0, &name).conflicts().unwrap();
+        conflicts.retain(|conflict| !(is_one_line && conflict.pointer.to_string() == "/t"));
+        assert_eq!(conflicts, [], "seed {seed}");
     }
     assert_survives_prune(&mut fleet);
 }
