@@ -252,6 +252,8 @@ impl Run<'_> {
     /// outlast the grace period. A very short grace period can end without any fault.
     fn in_touch_until(&self) -> Time {
         let grace = self.extensions.retention.as_ref().map_or(Time::MAX, |retention| retention.grace.0);
+        // Keepers also stop waiting for an ephemeral host once it counts as gone.
+        let wait = self.extensions.ephemeral.map_or(grace, |gone_after| gone_after.0.min(grace));
         let spans = self.faults.iter().flat_map(|fault| &fault.spans);
         let mut spans =
             Vec::from_iter(spans.map(|span| (span.from_us, span.to_us.saturating_add(RECONNECT))));
@@ -260,7 +262,7 @@ impl Run<'_> {
         let long = spans.into_iter().find_map(|(from, to)| {
             start = if from > end { from } else { start };
             end = end.max(to);
-            (end - start >= grace).then(|| start + grace)
+            (end - start >= wait).then(|| start + wait)
         });
         let destructive = self
             .faults
