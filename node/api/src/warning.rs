@@ -251,7 +251,7 @@ warnings! {
         "That member may have newer changes. Repair its link, stop it or revoke it.",
         "starling members";
     NO_KEEPER "no-keeper"
-        "A space has a retention policy, but every keeper is removed or written off.",
+        "A space has a retention policy or unmerged prunes, but every keeper is removed or written off.",
         "Nothing is pruned and no document expires, so the store grows. No data is lost. An admin can name a \
          writer of the whole space with `starling space retention PERIOD --keeper MEMBER`.",
         "starling space retention";

@@ -33,6 +33,8 @@ pub struct RetentionStatus {
     pub last_prune: Option<Prune>,
     /// The digest of that prune's baseline if other nodes ignore it, because its keeper lost the role and no admin accepted it.
     pub invalid_prune: Option<[u8; 32]>,
+    /// True if a peer has a concurrent prune. The two nodes show different data until a keeper has merged them.
+    pub awaits_merge: bool,
     /// True while this node fetches, makes or installs a baseline, or applies an erasure.
     pub is_busy: bool,
     /// On a keeper, the running time until its next cut, unless a member holds that up.
@@ -178,6 +180,7 @@ impl Space {
                 .as_ref()
                 .filter(|header| !retention.stands(&self.charter, header))
                 .map(|header| header.digest()),
+            awaits_merge: !retention.rivals.is_empty(),
             is_busy: !matches!(retention.work.stage, Stage::Idle)
                 || retention.progress == Progress::Unfinished,
             erasure: retention.terms.erasures.ids().next_back().map(|id| self.erasure_status(id)),

@@ -367,3 +367,28 @@ fn accepting_a_prune_after_the_retention_ended_leaves_nothing_in_quarantine() {
     (0..3).for_each(|node| assert_eq!(mesh.quarantined(node, space, "counter").len(), 0, "node {node}"));
     assert_settled(&mut mesh, &[0, 1, 2], space);
 }
+
+#[test]
+fn prunes_that_no_keeper_can_merge_are_reported_until_one_is_named() {
+    let (mut mesh, space) = fleet(3, 3, &[0, 2]);
+    isolate(&mut mesh, 2);
+    for _ in 0..2 {
+        increment(&mut mesh, 1, space, "a", 10);
+        increment(&mut mesh, 2, space, "b", 100);
+    }
+    wait(&mut mesh, GRACE + 5 * PERIOD);
+    mesh.administer(0, space, |planner| planner.retention(RetentionPolicy::default())).unwrap();
+    mesh.heal();
+    wait(&mut mesh, 5);
+    let prune = mesh.retention(2, space).invalid_prune.unwrap();
+    mesh.administer(0, space, |planner| planner.accept_baseline(prune)).unwrap();
+    wait(&mut mesh, 5);
+    assert!((0..3).all(|node| mesh.retention(node, space).awaits_merge));
+
+    mesh.set_retention(space, [RetentionPolicy::PERIOD_MAX.as_secs(), GRACE], &[1]);
+    wait(&mut mesh, 60);
+    assert!(!(0..3).any(|node| mesh.retention(node, space).awaits_merge));
+    mesh.assert_shown(&[0, 1, 2], space, "a", Some(r#"{"n":{"$counter":20}}"#));
+    mesh.assert_shown(&[0, 1, 2], space, "b", Some(r#"{"n":{"$counter":200}}"#));
+    assert_settled(&mut mesh, &[0, 1, 2], space);
+}

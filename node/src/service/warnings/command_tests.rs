@@ -202,6 +202,10 @@ fn the_command_of_every_warning_can_be_pasted() {
         [format!("starling space retention 10s --keeper {OWN} --keeper {SHIP}")],
         "a written-off keeper stays a keeper"
     );
+    node.spaces[0].recovery.retention = Default::default();
+    assert_eq!(commands(&node, "no-keeper"), [""; 0]);
+    node.spaces[0].recovery.retention.awaits_merge = true;
+    assert_eq!(commands(&node, "no-keeper"), [format!("starling space retention 36600d --keeper {OWN}")]);
     assert_eq!(commands(&node, "conflicts"), ["starling conflicts"], "the only space needs no flag");
 }
 

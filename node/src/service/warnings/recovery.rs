@@ -135,14 +135,19 @@ impl RecoverySnapshot {
 
     fn no_keeper(&self, space: &SpaceReport) -> Option<Warning> {
         let keepers = &self.retention.keepers;
-        let period = self
-            .retention
-            .policy
-            .as_ref()
-            .filter(|_| *keepers == self.retention.written_off_keepers)?
-            .period()?;
+        if *keepers != self.retention.written_off_keepers {
+            return None;
+        }
+        let (period, need) = match self.retention.policy.as_ref().and_then(RetentionPolicy::period) {
+            Some(period) => (period, "has a retention policy"),
+            // The longest period appoints a keeper without pruning anything more.
+            None if self.retention.awaits_merge => {
+                (RetentionPolicy::PERIOD_MAX, "differs between members until two prunes are merged")
+            }
+            None => return None,
+        };
         let cause = if keepers.is_empty() { "no keeper is left" } else { "every keeper is written off" };
-        let mut warning = NO_KEEPER.warn(format!("{:?} has a retention policy, but {cause}", space.name));
+        let mut warning = NO_KEEPER.warn(format!("{:?} {need}, but {cause}", space.name));
         let own = space.membership.as_ref();
         if let Some(own) = own.filter(|own| own.rights.iter().any(|right| right.covers(Role::Writer, None))) {
             // A written-off keeper may only be cut off. While it stays a keeper, its prunes are merged, not withdrawn.
