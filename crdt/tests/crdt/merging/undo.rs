@@ -206,6 +206,7 @@ fn undoing_any_subset_of_independent_edits_on_any_nodes_equals_never_making_them
         fleet.run(0, &name, &start);
         twin.run(&start);
         let mut undone = Vec::new();
+        let mut undone_splices = 0;
         // From back to front, so that no edit moves the place of a later one.
         for rank in (0..12).rev() {
             let text = match draws.below(9) {
@@ -222,7 +223,10 @@ fn undoing_any_subset_of_independent_edits_on_any_nodes_equals_never_making_them
             let change = fleet.run(draws.below(3), &name, &text);
             match draws.below(3) {
                 0 => twin.run(&text),
-                _ => undone.push((change, 1 + draws.below(63))),
+                _ => {
+                    undone_splices += usize::from(text.starts_with("splice"));
+                    undone.push((change, 1 + draws.below(63)));
+                }
             }
         }
         // Each bit of the mask stands for one undo: three nodes undo twice each.
@@ -243,7 +247,8 @@ fn undoing_any_subset_of_independent_edits_on_any_nodes_equals_never_making_them
         fleet.heal();
         assert_eq!(fleet.shown(&name), twin.value().to_text(), "seed {seed}");
         let mut conflicts = fleet.document(0, &name).conflicts().unwrap();
-        conflicts.retain(|conflict| !(is_one_line && conflict.pointer.to_string() == "/t"));
+        conflicts
+            .retain(|conflict| !(is_one_line && undone_splices > 1 && conflict.pointer.to_string() == "/t"));
         assert_eq!(conflicts, [], "seed {seed}");
     }
     assert_survives_prune(&mut fleet);
