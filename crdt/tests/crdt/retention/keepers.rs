@@ -344,6 +344,16 @@ fn a_losing_base_stays_listed_after_only_its_last_change_is_written_again() {
 
 #[test]
 fn accepting_a_prune_after_the_retention_ended_leaves_nothing_in_quarantine() {
+    accept_a_prune_late(20, 2);
+}
+
+#[test]
+fn accepting_a_prune_also_drops_rejected_changes_that_are_not_validated_yet() {
+    accept_a_prune_late(2, 0);
+}
+
+/// Accepts a former keeper's prune `seconds` after a partition, when it has `quarantined` changes of the other side.
+fn accept_a_prune_late(seconds: u64, quarantined: usize) {
     let (mut mesh, space) = fleet(3, 3, &[2]);
     (0..3).for_each(|node| mesh.restart_as(node, starling_crdt::feature::VERSION));
     mesh.connect_all();
@@ -357,8 +367,8 @@ fn accepting_a_prune_after_the_retention_ended_leaves_nothing_in_quarantine() {
     mesh.administer(0, space, |planner| planner.retention(RetentionPolicy::default())).unwrap();
     wait(&mut mesh, GRACE + 5 * PERIOD);
     mesh.heal();
-    wait(&mut mesh, 20);
-    assert_eq!(mesh.quarantined(2, space, "counter").len(), 2);
+    wait(&mut mesh, seconds);
+    assert_eq!(mesh.quarantined(2, space, "counter").len(), quarantined);
 
     let prune = mesh.retention(2, space).invalid_prune.unwrap();
     mesh.administer(0, space, |planner| planner.accept_baseline(prune)).unwrap();
@@ -391,4 +401,23 @@ fn prunes_that_no_keeper_can_merge_are_reported_until_one_is_named() {
     mesh.assert_shown(&[0, 1, 2], space, "a", Some(r#"{"n":{"$counter":20}}"#));
     mesh.assert_shown(&[0, 1, 2], space, "b", Some(r#"{"n":{"$counter":200}}"#));
     assert_settled(&mut mesh, &[0, 1, 2], space);
+}
+
+#[test]
+fn nodes_that_cannot_store_each_others_changes_do_not_sync_in_a_loop() {
+    let (mut mesh, space) = fleet(2, 2, &[0, 1]);
+    isolate(&mut mesh, 1);
+    let write = |mesh: &mut Mesh| (0..2).for_each(|node| increment(mesh, node, space, "counter", 1));
+    (0..2).for_each(|_| write(&mut mesh));
+    wait(&mut mesh, GRACE + 5 * PERIOD);
+    mesh.administer(0, space, |planner| planner.retention(RetentionPolicy::default())).unwrap();
+    // Each of these depends on changes that its side has pruned.
+    write(&mut mesh);
+    mesh.heal();
+    wait(&mut mesh, 5);
+
+    let before = mesh.nodes[0].exchanged.requests_sent;
+    wait(&mut mesh, 30);
+    let requests = mesh.nodes[0].exchanged.requests_sent - before;
+    assert!(requests < 100, "{requests} requests");
 }

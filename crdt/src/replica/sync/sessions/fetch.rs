@@ -183,9 +183,12 @@ impl Sessions<'_> {
         if goals.is_empty() {
             return;
         }
+        // A repeated offer waits for the next session. Otherwise two nodes that cannot store each other's changes would
+        // start sessions in turn, without a pause.
+        let is_new = peer.record_offer(space, &goals);
         peer.plan_fetch(space, goals);
         // An offer does not shorten the backoff after a failed session.
-        if !peer.running && peer.failures == 0 {
+        if is_new && !peer.running && peer.failures == 0 {
             peer.due = now;
         }
     }

@@ -8,7 +8,7 @@ use super::discovery::Discovery;
 use super::failures::ConnectionHealth;
 use super::pace::Pace;
 use super::stall::Stall;
-use super::{FETCHES_MAX, Goals, InFlight, Task};
+use super::{FETCHES_MAX, Goal, Goals, InFlight, Task};
 use crate::address::Address;
 use crate::history::ItemKey;
 use crate::id::SpaceId;
@@ -71,6 +71,8 @@ pub(crate) struct Peer {
     deferred: BTreeMap<(SpaceId, ItemKey), Moment>,
     /// Spaces whose sync is stalled: the items differ, but nothing can be fetched.
     pub(super) stalls: BTreeMap<SpaceId, Stall>,
+    /// For each space, a checksum of the missing items in the peer's last offer.
+    last_offers: BTreeMap<SpaceId, u128>,
     /// Spaces in which the peer is far behind, each with the earliest time of the next reconciliation.
     pub(super) far_behind: BTreeMap<SpaceId, Moment>,
     /// True until the first session on this connection completes. The peer starts one at the same time.
@@ -107,6 +109,7 @@ impl Peer {
             refused: BTreeMap::new(),
             deferred: BTreeMap::new(),
             stalls: BTreeMap::new(),
+            last_offers: BTreeMap::new(),
             far_behind: BTreeMap::new(),
             is_first_session: true,
             covered: BTreeMap::new(),
@@ -199,10 +202,19 @@ impl Peer {
         self.introduced.remove(&space);
         self.discovery.probed.remove(&space);
         self.stalls.remove(&space);
+        self.last_offers.remove(&space);
         self.far_behind.remove(&space);
         self.covered.remove(&space);
         self.refused.retain(|(space_id, _), _| *space_id != space);
         self.deferred.retain(|(space_id, _), _| *space_id != space);
+    }
+
+    /// Records the missing items of an offer. Returns true if they differ from those of the last one.
+    pub(super) fn record_offer(&mut self, space: SpaceId, goals: &Goals) -> bool {
+        let checksum = goals.iter().fold(0_u128, |sum, (item, Goal::Reach(seq) | Goal::ProveFork(seq))| {
+            sum.wrapping_add(u128::from_be_bytes(item.0)).wrapping_add((*seq).into())
+        });
+        self.last_offers.insert(space, checksum) != Some(checksum)
     }
 
     /// Plans a fetch, merging it into the space's queued fetch if there is one. This bounds memory if a peer offers
