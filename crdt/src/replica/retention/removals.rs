@@ -11,11 +11,11 @@ use std::time::Duration;
 use super::work::Stage;
 use super::{Progress, Retention};
 use crate::charter::{Charter, Cutoff, IssuerBaseline, Warrant};
-use crate::history::{ItemKey, Source};
+use crate::history::{Frontier, ItemKey, Source};
 use crate::id::{Actor, AuthorKey, StatementId};
 use crate::replica::state::step::Step;
-use crate::store::StoreError;
-use crate::store::tables::SpaceIndex;
+use crate::store::tables::{SpaceIndex, record};
+use crate::store::{StoreError, Table};
 use crate::time::Moment;
 
 /// The wait for a baseline that no connected peer offers. It may be lost, or the issuer may have invented it.
@@ -141,8 +141,9 @@ impl Retention {
         if waiting.is_empty() {
             return Ok(charter.cutoff(warrant, source.name, item));
         }
-        let mut tips = source.frontier()?;
-        tips.retain(|other, _| *other == actor);
+        let row = source.store.value(Table::Frontiers, &source.space.actor_rows(source.name, actor))?;
+        let tip = row.map(|row| record(&row, "frontier record")).transpose()?;
+        let tips = Frontier::from_iter(tip.map(|tip| (actor, tip)));
         let shown = source.shown(&tips)?.get(&actor).map_or(0, |tip| tip.seq);
         let accepted = frozen.get(&item).copied().unwrap_or(shown);
         let unlisted = |removal| if waiting.contains_key(&removal) { accepted } else { 0 };
