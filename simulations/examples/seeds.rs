@@ -1,7 +1,7 @@
 //! Runs (scenario, seed) pairs from `simulations/seeds.toml` and prints one row of the table of `planted.sh`.
 //!
-//! With an injected defect, only the pairs listed for that defect run, and at least two must end in a violation, a
-//! panic or a timeout. Without a defect, all pairs run and must hold.
+//! With an injected defect, only the pairs listed for that defect run, and at least two must end in a violation or a
+//! panic. Without a defect, all pairs run and must hold.
 //!
 //! Usage: `seeds FILE [DEFECT [DIRECTORY]]`. Runs that do not hold are saved in `DIRECTORY`, for `explain`.
 //!
@@ -61,11 +61,12 @@ impl Shown {
         matches!(&self.outcome, Outcome::Judged(record) if record.verdict == Verdict::Held)
     }
 
-    /// Returns true if the run ended in a violation, a panic or a timeout.
+    /// Returns true if the run ended in a violation or a panic. A slow machine can cause a timeout too.
     fn found(&self) -> bool {
         match &self.outcome {
             Outcome::Judged(record) => record.verdict == Verdict::Violated,
-            Outcome::Panicked | Outcome::Endless => true,
+            Outcome::Panicked => true,
+            Outcome::Endless => false,
         }
     }
 
