@@ -117,6 +117,7 @@ impl Forgetting {
     pub(super) async fn accept_prunes(&mut self, site: &Site<'_>, agreement: &Agreement) -> Result<(), Halt> {
         let spaces = std::mem::take(&mut self.ended_apart);
         for space in spaces.into_iter().filter(|space| !self.policies.contains_key(space)) {
+            let mut has_accepted = false;
             for node in agreement.hosts(site, space, 0) {
                 let knows = async || {
                     let known = site.fleet.client(node).retention(&site.secrets.spaces[space].name).await;
@@ -127,8 +128,12 @@ impl Forgetting {
                 for warning in site.full_warnings(node).await {
                     if warning.code == "prune-invalid" {
                         repairs::paste(site, agreement, node, &warning).await?;
+                        has_accepted = true;
                     }
                 }
+            }
+            if has_accepted {
+                merge_prunes(site, agreement, space).await?;
             }
         }
         Ok(())
@@ -314,6 +319,37 @@ impl Forgetting {
             sleep(INTERVAL).await;
         }
     }
+}
+
+/// Names a keeper if both sides have pruned, as `no-keeper` says. Turns the retention off again after the merge.
+async fn merge_prunes(site: &Site<'_>, agreement: &Agreement, space: usize) -> Result<(), Halt> {
+    let hosts = agreement.hosts(site, space, 0);
+    let name = &site.secrets.spaces[space].name;
+    let find_warning = async || {
+        for &node in &hosts {
+            for warning in site.full_warnings(node).await {
+                if warning.code == "no-keeper" && warning.message.starts_with(&format!("{name:?}")) {
+                    return Some((node, warning));
+                }
+            }
+        }
+        None
+    };
+    agreement.briefly(async || find_warning().await.is_some()).await;
+    let Some((keeper, warning)) = find_warning().await else { return Ok(()) };
+    repairs::paste(site, agreement, keeper, &warning).await?;
+    let last_prune = async |node| {
+        let prune = site.fleet.client(node).retention(name).await.ok()?.last_prune?;
+        Some((prune.height, prune.keeper))
+    };
+    for &node in &hosts {
+        let is_merged = async || {
+            last_prune(node).await.zip(last_prune(keeper).await).is_some_and(|(own, merged)| own == merged)
+        };
+        agreement.until(node, "does not install the merged prune", is_merged).await?;
+    }
+    let command = ["space", "retention", "off", "--yes", "--admin-key", &site.secrets.admin_key];
+    agreement.amend(site, (keeper, space), &command, Needs::Nothing).await.map(drop)
 }
 
 /// Ends the drill unless a value that was just written is in its host's files. The search for erased ones relies on that.
