@@ -151,9 +151,13 @@ impl Queue {
         Some(Run { event, attempt: entry.failures + 1 })
     }
 
-    /// Returns the earliest retry time of any failed document.
+    /// Returns the earliest retry time of any failed document, unless every job slot is taken.
     pub(super) fn next_wakeup(&self) -> Option<Instant> {
-        self.documents.values().filter_map(|entry| entry.not_before).min()
+        self.documents
+            .values()
+            .filter_map(|entry| entry.not_before)
+            .min()
+            .filter(|_| self.running < self.bounds.jobs)
     }
 
     /// Records a successful run.
@@ -265,6 +269,20 @@ mod tests {
         assert_eq!(queue.start(now).map(|run| run.event.name.clone()).as_deref(), Some("a"));
         queue.succeeded("c");
         assert_eq!(queue.handled(), Some(at(2)));
+    }
+
+    #[test]
+    fn a_retry_sets_no_timer_while_every_slot_is_taken() {
+        let mut queue = queue(1, 3);
+        let now = Instant::now();
+        push_commit(&mut queue, "a", 1);
+        push_commit(&mut queue, "b", 2);
+        queue.start(now);
+        queue.failed("a", now, 0);
+        assert!(queue.start(now).is_some());
+        assert_eq!(queue.next_wakeup(), None, "an expired timer would make the event loop spin");
+        queue.succeeded("b");
+        assert!(queue.next_wakeup().is_some());
     }
 
     #[test]

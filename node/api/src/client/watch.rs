@@ -208,11 +208,11 @@ impl<'client> Watch<'client> {
     }
 
     async fn resume(&mut self) -> Result<Open, ClientError> {
-        let give_up = Instant::now() + self.reconnect_timeout;
+        let began = Instant::now();
         let mut pause = RESUME_PAUSE_MIN;
         loop {
             match self.connect().await {
-                Err(error) if error.is_transient() && Instant::now() + pause < give_up => {
+                Err(error) if error.is_transient() && began.elapsed() + pause < self.reconnect_timeout => {
                     tokio::time::sleep(pause).await;
                     pause = (pause * 2).min(RESUME_PAUSE_MAX);
                 }
