@@ -157,6 +157,8 @@ fn kept(failure: Failure, file: tempfile::NamedTempFile, doc: &str, options: &Wr
     let mut put = suggest("put").operand(doc);
     if let (Some(base), Some(id)) = (&options.base, &options.request_id) {
         put = put.option("--base", base).option("--request-id", id);
+    } else if options.if_absent {
+        put = put.flag("--if-absent");
     }
     match file.keep() {
         Ok((_, path)) => {

@@ -227,6 +227,18 @@ fn what_an_edit_left_is_written_by_the_command_it_names_beside_what_others_wrote
 }
 
 #[test]
+fn the_retry_of_a_failed_creation_does_not_replace_a_document_created_since() {
+    let (directory, node) = node_with_space();
+    let mut command = node.command(&["--output", "json", "edit", "a"]);
+    command.env("TMPDIR", directory.path()).env("VISUAL", r#"printf '{"mine":1}' >"$1"; false"#);
+    let failure = run_with_input(command, "").expect(1).failure();
+    node.run(&["put", "a", r#"{"theirs":1}"#]).expect(0);
+    let named = failure["next"].as_str().and_then(|next| next.split('`').nth(1)).expect("a command");
+    node.run(&Vec::from_iter(named.split(' ').skip(1))).expect(5);
+    assert_eq!(output(&node, &["get", "a"]), json!({ "theirs": 1 }));
+}
+
+#[test]
 fn ctrl_c_in_an_editor_that_goes_on_ends_nothing() {
     let (directory, node) = node_with_space();
     let script = directory.path().join("editor");
