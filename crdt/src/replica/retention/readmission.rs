@@ -22,7 +22,7 @@ use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::effect::Refusal;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
-use crate::retention::{Deleted, replaced_base_hash};
+use crate::retention::Deleted;
 use crate::store::StoreError;
 use crate::store::retention::OverdueRecord;
 use crate::time::Moment;
@@ -273,13 +273,9 @@ fn write(
     let shown = ShownEdits::read(Source { store: &step.transaction, space: index, name })?;
     let rules = writer.space().rules(step.now, writer.own_key(), None, Deleted::Drop);
     let history = writer.history(name)?;
-    // A record can also stand for a whole base that was replaced. Its hash is then derived from that base's head.
-    let is_in_base = |record: &mut OverdueRecord| {
-        let head = history.tip(record.id.actor).filter(|(_, hash)| history.shows(hash));
-        rules.is_applied(name, record)
-            || history.shows(&record.change)
-            || head.is_some_and(|(_, hash)| replaced_base_hash(hash) == record.change)
-    };
+    // The record of a replaced base names only one of its heads, so finding that head would not prove that it applies.
+    let is_in_base =
+        |record: &mut OverdueRecord| rules.is_applied(name, record) || history.shows(&record.change);
     let in_base = Vec::from_iter(records.extract_if(.., is_in_base).map(|record| record.change));
     let edits = OverdueEdits::new(&records, &shown);
     let mut result = Rewritten::default();

@@ -421,3 +421,37 @@ fn nodes_that_cannot_store_each_others_changes_do_not_sync_in_a_loop() {
     let requests = mesh.nodes[0].exchanged.requests_sent - before;
     assert!(requests < 100, "{requests} requests");
 }
+
+#[test]
+fn a_withdrawn_base_stays_listed_if_only_one_of_its_heads_is_shown() {
+    // The record is named after the head with the greater actor, so try both.
+    for (shared, apart) in [(1, 2), (2, 1)] {
+        let (mut mesh, space) = fleet(3, 3, &[1]);
+        mesh.put(0, space, "doc", "{}");
+        wait(&mut mesh, 3 * PERIOD);
+        isolate(&mut mesh, apart);
+        mesh.set(shared, space, "doc", "/shared", "1");
+        mesh.set(apart, space, "doc", "/apart", "1");
+        wait(&mut mesh, 1);
+        isolate(&mut mesh, 0);
+        mesh.cut.remove(&(1, 2));
+        mesh.connect(1, 2);
+        mesh.set_retention(space, [PERIOD, GRACE], &[0]);
+        wait(&mut mesh, GRACE + 5 * PERIOD);
+        mesh.heal();
+        wait(&mut mesh, 4 * PERIOD);
+
+        let is_listed = |mesh: &Mesh| {
+            (0..3)
+                .flat_map(|node| mesh.quarantined(node, space, "doc"))
+                .any(|kept| kept.reason.contains("apart"))
+        };
+        assert!(is_listed(&mesh), "before readmit");
+        (0..3).for_each(|node| _ = mesh.readmit_all(node, space));
+        wait(&mut mesh, 5);
+        assert!(is_listed(&mesh), "after readmit: {:?}", mesh.document(0, space, "doc"));
+        mesh.readmit_forced(1, space, "doc");
+        wait(&mut mesh, 5);
+        mesh.assert_shown(&[0, 1, 2], space, "doc", Some(r#"{"apart":1,"shared":1}"#));
+    }
+}
