@@ -23,7 +23,7 @@ const UNDOS_MAX: u64 = 16;
 pub(crate) struct EditId(#[n(0)] pub(super) u64);
 
 impl EditId {
-    pub(super) fn of(change: ChangeHash) -> Self {
+    pub(crate) fn of(change: ChangeHash) -> Self {
         Self(u64::from_be_bytes(std::array::from_fn(|at| change.0[at])))
     }
 

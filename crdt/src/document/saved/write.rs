@@ -95,6 +95,11 @@ impl SavedEdit {
 }
 
 impl Document {
+    /// Returns true if the document has a write with this edit's ID.
+    pub(crate) fn has_id_of(&self, edit: &SavedEdit) -> bool {
+        self.index.writes_of(edit.id).next().is_some()
+    }
+
     /// Writes a saved edit, entirely or not at all. There is a change even if the edit has no effect, so that other
     /// nodes learn that it is done. There is none if the document has the edit already.
     pub(crate) fn write_saved(
@@ -109,7 +114,7 @@ impl Document {
             OnClash::Ancestor(fit_max) => (Rule::Ancestor, fit_max),
             // Several edits that were saved from undos or reapplied changes can share an ID, so for them it proves
             // nothing.
-            _ if !edit.is_derived() && self.index.writes_of(edit.id).next().is_some() => {
+            _ if !edit.is_derived() && self.has_id_of(edit) => {
                 return Ok(Vec::new());
             }
             OnClash::Refuse => (Rule::Digests, Fit::Partial),

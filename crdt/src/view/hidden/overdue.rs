@@ -88,7 +88,8 @@ impl<'a> OverdueEdits<'a> {
     pub(crate) fn new(records: &'a [OverdueRecord], shown: &ShownEdits) -> Self {
         let edits = records.iter().filter_map(|record| Some((record, record.saved_edit()?)));
         let mut entries = Vec::from_iter(edits.enumerate().map(|(group, (record, edit))| Entry {
-            is_done: shown.repeats(record.change) || shown.contains(edit.id),
+            // Release 0.3.0 gave a replaced base the hash, and so the ID, of just one of its heads.
+            is_done: shown.repeats(record.change) || (!record.is_replaced_base && shown.contains(edit.id)),
             may_count_twice: edit.may_count_twice() && record.is_only_copy.is_none(),
             record,
             edit,

@@ -11,9 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Entry, OverdueEdits};
 use crate::document::{
-    Document, Json, LocalChange, NotWritten, OnClash, Rewrite, SavedEdit, SeqRange, Waiting,
+    Document, EditId, Json, LocalChange, NotWritten, OnClash, Rewrite, SavedEdit, SeqRange, Waiting,
 };
 use crate::id::{AuthorKey, ChangeHash};
+use crate::retention::replaced_base_hash;
 
 /// Trials after which all groups are held. Each one that fails moves at least one group to its next [`Mode`].
 const TRIALS_MAX: usize = 8;
@@ -187,6 +188,10 @@ impl<'a> Pass<'a> {
 
     fn write(&mut self, entry: &Entry<'_>, mode: Mode) -> Option<Vec<LocalChange>> {
         let mut edit = entry.edit.clone();
+        if entry.record.is_replaced_base && self.document.has_id_of(&edit) {
+            // A record of release 0.3.0 would otherwise count as a repeat of the head that it is named after.
+            edit.id = EditId::of(replaced_base_hash(entry.record.change));
+        }
         let reversed = entry.reverses.iter().filter_map(|target| self.seqs.get(target)).flatten();
         let reversed = BTreeSet::from_iter(reversed.chain(&entry.also_reverses).copied());
         if !reversed.is_empty() {
