@@ -176,6 +176,14 @@ impl DocumentHistory {
         !self.pruned.is_empty()
     }
 
+    /// Returns true if the history is pruned, and a new change fits without depending on anything after the base.
+    pub(crate) fn fits_on_base(&self, chunk: &ChangeChunk) -> bool {
+        let is_in_base = |node: &Node| self.pruned.get(&node.actor).is_some_and(|last| node.seq <= *last);
+        self.is_pruned()
+            && chunk.dependencies.iter().all(|hash| self.nodes.get(hash).is_some_and(is_in_base))
+            && self.check(chunk).is_ok()
+    }
+
     /// Checks, in this order, that the change is new, that its sequence number is unused, that its dependencies are
     /// present, that it follows its actor's previous change, and that its first operation counter is one above its
     /// dependencies' highest.

@@ -222,11 +222,6 @@ impl Retention {
         if !charter.has_retention_formats() {
             return false;
         }
-        if added.into_iter().flatten().any(|id| self.is_late_acceptance(charter, *id)) {
-            // Peers that ignored the baseline have sent changes that it rejects. They now save those as overdue edits,
-            // and must not get them back: no later prune may come to drop them.
-            self.reinstall();
-        }
         let context = self.terms.context;
         // The state lists every applied erasure, so write it only after a statement that can change it.
         let keeps_state = |id: &StatementId| {
@@ -272,21 +267,12 @@ impl Retention {
         is_erasure
     }
 
-    /// Returns true if a statement accepts the installed baseline after its signer has stopped being a keeper.
-    fn is_late_acceptance(&self, charter: &Charter, id: StatementId) -> bool {
-        self.installed.as_ref().zip(charter.statement(id)).is_some_and(|(header, statement)| {
-            matches!(statement.kind(), StatementKind::AcceptBaseline(new) if new.baseline() == header.digest())
-                && !self.terms.keepers.contains(&header.author())
-                && self.stands(charter, header)
-        })
-    }
-
     /// Continues the work that waited for a freshness check.
     pub(super) fn on_checked(&mut self, now: Moment) {
         self.expiry.resume(now);
     }
 
-    /// Installs the baseline again, as after a repair removed damaged rows.
+    /// Installs the baseline again, after a repair removed damaged rows.
     pub(super) fn reinstall(&mut self) {
         if self.installed.is_some() {
             self.progress = Progress::Unfinished;

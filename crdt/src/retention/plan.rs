@@ -57,8 +57,6 @@ pub(crate) struct Rules {
     pub(crate) deleted: Deleted,
     /// False if an operator has dismissed the changes that removals hide, so that they need not be saved.
     pub(crate) saves_revoked: bool,
-    /// True if no keeper is left, so that no later baseline can drop the changes that this one rejects.
-    pub(crate) is_final: bool,
     pub(crate) time: WallTime,
 }
 
@@ -116,9 +114,7 @@ impl Rules {
         }
         let is_same = damaged.is_none() && outline.as_ref().map(|base| &base.parts) == listed;
         let prefix = self.select(source, outline.as_ref(), &frontier)?;
-        // Changes after the base may not be validated yet, and then only a replay shows if they apply.
-        let needs_replay = self.is_final && outline.is_some() && frontier != prefix.tips;
-        if is_same && prefix.changes == 0 && !needs_replay && !has_rejected_change(source, &frontier)? {
+        if is_same && prefix.changes == 0 && !has_rejected_change(source, &frontier)? {
             return Ok(None);
         }
         let old = source.base()?;

@@ -22,6 +22,15 @@ use crate::store::StoreError;
 /// Violation code for a change to a document that its author may not write.
 const NOT_ALLOWED: &str = "not_allowed";
 
+/// The way in which a delta reached this node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Arrival {
+    /// In the response to a fetch, so the sender still stored it during this session.
+    Fetched,
+    /// In any other way. After gossip or a wait for a dependency, the sender may have dropped it since.
+    Other,
+}
+
 /// The outcome of receiving a delta.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum DeltaOutcome {
@@ -69,7 +78,7 @@ impl Core {
             }
             (Some(_), ScreenedFrame::Refused(refused)) => self.peers.refuse_frame(step, from, &refused),
             (Some(space), ScreenedFrame::Delta(delta)) => {
-                match self.receive_delta(step, space, from, delta) {
+                match self.receive_delta(step, space, from, Arrival::Other, delta) {
                     Ok(DeltaOutcome::Whole) => Verdict::Accept,
                     Ok(DeltaOutcome::Refused(_)) => Verdict::Reject,
                     Ok(DeltaOutcome::AuthorsFault | DeltaOutcome::Deferred) => Verdict::Ignore,
@@ -199,6 +208,7 @@ impl Core {
         step: &mut Step<'_>,
         space: SpaceId,
         from: AuthorKey,
+        arrival: Arrival,
         delta: ScreenedDelta,
     ) -> Result<DeltaOutcome, StoreError> {
         let screened = match delta {
@@ -222,7 +232,7 @@ impl Core {
             false => Err(Refused::ForeignSpace),
         });
         match screened {
-            Ok((delta, attached)) => self.admit(step, from, delta, attached),
+            Ok((delta, attached)) => self.admit(step, from, arrival, delta, attached),
             Err(refused) => {
                 self.peers.refuse_frame(step, from, &refused);
                 Ok(DeltaOutcome::Refused(refused.code()))

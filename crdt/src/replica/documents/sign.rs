@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use minicbor::bytes::ByteVec;
 
-use super::receive::DeltaOutcome;
+use super::receive::{Arrival, DeltaOutcome};
 use crate::delta::{Delta, VerifiedDelta};
 use crate::feature::Feature;
 use crate::gossip::{ExtendedFrame, FRAME_DELTAS_MAX, Frame, ScreenedDelta};
@@ -151,7 +151,8 @@ impl Core {
         let delta = VerifiedDelta::sign(&self.identity, id, document, actor, vec![change]);
         let delta = delta.map_err(|_| Refusal::Internal)?;
         let screened = ScreenedDelta::Verified(delta.clone(), Some(incarnation.clone()));
-        if self.receive_delta(step, id, self.identity.key(), screened)? != DeltaOutcome::Whole {
+        if self.receive_delta(step, id, self.identity.key(), Arrival::Other, screened)? != DeltaOutcome::Whole
+        {
             return Err(Refusal::Internal);
         }
         self.space(id)?.publish(step, &delta, Some(incarnation.certificate().clone()));

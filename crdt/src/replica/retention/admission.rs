@@ -7,13 +7,13 @@
 use super::apply::{IfEmpty, install_document};
 use super::erase::erase_document;
 use super::{Fate, Progress};
-use crate::chunk::Serial;
+use crate::chunk::{ChangeChunk, Serial};
 use crate::delta::VerifiedDelta;
 use crate::history::{ItemKey, Source, originals};
 use crate::id::{Actor, AuthorKey, DocumentName};
 use crate::incarnation::VerifiedIncarnation;
 use crate::planted::is_planted;
-use crate::replica::documents::receive::DeltaOutcome;
+use crate::replica::documents::receive::{Arrival, DeltaOutcome};
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::effect::{Counted, Refusal, store_error};
 use crate::replica::state::space::Space;
@@ -92,6 +92,27 @@ impl Space {
             || height
                 .checked_sub(retention.height())
                 .is_some_and(|ahead| ahead == 1 || (ahead > 1 && !retention.agrees_with(from)))
+    }
+
+    /// Returns true if a change that depends only on the document's base may be stored.
+    ///
+    /// Unless it follows every head, the base may reject it, and only another prune could then remove it. So it must
+    /// be fetched from a peer that has kept it through the installation of this node's baseline.
+    pub(crate) fn admits_on_base(
+        &self,
+        store: &dyn StoreRead,
+        name: &DocumentName,
+        chunk: &ChangeChunk,
+        from: AuthorKey,
+        arrival: Arrival,
+    ) -> Result<bool, StoreError> {
+        let own = self.retention.installed.as_ref().map(|header| header.id());
+        let theirs = self.retention.links.get(&from).and_then(|link| link.installed);
+        if arrival == Arrival::Fetched && own == theirs {
+            return Ok(true);
+        }
+        let base = Source { store, space: self.index, name }.outline()?;
+        Ok(base.is_none_or(|base| base.heads.iter().all(|head| chunk.dependencies.contains(head))))
     }
 
     /// Clears the overdue edits that an admitted delta writes again, or decides about.

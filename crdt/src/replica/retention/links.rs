@@ -34,6 +34,9 @@ const RETRY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_
 pub(super) struct Link {
     /// The peer's last known state.
     pub(super) summary: Option<Summary>,
+    /// The baseline that the peer had finished installing when it answered this node's last status request. The summary
+    /// in the peer's own request does not count, because it can overtake the response to an earlier fetch.
+    pub(super) installed: Option<BaselineId>,
     /// The position in the peer's list of receipts after which the next request continues.
     cursor: u64,
     /// Receipts to accept once a session with the peer is complete. Only then does this node hold every change that
@@ -242,6 +245,7 @@ impl Space {
         if !has_unknown_author {
             link.cursor = cursor;
         }
+        link.installed = summary.offered.first().copied().filter(|id| summary.processed.contains(id));
         if link.summary.replace(summary).is_none() {
             retention.schedule.wake();
         }

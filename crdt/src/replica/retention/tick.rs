@@ -293,7 +293,6 @@ impl Space {
                 false => u64::MAX,
             },
             deleted,
-            is_final: retention.terms.keepers.is_empty(),
             time: now.wall,
         }
     }

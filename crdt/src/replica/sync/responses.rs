@@ -24,7 +24,7 @@ use crate::incarnation::VerifiedIncarnation;
 use crate::limits::{FETCH_WANTS_MAX, STATEMENTS_MAX};
 use crate::planted::is_planted;
 use crate::replica::core::Core;
-use crate::replica::documents::receive::DeltaOutcome;
+use crate::replica::documents::receive::{Arrival, DeltaOutcome};
 use crate::replica::interface::effect::{Counted, Note};
 use crate::replica::state::step::Step;
 use crate::store::StoreError;
@@ -353,7 +353,7 @@ impl Core {
             }
             let item = delta.item();
             let before = self.items_fingerprint(space);
-            match self.receive_delta(step, space, key, delta) {
+            match self.receive_delta(step, space, key, Arrival::Fetched, delta) {
                 Ok(DeltaOutcome::Unknown) => step.count(Counted::Refused("unknown_incarnation"), 1),
                 Ok(DeltaOutcome::AuthorsFault | DeltaOutcome::Refused(_)) => {
                     // Another request would return the same delta.

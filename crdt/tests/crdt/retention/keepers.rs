@@ -1,6 +1,8 @@
 //! Several keepers, and keepers that are revoked, restored or replaced.
 
+use starling_crdt::id::{ChangeHash, Topic};
 use starling_crdt::replica::{Command, Refusal};
+use starling_crdt::store::WriteBatch;
 use starling_testkit::mesh::forged::{Forged, HEADER};
 use starling_testkit::mesh::rogue::{Rogue, altered, put};
 
@@ -344,34 +346,54 @@ fn a_losing_base_stays_listed_after_only_its_last_change_is_written_again() {
 
 #[test]
 fn accepting_a_prune_after_the_retention_ended_leaves_nothing_in_quarantine() {
-    accept_a_prune_late(20, 2);
+    // After 2 s, the former keeper has not yet validated what it received.
+    [2, 20].into_iter().for_each(|seconds| accept_a_prune_late(seconds, |_, _| {}));
 }
 
 #[test]
-fn accepting_a_prune_also_drops_rejected_changes_that_are_not_validated_yet() {
-    accept_a_prune_late(2, 0);
+fn members_that_install_an_accepted_prune_late_leave_nothing_in_quarantine() {
+    accept_a_prune_late(20, |mesh, gossip| {
+        // Node 1 has not heard of the acceptance, and its changes are still on their way.
+        isolate(mesh, 1);
+        wait(mesh, 6);
+        mesh.gossip_batch(2, mesh.nodes[1].key, gossip);
+        mesh.line = Some(2_000);
+        mesh.heal();
+    });
 }
 
-/// Accepts a former keeper's prune `seconds` after a partition, when it has `quarantined` changes of the other side.
-fn accept_a_prune_late(seconds: u64, quarantined: usize) {
+#[test]
+fn gossip_that_arrives_after_every_member_has_installed_a_prune_leaves_nothing_in_quarantine() {
+    accept_a_prune_late(20, |mesh, gossip| {
+        wait(mesh, 20);
+        mesh.gossip_batch(2, mesh.nodes[1].key, gossip);
+    });
+}
+
+/// Accepts a former keeper's prune `seconds` after a partition, and then calls `meanwhile` with the gossip of the
+/// writes in that partition.
+fn accept_a_prune_late(seconds: u64, meanwhile: fn(&mut Mesh, &[(Topic, Vec<u8>)])) {
     let (mut mesh, space) = fleet(3, 3, &[2]);
     (0..3).for_each(|node| mesh.restart_as(node, starling_crdt::feature::VERSION));
     mesh.connect_all();
     (0..2).for_each(|_| increment(&mut mesh, 0, space, "counter", 1));
     wait(&mut mesh, 3 * PERIOD);
     isolate(&mut mesh, 2);
+    mesh.published.clear();
     for _ in 0..2 {
         increment(&mut mesh, 1, space, "counter", 10);
         increment(&mut mesh, 2, space, "counter", 100);
     }
+    wait(&mut mesh, 1);
+    let gossip = mesh.published.clone();
     mesh.administer(0, space, |planner| planner.retention(RetentionPolicy::default())).unwrap();
     wait(&mut mesh, GRACE + 5 * PERIOD);
     mesh.heal();
     wait(&mut mesh, seconds);
-    assert_eq!(mesh.quarantined(2, space, "counter").len(), quarantined);
 
     let prune = mesh.retention(2, space).invalid_prune.unwrap();
     mesh.administer(0, space, |planner| planner.accept_baseline(prune)).unwrap();
+    meanwhile(&mut mesh, &gossip);
     wait(&mut mesh, 60);
     mesh.assert_shown(&[0, 1, 2], space, "counter", Some(r#"{"n":{"$counter":222}}"#));
     (0..3).for_each(|node| assert_eq!(mesh.quarantined(node, space, "counter").len(), 0, "node {node}"));
@@ -425,13 +447,15 @@ fn nodes_that_cannot_store_each_others_changes_do_not_sync_in_a_loop() {
 #[test]
 fn a_withdrawn_base_stays_listed_if_only_one_of_its_heads_is_shown() {
     // The record is named after the head with the greater actor, so try both.
-    for (shared, apart) in [(1, 2), (2, 1)] {
+    for (shared, apart, is_of_0_3) in [(1, 2, false), (2, 1, false), (1, 2, true), (2, 1, true)] {
         let (mut mesh, space) = fleet(3, 3, &[1]);
         mesh.put(0, space, "doc", "{}");
         wait(&mut mesh, 3 * PERIOD);
         isolate(&mut mesh, apart);
         mesh.set(shared, space, "doc", "/shared", "1");
+        increment(&mut mesh, apart, space, "doc", 5);
         mesh.set(apart, space, "doc", "/apart", "1");
+        let heads = [shared, apart].map(|node| mesh.document(node, space, "doc").unwrap().1[0]);
         wait(&mut mesh, 1);
         isolate(&mut mesh, 0);
         mesh.cut.remove(&(1, 2));
@@ -440,6 +464,11 @@ fn a_withdrawn_base_stays_listed_if_only_one_of_its_heads_is_shown() {
         wait(&mut mesh, GRACE + 5 * PERIOD);
         mesh.heal();
         wait(&mut mesh, 4 * PERIOD);
+        if is_of_0_3 {
+            (1..3).for_each(|node| list_base_as_0_3_did(&mut mesh, node, &heads));
+            mesh.connect_all();
+            wait(&mut mesh, 5);
+        }
 
         let is_listed = |mesh: &Mesh| {
             (0..3)
@@ -452,6 +481,27 @@ fn a_withdrawn_base_stays_listed_if_only_one_of_its_heads_is_shown() {
         assert!(is_listed(&mesh), "after readmit: {:?}", mesh.document(0, space, "doc"));
         mesh.readmit_forced(1, space, "doc");
         wait(&mut mesh, 5);
-        mesh.assert_shown(&[0, 1, 2], space, "doc", Some(r#"{"apart":1,"shared":1}"#));
+        mesh.assert_shown(&[0, 1, 2], space, "doc", Some(r#"{"apart":1,"n":{"$counter":5},"shared":1}"#));
     }
+}
+
+/// Stores a replaced base under the hash of one of its `heads`, and restarts the node.
+fn list_base_as_0_3_did(mesh: &mut Mesh, node: usize, heads: &[ChangeHash]) {
+    let mut batch = WriteBatch::default();
+    for (key, row) in mesh.nodes[node].store().rows(Table::Meta, KeyRange::ALL, usize::MAX).unwrap() {
+        for head in heads {
+            let listed = starling_crdt::internal::replaced_base_hash(*head).0;
+            let rename = |bytes: &[u8]| {
+                let at = bytes.windows(listed.len()).position(|part| part == listed)?;
+                Some([&bytes[..at], &head.0, &bytes[at + listed.len()..]].concat())
+            };
+            if let Some((old_key, old_row)) = rename(&key).zip(rename(&row)) {
+                batch.remove(Table::Meta, key.clone());
+                batch.put(Table::Meta, old_key, old_row);
+            }
+        }
+    }
+    assert_eq!(batch.iter().count(), 2);
+    mesh.nodes[node].commit(&batch);
+    mesh.restart(node);
 }

@@ -7,6 +7,30 @@ fn return_after_grace(mesh: &mut Mesh) {
     wait(mesh, GRACE + 5 * PERIOD);
     mesh.heal();
     mesh.run(Duration::from_millis(5));
+    mesh.published.clear();
+}
+
+/// Makes the keeper store the gossip since that return even if a base rejects it, as releases before 0.5.0 do.
+fn store_as_older_release(mesh: &mut Mesh) {
+    let gossip = std::mem::take(&mut mesh.published);
+    // A node does not hold back what it has sent itself.
+    mesh.gossip_batch(0, mesh.nodes[0].key, &gossip);
+}
+
+#[test]
+fn a_change_that_a_base_rejects_is_listed_only_by_its_author() {
+    let (mut mesh, space) = fleet(3, 3, &[0]);
+    isolate(&mut mesh, 2);
+    mesh.put(0, space, "config", r#"{"a":0}"#);
+    mesh.set(0, space, "config", "/a", "1");
+    return_after_grace(&mut mesh);
+    mesh.put(2, space, "config", r#"{"a":2}"#);
+    wait(&mut mesh, 10);
+    assert_eq!([0, 1, 2].map(|node| mesh.quarantined(node, space, "config").len()), [0, 0, 1]);
+    mesh.readmit_forced(2, space, "config");
+    wait(&mut mesh, 5);
+    mesh.assert_shown(&[0, 1, 2], space, "config", Some(r#"{"a":2}"#));
+    assert_settled(&mut mesh, &[0, 1, 2], space);
 }
 
 #[test]
@@ -19,10 +43,12 @@ fn a_change_that_follows_a_retired_actor_is_overdue_and_no_offence() {
     (2..4).for_each(|value| _ = mesh.set(0, space, "config", "/a", &value.to_string()));
     return_after_grace(&mut mesh);
     mesh.set(2, space, "config", "/b", "1");
+    store_as_older_release(&mut mesh);
     wait(&mut mesh, 10);
     let mut effects = mesh.nodes.iter().flat_map(|node| &node.effects);
     assert_eq!(effects.find(|effect| effect.starts_with("Offence")), None);
     assert_eq!(mesh.quarantined(0, space, "config").len(), 1);
+    assert_eq!(mesh.quarantined(1, space, "config").len(), 1, "a peer with the same baseline fetches it");
     assert_eq!(mesh.readmit_all(2, space), 1);
     wait(&mut mesh, 4 * PERIOD);
     mesh.assert_shown(&[0, 1, 2], space, "config", Some(r#"{"a":3,"b":1}"#));
@@ -36,6 +62,7 @@ fn a_creation_that_a_base_kept_out_applies_once_that_base_is_dropped() {
     mesh.set(0, space, "config", "/a", "1");
     return_after_grace(&mut mesh);
     mesh.put(2, space, "config", r#"{"b":1}"#);
+    store_as_older_release(&mut mesh);
     wait(&mut mesh, 3);
     remove(&mut mesh, 0, space, "config");
     assert_eq!(mesh.quarantined(0, space, "config").len(), 1);
@@ -55,6 +82,7 @@ fn a_pruned_deletion_is_not_undone_by_a_change_that_does_not_apply() {
         remove(&mut mesh, 1, space, "config");
         mesh.put(2, space, "config", "{}");
         remove(&mut mesh, 2, space, "config");
+        store_as_older_release(&mut mesh);
         // A busy keeper does not validate these changes before it prunes them.
         let work = |mesh: &mut Mesh, seconds| {
             for _ in 0..seconds {

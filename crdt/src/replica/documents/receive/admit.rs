@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use super::{DeltaOutcome, NOT_ALLOWED};
+use super::{Arrival, DeltaOutcome, NOT_ALLOWED};
 use crate::admission::Waiting;
 use crate::budget::Offence;
 use crate::charter::MissingTips;
@@ -29,17 +29,18 @@ impl Core {
         &mut self,
         step: &mut Step<'_>,
         from: AuthorKey,
+        arrival: Arrival,
         delta: VerifiedDelta,
         attached: Option<VerifiedIncarnation>,
     ) -> Result<DeltaOutcome, StoreError> {
         let space = delta.delta().space;
         let document = delta.delta().document.clone();
         let mut queue = VecDeque::new();
-        let first = self.admit_one(step, from, delta, attached, &mut queue)?;
+        let first = self.admit_one(step, from, arrival, delta, attached, &mut queue)?;
         // This terminates: each retried orphan is either removed or held for a different missing dependency.
         while let Some(change) = queue.pop_front() {
             for orphan in self.documents.wake_change(space, &document, change) {
-                self.admit_one(step, orphan.from, orphan.delta, None, &mut queue)?;
+                self.admit_one(step, orphan.from, Arrival::Other, orphan.delta, None, &mut queue)?;
             }
         }
         Ok(first)
@@ -53,7 +54,7 @@ impl Core {
         statement: crate::id::StatementId,
     ) -> Result<(), StoreError> {
         for orphan in self.documents.wake_statement(space, statement) {
-            self.admit(step, orphan.from, orphan.delta, None)?;
+            self.admit(step, orphan.from, Arrival::Other, orphan.delta, None)?;
         }
         Ok(())
     }
@@ -69,7 +70,7 @@ impl Core {
                 .get(&sent.space)
                 .is_none_or(|space| space.pin(&sent.document, sent.actor).is_none())
             {
-                self.admit(step, delta.author(), delta, None)?;
+                self.admit(step, delta.author(), Arrival::Other, delta, None)?;
             }
         }
         Ok(())
@@ -79,6 +80,7 @@ impl Core {
         &mut self,
         step: &mut Step<'_>,
         from: AuthorKey,
+        arrival: Arrival,
         delta: VerifiedDelta,
         attached: Option<VerifiedIncarnation>,
         woken: &mut VecDeque<ChangeHash>,
@@ -123,6 +125,14 @@ impl Core {
             return Ok(DeltaOutcome::AuthorsFault);
         }
         self.load_history_for(step, (space, &document), delta.chunks(), &[])?;
+        if let Some(first) = delta.chunks().first()
+            && self.loaded_history(space, &document).is_ok_and(|history| history.fits_on_base(first))
+            && from != self.identity.key()
+            && let Some(held) = self.spaces.get(&space)
+            && !held.admits_on_base(&step.transaction, &document, first, from, arrival)?
+        {
+            return Ok(DeltaOutcome::Waiting);
+        }
         let Admission { admitted, out_of_view, has_admitted_prefix, stopped_by } =
             self.admit_changes(space, &delta);
         if let Some((last_seq, last_hash)) = admitted.last().copied() {
