@@ -9,6 +9,7 @@ use super::erase::erase_document;
 use super::{Fate, Progress};
 use crate::chunk::{ChangeChunk, Serial};
 use crate::delta::VerifiedDelta;
+use crate::document::{Compactor, PoisonReason};
 use crate::history::{ItemKey, Source, originals};
 use crate::id::{Actor, AuthorKey, DocumentName};
 use crate::incarnation::VerifiedIncarnation;
@@ -96,13 +97,13 @@ impl Space {
 
     /// Returns true if a change that depends only on the document's base may be stored.
     ///
-    /// Unless it follows every head, the base may reject it, and only another prune could then remove it. So it must
-    /// be fetched from a peer that has kept it through the installation of this node's baseline.
+    /// One that the base rejects would stay in quarantine until another prune, and its sender drops it on installing the
+    /// baseline. But an older release can store it after that, and this node must then hold the same items.
     pub(crate) fn admits_on_base(
         &self,
         store: &dyn StoreRead,
         name: &DocumentName,
-        chunk: &ChangeChunk,
+        (chunk, bytes): (&ChangeChunk, &[u8]),
         from: AuthorKey,
         arrival: Arrival,
     ) -> Result<bool, StoreError> {
@@ -111,8 +112,17 @@ impl Space {
         if arrival == Arrival::Fetched && own == theirs {
             return Ok(true);
         }
-        let base = Source { store, space: self.index, name }.outline()?;
-        Ok(base.is_none_or(|base| base.heads.iter().all(|head| chunk.dependencies.contains(head))))
+        let source = Source { store, space: self.index, name };
+        // The usual change follows every head, which shows that it applies without loading the base.
+        if source
+            .outline()?
+            .is_none_or(|base| base.heads.iter().all(|head| chunk.dependencies.contains(head)))
+        {
+            return Ok(true);
+        }
+        let base = source.base()?.and_then(|base| Compactor::resume(&base.snapshot));
+        let verdict = base.ok_or_else(|| source.damaged_base())?.add(chunk.clone(), bytes.to_vec());
+        Ok(!matches!(verdict, Err(PoisonReason::Dependency(_))))
     }
 
     /// Clears the overdue edits that an admitted delta writes again, or decides about.

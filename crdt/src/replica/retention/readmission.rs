@@ -275,7 +275,7 @@ fn write(
     let history = writer.history(name)?;
     // The record of a replaced base names only one of its heads, so finding that head would not prove that it applies.
     let is_in_base = |record: &mut OverdueRecord| {
-        rules.is_applied(name, record) || (!record.is_replaced_base && history.shows(&record.change))
+        rules.is_applied(name, record) || (!record.is_of_many_changes() && history.shows(&record.change))
     };
     let in_base = Vec::from_iter(records.extract_if(.., is_in_base).map(|record| record.change));
     let edits = OverdueEdits::new(&records, &shown);

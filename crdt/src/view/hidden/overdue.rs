@@ -40,6 +40,11 @@ impl OverdueRecord {
         self.is_replaced_base && self.is_missed.is_none()
     }
 
+    /// Returns true if it stands for a replaced version, of which one shown change proves nothing.
+    pub(crate) fn is_of_many_changes(&self) -> bool {
+        self.is_replaced_base && self.edit.is_none()
+    }
+
     /// The change that first made the edit. It differs from the record's if a re-issue has become overdue too.
     pub(crate) fn original(&self) -> ChangeHash {
         self.saved_edit().and_then(|edit| edit.originals.first().copied()).unwrap_or(self.change)
@@ -89,7 +94,8 @@ impl<'a> OverdueEdits<'a> {
         let edits = records.iter().filter_map(|record| Some((record, record.saved_edit()?)));
         let mut entries = Vec::from_iter(edits.enumerate().map(|(group, (record, edit))| Entry {
             // Release 0.3.0 gave a replaced base the hash, and so the ID, of just one of its heads.
-            is_done: shown.repeats(record.change) || (!record.is_replaced_base && shown.contains(edit.id)),
+            is_done: shown.repeats(record.change)
+                || (!record.is_of_many_changes() && shown.contains(edit.id)),
             may_count_twice: edit.may_count_twice() && record.is_only_copy.is_none(),
             record,
             edit,

@@ -13,6 +13,7 @@ fn return_after_grace(mesh: &mut Mesh) {
 /// Makes the keeper store the gossip since that return even if a base rejects it, as releases before 0.5.0 do.
 fn store_as_older_release(mesh: &mut Mesh) {
     let gossip = std::mem::take(&mut mesh.published);
+    assert!(!gossip.is_empty());
     // A node does not hold back what it has sent itself.
     mesh.gossip_batch(0, mesh.nodes[0].key, &gossip);
 }
@@ -99,4 +100,33 @@ fn a_pruned_deletion_is_not_undone_by_a_change_that_does_not_apply() {
         wait(&mut mesh, PERIOD);
         mesh.assert_shown(&[0, 1, 2], space, "config", Some(r#"{"new":1}"#));
     }
+}
+
+#[test]
+fn a_change_on_one_head_of_a_base_is_stored_at_once_only_if_it_applies() {
+    let mut counts = [1, 2].map(|author| {
+        let (mut mesh, space) = fleet(3, 3, &[0]);
+        increment(&mut mesh, 0, space, "stock", 1);
+        wait(&mut mesh, 3 * PERIOD);
+        mesh.deaf.extend(0..3);
+        let [first, second, late] = [(1, 10), (2, 10), (author, 100)].map(|(node, by)| {
+            mesh.published.clear();
+            increment(&mut mesh, node, space, "stock", by);
+            mesh.run(Duration::from_millis(200));
+            mesh.published.clone()
+        });
+        (1..3).for_each(|node| isolate(&mut mesh, node));
+        mesh.deaf.clear();
+        mesh.gossip_batch(0, mesh.nodes[author].key, &[first, second].concat());
+        wait(&mut mesh, GRACE + 5 * PERIOD);
+        assert_eq!(mesh.nodes[0].reader.pruned(space, &name("stock")).unwrap().unwrap().heads.len(), 2);
+
+        mesh.gossip_batch(0, mesh.nodes[author].key, &late);
+        wait(&mut mesh, 5);
+        assert_eq!(mesh.quarantined(0, space, "stock").len(), 0);
+        mesh.document(0, space, "stock").unwrap().0
+    });
+    // A base requires only the last of its heads.
+    counts.sort();
+    assert_eq!(counts, [r#"{"n":{"$counter":121}}"#, r#"{"n":{"$counter":21}}"#]);
 }

@@ -125,8 +125,8 @@ impl Core {
             return Ok(DeltaOutcome::AuthorsFault);
         }
         self.load_history_for(step, (space, &document), delta.chunks(), &[])?;
-        if let Some(first) = delta.chunks().first()
-            && self.loaded_history(space, &document).is_ok_and(|history| history.fits_on_base(first))
+        if let Some(first @ (chunk, _)) = delta.changes().next()
+            && self.loaded_history(space, &document).is_ok_and(|history| history.fits_on_base(chunk))
             && from != self.identity.key()
             && let Some(held) = self.spaces.get(&space)
             && !held.admits_on_base(&step.transaction, &document, first, from, arrival)?

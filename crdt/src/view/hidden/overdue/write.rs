@@ -188,7 +188,7 @@ impl<'a> Pass<'a> {
 
     fn write(&mut self, entry: &Entry<'_>, mode: Mode) -> Option<Vec<LocalChange>> {
         let mut edit = entry.edit.clone();
-        if entry.record.is_replaced_base && self.document.has_id_of(&edit) {
+        if entry.record.is_of_many_changes() && self.document.has_id_of(&edit) {
             // A record of release 0.3.0 would otherwise count as a repeat of the head that it is named after.
             edit.id = EditId::of(replaced_base_hash(entry.record.change));
         }
