@@ -8,8 +8,7 @@ pub use crate::replica::authority::selection::{Selected, Selection};
 pub use crate::replica::freshness::check::{CONFIRMATION_AGE_MAX, CheckRequest, Need, Shortfall};
 pub use crate::replica::freshness::{CopyState, FreshnessReport, Ready, SeedHost, WaitReason};
 pub use crate::replica::interface::command::{OwnWrites, WaitRequest};
-pub use crate::retention::replaced_base_hash;
-pub use crate::store::retention::DECISIONS_SUFFIX;
+pub use crate::store::retention::{DECISIONS_SUFFIX, replaced_base_hash};
 pub use crate::view::peek::is_linear;
 pub use crate::view::preview::{Preview, preview_readmission};
 

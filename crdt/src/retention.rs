@@ -32,7 +32,6 @@ pub(crate) use erasures::{Coverage, Erasures, check_rewrite, original_entry};
 pub(crate) use garbage::Garbage;
 pub(crate) use ledger::Ledger;
 pub(crate) use overdue::of_missed;
-pub use overdue::replaced_base_hash;
 pub(crate) use plan::{Deleted, Plan, Prune, Rules};
 pub(crate) use walk::{Names, Page};
 

@@ -18,7 +18,7 @@ use crate::document::{Annotations, Base, Document, Json, Matching, ReadError, Re
 use crate::history::{Source, StoredChange};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, StatementId};
 use crate::incarnation::Incarnation;
-use crate::store::retention::{ChangeId, DECISIONS_SUFFIX, OverdueRecord};
+use crate::store::retention::{ChangeId, DECISIONS_SUFFIX, OverdueRecord, replaced_base_hash};
 use crate::store::tables::record;
 use crate::store::{StoreError, Table};
 use crate::time::WallTime;
@@ -31,13 +31,6 @@ pub(super) fn author(source: Source<'_>, base: Option<&Base>, actor: Actor) -> R
     }
     let row = source.store.value(Table::Incarnations, &source.space.incarnation(actor))?;
     Ok(record::<Incarnation>(&row.unwrap_or_default(), "incarnation")?.author)
-}
-
-/// The hash under which a replaced base is listed. It differs from that of its `head`, because writing that one change
-/// again must not count as writing the whole base.
-#[must_use]
-pub fn replaced_base_hash(head: ChangeHash) -> ChangeHash {
-    ChangeHash(codec::Signable::new("starling/replaced-base").bytes(&head.0).hash())
 }
 
 /// Saves the value of a base that another replaces.

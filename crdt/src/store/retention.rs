@@ -12,6 +12,7 @@ use sha2::{Digest, Sha256};
 
 use super::tables::{FrontierRecord, SpaceIndex, record, walk_prefix};
 use super::{StoreError, StoreRead, Table};
+use crate::codec::Signable;
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, StatementId};
 use crate::time::WallTime;
 
@@ -147,6 +148,13 @@ impl DormantRecord {
     ) -> Result<Option<Self>, StoreError> {
         Kind::Dormant.read(store, space, name.as_str().as_bytes())
     }
+}
+
+/// The hash under which a replaced base is listed. It differs from that of its `head`, because writing that one change
+/// again must not count as writing the whole base.
+#[must_use]
+pub fn replaced_base_hash(head: ChangeHash) -> ChangeHash {
+    ChangeHash(Signable::new("starling/replaced-base").bytes(&head.0).hash())
 }
 
 /// An *overdue* edit: a change that no longer applies, because the history that it needs was pruned or erased.

@@ -372,7 +372,7 @@ fn gossip_that_arrives_after_every_member_has_installed_a_prune_leaves_nothing_i
 
 /// Accepts a former keeper's prune `seconds` after a partition, and then calls `meanwhile` with the gossip of the
 /// writes in that partition.
-fn accept_a_prune_late(seconds: u64, meanwhile: fn(&mut Mesh, &[(Topic, Vec<u8>)])) {
+fn accept_a_prune_late(seconds: u64, meanwhile: impl FnOnce(&mut Mesh, &[(Topic, Vec<u8>)])) {
     let (mut mesh, space) = fleet(3, 3, &[2]);
     (0..3).for_each(|node| mesh.restart_as(node, starling_crdt::feature::VERSION));
     mesh.connect_all();

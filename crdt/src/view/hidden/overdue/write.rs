@@ -14,7 +14,7 @@ use crate::document::{
     Document, EditId, Json, LocalChange, NotWritten, OnClash, Rewrite, SavedEdit, SeqRange, Waiting,
 };
 use crate::id::{AuthorKey, ChangeHash};
-use crate::retention::replaced_base_hash;
+use crate::store::retention::replaced_base_hash;
 
 /// Trials after which all groups are held. Each one that fails moves at least one group to its next [`Mode`].
 const TRIALS_MAX: usize = 8;
