@@ -61,12 +61,9 @@ judge() { # TURN RUNS
 mapfile -t files < <(printf '%s\n' simulations/scenarios/*.toml simulations/regressions/*.toml | grep -v '\*')
 ((${#files[@]} >= 12)) || fail "only ${#files[@]} scenarios where at least 12 are shipped"
 
-number=${SMOKE_FROM:-0} once=0 repeated=0
+number=${SMOKE_FROM:-0} repeated=0
 for file in "${files[@]}"; do
     if ((number++ % ${SMOKE_REPEAT:-1})); then
-        # `cargo test` already runs each regression once.
-        [[ $file == */regressions/* ]] && continue
-        once=$((once + 1))
         simulate first "$file"
         judge first 1
         continue
@@ -81,7 +78,7 @@ for file in "${files[@]}"; do
         fail "two runs of $file gave different traces"
     fi
 done
-printf '%d scenarios, %d of them twice: %s\n' $((once + repeated)) "$repeated" "$( ((failed)) && echo 'not all well' || echo 'held, with equal traces')"
+printf '%d scenarios, %d of them twice: %s\n' "${#files[@]}" "$repeated" "$( ((failed)) && echo 'not all well' || echo 'held, with equal traces')"
 
 if [[ $fresh_runs == 0 || (-z $fresh_runs && $fresh_seconds == 0) ]]; then
     echo "fresh seeds: not asked for"
