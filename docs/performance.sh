@@ -28,7 +28,8 @@ install_packages() {
 
 install_packages || exit 1
 if [[ -z ${STARLING_BIN:-} ]]; then
-    cargo build --profile release --locked --workspace --bin starling --bin figures --bin departed -F starling-bench/drivers || exit 1
+    cargo build --profile release --locked --workspace --bin starling --bin departed -F starling-bench/drivers || exit 1
+    cargo build --release --locked --manifest-path tools/figures/Cargo.toml --target-dir "${CARGO_TARGET_DIR:-target}" || exit 1
 fi
 bin=$(realpath "${STARLING_BIN:-${CARGO_TARGET_DIR:-target}/release}")
 new=$bin/starling

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks this checkout against every release. Run it after changing a format or a public type, and before a release.
 #
-#     tools/release-check.sh [upgrade|semver|rustdoc|install|deploy|systemd|arm|macos|proxies|clients|recipes|console|lab|drill|torture]...    # default: all
+#     tools/release-check.sh [upgrade|semver|rustdoc|lint|install|deploy|systemd|arm|macos|proxies|clients|recipes|console|lab|drill|torture]...    # default: all
 #
 # Needs git, cargo, python3, Node.js 20 with npm, and chromium. The tools are cached in STARLING_RELEASE_CACHE (default:
 # target/release-check), and so are each release's binary (COMMIT.starling) and API description (COMMIT.api).
@@ -77,6 +77,15 @@ check_semver() {
 
 check_rustdoc() {
     RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps -F starling-bench/drivers
+}
+
+# The crates outside the workspace. Needs protoc. A check does not link libFuzzer, and naming one skips its build.
+check_lint() {
+    for crate in fuzz tools/figures; do
+        cargo fmt --check --manifest-path $crate/Cargo.toml
+        CUSTOM_LIBFUZZER_PATH=none/libfuzzer.a cargo clippy --locked --manifest-path $crate/Cargo.toml \
+            --target-dir "$target" -- -D warnings
+    done
 }
 
 # Cargo takes another checkout's build of the same version as current, and would install that.
@@ -239,10 +248,10 @@ check_torture() {
     simulations/planted.sh
 }
 
-(($#)) || set -- upgrade semver rustdoc install deploy systemd arm macos proxies clients recipes console lab drill torture
+(($#)) || set -- upgrade semver rustdoc lint install deploy systemd arm macos proxies clients recipes console lab drill torture
 for check; do
     if ! declare -F "check_$check" >/dev/null; then
-        echo "unknown check '$check': expected upgrade, semver, rustdoc, install, deploy, systemd, arm, macos, proxies, clients, recipes, console, lab, drill or torture" >&2
+        echo "unknown check '$check': expected upgrade, semver, rustdoc, lint, install, deploy, systemd, arm, macos, proxies, clients, recipes, console, lab, drill or torture" >&2
         exit 2
     fi
     # Playwright refuses an older one. Say so before the other checks have run for an hour.

@@ -102,7 +102,7 @@ jobs:
       - uses: Swatinem/rust-cache@v2
         with:
           save-if: ${{ github.ref == 'refs/heads/main' }}
-      - run: tools/release-check.sh rustdoc
+      - run: tools/release-check.sh rustdoc lint
 
   deploy-files:
     runs-on: ubuntu-24.04

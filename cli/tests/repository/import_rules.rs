@@ -14,11 +14,12 @@ fn lies_in(path: &str, places: &[&str]) -> bool {
 
 // Manifests
 
-/// The workspace members and the fuzz crate, each with the members that it may depend on.
-const MEMBERS: [(&str, &str, &[&str]); 9] = [
+/// The workspace members and the crates beside them, each with the members that it may depend on.
+const MEMBERS: [(&str, &str, &[&str]); 10] = [
     ("crdt/Cargo.toml", "starling-crdt", &["starling-testkit"]),
     ("crdt/testkit/Cargo.toml", "starling-testkit", &["starling-crdt"]),
-    ("tools/bench/Cargo.toml", "starling-bench", &["starling-api", "starling-crdt", "starling-store"]),
+    ("tools/bench/Cargo.toml", "starling-bench", &["starling-crdt", "starling-store"]),
+    ("tools/figures/Cargo.toml", "starling-figures", &["starling-api"]),
     ("node/api/Cargo.toml", "starling-api", &[]),
     ("node/store/Cargo.toml", "starling-store", &["starling-crdt"]),
     (
