@@ -2,7 +2,7 @@
 name: starling
 
 x-node: &node
-  image: starling:0.5.0
+  image: starling:0.6.0
   pull_policy: never
   restart: unless-stopped
   read_only: true

@@ -39,7 +39,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: starling
-          image: starling:0.5.0 # Replace with the image in your registry.
+          image: starling:0.6.0 # Replace with the image in your registry.
           args: [up, --log-format, json]
           env:
             - {name: STARLING_BOOTSTRAP, value: /run/secrets/starling/bootstrap}
