@@ -17,6 +17,7 @@ releases=(
     136125b3 # 0.2.0
     d92aa916 # 0.3.0
     ecd85466 # 0.4.0
+    069e8cc5 # 0.5.0
 )
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 cache=$(realpath -m "${STARLING_RELEASE_CACHE:-$target/release-check}")

@@ -4,6 +4,7 @@
 
 mod administered;
 mod contents;
+mod decided;
 mod nodes;
 mod pruned;
 mod record;
@@ -22,7 +23,7 @@ use tempfile::TempDir;
 use crate::support::{Node, run, run_with_input};
 
 /// The recorded releases, oldest first.
-const RELEASES: [&str; 4] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0"];
+const RELEASES: [&str; 5] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
 
 /// A private copy of each release's recording.
 fn releases() -> impl Iterator<Item = TempDir> {
@@ -125,7 +126,9 @@ fn a_config_file_means_the_same() {
 fn scenarios_and_a_saved_run_open() {
     for release in releases() {
         run(["sim", "lint", &file(&release, "every-fault.toml")]).expect(0);
-        for name in ["spaces.toml", "retention.toml", "drill.toml", "rounds.toml", "own-data.toml"] {
+        for name in
+            ["spaces.toml", "retention.toml", "drill.toml", "rounds.toml", "own-data.toml", "secret.toml"]
+        {
             if release.path().join(name).exists() {
                 run(["sim", "lint", &file(&release, name)]).expect(0);
             }
@@ -181,6 +184,7 @@ fn a_new_recording_opens_whole() {
     administered::assert_all(recording.path(), "stopped");
     pruned::assert_all(recording.path());
     returned::assert_all(recording.path());
+    decided::assert_all(recording.path());
     sync_record::assert_all(recording.path());
     if let Some(destination) = destination {
         fs::write(destination, fs::read(archive).unwrap()).unwrap();

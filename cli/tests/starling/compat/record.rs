@@ -5,7 +5,9 @@ use std::path::Path;
 
 use serde_json::{Map, Value};
 
-use super::{administered, contents, file, json, pruned, published_schemas, returned, surface, sync_record};
+use super::{
+    administered, contents, decided, file, json, pruned, published_schemas, returned, surface, sync_record,
+};
 use crate::inspecting::fleet::Fleet;
 use crate::restoring::stop;
 use crate::support::{Node, run};
@@ -50,9 +52,10 @@ dial_transports = ["tcp", "websocket"]
 pub fn record(out: &Path) {
     let scratch = tempfile::tempdir().unwrap();
     std::thread::scope(|scope| {
-        // These two mostly wait for a retention period to pass.
+        // These three mostly wait for a retention period to pass.
         scope.spawn(|| pruned::record(out));
         scope.spawn(|| returned::record(out));
+        scope.spawn(|| decided::record(out));
         sync_record::record(out);
         stores(scratch.path(), out);
         administered::record(out);
