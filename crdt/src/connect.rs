@@ -240,6 +240,13 @@ impl ConnectPolicy {
         Ok(())
     }
 
+    /// Ends the backoff of the seeds and of the peers that were reached before.
+    pub(crate) fn reset_backoff(&mut self, now: Moment) {
+        self.seeds.values_mut().for_each(|seed| seed.retry.reset_now(now));
+        Vec::from_iter(self.known.reached()).into_iter().for_each(|peer| self.known.reset_now(now, peer));
+        self.wake(now);
+    }
+
     /// Removes a seed and returns true if it existed. An open connection stays open, and a member is still dialled.
     pub fn remove_seed(&mut self, address: &Address) -> bool {
         let Some(seed) = self.seeds.remove(address) else { return false };

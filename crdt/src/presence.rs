@@ -23,6 +23,7 @@ mod beacon;
 mod deadlines;
 mod departure;
 mod health;
+mod lag;
 mod memory;
 mod probe;
 mod roster;

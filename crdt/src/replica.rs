@@ -367,7 +367,6 @@ impl<S: Store> Replica<S> {
     pub fn set_leaf(&mut self) {
         self.core.peers.set_leaf();
         self.core.anti_entropy.set_leaf();
-        self.core.waits.set_leaf();
     }
 
     pub(crate) fn report_single_members(&mut self) {

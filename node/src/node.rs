@@ -32,7 +32,7 @@ use crate::network::{self, Link, NetworkConfig, NetworkError, NetworkHandle, Pat
 use crate::process::clock::Clock;
 use crate::process::runtime::raise_open_file_limit;
 use crate::process::shutdown::{self, Shutdown, ShutdownTrigger};
-use crate::process::systemd::Watchdog;
+use crate::process::systemd::{self, Watchdog};
 use crate::service::{Host, Service};
 use crate::storage::identity::{self, IdentityError};
 use crate::storage::store_lock::{self, DirectoryLock};
@@ -487,6 +487,9 @@ impl Node {
             return Err(NodeDied);
         }
         tracing::info!(event = "stopping", "stopping");
+        if !self.drain_timeout.is_zero() {
+            systemd::notify_draining(self.drain_timeout);
+        }
         let drain_deadline = tokio::time::Instant::now() + self.drain_timeout;
         // Finish requests in progress, then let the replica announce its departure, then close the network.
         let served = match end {
@@ -496,9 +499,7 @@ impl Node {
         if !served {
             tracing::error!(event = "http_failed", "the API server stopped after an internal error");
         }
-        if !self.drain_timeout.is_zero() {
-            drain::drain(&self.handle, drain_deadline, &mut shutdown).await;
-        }
+        drain::drain(&self.handle, drain_deadline, &mut shutdown).await;
         drain::log_overdue(self.handle.reader());
         // The record names the last commit, so it is written while the replica still has the store open.
         let saving = async { tokio::join!(service.save_sync_record(), service.save_entries()) };

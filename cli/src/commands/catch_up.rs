@@ -1,7 +1,7 @@
 //! The convergence check of `apply` and of a confirmed `import`: reads documents at a moment when other members are
 //! known to hold exactly the same versions.
 //!
-//! `starling wait` shows only that others have this node's changes, and accepts an old heartbeat. A deployment must
+//! `starling wait` shows only that others have this node's changes. A deployment must
 //! also know that they have no other changes. So this compares with each member, between two equal listings, until
 //! anti-entropy has removed the differences.
 //!

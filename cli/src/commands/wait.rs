@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use futures::{StreamExt as _, stream};
-use starling_api::ExitCode as Exit;
-use starling_api::member::{FullWaited, Nodes, Wait, WaitQuery};
+use starling_api::member::{FullWaited, Nodes, WAIT_TIME_MAX, Wait, WaitQuery};
+use starling_api::{ExitCode as Exit, NodeAddress};
 
 use crate::across;
 use crate::args::{Global, duration};
@@ -16,7 +16,7 @@ use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Layout, Output};
 
-/// Maximum wait per request, so that a lost connection is noticed.
+/// Maximum wait per request over HTTP, so that a lost connection is noticed and no proxy times out.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// Time that a space of a pattern gets even after the timeout, so that its members can respond.
@@ -26,6 +26,9 @@ const SPACE_TIME_MIN: Duration = Duration::from_secs(1);
 const WAITS_AT_ONCE_MAX: usize = 64;
 
 /// Wait until other nodes have this node's current changes.
+///
+/// For a whole space, that includes membership changes, and this node also fetches what its connected members have.
+/// Later writes do not delay it.
 ///
 /// Exits with 6 on timeout, or if this node holds overdue edits (see `quarantine`). The changes are still durable on this node.
 #[derive(Debug, Args)]
@@ -68,7 +71,10 @@ async fn wait(
     args: &WaitArgs,
     timeout: Duration,
 ) -> Result<FullWaited, Failure> {
-    let (mut requests, timeout_ms) = divided(timeout);
+    // Each request asks about the changes up to its own start, so a socket gets as few as possible.
+    let is_remote = matches!(session.address, NodeAddress::Http { .. });
+    let (mut requests, timeout_ms) =
+        divided(timeout, if is_remote { REQUEST_TIME_MAX } else { WAIT_TIME_MAX });
     let wait = Wait { doc: args.doc.clone(), nodes: args.nodes, timeout_ms };
     loop {
         let asked = Instant::now();
@@ -104,8 +110,8 @@ fn report(answer: &FullWaited, args: &WaitArgs, out: &mut Output) -> Outcome {
 
 /// Splits a timeout into equal requests, and returns their count and length in milliseconds. Each request queries the
 /// members again, so a short final one would report them missing before they could respond.
-fn divided(timeout: Duration) -> (u128, u64) {
-    let requests = timeout.as_millis().div_ceil(REQUEST_TIME_MAX.as_millis()).max(1);
+fn divided(timeout: Duration, request_time_max: Duration) -> (u128, u64) {
+    let requests = timeout.as_millis().div_ceil(request_time_max.as_millis()).max(1);
     (requests, u64::try_from(timeout.as_millis().div_ceil(requests)).unwrap_or(u64::MAX))
 }
 
@@ -145,7 +151,7 @@ mod tests {
         let most = u64::try_from(REQUEST_TIME_MAX.as_millis()).expect("minutes");
         let rows = [(0, (1, 0)), (1_000, (1, 1_000)), (most, (1, most)), (most + 1, (2, most / 2 + 1))];
         for (timeout, expected) in rows {
-            assert_eq!(divided(Duration::from_millis(timeout)), expected, "{timeout} ms");
+            assert_eq!(divided(Duration::from_millis(timeout), REQUEST_TIME_MAX), expected, "{timeout} ms");
         }
     }
 }

@@ -10,7 +10,7 @@ use minicbor::{Decode, Decoder, Encode};
 use super::DocumentHeads;
 use crate::bounded::decode_list;
 use crate::codec::{self, Signable};
-use crate::id::{AuthorKey, SpaceId};
+use crate::id::{AuthorKey, SpaceId, StatementId};
 use crate::identity::{Identity, Signature, verify};
 use crate::presence::{BeaconError, Progress, ShortKey};
 
@@ -37,6 +37,38 @@ pub struct ConfirmRequest {
     /// True if every member on 0.4 or later should respond, named or not.
     #[n(4)]
     pub(crate) everyone: Option<bool>,
+    /// Present from 0.6 on if the request covers the whole space.
+    #[n(5)]
+    pub(crate) question: Option<Question>,
+}
+
+/// Asks whether a member has everything that the author had when a wait began. The member cannot compare with the
+/// author, so it compares with a neighbour that is known to have all of it.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub(crate) struct Question {
+    /// A random number that is the same in every request of one wait.
+    #[n(0)]
+    pub(crate) id: u64,
+    /// Members that have everything, out of those that earlier acknowledgements named.
+    #[n(1)]
+    pub(crate) sources: Vec<ShortKey>,
+    /// The tips of the author's charter, so that a source cannot withhold a revocation. Empty without sources.
+    #[n(2)]
+    pub(crate) tips: Vec<StatementId>,
+}
+
+/// A member's answer to a [`Question`].
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub(crate) struct Answer {
+    /// True if it has durably stored the tips and everything that a source has.
+    #[n(0)]
+    pub(crate) is_included: bool,
+    /// The fingerprint of its charter.
+    #[cbor(n(1), with = "minicbor::bytes")]
+    pub(crate) statements: [u8; 8],
+    /// Neighbours that it could use as a source.
+    #[n(2)]
+    pub(crate) neighbours: Vec<ShortKey>,
 }
 
 fn decode_documents<C>(
@@ -61,6 +93,9 @@ pub struct Ack {
     pub(crate) held: Vec<bool>,
     #[n(3)]
     pub(crate) progress: Progress,
+    /// Present from 0.6 on if the request has a question.
+    #[n(4)]
+    pub(crate) answer: Option<Answer>,
 }
 
 /// A message that can be signed.
@@ -154,13 +189,14 @@ mod tests {
             documents: vec![],
             items: Some(7),
             everyone: None,
+            question: None,
         };
         assert_eq!(
             codec::encode(&request),
             [&[0xa4, 0, 0x82, 1, 2, 1, 0x81, 0x1b][..], &[9; 8], &[2, 0x80, 3, 7]].concat()
         );
         let progress = Progress { fingerprint: 4, documents: 5, changes: 6 };
-        let ack = Ack { to, request: [8; 32], held: vec![true], progress };
+        let ack = Ack { to, request: [8; 32], held: vec![true], progress, answer: None };
         let parts = [
             &[0xa4, 0, 0x58, 32][..],
             &[9; 32],
@@ -169,6 +205,13 @@ mod tests {
             &[2, 0x81, 0xf5, 3, 0x83, 4, 5, 6],
         ];
         assert_eq!(codec::encode(&ack), parts.concat());
+
+        let question = Question { id: 3, sources: vec![to.into()], tips: vec![StatementId([7; 32])] };
+        let added = [&[5, 0x83, 3, 0x81, 0x1b][..], &[9; 8], &[0x81, 0x58, 32], &[7; 32]].concat();
+        assert!(codec::encode(&ConfirmRequest { question: Some(question), ..request }).ends_with(&added));
+        let answer = Answer { is_included: true, statements: [6; 8], neighbours: vec![to.into()] };
+        let added = [&[4, 0x83, 0xf5, 0x48][..], &[6; 8], &[0x81, 0x1b], &[9; 8]].concat();
+        assert!(codec::encode(&Ack { answer: Some(answer), ..ack }).ends_with(&added));
     }
 
     #[test]
@@ -176,7 +219,7 @@ mod tests {
         let space = SpaceId([1; 32]);
         let other = Identity::from_seed(&[2; 32]).key();
         let progress = Progress { fingerprint: 1, documents: 1, changes: 1 };
-        let ack = Ack { to: other, request: [3; 32], held: vec![false], progress };
+        let ack = Ack { to: other, request: [3; 32], held: vec![false], progress, answer: None };
         let sent = Signed::sign(&Identity::from_seed(&[1; 32]), space, ack.clone()).into_envelope();
         assert_eq!(*Signed::<Ack>::verify(space, sent.clone()).unwrap(), ack);
         let body = codec::encode(&Ack { held: vec![true], ..ack }).into();

@@ -186,6 +186,21 @@ impl Reconciliation {
         }
     }
 
+    /// Starts a reconciliation of single items, which takes one request. The keys must ascend.
+    pub(crate) fn of_items(items: &Items, salt: u64, keys: impl Iterator<Item = ItemKey>) -> Self {
+        let ranges = keys.take(RANGES_MAX).map(|start| {
+            let end = u128::from_be_bytes(start.0).checked_add(1).map(|end| ItemKey(end.to_be_bytes()));
+            RangeFingerprint { start, end, fingerprint: sum(&items.terms(salt, start, end)) }
+        });
+        let nothing = Some((ItemKey::LOWEST, Some(ItemKey::LOWEST)));
+        Self { open: ranges.collect(), ..Self::within(items, salt, nothing, usize::MAX) }
+    }
+
+    /// Returns true if a limit may have hidden an offer.
+    pub(crate) fn has_dropped_offers(&self) -> bool {
+        self.offers.len() >= self.per_direction_max
+    }
+
     /// The salt of this reconciliation.
     pub fn salt(&self) -> u64 {
         self.salt

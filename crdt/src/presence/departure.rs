@@ -27,6 +27,10 @@ pub(crate) enum Departure {
 }
 
 impl Sighting {
+    pub(crate) fn is_ephemeral(&self) -> bool {
+        self.gone_after.is_some()
+    }
+
     pub(crate) fn has_left_for_good(&self) -> bool {
         self.has_left_with(DRAINED_PERIOD) || self.has_left_space()
     }
@@ -41,6 +45,10 @@ impl Sighting {
 }
 
 impl Presence {
+    pub(crate) fn is_ephemeral(&self) -> bool {
+        self.is_ephemeral
+    }
+
     pub(crate) fn is_gone(&self, member: AuthorKey) -> bool {
         !self.expected.contains(&member) && self.members.contains_key(&member)
     }

@@ -177,6 +177,7 @@ pub struct Sighting {
     pub(super) summary: Option<u32>,
     /// Number of changes that the member has written or sent to this node since it last reported its progress.
     pub(crate) delivered: u64,
+    pub(super) lag: super::lag::Lag,
     /// Time since which confirmation requests have gone unanswered.
     pub(super) unanswered_since: Option<Moment>,
     /// Set if a neighbour relayed the last heartbeat after comparing membership views. If that heartbeat also arrives
@@ -209,6 +210,7 @@ impl Sighting {
             greeted: None,
             summary: None,
             delivered: 0,
+            lag: Default::default(),
             unanswered_since: None,
             second_hand: false,
             former_neighbour: false,

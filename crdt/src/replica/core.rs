@@ -175,6 +175,7 @@ impl Core {
         self.spaces.reserve_indexes(self.purge.indexes());
         self.commit = meta.commit;
         self.arrival = meta.arrival;
+        self.anti_entropy.record_arrival(now.monotonic, meta.arrival);
         self.now = now.monotonic;
         self.documents.reload(store, self.spaces.values().map(|space| space.index), &meta, self.now)?;
         for space in self.spaces.values_mut() {
@@ -310,6 +311,7 @@ impl Core {
     /// Notifies the components of a failed commit, so that they back off and discard state that may be lost.
     pub(super) fn commit_failed(&mut self, now: Moment) {
         self.peers.commit_failed(now);
+        self.waits.commit_failed();
         self.anti_entropy.store_failed(now, &mut self.rng);
         self.request_ids.commit_failed(now);
     }

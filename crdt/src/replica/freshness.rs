@@ -57,6 +57,8 @@ pub(crate) struct Answer {
     pub(crate) is_partial: bool,
     /// The items in which the peer was ahead; `None` if they were not compared.
     pub(crate) wanted: Option<Vec<(ItemKey, u64)>>,
+    /// The age of the oldest change that the peer lacked; `None` if the session did not show it.
+    pub(crate) lag: Option<Duration>,
 }
 
 impl Answer {
@@ -128,6 +130,11 @@ impl Freshness {
 
     pub(crate) fn is_awaited(&self) -> bool {
         self.copy.state.wait_reason().is_some()
+    }
+
+    /// Returns true unless the fleet may have members that this node has not heard of.
+    pub(crate) fn expects_no_members(&self, charter: &Charter, own: AuthorKey) -> bool {
+        self.is_current() || (!self.is_awaited() && !self.seeds.has_other) || is_closed(charter, own)
     }
 
     pub(crate) fn needs_answers(&self) -> bool {
@@ -277,6 +284,15 @@ impl Space {
         self.freshness.guard.checks().for_each(|check| check.on_answer(peer, answer, &ahead));
         if answer.wanted.is_some() {
             self.review_kept_out(step, peer, answer.began, &ahead);
+        }
+        if let Some(figure) = answer.lag {
+            self.presence.update_lag(peer, |lag| {
+                lag.measure(step.now.monotonic, figure);
+                match unfetched.is_empty() {
+                    true => lag.on_fetched(step.now.monotonic, answer.began),
+                    false => lag.on_unconfirmed(answer.began),
+                }
+            });
         }
         let Some(theirs) = answer.theirs else { return };
         // A member has accepted this node after all.

@@ -7,6 +7,7 @@
 
 pub(super) mod compare;
 pub(super) mod confirm;
+mod lag;
 pub(super) mod notices;
 pub(super) mod requests;
 pub(super) mod responses;

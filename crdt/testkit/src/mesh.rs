@@ -61,6 +61,8 @@ pub struct Mesh {
     pub gossip_loss: usize,
     /// Bandwidth for each response separately, in bytes per second. `None` is unlimited.
     pub line: Option<u64>,
+    /// Further one-way delay of every message, in microseconds.
+    pub distance: u64,
     trace: Sha256,
     /// Gossip awaiting a verdict, by node and token: topic, payload and sender.
     held: BTreeMap<(usize, u64), (Topic, Vec<u8>, usize)>,
@@ -89,6 +91,7 @@ impl Mesh {
             tickets: 0,
             gossip_loss: 0,
             line: None,
+            distance: 0,
             trace: Sha256::new(),
             held: BTreeMap::new(),
         }
@@ -110,7 +113,7 @@ impl Mesh {
         let input = input.into();
         // Connection events arrive in order, and before any message on the connection.
         let ordered = matches!(input, Event::Input(Input::PeerUp { .. } | Input::PeerDown { .. }));
-        let delay = if ordered { LATENCY } else { LATENCY + 1 + self.draws.next() % LATENCY };
+        let delay = if ordered { LATENCY } else { self.distance + LATENCY + 1 + self.draws.next() % LATENCY };
         self.sequence += 1;
         self.flights.insert((self.now + wait + delay, self.sequence), Flight { to, input });
     }

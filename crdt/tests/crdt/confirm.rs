@@ -147,22 +147,22 @@ fn waits_are_bounded_and_end_when_nobody_waits_for_them() {
 #[test]
 fn what_is_written_while_a_member_confirms_all_is_to_be_confirmed_before_this_node_leaves() {
     const LEAVING: u64 = FIRST_TICKET;
-    let mut mesh = Mesh::new(2, 5);
-    let space = mesh.shared_space();
-    mesh.put(0, space, "early", "{}");
-    let asked = replaced(&mut mesh, vec![Response::Confirmed(vec![true]); 2]);
-    let leave = LocalRequest::LeaveSpace { space, confirm: Some(Duration::from_secs(5)) };
-    begin(&mut mesh, 0, vec![leave]);
-    // The confirmation is in flight and arrives in the same step as this write.
-    let written = Input::Local { ticket: RequestTicket(LEAVING + 1), request: write(space, "late") };
-    mesh.send_now(0, written);
-    mesh.run(Duration::from_millis(3));
-    assert!(mesh.nodes[0].replies.contains_key(&(LEAVING + 1)));
-    assert!(!mesh.nodes[0].replies.contains_key(&LEAVING), "nobody holds the second document");
-    assert_eq!(asked.get(), 1);
-    let left = finish(&mut mesh, 0, &[LEAVING]);
-    assert!(matches!(left[..], [Ok(Reply::Left(_))]), "{left:?}");
-    assert_eq!(asked.get(), 2);
+    // The write joins each of the node's steps in turn, and last the one that gets the confirmation.
+    for steps in 0.. {
+        let mut mesh = Mesh::new(2, 5);
+        let space = mesh.shared_space();
+        mesh.put(0, space, "early", "{}");
+        mesh.gossip_loss = 100;
+        begin(&mut mesh, 0, vec![LocalRequest::LeaveSpace { space, confirm: Some(Duration::from_secs(5)) }]);
+        (0..steps).for_each(|_| mesh.run_to_next_step());
+        if mesh.nodes[0].replies.contains_key(&LEAVING) {
+            return assert!(steps >= 4, "two round trips");
+        }
+        mesh.send_now(0, Input::Local { ticket: RequestTicket(LEAVING + 1), request: write(space, "late") });
+        let replies = finish(&mut mesh, 0, &[LEAVING, LEAVING + 1]);
+        assert!(matches!(replies[..], [Ok(Reply::Left(_)), Ok(Reply::Written(_))]), "{replies:?}");
+        assert!(mesh.document(1, space, "late").is_some(), "after {steps} steps");
+    }
 }
 
 #[test]

@@ -127,14 +127,35 @@ fn a_drain_uses_a_connection_that_has_only_just_opened() {
 }
 
 #[test]
-fn hosts_that_stop_together_neither_confirm_nor_await_each_other() {
+fn hosts_that_stop_together_do_not_confirm_each_other_and_wait_for_a_member_that_stays() {
+    for returns in [false, true] {
+        let mut fleet = Fleet::new();
+        fleet.mesh.connect(1, 2);
+        fleet.mesh.partition(&[0], &[1, 2]);
+        fleet.mesh.put(1, fleet.space, "last", "{}");
+        fleet.mesh.run(SETTLE);
+        let tickets =
+            [1, 2].map(|node| (node, fleet.mesh.start_command(node, fleet.space, Command::Drain(SETTLE))));
+        fleet.mesh.run(SETTLE / 2);
+        assert_eq!(fleet.counted_by(2), [0, 1, 2]);
+        if returns {
+            fleet.mesh.heal();
+        }
+        fleet.mesh.run(SETTLE);
+        assert_eq!(
+            tickets.map(|(node, ticket)| fleet.mesh.nodes[node].replies[&ticket].is_ok()),
+            [returns; 2]
+        );
+        assert_eq!(fleet.mesh.document(0, fleet.space, "last").is_some(), returns);
+    }
+}
+
+#[test]
+fn a_host_that_is_cut_off_with_nothing_to_deliver_stops_at_once() {
     let mut fleet = Fleet::new();
-    fleet.mesh.connect(1, 2);
-    fleet.mesh.partition(&[0], &[1, 2]);
-    fleet.mesh.put(1, fleet.space, "last", "{}");
+    fleet.mesh.partition(&[1], &[0, 2]);
     fleet.mesh.run(SETTLE);
-    assert_eq!(fleet.drain([1, 2]), [false; 2]);
-    assert_eq!(fleet.counted_by(2), [0, 1, 2]);
+    assert_eq!(fleet.drain([1]), [false]);
 }
 
 #[test]

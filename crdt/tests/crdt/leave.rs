@@ -6,7 +6,9 @@ use starling_crdt::backup::BackupWriter;
 use starling_crdt::charter::Role;
 use starling_crdt::document::{Edit, Json};
 use starling_crdt::presence::{Reason, State};
-use starling_crdt::replica::{Input, LocalRequest, Refusal, Reply, RequestTicket, finish_leaving};
+use starling_crdt::replica::{
+    Input, LocalRequest, Refusal, RefusalCause, Reply, RequestTicket, finish_leaving,
+};
 use starling_crdt::store::{KeyRange, MemoryStore, Store, StoreRead, Table, WriteBatch};
 use starling_crdt::time::WallTime;
 use starling_testkit::mesh::Mesh;
@@ -110,6 +112,7 @@ fn a_space_in_which_everybody_writes_is_left_and_nothing_of_it_is_lost() {
             let value = Json::parse("{}").unwrap();
             match mesh.write(0, space, &name, Edit::Put { value, base: None }) {
                 Ok(_) => written.push(name),
+                Err(refusal) if refusal.specific_cause() == Some(RefusalCause::Leaving) => {}
                 refused => assert!(matches!(refused, Err(Refusal::UnknownSpace(_))), "{refused:?}"),
             }
             mesh.run(Duration::from_millis(10));

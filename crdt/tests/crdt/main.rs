@@ -1,6 +1,7 @@
 //! Integration tests of the core.
 
 mod bootstrap;
+mod busy;
 mod changed;
 mod charter_golden;
 mod charters;

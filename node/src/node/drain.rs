@@ -1,5 +1,7 @@
 //! Drains a stopping node: waits until a member that stays confirms its writes, because its disk may not outlive it.
 
+use std::time::Duration;
+
 use futures::{StreamExt as _, stream};
 use starling_crdt::limits::WAITERS_MAX;
 use starling_crdt::replica::Command;
@@ -8,6 +10,9 @@ use tokio::time::{Instant, sleep_until};
 use crate::driver::handle::NodeHandle;
 use crate::process::shutdown::Shutdown;
 use crate::service::read::space_names;
+
+/// Time that the replica gets to reply even after the deadline. It knows which spaces need no confirmation.
+const REPLY_TIME: Duration = Duration::from_millis(250);
 
 /// Waits until each space is confirmed, the deadline passes or a second signal arrives. Logs the spaces that remain.
 pub(crate) async fn drain(node: &NodeHandle, deadline: Instant, shutdown: &mut Shutdown) {
@@ -26,7 +31,7 @@ pub(crate) async fn drain(node: &NodeHandle, deadline: Instant, shutdown: &mut S
     };
     tokio::select! {
         () = all => {}
-        () = sleep_until(deadline) => {}
+        () = sleep_until(deadline.max(Instant::now() + REPLY_TIME)) => {}
         () = shutdown.repeated() => {}
     }
     for space in remaining.keys() {

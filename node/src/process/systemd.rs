@@ -1,4 +1,4 @@
-//! Notifications to systemd: readiness, startup status and the watchdog, as in sd_notify(3).
+//! Notifications to systemd: readiness, startup status, stop time and the watchdog, as in sd_notify(3).
 //!
 //! Nothing is sent unless `NOTIFY_SOCKET` is set. systemd arms the watchdog only between `READY=1` and the stop, so a
 //! long start or stop needs no keep-alives.
@@ -17,6 +17,9 @@ const TARGET: &str = "starling_node::systemd";
 /// Startup time that a waiting node requests from systemd. It equals the shipped unit's timeout.
 const START_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
+/// Time that a node requests for the rest of its stop, after the drain.
+const STOP_TIME: Duration = Duration::from_secs(10);
+
 /// Longest wait for room in systemd's socket. After it the notification is dropped and logged.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -31,6 +34,11 @@ pub fn notify_started() {
 /// Shows in `systemctl status` why the node has not started yet, and restarts systemd's startup timeout.
 pub(crate) fn notify_waiting(status: &str) {
     notify(&format!("STATUS={status}\nEXTEND_TIMEOUT_USEC={}\n", START_TIMEOUT.as_micros()));
+}
+
+/// Asks systemd for enough time to stop after a drain of this length.
+pub(crate) fn notify_draining(timeout: Duration) {
+    notify(&format!("EXTEND_TIMEOUT_USEC={}\n", (timeout + STOP_TIME).as_micros()));
 }
 
 /// Removes the status that [`notify_waiting`] set.

@@ -109,6 +109,9 @@ impl From<Refusal> for ServiceError {
         let cause = refusal.specific_cause();
         if let Some(problem) = cause.and_then(undelivered) {
             return problem.into();
+        } else if cause == Some(RefusalCause::Leaving) {
+            let problem = Problem::new(Code::Busy, "this node is leaving the space, so nothing was written");
+            return problem.with_hint("write on another member").into();
         }
         let problem = match refusal {
             Refusal::UnknownSpace(_) => {

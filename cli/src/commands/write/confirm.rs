@@ -79,7 +79,11 @@ pub(super) async fn await_named(
     let confirmed = counted.get_or_insert_with(|| FullWaited::default().into_confirmed(Nodes::AtLeast(1)));
     let deadline = Instant::now() + args.time_max();
     let mut holders = 1;
-    let mut request_time = REQUEST_TIME_MIN;
+    // A whole space takes several round trips, which each request starts anew.
+    let mut request_time = match doc {
+        Some(_) => REQUEST_TIME_MIN,
+        None => (args.time_max() / 2).clamp(REQUEST_TIME_MIN, REQUEST_TIME_MAX),
+    };
     let mut waited = None::<Waited>;
     loop {
         let is_unmet =
@@ -110,7 +114,10 @@ pub(super) async fn await_named(
             return judge(confirmed);
         }
         holders = answer.holders.len().max(1) as u32;
-        if !answer.satisfied {
+        if answer.satisfied && doc.is_none() {
+            // Half of the rest at once keeps the number of requests low.
+            holders += answer.missing.len().saturating_sub(1) as u32 / 2;
+        } else if !answer.satisfied {
             request_time = (2 * request_time).min(REQUEST_TIME_MAX);
         }
         // The first holder is this node.

@@ -17,6 +17,7 @@ use crate::replica::retention::readmit_overdue;
 use crate::replica::state::step::Step;
 use crate::replica::sync::compare::CompareRequest;
 use crate::replica::sync::sessions::InFlight;
+use crate::replica::sync::waits::Surroundings;
 use crate::store::StoreError;
 
 impl Core {
@@ -193,7 +194,12 @@ impl Core {
         request: WaitRequest,
     ) {
         let started = self.spaces.require(space).and_then(|space| {
-            self.waits.start(step, space, &mut self.documents, self.identity.key(), ticket, request)
+            let node = Surroundings {
+                own: self.identity.key(),
+                peers: self.anti_entropy.peers(),
+                policy: self.peers.policy(),
+            };
+            self.waits.start(step, space, &mut self.documents, node, ticket, request)
         });
         step.reply_if_refused(ticket, started);
     }
@@ -212,7 +218,9 @@ impl Core {
                 return Ok(None);
             }
             Command::Drain(timeout) => {
-                self.waits.start_draining(self.now, ticket, self.spaces.require(space)?, timeout)?;
+                if self.waits.start_draining(self.now, ticket, self.spaces.require(space)?, timeout)? {
+                    self.peers.reset_backoff(self.now);
+                }
                 self.membership().begin_drain(step, space);
                 return Ok(None);
             }
@@ -266,7 +274,9 @@ impl Core {
                 return Ok(None);
             }
             Command::AssumeSynced => self.spaces.require_mut(space)?.freshness.declare_current(),
-            Command::Recovery => step.actions.push(Action::Recovery(space, self.reporter().recovery(space)?)),
+            Command::Recovery => {
+                step.actions.push(Action::Recovery(space, self.reporter().recovery(self.now, space)?))
+            }
             Command::Charter(selection) => step
                 .actions
                 .push(Action::Charter(ticket, self.reporter().select(self.now, space, selection)?)),
@@ -322,6 +332,7 @@ impl Core {
         let now = step.now.monotonic;
         self.peers.on_peer_down(now, &mut self.rng, peer);
         self.server.on_peer_down(peer);
+        self.waits.on_peer_down(peer);
         self.entries.on_peer_down(peer);
         self.spaces.values_mut().for_each(|space| space.retention.on_peer_down(peer));
         self.notices.close(peer);

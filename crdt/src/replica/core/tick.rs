@@ -135,9 +135,8 @@ impl Core {
         presence
             .chain(self.spaces.next_timer())
             .chain(self.peers.wakeup(&self.spaces))
-            .chain(self.waits.next_liveness_request())
             .chain(self.anti_entropy.wakeup(&self.spaces).filter(|_| !self.spaces.is_empty()))
-            .chain(self.waits.wakeup(self.anti_entropy.peers()))
+            .chain(self.waits.wakeup(self.now, &self.spaces, self.anti_entropy.peers()))
             .chain(self.spaces.awake().filter_map(|space| space.views.next_wakeup()))
             .chain(self.spaces.awake().any(|space| space.routes.has_unanswered()).then_some(self.now))
             .chain(self.comparisons.wakeup())

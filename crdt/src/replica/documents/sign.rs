@@ -193,6 +193,10 @@ impl Core {
     ) -> Option<(u64, u64)> {
         let space = self.spaces.get_mut(&space)?;
         self.arrival += 1;
+        self.anti_entropy.record_arrival(step.now.monotonic, self.arrival);
+        if delta.author() == self.identity.key() {
+            self.waits.on_own_write(space.id);
+        }
         self.compaction.note_delta_stored(step.now.monotonic);
         let sent = delta.delta();
         let document = &sent.document;

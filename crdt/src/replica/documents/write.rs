@@ -92,6 +92,9 @@ impl Core {
         annotation: &Annotation,
     ) -> Result<WriteOutcome, WriteError> {
         self.check_write_permission(write.space, &write.document)?;
+        if self.waits.refuses_writes(write.space) {
+            return Err(Refusal::from(RefusalCause::Leaving).into());
+        }
         let request = RequestId::of(write, annotation, self.space(write.space)?.index)?;
         if let Some(id) = &request
             && let Some(first_reply) = self.request_ids.lookup(step, id)?

@@ -11,6 +11,7 @@ pub const WRITE_AFTER_REMOVAL: &str = "write: its membership in this space was r
 /// The reason that a member sends a revoked key which tries to join. The released protocol has no code for it.
 pub(crate) const JOIN_OF_REVOKED_KEY: &str =
     "this key was revoked; only an admin's `starling grant` readmits it";
+const WRITE_WHILE_LEAVING: &str = "write while it is leaving the space";
 const TOO_MANY_SPACES: &str = "spaces";
 const OVERDUE_HELD: &str = "deliver overdue edits that are held for a decision";
 const OVERDUE_PENDING: &str = "deliver overdue edits that are not written again yet";
@@ -37,12 +38,15 @@ pub enum RefusalCause {
     OverdueBesideOlderMember,
     /// The write to confirm became overdue, and was discarded or erased.
     OverdueGivenUp,
+    /// This node is handing over its last writes before it leaves the space.
+    Leaving,
 }
 
 impl From<RefusalCause> for Refusal {
     fn from(cause: RefusalCause) -> Self {
         match cause {
             RefusalCause::Revoked => Self::NotAllowed { action: WRITE_AFTER_REMOVAL },
+            RefusalCause::Leaving => Self::NotAllowed { action: WRITE_WHILE_LEAVING },
             RefusalCause::TooManyEntries => Self::TooMany { what: TOO_MANY_NAMES },
             RefusalCause::TooManyEntryPuts => Self::TooMany { what: TOO_MANY_PUTS },
             RefusalCause::TooManySpaces => Self::TooMany { what: TOO_MANY_SPACES },
@@ -66,6 +70,7 @@ impl Refusal {
             Self::NotAllowed { action: OVERDUE_PENDING } => Some(RefusalCause::OverduePending),
             Self::NotAllowed { action: OVERDUE_BESIDE_OLDER } => Some(RefusalCause::OverdueBesideOlderMember),
             Self::NotAllowed { action: OVERDUE_GIVEN_UP } => Some(RefusalCause::OverdueGivenUp),
+            Self::NotAllowed { action: WRITE_WHILE_LEAVING } => Some(RefusalCause::Leaving),
             _ => None,
         }
     }
@@ -93,6 +98,7 @@ mod tests {
             RefusalCause::OverduePending,
             RefusalCause::OverdueBesideOlderMember,
             RefusalCause::OverdueGivenUp,
+            RefusalCause::Leaving,
         ] {
             assert_eq!(Refusal::from(cause).specific_cause(), Some(cause));
         }

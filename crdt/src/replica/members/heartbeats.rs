@@ -186,6 +186,9 @@ impl Membership<'_> {
         let heartbeat = beacon.clone();
         let changes = space.presence.on_beacon(now, self.rng, beacon);
         space.presence.on_clock(author, heartbeat.time, step.now.wall);
+        if !statements_differ && theirs == space.items.fingerprint() {
+            space.presence.update_lag(author, |lag| lag.on_equal(now));
+        }
         self.member_changes(step, space_id, changes);
         let source = AddressSource::Beacon;
         self.peers.on_discovered(now, self.rng, author, &heartbeat.facts.addresses, source);

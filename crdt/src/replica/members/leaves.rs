@@ -140,9 +140,17 @@ impl Membership<'_> {
     pub(super) fn adopt_view(&mut self, step: &mut Step<'_>, space: SpaceId, hub: AuthorKey, view: &View) {
         let Some(held) = self.spaces.get_mut(&space) else { return };
         let changes = held.presence.adopt_liveness(step.now.monotonic, hub, view);
-        if let Some(view) = held.presence.request_newer(view).filter(|_| !view.is_reply()) {
-            self.notices.push(hub, Notice::View { space, view });
+        if !view.is_reply() {
+            self.request_heartbeats(space, hub, view);
         }
         self.member_changes(step, space, changes);
+    }
+
+    /// On a leaf, asks a hub for the heartbeats that are newer in its view.
+    pub(crate) fn request_heartbeats(&mut self, space: SpaceId, hub: AuthorKey, view: &View) {
+        let held = self.spaces.get(&space).filter(|_| self.peers.policy().is_leaf());
+        if let Some(view) = held.and_then(|held| held.presence.request_newer(view)) {
+            self.notices.push(hub, Notice::View { space, view });
+        }
     }
 }

@@ -100,6 +100,12 @@ impl Retention {
         theirs.offered.iter().all(|id| processed.contains(id))
     }
 
+    /// Returns true if both nodes have installed the same baseline, and have no other to process.
+    pub(crate) fn shares_baseline_with(&self, peer: AuthorKey) -> bool {
+        let theirs = self.links.get(&peer).and_then(|link| link.summary.as_ref()?.offered.first());
+        self.agrees_with(peer) && theirs == self.summary().offered.first()
+    }
+
     /// Returns true if a peer offers a baseline that this node has not looked at.
     pub(crate) fn is_offered_another(&self) -> bool {
         let own = self.summary();

@@ -100,6 +100,11 @@ impl<'s> Step<'s> {
         }
     }
 
+    /// Returns true if a space has local changes that are not among its items yet.
+    pub(crate) fn has_unsigned(&self, space: SpaceId) -> bool {
+        self.unsigned.keys().any(|(id, _)| *id == space)
+    }
+
     pub(crate) fn reply(&mut self, ticket: RequestTicket, reply: Result<Reply, Refusal>) {
         self.effects.push(Effect::Reply { ticket, reply });
     }

@@ -60,6 +60,10 @@ pub struct Recovery {
     pub left_space: BTreeSet<AuthorKey>,
     /// How full the membership log is, in percent of the nearest of its limits.
     pub log_used_percent: usize,
+    /// The age of the oldest change that each live member lacked at the last sync or wait, if that showed it.
+    pub lags: std::collections::BTreeMap<AuthorKey, std::time::Duration>,
+    /// The members that recently differed from this node by no more than writes in flight.
+    pub keeping_up: BTreeSet<AuthorKey>,
 }
 
 /// Hidden work or a reversed decision.

@@ -92,7 +92,7 @@ impl Reporter<'_> {
         Some(format!("revoked {how} (statement {:.12})", removal.id()))
     }
 
-    pub(crate) fn recovery(&self, id: SpaceId) -> Result<Recovery, Refusal> {
+    pub(crate) fn recovery(&self, now: Moment, id: SpaceId) -> Result<Recovery, Refusal> {
         let space = self.spaces.require(id)?;
         let mut incidents = space.review.findings.incidents();
         incidents.extend(space.charter.struck().map(|(statement, struck)| Incident {
@@ -105,7 +105,10 @@ impl Reporter<'_> {
             incidents.retain(|incident| !dismissed.contains(&incident.id));
         }
         let seeds = self.peers.seeds(self.own);
+        let lags = || space.presence.lags(now).filter(|(member, ..)| !self.cannot_sync(*member));
         Ok(Recovery {
+            lags: lags().map(|(member, lag, _)| (member, lag)).collect(),
+            keeping_up: lags().filter_map(|(member, _, keeps_up)| keeps_up.then_some(member)).collect(),
             incidents,
             withholds: space.freshness.withholds(),
             is_own_seed: seeds.has_own,

@@ -8,9 +8,9 @@
 pub(crate) mod routes;
 
 use super::server::{busy, not_admitted};
-use super::waits::Departure;
+use super::waits::{Departure, Surroundings};
 use crate::budget::{OverBudget, Usage};
-use crate::exchange::confirm::{Ack, ConfirmRequest, Signed};
+use crate::exchange::confirm::{Ack, Answer, ConfirmRequest, Signed};
 use crate::exchange::{DocumentHeads, Response};
 use crate::history::Source;
 use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
@@ -49,6 +49,16 @@ impl Core {
     /// Acknowledges the requests received in the previous step. Called before any input is handled, so that an
     /// acknowledgement describes committed state whichever step sends it.
     pub(crate) fn acknowledge_requests(&mut self, step: &mut Step<'_>) {
+        for (id, to, request) in self.waits.questions().take_confirmed() {
+            let may_confirm = !self.commit_uncertain && self.waits.is_staying(id);
+            let Some(space) = self.spaces.get(&id).filter(|_| may_confirm) else { continue };
+            let answer =
+                Answer { is_included: true, statements: space.charter.fingerprint(), neighbours: Vec::new() };
+            self.send_ack(
+                id,
+                Ack { to, request, held: vec![false], progress: space.progress(), answer: Some(answer) },
+            );
+        }
         let asked = self.spaces.awake().filter(|space| space.routes.has_unanswered());
         for id in Vec::from_iter(asked.map(|space| space.id)) {
             let Some(space) = self.spaces.get_mut(&id) else { continue };
@@ -73,12 +83,23 @@ impl Core {
         let Some(space) = self.spaces.get(&id) else { return Ok(()) };
         let Some(via) = space.routes.next_hop(to) else { return Ok(()) };
         let progress = space.progress();
-        if held.contains(&false) {
-            self.sessions().sync_soon(step.now.monotonic, via);
+        let now = step.now.monotonic;
+        let is_staying = self.waits.is_staying(id);
+        let answer = is_staying
+            .then(|| self.waits.questions().answer(now, space, self.anti_entropy.peers(), request))
+            .flatten();
+        // Unequal items are normal while members write. A question's check starts a sync if it needs one.
+        if held.iter().skip(usize::from(answer.is_some())).any(|holds| !holds) {
+            self.sessions().sync_soon(now, via);
         }
-        let ack = Signed::sign(&self.identity, id, Ack { to, request: request.digest(), held, progress });
-        self.notices.push_ack(via, id, ack.into_envelope(), 0);
+        self.send_ack(id, Ack { to, request: request.digest(), held, progress, answer });
         Ok(())
+    }
+
+    fn send_ack(&mut self, id: SpaceId, ack: Ack) {
+        if let Some(via) = self.spaces.get(&id).and_then(|space| space.routes.next_hop(ack.to)) {
+            self.notices.push_ack(via, id, Signed::sign(&self.identity, id, ack).into_envelope(), 0);
+        }
     }
 
     pub(crate) fn receive_acks(&mut self, now: Moment, id: SpaceId, acks: Vec<(Signed<Ack>, u8)>) {
@@ -97,8 +118,9 @@ impl Core {
         }
     }
 
-    /// Gossips the confirmation request that is due, if any.
+    /// Fixes the targets of new waits, and gossips the confirmation request that is due, if any.
     pub(crate) fn poll_members(&mut self, step: &mut Step<'_>) {
+        self.waits.set_targets(step, &self.spaces, &mut self.rng, self.arrival);
         if let Some((space, overdue)) =
             self.waits.poll_members(step, &self.identity, &self.spaces, self.anti_entropy.peers())
         {
@@ -114,13 +136,19 @@ impl Core {
             }
         }
         self.waits.follow_overdue(step, &self.spaces, &mut self.documents);
-        let mut from = 0;
-        while let Some(Departure { ticket, space, holders, resume_at }) =
-            self.waits.finish(step, &mut self.spaces, self.peers.policy(), from)
-        {
+        self.waits.set_targets(step, &self.spaces, &mut self.rng, self.arrival);
+        loop {
+            let node = Surroundings {
+                own: self.identity.key(),
+                peers: self.anti_entropy.peers(),
+                policy: self.peers.policy(),
+            };
+            let Some(Departure { ticket, space, holders }) = self.waits.finish(step, &mut self.spaces, node)
+            else {
+                break;
+            };
             let left = self.leave_space(step, space);
             step.reply(ticket, left.map(|()| Reply::Left(holders)));
-            from = resume_at;
         }
         let SyncParts { waits, mut sessions, .. } = self.sync_parts();
         waits.ask_neighbours(step, &mut sessions);
@@ -144,14 +172,11 @@ impl Core {
             return Ok(Response::Busy { retry_after_ms: UNCERTAIN_COMMIT_RETRY_MS });
         }
         let Some(space) = self.spaces.get(&id) else { return Ok(not_admitted()) };
-        // A node that has begun to stop confirms nothing.
-        if self.waits.is_draining() {
+        // The requester may delete its own copy after a confirmation.
+        if !self.waits.is_staying(id) {
             return Ok(Response::Confirmed(vec![false; 1 + documents.len().min(CONFIRMED_DOCUMENTS_MAX)]));
         }
-        // The requester may delete its copy once the whole space is confirmed, so a node that is leaving must not
-        // confirm it.
-        let is_staying = !self.waits.is_leaving(id);
-        let mut held = vec![items.is_none_or(|items| is_staying && items == space.items.fingerprint())];
+        let mut held = vec![items.is_none_or(|items| items == space.items.fingerprint())];
         for DocumentHeads { document, heads } in documents.iter().take(CONFIRMED_DOCUMENTS_MAX) {
             match self.holds(step, peer, id, document, heads)? {
                 Ok(holds) => held.push(holds && self.fits_base(step, id, document, heads)?),

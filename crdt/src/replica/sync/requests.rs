@@ -118,6 +118,9 @@ impl Core {
                 ScreenedNotice::View(space, view) => {
                     self.membership().receive_membership_view(step, space, peer, &view);
                     self.waits.on_liveness(space);
+                    if self.waits.awaits_heartbeats(space) {
+                        self.membership().request_heartbeats(space, peer, &view);
+                    }
                 }
                 ScreenedNotice::Roster(space, roster) => {
                     self.membership().receive_roster(space, peer, &roster)

@@ -13,6 +13,7 @@ use super::sessions::discovery::tagged;
 use super::sessions::listing::ListTask;
 use super::sessions::rounds::Round;
 use super::sessions::{Goal, Goals, InFlight, Pull, Task};
+use super::waits::Context;
 use crate::budget::Offence;
 use crate::charter::VerifiedStatement;
 use crate::exchange::retention::{RetentionAnswer, Screened};
@@ -43,17 +44,24 @@ impl Core {
             return Ok(());
         };
         let in_flight = match in_flight {
-            InFlight::Confirm(pending) => {
+            InFlight::Confirm(batch) => {
                 let now = step.now.monotonic;
-                if self.waits.on_response(
+                if self.waits.on_batch_response(
                     now,
                     &mut self.spaces,
                     &mut self.anti_entropy,
-                    key,
-                    &pending,
+                    &batch,
                     answer.ok(),
                 ) {
                     self.sessions().sync_soon(now, key);
+                }
+                return Ok(());
+            }
+            InFlight::Inclusion(space, request) => {
+                if let Some(space) = self.spaces.get_mut(&space) {
+                    let own = self.identity.key();
+                    let mut context = Context { step, own, space, anti_entropy: &mut self.anti_entropy };
+                    self.waits.on_check_response(&mut context, key, request, answer.ok());
                 }
                 return Ok(());
             }
@@ -202,8 +210,12 @@ impl Core {
     /// Handles a request that was never sent because its step failed to commit.
     pub(crate) fn on_request_unsent(&mut self, now: Moment, key: AuthorKey, id: u64) {
         match self.anti_entropy.take_in_flight(key, id) {
-            None => return,
-            Some(InFlight::Confirm(pending)) => return self.waits.schedule_retry(now, key, &pending),
+            // An inclusion check resends its request after a timeout.
+            None | Some(InFlight::Inclusion(..)) => return,
+            Some(InFlight::Confirm(batch)) => {
+                self.waits.on_batch_response(now, &mut self.spaces, &mut self.anti_entropy, &batch, None);
+                return;
+            }
             Some(InFlight::Notice) => return self.notices.finish_in_flight(key, false),
             Some(InFlight::Compare(pending)) => return self.comparisons.retry(now, pending),
             Some(InFlight::Fetch { space, goals, .. }) => self.sessions().release_items(key, space, &goals),

@@ -36,6 +36,7 @@ use self::listing::{ListTask, Listing};
 use self::peer::Peer;
 use self::rounds::Round;
 use self::stall::Fingerprints;
+use super::lag::ArrivalTimes;
 use crate::address::Address;
 use crate::backoff::Backoff;
 use crate::charter::Charter;
@@ -142,7 +143,8 @@ pub(crate) enum InFlight {
     Notice,
     Task(Task),
     Fetch { space: SpaceId, goals: Goals, rest: Goals, round: Option<Box<Round>>, at: Moment },
-    Confirm(super::waits::waiter::PendingRequest),
+    Confirm(super::waits::Batch),
+    Inclusion(SpaceId, u64),
     Compare(super::compare::PendingRequest),
 }
 
@@ -157,6 +159,7 @@ pub(crate) struct AntiEntropy {
     /// Backoff while commits fail.
     backoff: StoreBackoff,
     failures: SyncFailures,
+    arrivals: ArrivalTimes,
     is_leaf: bool,
     is_metered: bool,
     /// Sum of all spaces' charter and item fingerprints at the last step, to detect local changes.
@@ -201,6 +204,7 @@ impl AntiEntropy {
             backoff,
             completed,
             failures: _,
+            arrivals: _,
             is_leaf: _,
             is_metered: _,
             fetching: _,
@@ -233,6 +237,14 @@ impl AntiEntropy {
 
     pub(crate) fn peers(&self) -> &Connected {
         &self.peers
+    }
+
+    pub(crate) fn arrivals(&self) -> &ArrivalTimes {
+        &self.arrivals
+    }
+
+    pub(crate) fn record_arrival(&mut self, now: Moment, arrival: u64) {
+        self.arrivals.record(now, arrival);
     }
 
     pub(crate) fn connect(&mut self, now: Moment, key: AuthorKey, address: Address, inbound: bool) {

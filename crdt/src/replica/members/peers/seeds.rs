@@ -115,6 +115,10 @@ impl Peers {
         }
     }
 
+    pub(crate) fn reset_backoff(&mut self, now: Moment) {
+        self.connect.reset_backoff(now);
+    }
+
     /// Adds and stores a seed, which is dialled immediately and redialled indefinitely.
     pub(crate) fn add_peer(&mut self, step: &mut Step<'_>, address: Address) -> Result<Reply, Refusal> {
         let mut addresses = added(&step.transaction)?;

@@ -38,7 +38,7 @@ impl Routes {
         is_taken
     }
 
-    pub(super) fn next_hop(&self, to: AuthorKey) -> Option<AuthorKey> {
+    pub(crate) fn next_hop(&self, to: AuthorKey) -> Option<AuthorKey> {
         self.routes.get(&to).map(|route| route.via)
     }
 
@@ -72,6 +72,7 @@ mod tests {
                 documents: vec![],
                 items: None,
                 everyone: None,
+                question: None,
             };
             routes.learn(Moment(0), AuthorKey([via; 32]), &Signed::sign(&author, SpaceId([1; 32]), request))
         };

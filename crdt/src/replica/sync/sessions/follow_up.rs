@@ -58,10 +58,14 @@ impl Sessions<'_> {
         }
         let Reconciliation { wants, offers, forked, .. } = *reconciliation;
         let now = step.now.monotonic;
+        let held = self.context.spaces.get(&space).filter(|_| forked.is_empty());
+        let began = self.state.peers.get(&key).map_or(now, |peer| peer.session_started_at);
+        let lag = held.map(|held| self.state.arrivals.lag(began, &step.transaction, held, &offers));
         let forked: Vec<_> =
             forked.into_iter().filter_map(|item| Some((item, self.unproven_fork(space, item)?))).collect();
         let has_quota = !self.is_quota_exhausted(space);
         if let Some(coverage) = self.state.coverage(key, space) {
+            coverage.lag = lag;
             coverage.is_partial |= !has_quota && !wants.is_empty();
             coverage.wanted.get_or_insert_default().extend(wants.clone());
         }

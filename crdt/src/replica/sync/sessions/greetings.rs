@@ -7,6 +7,7 @@
 //! *stalled* if the items differ but reconciling them yields nothing to fetch.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::discovery::Tagged;
 use super::listing::{ListTask, declared_size};
@@ -126,7 +127,10 @@ impl Sessions<'_> {
             let theirs =
                 Some(if is_partial { Claim::Waiting.into() } else { Claimed::of(greetings, greeting.tag) });
             let wanted = (space.items.fingerprint() == greeting.items).then(Vec::new);
-            peer.covered.insert(*id, Answer { theirs, began: peer.session_started_at, is_partial, wanted });
+            let is_equal = wanted.is_some() && space.charter.fingerprint() == greeting.statements;
+            let lag = is_equal.then_some(Duration::ZERO);
+            peer.covered
+                .insert(*id, Answer { theirs, began: peer.session_started_at, is_partial, wanted, lag });
         }
     }
 

@@ -2,12 +2,8 @@
 //!
 //! A *leaf* connects to hubs only and does not track which members are up, so it must ask a hub whom to wait for.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::Waits;
-use super::waiter::Waiter;
-use crate::id::SpaceId;
 use crate::replica::interface::input::Nodes;
 use crate::time::Moment;
 
@@ -17,35 +13,38 @@ const COUNT_DELAY: Duration = Duration::from_millis(500);
 /// answer keeps a member up.
 const REPEAT: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
 
-pub(super) fn plan(waiter: &mut Waiter) {
-    let delay = if matches!(waiter.nodes, Nodes::All) { Duration::ZERO } else { COUNT_DELAY };
-    waiter.liveness_at = Some(waiter.began + delay);
-    waiter.awaits_liveness = true;
+/// The requests of one wait.
+pub(super) struct Liveness {
+    began: Moment,
+    due: Moment,
+    requests: usize,
+    is_known: bool,
 }
 
-impl Waits {
-    pub(crate) fn set_leaf(&mut self) {
-        self.is_leaf = true;
+impl Liveness {
+    pub(super) fn new(began: Moment, nodes: Nodes) -> Self {
+        let delay = if matches!(nodes, Nodes::All) { Duration::ZERO } else { COUNT_DELAY };
+        Self { began, due: began + delay, requests: 0, is_known: false }
     }
 
-    pub(crate) fn next_liveness_request(&self) -> Option<Moment> {
-        self.waiters.iter().filter_map(|waiter| waiter.liveness_at).min()
+    pub(super) fn due(&self) -> Moment {
+        self.due
     }
 
-    /// Returns the spaces in which a request is due, each with the number of its wait's earlier requests.
-    pub(crate) fn take_liveness_requests(&mut self, now: Moment) -> BTreeMap<SpaceId, usize> {
-        let due = self.waiters.iter_mut().filter(|waiter| waiter.liveness_at.is_some_and(|at| at <= now));
-        due.map(|waiter| {
-            waiter.liveness_at = Some(now + now.since(waiter.began).clamp(REPEAT.0, REPEAT.1));
-            waiter.liveness_requests += 1;
-            (waiter.space, waiter.liveness_requests - 1)
+    /// If a request is due, returns the number of earlier ones.
+    pub(super) fn take_request(&mut self, now: Moment) -> Option<usize> {
+        (self.due <= now).then(|| {
+            self.due = now + now.since(self.began).clamp(REPEAT.0, REPEAT.1);
+            self.requests += 1;
+            self.requests - 1
         })
-        .collect()
     }
 
-    /// Records that the states of a space's members are current.
-    pub(crate) fn on_liveness(&mut self, space: SpaceId) {
-        let waiters = self.waiters.iter_mut().filter(|waiter| waiter.space == space);
-        waiters.for_each(|waiter| waiter.awaits_liveness = false);
+    pub(super) fn on_answer(&mut self) {
+        self.is_known = true;
+    }
+
+    pub(super) fn is_known(&self) -> bool {
+        self.is_known
     }
 }

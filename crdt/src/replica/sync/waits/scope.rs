@@ -7,9 +7,8 @@ use crate::id::ChangeHash;
 use crate::replica::interface::command::OwnWrites;
 use crate::replica::retention::{Fate, Overdue};
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 pub(super) enum Scope {
-    #[default]
     Everything,
     Own(OwnWrites),
     /// The caller's write is this overdue edit.

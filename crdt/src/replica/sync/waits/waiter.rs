@@ -1,196 +1,437 @@
-//! The state of one wait for write confirmation: which members have confirmed, and whether that is enough. It also maps
-//! the response to a batched request back to its waits.
+//! One wait for write confirmation: what must be confirmed, by how many members, and when the wait ends.
+//!
+//! Its [`Evidence`] belongs to one state of this node. If an overdue edit, a fork or a late write changes what must be
+//! confirmed, the evidence is dropped and the next step starts anew.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::difference::Direction;
+use super::evidence::{Evidence, is_present};
+use super::inclusion::Target;
+use super::liveness::Liveness;
 use super::scope::Scope;
 use crate::connect::ConnectPolicy;
 use crate::exchange::DocumentHeads;
-use crate::id::{AuthorKey, DocumentName, SpaceId};
-use crate::presence::{State, VerifiedBeacon};
+use crate::history::Source;
+use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
+use crate::presence::{Sighting, State};
+use crate::replica::documents::cache::Documents;
+use crate::replica::interface::cause::RefusalCause;
+use crate::replica::interface::command::{OwnWrites, WaitRequest};
+use crate::replica::interface::effect::{Refusal, Reply, Waited};
 use crate::replica::interface::input::{Nodes, RequestTicket};
+use crate::replica::retention::{Fate, OverdueEvents};
 use crate::replica::state::space::Space;
+use crate::replica::state::step::Step;
+use crate::replica::status::report::progress_of;
+use crate::replica::sync::sessions::Connected;
+use crate::store::StoreError;
 use crate::time::Moment;
 
-/// A local request that is waiting for confirmation from other nodes. Its `holders` are the members that have
-/// confirmed.
+/// Time for which a [`Drain::Idle`] waits for a first response.
+const IDLE_DRAIN_TIME: Duration = Duration::from_millis(750);
+
+/// A local request that is waiting for confirmation from other nodes.
 pub(super) struct Waiter {
-    pub(super) ticket: RequestTicket,
-    pub(super) space: SpaceId,
+    ticket: RequestTicket,
+    space: SpaceId,
     /// The document and heads to confirm, or `None` for the whole space.
-    pub(super) document: Option<DocumentHeads>,
-    pub(super) scope: Scope,
-    /// The last time at which an overdue edit changed what must be confirmed. Requests up to then do not count.
-    restarted_at: Option<Moment>,
-    pub(super) nodes: Nodes,
-    pub(super) on_confirmed: OnConfirmed,
-    pub(super) began: Moment,
-    pub(super) until: Moment,
-    pub(super) holders: BTreeSet<AuthorKey>,
-    /// This node's item fingerprint in the last request that was confirmed.
-    pub(super) confirmed: Option<u64>,
-    /// Alive or suspect members that have not confirmed yet.
-    pub(super) missing: BTreeSet<AuthorKey>,
-    /// Earliest time for the next request to each peer already asked.
-    pub(super) retry_at: BTreeMap<AuthorKey, Moment>,
-    /// Time of the next gossiped request. `None` before the first.
-    pub(super) poll_at: Option<Moment>,
-    /// Members that have responded, whether or not they confirmed.
-    pub(super) acknowledged: BTreeSet<AuthorKey>,
-    /// On a leaf, the time of the next request for the members' liveness.
-    pub(super) liveness_at: Option<Moment>,
-    /// The number of such requests so far.
-    pub(super) liveness_requests: usize,
-    /// Set until the first of them is answered.
-    pub(super) awaits_liveness: bool,
+    document: Option<DocumentHeads>,
+    scope: Scope,
+    nodes: Nodes,
+    purpose: Purpose,
+    until: Moment,
+    evidence: Option<Evidence>,
+    /// True if this node has written since the evidence began.
+    has_written: bool,
+    /// Present on a leaf.
+    liveness: Option<Liveness>,
 }
 
-/// The action to take once enough nodes have confirmed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum OnConfirmed {
-    /// Reply to the client.
+enum Purpose {
     Reply,
-    /// Leave the space. The confirmation must match this node's items at that moment.
-    Leave,
-    /// Let the node stop. It writes no more, so any confirmation since the start covers its changes.
-    Stop,
+    /// Leaves the space. Writes continue until a member has confirmed once. If there were any, further ones are refused
+    /// while it confirms those.
+    Leave {
+        refuses_writes: bool,
+    },
+    Stop(Drain),
+}
+
+/// The condition on which a drain ends before its timeout without a confirmation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Drain {
+    /// No member responds by this time. All have reported the same data, so waiting can deliver nothing.
+    Idle(Moment),
+    /// No connection leads to a member that stays. The disk keeps the writes.
+    WhileConnected,
+    /// None, because the writes would be lost with the disk.
+    UntilTimeout,
+}
+
+pub(super) enum Outcome {
+    Reply(Result<Reply, Refusal>),
+    /// These members have everything, so the caller may delete the space.
+    Leave(Vec<AuthorKey>),
+}
+
+/// This node and its connections.
+#[derive(Clone, Copy)]
+pub(crate) struct Surroundings<'a> {
+    pub(crate) own: AuthorKey,
+    pub(crate) peers: &'a Connected,
+    pub(crate) policy: &'a ConnectPolicy,
 }
 
 impl Waiter {
-    pub(super) fn new(
-        now: Moment,
-        ticket: RequestTicket,
-        space: SpaceId,
-        nodes: Nodes,
-        timeout: Duration,
-    ) -> Self {
+    fn new(ticket: RequestTicket, space: SpaceId, purpose: Purpose, until: Moment) -> Self {
         Self {
             ticket,
             space,
             document: None,
-            scope: Scope::default(),
-            restarted_at: None,
-            nodes,
-            on_confirmed: OnConfirmed::Reply,
-            began: now,
-            until: now + timeout,
-            holders: BTreeSet::new(),
-            confirmed: None,
-            missing: BTreeSet::new(),
-            retry_at: BTreeMap::new(),
-            poll_at: None,
-            acknowledged: BTreeSet::new(),
-            liveness_at: None,
-            liveness_requests: 0,
-            awaits_liveness: false,
+            scope: Scope::Everything,
+            nodes: Nodes::Count(1),
+            purpose,
+            until,
+            evidence: None,
+            has_written: false,
+            liveness: None,
         }
     }
 
-    pub(super) fn name(&self) -> Option<&DocumentName> {
+    /// A wait for a document's current heads or for the whole space.
+    pub(super) fn for_request(
+        step: &Step<'_>,
+        space: &Space,
+        documents: &mut Documents,
+        node: Surroundings<'_>,
+        ticket: RequestTicket,
+        WaitRequest { document, own_writes, nodes, timeout }: WaitRequest,
+    ) -> Result<Self, Refusal> {
+        let now = step.now.monotonic;
+        let mut waiter = Self {
+            nodes,
+            scope: own_writes.map_or(Scope::Everything, Scope::Own),
+            liveness: node.policy.is_leaf().then(|| Liveness::new(now, nodes)),
+            ..Self::new(ticket, space.id, Purpose::Reply, now + timeout)
+        };
+        let Some(document) = document else { return Ok(waiter) };
+        let heads = current_heads(step, space, documents, &document)?;
+        let history = documents.history(&(space.index, document.clone()));
+        // A repeated request ID returns the heads of an old write.
+        if let Some(change) = own_writes.and_then(|writes| writes.change)
+            && !heads.contains(&change)
+            && history.is_none_or(|history| !history.shows(&change))
+        {
+            if space.is_discarded(&step.transaction, node.own, &document, change)? {
+                return Err(RefusalCause::OverdueGivenUp.into());
+            } else if space.is_rewritten(&step.transaction, &document, change)? {
+                waiter.scope = Scope::Own(OwnWrites { since: step.commit, change: None });
+            }
+        }
+        if heads.is_empty() && space.overdue_edits(Some(&document)).next().is_none() {
+            return Err(Refusal::UnknownDocument(document));
+        }
+        for edit in space.overdue_edits(Some(&document)) {
+            waiter.scope.follow(edit, Fate::Saved, step.commit);
+        }
+        waiter.document = Some(DocumentHeads { document, heads });
+        Ok(waiter)
+    }
+
+    pub(super) fn for_leaving(ticket: RequestTicket, space: SpaceId, until: Moment) -> Self {
+        Self::new(ticket, space, Purpose::Leave { refuses_writes: false }, until)
+    }
+
+    pub(super) fn for_drain(now: Moment, ticket: RequestTicket, space: &Space, timeout: Duration) -> Self {
+        let has_overdue = space.overdue_edits(None).next().is_some();
+        let is_equal =
+            |seen: &Sighting| !has_overdue && progress_of(space, now, seen).is_some_and(|last| last.in_sync);
+        let members = || space.presence.members().map(|(_, seen)| seen);
+        let is_delivered =
+            members().any(|seen| !seen.is_ephemeral() && !seen.has_left_space() && is_equal(seen));
+        let drain = if space.presence.is_ephemeral() && !is_delivered {
+            Drain::UntilTimeout
+        } else if members().any(is_present) && members().filter(|seen| is_present(seen)).all(is_equal) {
+            Drain::Idle(now + IDLE_DRAIN_TIME)
+        } else {
+            Drain::WhileConnected
+        };
+        Self::new(ticket, space.id, Purpose::Stop(drain), now + timeout)
+    }
+
+    pub(super) fn ticket(&self) -> RequestTicket {
+        self.ticket
+    }
+
+    pub(super) fn space(&self) -> SpaceId {
+        self.space
+    }
+
+    pub(super) fn document(&self) -> Option<&DocumentHeads> {
+        self.document.as_ref()
+    }
+
+    fn name(&self) -> Option<&DocumentName> {
         self.document.as_ref().map(|document| &document.document)
     }
 
-    /// Forgets the confirmations so far, and those on their way.
-    pub(super) fn restart(&mut self, now: Moment) {
-        self.holders.clear();
-        self.restarted_at = Some(now);
+    pub(super) fn evidence(&self) -> Option<&Evidence> {
+        self.evidence.as_ref()
     }
 
-    /// Returns the earliest time for a request to `peer`, or `None` if its confirmation is not needed.
-    pub(super) fn due(&self, peer: AuthorKey) -> Option<Moment> {
-        self.missing.contains(&peer).then(|| self.retry_at.get(&peer).copied().unwrap_or(self.began))
+    pub(super) fn evidence_mut(&mut self) -> Option<&mut Evidence> {
+        self.evidence.as_mut()
     }
 
-    /// Updates `holders` and `missing` from member states and heartbeats. Returns the members that are away or have
-    /// left. `fingerprint` covers the whole space, and is `None` while it is about to change.
-    pub(super) fn update_holders(&mut self, space: &Space, fingerprint: Option<u64>) -> Vec<AuthorKey> {
-        if self.on_confirmed == OnConfirmed::Leave && (fingerprint.is_none() || self.confirmed != fingerprint)
-        {
-            // The items changed after they were confirmed.
-            self.holders.clear();
+    pub(super) fn is_leaving(&self) -> bool {
+        matches!(self.purpose, Purpose::Leave { .. })
+    }
+
+    pub(super) fn refuses_writes(&self) -> bool {
+        self.purpose == Purpose::Leave { refuses_writes: true }
+    }
+
+    pub(super) fn must_dial(&self) -> bool {
+        self.purpose == Purpose::Stop(Drain::UntilTimeout)
+    }
+
+    fn direction(&self) -> Option<Direction> {
+        match (&self.document, self.purpose, self.scope) {
+            (Some(_), ..) => None,
+            (None, Purpose::Reply, Scope::Everything) => Some(Direction::Both),
+            (None, ..) => Some(Direction::Deliver),
         }
-        if self.on_confirmed != OnConfirmed::Reply {
-            self.holders.retain(|holder| !space.presence.is_gone(*holder));
+    }
+
+    /// Returns true if the recovery from a fork is about to write edits again that the wait must cover.
+    fn awaits_recovery(&self, space: &Space) -> bool {
+        self.document.is_none() && space.forks.wakeup().is_some() && !space.freshness.is_awaited()
+    }
+
+    pub(super) fn needs_target(&self, space: &Space) -> bool {
+        self.evidence.is_none() && !self.awaits_recovery(space)
+    }
+
+    /// Starts to collect evidence. The target must include every write so far.
+    pub(super) fn begin(&mut self, id: u64, target: Target) {
+        self.evidence = Some(Evidence::new(id, target, self.direction()));
+        self.has_written = false;
+    }
+
+    pub(super) fn on_own_write(&mut self) {
+        self.has_written = true;
+    }
+
+    /// The changes that this node has fetched for the wait may be lost.
+    pub(super) fn commit_failed(&mut self) {
+        if self.direction() == Some(Direction::Both) {
+            self.evidence = None;
         }
-        let mut present = BTreeSet::new();
-        let mut absent = Vec::new();
-        for (member, sighting) in space.presence.members() {
-            if matches!(sighting.state, State::Away | State::Left) {
-                absent.push(member);
-            } else {
-                present.insert(member);
+    }
+
+    /// Returns the time of the next timeout or request for liveness.
+    pub(super) fn wakeup(&self) -> Moment {
+        self.liveness.iter().map(Liveness::due).fold(self.deadline(), Moment::min)
+    }
+
+    fn deadline(&self) -> Moment {
+        match self.purpose {
+            Purpose::Stop(Drain::Idle(at)) if !self.evidence().is_some_and(Evidence::has_responses) => {
+                self.until.min(at)
             }
-            let has_left = sighting.state == State::Left;
-            let in_sync = |beacon: &VerifiedBeacon| {
-                fingerprint.is_some_and(|all| beacon.facts.documents == all.to_be_bytes())
-            };
-            match self.on_confirmed {
-                // A member that left may have deleted the data in its last heartbeat.
-                OnConfirmed::Reply if !has_left && sighting.beacon.as_ref().is_some_and(in_sync) => {
-                    self.holders.insert(member);
-                }
-                OnConfirmed::Leave | OnConfirmed::Stop if has_left => {
-                    self.holders.remove(&member);
-                }
-                OnConfirmed::Reply | OnConfirmed::Leave | OnConfirmed::Stop => {}
+            _ => self.until,
+        }
+    }
+
+    /// Only a neighbour's own answer lets this node delete its copy, so a node that is leaving never polls.
+    pub(super) fn poll_due(&self, peers: &Connected) -> Option<Moment> {
+        self.evidence().filter(|_| !self.is_leaving())?.poll_due(self.nodes, peers)
+    }
+
+    pub(super) fn take_liveness_request(&mut self, now: Moment) -> Option<usize> {
+        self.liveness.as_mut()?.take_request(now)
+    }
+
+    pub(super) fn on_liveness(&mut self) {
+        self.liveness.iter_mut().for_each(Liveness::on_answer);
+    }
+
+    /// Restarts the wait if this step has saved or ended overdue edits in its documents.
+    pub(super) fn follow_overdue(
+        &mut self,
+        step: &Step<'_>,
+        space: &Space,
+        documents: &mut Documents,
+        events: &OverdueEvents,
+    ) -> Result<(), StoreError> {
+        let of_space = events.get(&space.index).into_iter().flatten();
+        let events = Vec::from_iter(of_space.filter(|(name, _)| self.name().is_none_or(|own| own == *name)));
+        if events.is_empty() {
+            return Ok(());
+        }
+        self.evidence = None;
+        for (edit, fate) in events.into_iter().flat_map(|(_, events)| events) {
+            self.scope.follow(edit, *fate, step.commit);
+        }
+        if let Some(DocumentHeads { document, heads }) = &mut self.document {
+            *heads = current_heads(step, space, documents, document)?;
+        }
+        Ok(())
+    }
+
+    /// Updates the evidence, and returns the outcome if the wait has ended.
+    pub(super) fn check(
+        &mut self,
+        step: &Step<'_>,
+        space: &mut Space,
+        node: Surroundings<'_>,
+    ) -> Option<Outcome> {
+        let now = step.now.monotonic;
+        self.has_written |= step.has_unsigned(self.space);
+        self.update_evidence(now, space, node.peers);
+        let is_alone = space.presence.all_members().next().is_none()
+            && space.freshness.expects_no_members(&space.charter, node.own);
+        let is_satisfied = match self.purpose {
+            Purpose::Reply => self.has_enough_holders(space, is_alone),
+            _ if !step.has_unsigned(self.space) && has_nothing_to_lose(space, node.own) => true,
+            Purpose::Leave { .. } if space.retention.awaits_installation() => false,
+            Purpose::Leave { .. } | Purpose::Stop(_) => self.holders().next().is_some(),
+        };
+        let is_over = now >= self.deadline()
+            || (self.holders().next().is_none() && self.is_cut_off(space, node, is_alone));
+        let undelivered = match self.scope {
+            Scope::GivenUp => Some(RefusalCause::OverdueGivenUp),
+            scope => space.undelivered(self.name(), |edit| scope.includes(edit)),
+        };
+        if let Some(cause) = undelivered {
+            // A member's decision could still arrive, until the members have what this node has.
+            let is_hopeless =
+                cause == RefusalCause::OverdueGivenUp || (cause == RefusalCause::OverdueHeld && is_satisfied);
+            return (is_hopeless || is_over).then(|| Outcome::Reply(Err(cause.into())));
+        }
+        if !is_satisfied && !is_over {
+            return None;
+        } else if !is_satisfied {
+            self.evidence.iter().for_each(|evidence| evidence.on_timeout(now, space));
+        }
+        Some(Outcome::Reply(match self.purpose {
+            Purpose::Reply => Ok(Reply::Waited(self.report(space, is_satisfied))),
+            Purpose::Leave { .. } if is_satisfied => return Some(Outcome::Leave(self.holders().collect())),
+            Purpose::Stop(_) if is_satisfied => {
+                space.presence.on_drained();
+                Ok(Reply::Done)
+            }
+            Purpose::Stop(_) if is_alone => Ok(Reply::Done),
+            Purpose::Leave { .. } | Purpose::Stop(_) => Err(Refusal::HeldNowhereElse),
+        }))
+    }
+
+    fn update_evidence(&mut self, now: Moment, space: &Space, peers: &Connected) {
+        if self.awaits_recovery(space) {
+            self.evidence = None;
+        }
+        let is_leaving = self.is_leaving();
+        let Some(evidence) = &mut self.evidence else { return };
+        evidence.update(now, space, peers);
+        if self.purpose == Purpose::Reply {
+            return;
+        }
+        for holder in Vec::from_iter(evidence.holders()) {
+            let has_left = space.presence.member(holder).is_none_or(|seen| seen.state == State::Left);
+            if has_left || space.presence.is_gone(holder) {
+                evidence.forget(holder);
             }
         }
-        self.missing = present.difference(&self.holders).copied().collect();
-        absent
+        let has_new_statements = is_leaving && evidence.target().statements != space.charter.fingerprint();
+        if (self.has_written || has_new_statements) && evidence.holders().next().is_some() {
+            self.evidence = None;
+            if let Purpose::Leave { refuses_writes } = &mut self.purpose {
+                *refuses_writes = true;
+            }
+        }
     }
 
-    /// Returns true if no member that stays can be reached, directly or through one that is stopping too. A new
-    /// connection counts before its first message.
-    pub(super) fn has_no_taker(&self, space: &Space, policy: &ConnectPolicy) -> bool {
-        !space.presence.members().any(|(key, _)| {
-            if space.presence.is_connected(key) { !self.missing.is_empty() } else { policy.is_connected(key) }
-        })
+    fn holders(&self) -> impl Iterator<Item = AuthorKey> {
+        self.evidence.iter().flat_map(Evidence::holders)
     }
 
-    pub(super) fn is_satisfied(&self, space: &Space) -> bool {
+    /// The members that have not confirmed.
+    fn others<'a>(&self, space: &'a Space) -> impl Iterator<Item = (AuthorKey, &'a Sighting)> {
+        space.presence.members().filter(|(member, _)| !self.evidence().is_some_and(|it| it.holds(*member)))
+    }
+
+    fn knows_liveness(&self) -> bool {
+        self.liveness.as_ref().is_none_or(Liveness::is_known)
+    }
+
+    fn has_enough_holders(&self, space: &Space, is_alone: bool) -> bool {
         match self.nodes {
-            Nodes::Count(count) => self.holders.len() >= count,
-            Nodes::All if self.awaits_liveness => false,
+            Nodes::Count(count) => self.holders().count() >= count,
+            Nodes::All if is_alone => true,
             // If every other member is absent, "all" is not satisfied by zero confirmations.
             Nodes::All => {
-                self.missing.is_empty()
-                    && (space.presence.all_members().next().is_none() || !self.holders.is_empty())
+                self.knows_liveness()
+                    && self.holders().next().is_some()
+                    && !self.others(space).any(|(_, seen)| is_present(seen))
             }
         }
     }
-}
 
-/// The waits covered by one confirmation request.
-pub(crate) struct PendingRequest {
-    pub(super) space: SpaceId,
-    pub(super) sent_at: Moment,
-    pub(super) whole_space: Vec<RequestTicket>,
-    /// The item fingerprint sent in the request.
-    pub(super) items: u64,
-    /// One wait per document in the request, in request order.
-    pub(super) documents: Vec<RequestTicket>,
-}
-
-impl PendingRequest {
-    /// Applies a member's response. Documents that it omits are requested again later.
-    pub(super) fn apply_confirmations(
-        &self,
-        waiters: &mut [Waiter],
-        member: AuthorKey,
-        confirmations: &[bool],
-    ) {
-        let Some((whole_space, documents)) = confirmations.split_first() else { return };
-        let whole_space = self.whole_space.iter().map(|ticket| (ticket, whole_space));
-        let answers: BTreeMap<&RequestTicket, &bool> =
-            whole_space.chain(self.documents.iter().zip(documents)).collect();
-        for waiter in waiters {
-            let Some(holds) = answers.get(&waiter.ticket) else { continue };
-            waiter.acknowledged.insert(member);
-            if **holds && waiter.restarted_at < Some(self.sent_at) {
-                waiter.holders.insert(member);
-                waiter.confirmed = Some(self.items);
-            }
+    /// Returns true if a drain should end because no member could take the data.
+    fn is_cut_off(&self, space: &Space, node: Surroundings<'_>, is_alone: bool) -> bool {
+        match self.purpose {
+            Purpose::Reply | Purpose::Leave { .. } => false,
+            Purpose::Stop(Drain::UntilTimeout) => is_alone,
+            Purpose::Stop(_) => is_alone || !may_reach_member(space, node.policy),
         }
     }
+
+    fn report(&self, space: &Space, satisfied: bool) -> Waited {
+        let mut waited = Waited {
+            satisfied,
+            holders: self.holders().collect(),
+            missing: Vec::new(),
+            not_waited_for: Vec::new(),
+        };
+        for (member, seen) in self.others(space) {
+            if is_present(seen) {
+                waited.missing.push(member);
+            } else if self.knows_liveness() || !satisfied {
+                // A leaf that did not need to ask does not know who is away.
+                waited.not_waited_for.push(member);
+            }
+        }
+        waited
+    }
+}
+
+/// Returns true if an open connection may lead to a member that stays, even through one that is stopping too.
+fn may_reach_member(space: &Space, policy: &ConnectPolicy) -> bool {
+    let any_stays = space.presence.members().any(|(_, seen)| is_present(seen));
+    let mut neighbours = space.presence.members().map(|(key, _)| key).filter(|key| policy.is_connected(*key));
+    // A neighbour's state is unknown until its first message.
+    neighbours.any(|key| any_stays || !space.presence.is_connected(key))
+}
+
+/// Returns true if the space has no change, and no revocation by this node that another member could lack.
+fn has_nothing_to_lose(space: &Space, own: AuthorKey) -> bool {
+    let is_by_own = |key| space.charter.removal_of(key).is_some_and(|removal| removal.issuer == own);
+    let has_revoked = || space.charter.revoked_keys().any(|(key, _)| is_by_own(key));
+    space.items.is_empty()
+        && !(space.presence.belongs() && space.presence.member_count() > 0 && has_revoked())
+}
+
+fn current_heads(
+    step: &Step<'_>,
+    space: &Space,
+    documents: &mut Documents,
+    name: &DocumentName,
+) -> Result<Vec<ChangeHash>, StoreError> {
+    if let Some(history) = documents.history(&(space.index, name.clone())) {
+        return Ok(history.view_heads());
+    }
+    let record = Source { store: &step.transaction, space: space.index, name }.record()?;
+    Ok(record.map(|record| record.heads).unwrap_or_default())
 }

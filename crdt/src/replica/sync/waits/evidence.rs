@@ -1,0 +1,289 @@
+//! Collects the confirmations of one wait, and schedules the requests for those that are missing.
+//!
+//! A *holder* is a member that has confirmed. Everything here arrived after the wait began or last restarted, and is
+//! signed or came over an authenticated connection.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::difference::Direction;
+use super::inclusion::{Inclusion, Target};
+use super::questions::NEIGHBOURS_MAX;
+use super::{GOSSIP_TIME, REQUEST_TIMEOUT};
+use crate::exchange::confirm::{Ack, Question, Signed};
+use crate::id::AuthorKey;
+use crate::presence::{ShortKey, Sighting, State};
+use crate::replica::interface::input::Nodes;
+use crate::replica::state::space::Space;
+use crate::replica::sync::sessions::Connected;
+use crate::time::Moment;
+
+/// Bounds on the delay before asking a peer again about a write it lacked. The delay is the time waited so far, because
+/// a recent write is usually on its way. The maximum is not a round number, to avoid locking into phase with a periodic
+/// writer.
+pub(super) const RETRY_DELAY: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(97));
+/// Age of a wait up to which a neighbour that lacks a document gets a sync, because it probably missed the gossip.
+/// Later, the cause must be something else.
+const GOSSIP_LOST_AGE_MAX: Duration = Duration::from_secs(2);
+/// Bounds on the interval between polls, which is half the time waited so far.
+const POLL_REPEAT: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(2));
+/// Time after which a member that has not acknowledged a poll is prompted for a heartbeat.
+const PROMPT_AFTER: Duration = Duration::from_secs(1);
+/// Most sources in one question. Others are listed once the members that named these have confirmed.
+const SOURCES_MAX: usize = 128;
+/// Most tips in one question, so that a poll fits in a gossip message. The source vouches for any others.
+const TIPS_MAX: usize = 32;
+
+pub(super) struct Evidence {
+    /// A random number. A response counts only if its request was made for it.
+    id: u64,
+    target: Target,
+    /// `None` in a wait for one document.
+    direction: Option<Direction>,
+    /// Each holder, with the time of its confirmation.
+    holders: BTreeMap<AuthorKey, Moment>,
+    /// Alive or suspect members that are not holders.
+    missing: BTreeSet<AuthorKey>,
+    /// The members that have responded, each with the sources that it could use.
+    responded: BTreeMap<AuthorKey, Vec<ShortKey>>,
+    /// Members before 0.6 that have acknowledged equal items. Only their heartbeats show their statements.
+    equal_items: BTreeSet<AuthorKey>,
+    checks: BTreeMap<AuthorKey, Inclusion>,
+    /// Earliest time for the next request about the document, for each peer already asked.
+    retry_at: BTreeMap<AuthorKey, Moment>,
+    /// Time of the next poll. `None` before the first.
+    poll_at: Option<Moment>,
+    polls: u32,
+    /// Time of the last poll that had this wait's question.
+    asked_at: Option<Moment>,
+}
+
+impl Evidence {
+    pub(super) fn new(id: u64, target: Target, direction: Option<Direction>) -> Self {
+        Self {
+            id,
+            target,
+            direction,
+            holders: BTreeMap::new(),
+            missing: BTreeSet::new(),
+            responded: BTreeMap::new(),
+            equal_items: BTreeSet::new(),
+            checks: BTreeMap::new(),
+            retry_at: BTreeMap::new(),
+            poll_at: None,
+            polls: 0,
+            asked_at: None,
+        }
+    }
+
+    pub(super) fn id(&self) -> u64 {
+        self.id
+    }
+
+    pub(super) fn target(&self) -> &Target {
+        &self.target
+    }
+
+    pub(super) fn holds(&self, member: AuthorKey) -> bool {
+        self.holders.contains_key(&member)
+    }
+
+    pub(super) fn holders(&self) -> impl Iterator<Item = AuthorKey> {
+        self.holders.keys().copied()
+    }
+
+    pub(super) fn has_responses(&self) -> bool {
+        !self.responded.is_empty()
+    }
+
+    pub(super) fn awaits_heartbeats(&self) -> bool {
+        !self.equal_items.is_disjoint(&self.missing)
+    }
+
+    /// Applies the members' states, their heartbeats and the inclusion checks that have ended, and starts new checks.
+    pub(super) fn update(&mut self, now: Moment, space: &Space, peers: &Connected) {
+        self.holders.retain(|holder, _| space.presence.member(*holder).is_some());
+        self.missing.clear();
+        for (member, seen) in space.presence.members().filter(|(_, seen)| is_present(seen)) {
+            let is_confirmed = self.checks.get(&member).is_some_and(Inclusion::is_done)
+                || (!peers.contains_key(&member) && self.heartbeat_confirms(now, space, member, seen));
+            if is_confirmed {
+                self.holders.entry(member).or_insert(now);
+            } else if !self.holds(member) {
+                self.missing.insert(member);
+            }
+        }
+        let Some(direction) = self.direction else { return };
+        // A neighbour that is stopping confirms nothing, but can be the source of a member behind it.
+        let named = self.named_sources();
+        let is_needed = |peer: &AuthorKey| {
+            self.missing.contains(peer)
+                || (named.contains(&(*peer).into())
+                    && !self.holders.contains_key(peer)
+                    && space.charter.is_member(*peer))
+        };
+        self.checks.retain(|peer, _| is_needed(peer));
+        for peer in peers.keys().copied().filter(is_needed) {
+            let start = || Inclusion::new(now, peer, self.target.clone(), direction);
+            self.checks.entry(peer).or_insert_with(start).on_step(now, space);
+        }
+    }
+
+    /// A heartbeat supplies the statements that an older member's acknowledgement omits. One that arrives during the
+    /// wait also stands in for the acknowledgement of a member that runs 0.1, or is behind a node that does.
+    fn heartbeat_confirms(&self, now: Moment, space: &Space, member: AuthorKey, seen: &Sighting) -> bool {
+        let Some(facts) = seen.beacon.as_ref().map(|heartbeat| &heartbeat.facts) else { return false };
+        let waited = now.since(self.target.at);
+        let stands_in = waited >= PROMPT_AFTER
+            && self.polls > 1
+            && !self.responded.contains_key(&member)
+            && seen.heard.is_some_and(|heard| heard.age(now) < waited)
+            && !space.retention.awaits_installation()
+            && self.target.has_items(space, u64::from_be_bytes(facts.documents));
+        (stands_in || self.equal_items.contains(&member))
+            && (self.direction.is_none() || self.target.has_statements(space, facts.statements))
+    }
+
+    pub(super) fn checks(&self) -> impl Iterator<Item = &Inclusion> {
+        self.checks.values()
+    }
+
+    pub(super) fn checks_mut(&mut self) -> impl Iterator<Item = &mut Inclusion> {
+        self.checks.values_mut()
+    }
+
+    /// Returns the check that this response is for, if it belongs to this wait.
+    pub(super) fn on_check_response(&mut self, peer: AuthorKey, request: u64) -> Option<&mut Inclusion> {
+        let check = self.checks.get_mut(&peer).filter(|check| check.awaits(request))?;
+        self.responded.entry(peer).or_default();
+        Some(check)
+    }
+
+    pub(super) fn on_peer_down(&mut self, peer: AuthorKey) {
+        self.checks.retain(|key, check| *key != peer || check.is_done());
+    }
+
+    /// Drops a confirmation, so that the member is asked again.
+    pub(super) fn forget(&mut self, member: AuthorKey) {
+        self.holders.remove(&member);
+        self.equal_items.remove(&member);
+    }
+
+    /// The earliest time to ask a neighbour about the document, unless its confirmation is not needed.
+    pub(super) fn request_due(&self, peer: AuthorKey) -> Option<Moment> {
+        let is_needed = self.direction.is_none() && self.missing.contains(&peer);
+        is_needed.then(|| self.retry_at.get(&peer).copied().unwrap_or(self.target.at))
+    }
+
+    pub(super) fn on_request_sent(&mut self, now: Moment, peer: AuthorKey) {
+        self.retry_at.insert(peer, now + REQUEST_TIMEOUT);
+    }
+
+    pub(super) fn on_request_ended(&mut self, now: Moment, peer: AuthorKey) {
+        self.retry_at.insert(peer, now + now.since(self.target.at).clamp(RETRY_DELAY.0, RETRY_DELAY.1));
+    }
+
+    /// Records a member's answer about the document. Returns true if it seems to have missed the gossip.
+    pub(super) fn on_document(&mut self, now: Moment, member: AuthorKey, holds: bool) -> bool {
+        self.responded.entry(member).or_default();
+        self.holders.extend(holds.then_some((member, now)));
+        !self.holds(member) && (GOSSIP_TIME..GOSSIP_LOST_AGE_MAX).contains(&now.since(self.target.at))
+    }
+
+    /// The missing members that only a poll reaches.
+    pub(super) fn polled(&self, peers: &Connected) -> impl Iterator<Item = AuthorKey> {
+        self.missing.iter().copied().filter(|member| !peers.contains_key(member))
+    }
+
+    pub(super) fn poll_due(&self, nodes: Nodes, peers: &Connected) -> Option<Moment> {
+        self.polled(peers).next().filter(|_| !peers.is_empty())?;
+        // If the connected peers alone could satisfy the wait, they get time for that.
+        let delay = match (nodes, self.direction) {
+            (Nodes::Count(count), None) if count <= peers.len() => POLL_REPEAT.0,
+            (Nodes::Count(count), Some(_)) if count <= peers.len() && self.has_responses() => PROMPT_AFTER,
+            (Nodes::Count(count), Some(_)) if count <= peers.len() => POLL_REPEAT.0,
+            _ => Duration::ZERO,
+        };
+        Some(self.poll_at.unwrap_or(self.target.at + delay))
+    }
+
+    /// Schedules the next poll, and returns the members to prompt for a heartbeat.
+    pub(super) fn on_polled(&mut self, now: Moment, peers: &Connected) -> Vec<AuthorKey> {
+        let waited = now.since(self.target.at);
+        self.poll_at = Some(now + (waited / 2).clamp(POLL_REPEAT.0, POLL_REPEAT.1));
+        self.polls += 1;
+        // If no member has confirmed, this node's own link is the more likely fault.
+        let prompts = self.polls > 1 && waited >= PROMPT_AFTER && !self.holders.is_empty();
+        let needs_heartbeat = |member: &AuthorKey| {
+            self.equal_items.contains(member) || (prompts && !self.responded.contains_key(member))
+        };
+        self.polled(peers).filter(needs_heartbeat).collect()
+    }
+
+    pub(super) fn asked_at(&self) -> Option<Moment> {
+        self.asked_at
+    }
+
+    /// Builds the question for a poll.
+    pub(super) fn ask(&mut self, now: Moment, space: &Space) -> Question {
+        self.asked_at = Some(now);
+        // The holders of one document need not have the rest.
+        let named = if self.direction.is_some() { self.named_sources() } else { BTreeSet::new() };
+        let mut sources = Vec::new();
+        for (member, seen) in space.presence.members().filter(|(member, _)| named.contains(&(*member).into()))
+        {
+            match self.holders.get(&member) {
+                // It may have restarted with an older store since it confirmed.
+                Some(at) if seen.since.age(now) < now.since(*at) => self.forget(member),
+                Some(_) => sources.push(member.into()),
+                None if self.checks.get(&member).is_some_and(Inclusion::is_delivered) => {
+                    sources.push(member.into())
+                }
+                None => {}
+            }
+        }
+        sources.truncate(SOURCES_MAX);
+        let tips = self.target.tips.iter().copied().take(if sources.is_empty() { 0 } else { TIPS_MAX });
+        Question { id: self.id, sources, tips: tips.collect() }
+    }
+
+    fn named_sources(&self) -> BTreeSet<ShortKey> {
+        self.missing.iter().filter_map(|member| self.responded.get(member)).flatten().copied().collect()
+    }
+
+    /// Applies an acknowledgement of the whole space. `asked` is the target of the poll's question.
+    pub(super) fn on_ack(&mut self, now: Moment, space: &mut Space, asked: &Target, ack: &Signed<Ack>) {
+        let member = ack.author();
+        let is_equal = ack.held.first() == Some(&true);
+        let named = self.responded.entry(member).or_default();
+        let Some(answer) = &ack.answer else { return self.equal_items.extend(is_equal.then_some(member)) };
+        if !answer.neighbours.is_empty() {
+            *named = answer.neighbours.iter().copied().take(NEIGHBOURS_MAX).collect();
+        }
+        let is_included = answer.is_included && asked.covers(&self.target);
+        if !self.holds(member)
+            && (is_included || (is_equal && self.target.has_statements(space, answer.statements)))
+        {
+            self.holders.insert(member, now);
+            // This node gets the member's own writes through its neighbours, whose lag covers them.
+            space.presence.update_lag(member, |lag| {
+                lag.on_confirmed(now, self.target.at);
+                lag.on_fetched(now, self.target.at);
+            });
+        }
+    }
+
+    /// Records that the missing members do not keep up, if they had time to show it.
+    pub(super) fn on_timeout(&self, now: Moment, space: &mut Space) {
+        if now.since(self.target.at) >= PROMPT_AFTER {
+            for member in &self.missing {
+                space.presence.update_lag(*member, |lag| lag.on_unconfirmed(self.target.at));
+            }
+        }
+    }
+}
+
+/// Returns true if a wait for all members includes this one.
+pub(super) fn is_present(seen: &Sighting) -> bool {
+    matches!(seen.state, State::Alive | State::Suspect)
+}

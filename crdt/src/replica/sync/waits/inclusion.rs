@@ -1,0 +1,384 @@
+//! The inclusion check: finds out whether a neighbour has everything that this node had at one moment, while both keep
+//! changing. It can also wait until this node has everything that the neighbour had.
+//!
+//! It compares fingerprints, then statements and items if those differ, and rechecks the [`Difference`] until it is
+//! gone. A last request proves that the neighbour's copy is durable and stays. Every release answers these requests.
+//! The check transfers no data; it only starts sync sessions if gossip does not deliver.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::difference::{Difference, Direction, LACKED_MAX};
+use super::{BUSY_MAX, GOSSIP_TIME, REQUEST_TIMEOUT};
+use crate::backoff::Backoff;
+use crate::exchange::{DocumentHeads, Look, RangeAnswer, Reconciliation, Request, Response, Standing};
+use crate::feature::Feature;
+use crate::gossip::ScreenedAnswer;
+use crate::history::ItemKey;
+use crate::id::{AuthorKey, DocumentName, SpaceId, StatementId};
+use crate::limits::STATEMENT_TIPS_TOLD_MAX;
+use crate::replica::state::space::Space;
+use crate::replica::state::step::Step;
+use crate::replica::sync::sessions::{AntiEntropy, InFlight, Sessions};
+use crate::time::Moment;
+
+/// Bounds on the pause after a request that brought no progress, which is a quarter of the time so far.
+const PAUSE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(2));
+/// Time after which an unanswered request is sent again. The answer to either copy counts.
+const RESEND: Backoff = Backoff::new(REQUEST_TIMEOUT, Duration::from_secs(20));
+/// Interval between the sync sessions that one check starts.
+const SYNC: Backoff = Backoff::new(GOSSIP_TIME, Duration::from_secs(10));
+/// Items in a recheck that follows one without progress, so that a slow link stays free for the data.
+const STALLED_PAGE: usize = 4;
+/// Every node has this document at no heads, so it declines to confirm it only if it is stopping or leaving.
+const ANY_DOCUMENT: &str = "starling-confirm";
+
+/// The state of a space on this node at one moment.
+#[derive(Clone)]
+pub(super) struct Target {
+    pub(super) space: SpaceId,
+    pub(super) at: Moment,
+    /// The arrival number of the last stored delta.
+    pub(super) arrival: u64,
+    pub(super) items: u64,
+    pub(super) statements: [u8; 8],
+    pub(super) tips: Arc<[StatementId]>,
+}
+
+impl Target {
+    pub(super) fn new(at: Moment, space: &Space, arrival: u64) -> Self {
+        Self {
+            space: space.id,
+            at,
+            arrival,
+            items: space.items.fingerprint(),
+            statements: space.charter.fingerprint(),
+            tips: space.charter.told_tips().into(),
+        }
+    }
+
+    /// Returns true if `other` is the same state or an earlier one.
+    pub(super) fn covers(&self, other: &Self) -> bool {
+        self.at > other.at || (self.items, self.statements) == (other.items, other.statements)
+    }
+
+    /// Returns true if this is the fingerprint of this node's items, then or now.
+    pub(super) fn has_items(&self, space: &Space, fingerprint: u64) -> bool {
+        [self.items, space.items.fingerprint()].contains(&fingerprint)
+    }
+
+    /// The same for its statements.
+    pub(super) fn has_statements(&self, space: &Space, fingerprint: [u8; 8]) -> bool {
+        [self.statements, space.charter.fingerprint()].contains(&fingerprint)
+    }
+}
+
+/// The next request. A reconciliation is built when it is first sent.
+enum Stage {
+    Look,
+    /// Holds the peer's tips from its first answer.
+    Statements(Option<Vec<StatementId>>),
+    Reconcile(Option<Box<Reconciliation>>),
+    Recheck(BTreeSet<ItemKey>, Option<Box<Reconciliation>>),
+    /// Holds the items fingerprint to compare with.
+    Confirm(u64),
+    Done,
+}
+
+/// The parts of the replica that a response needs.
+pub(crate) struct Context<'a> {
+    pub(crate) step: &'a Step<'a>,
+    pub(crate) own: AuthorKey,
+    pub(crate) space: &'a mut Space,
+    pub(crate) anti_entropy: &'a mut AntiEntropy,
+}
+
+/// One check with one neighbour. It ends with the connection, because the peer may return with less.
+pub(super) struct Inclusion {
+    peer: AuthorKey,
+    target: Target,
+    direction: Direction,
+    stage: Stage,
+    difference: Difference,
+    /// The peer's items fingerprint, if it showed that no item differs.
+    equal_items: Option<u64>,
+    /// The highest lag that the current reconciliation has shown.
+    lag: Duration,
+    /// True once the peer has everything, even if it does not stay.
+    is_delivered: bool,
+    began: Moment,
+    due: Moment,
+    /// The ID of the request in flight, and the time at which it was first sent.
+    in_flight: Option<(u64, Moment)>,
+    resends: u32,
+    sync_at: Moment,
+    syncs: u32,
+}
+
+impl Inclusion {
+    pub(super) fn new(now: Moment, peer: AuthorKey, target: Target, direction: Direction) -> Self {
+        Self {
+            peer,
+            direction,
+            stage: Stage::Look,
+            difference: Difference::new(direction, target.arrival),
+            target,
+            equal_items: None,
+            lag: Duration::ZERO,
+            is_delivered: false,
+            began: now,
+            due: now,
+            in_flight: None,
+            resends: 0,
+            sync_at: now + GOSSIP_TIME,
+            syncs: 0,
+        }
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        matches!(self.stage, Stage::Done)
+    }
+
+    pub(super) fn is_delivered(&self) -> bool {
+        self.is_delivered
+    }
+
+    /// The peer and the time of the next request.
+    pub(super) fn next_request(&self) -> Option<(AuthorKey, Moment)> {
+        (!self.is_done()).then_some((self.peer, self.due))
+    }
+
+    pub(super) fn awaits(&self, request: u64) -> bool {
+        self.in_flight.is_some_and(|(id, _)| id == request)
+    }
+
+    /// Sends the next request, or repeats the one in flight.
+    pub(super) fn send(&mut self, step: &mut Step<'_>, sessions: &mut Sessions<'_>) {
+        let now = step.now.monotonic;
+        self.resends += u32::from(self.in_flight.is_some());
+        self.due = now + RESEND.delay(self.resends);
+        let (id, _) = *self.in_flight.get_or_insert_with(|| (sessions.draw_salt(), now));
+        let space = self.target.space;
+        if let Some(request) = sessions.spaces().get(&space).and_then(|space| self.request(space, id)) {
+            sessions.ask(step, self.peer, InFlight::Inclusion(space, id), &request);
+        }
+    }
+
+    fn request(&mut self, held: &Space, salt: u64) -> Option<Request> {
+        let Space { id: space, ref items, .. } = *held;
+        let reconciliation = match &mut self.stage {
+            Stage::Look => return Some(Request::Look(Look { space, items: Vec::new() })),
+            // The offset skips all statements, so the answer has only tips.
+            Stage::Statements(_) => {
+                return Some(Request::Statements {
+                    space,
+                    tips: self.target.tips.to_vec(),
+                    after: u32::MAX.into(),
+                });
+            }
+            Stage::Reconcile(started) => started.get_or_insert_with(|| {
+                Reconciliation::new(items, items.summed_salt().unwrap_or(salt)).into()
+            }),
+            Stage::Recheck(page, started) => started
+                .get_or_insert_with(|| Reconciliation::of_items(items, salt, page.iter().copied()).into()),
+            Stage::Confirm(fingerprint) => {
+                let any =
+                    DocumentHeads { document: DocumentName::new(ANY_DOCUMENT).ok()?, heads: Vec::new() };
+                return Some(Request::Confirm { space, documents: vec![any], items: Some(*fingerprint) });
+            }
+            Stage::Done => return None,
+        };
+        let ranges = reconciliation.repeat_ranges().or_else(|| reconciliation.next_ranges())?;
+        Some(Request::Reconcile { space, salt: reconciliation.salt(), ranges })
+    }
+
+    /// Ends the rechecks if this node has fetched the rest of the difference.
+    pub(super) fn on_step(&mut self, now: Moment, space: &Space) {
+        if matches!(self.stage, Stage::Recheck(..)) {
+            self.difference.drop_fetched(space);
+            if self.difference.is_empty() {
+                self.in_flight = None;
+                self.due = now;
+                self.stage = self.after_items(space, LACKED_MAX);
+            }
+        }
+    }
+
+    /// Handles the response to the request in flight, or its failure.
+    pub(super) fn on_response(&mut self, context: &mut Context<'_>, answer: Option<ScreenedAnswer>) {
+        let now = context.step.now.monotonic;
+        let Some((_, sent_at)) = self.in_flight.take() else { return };
+        self.due = now;
+        let Some(answer) = answer else { return self.pause(context) };
+        self.stage = match (std::mem::replace(&mut self.stage, Stage::Look), answer) {
+            (stage, ScreenedAnswer::Plain(Response::Busy { retry_after_ms })) => {
+                self.due = now + Duration::from_millis(retry_after_ms.into()).clamp(PAUSE.0, BUSY_MAX);
+                // The peer's store may have failed, and lost what it showed.
+                if matches!(stage, Stage::Confirm(_)) { Stage::Look } else { stage }
+            }
+            (Stage::Look, ScreenedAnswer::Plain(Response::Looked(theirs))) => {
+                self.on_looked(context, &theirs)
+            }
+            (Stage::Statements(first), ScreenedAnswer::Statements { lacking, tips, .. }) => {
+                self.on_tips(context, &lacking, first.unwrap_or(tips))
+            }
+            (Stage::Reconcile(Some(found)), ScreenedAnswer::Plain(Response::Ranges(answers))) => {
+                self.on_ranges(context, sent_at, found, answers)
+            }
+            (Stage::Recheck(page, Some(mut found)), ScreenedAnswer::Plain(Response::Ranges(answers))) => {
+                found.take_answers(&context.space.items, answers);
+                self.on_rechecked(context, sent_at, &page, &mut found)
+            }
+            (Stage::Confirm(items), ScreenedAnswer::Plain(Response::Confirmed(flags))) => {
+                self.on_confirmed(context, items, &flags)
+            }
+            _ => self.start_again(context),
+        };
+    }
+
+    fn on_looked(&mut self, context: &mut Context<'_>, theirs: &Standing) -> Stage {
+        self.difference = Difference::new(self.direction, self.target.arrival);
+        self.lag = Duration::ZERO;
+        self.equal_items = Some(theirs.items).filter(|items| self.target.has_items(context.space, *items));
+        if self.target.has_statements(context.space, theirs.statements) {
+            context.space.note_fingerprint(context.step.now.monotonic, self.peer, theirs.items);
+            self.after_statements()
+        } else if self.target.tips.len() < STATEMENT_TIPS_TOLD_MAX {
+            Stage::Statements(None)
+        } else {
+            self.start_again(context)
+        }
+    }
+
+    fn on_tips(
+        &mut self,
+        context: &mut Context<'_>,
+        lacking: &[StatementId],
+        theirs: Vec<StatementId>,
+    ) -> Stage {
+        let is_delivered = self.direction == Direction::Fetch || lacking.is_empty();
+        let is_fetched = self.direction == Direction::Deliver
+            || theirs.iter().all(|tip| context.space.charter.statement(*tip).is_some());
+        if is_delivered && is_fetched {
+            return self.after_statements();
+        }
+        self.pause(context);
+        Stage::Statements(Some(theirs))
+    }
+
+    fn after_statements(&self) -> Stage {
+        self.equal_items.map_or(Stage::Reconcile(None), Stage::Confirm)
+    }
+
+    fn on_ranges(
+        &mut self,
+        context: &mut Context<'_>,
+        sent_at: Moment,
+        mut found: Box<Reconciliation>,
+        answers: Vec<Option<RangeAnswer>>,
+    ) -> Stage {
+        found.take_answers(&context.space.items, answers);
+        self.lag = self.lag.max(context.lag(sent_at, &found));
+        self.difference.add(&context.step.transaction, context.space, context.own, &mut found);
+        if !found.is_done() && !self.difference.is_sample() {
+            return Stage::Reconcile(Some(found));
+        }
+        context.record_lag(self.peer, self.lag);
+        self.difference.drop_fetched(context.space);
+        if self.difference.is_sample() || (self.difference.is_delivered() && !self.difference.is_empty()) {
+            self.pause(context);
+        }
+        self.after_items(context.space, LACKED_MAX)
+    }
+
+    fn on_rechecked(
+        &mut self,
+        context: &mut Context<'_>,
+        sent_at: Moment,
+        page: &BTreeSet<ItemKey>,
+        found: &mut Reconciliation,
+    ) -> Stage {
+        // A page may lack the oldest change, so it can only raise the figure.
+        self.lag = self.lag.max(context.lag(sent_at, found));
+        context.record_lag(self.peer, self.lag);
+        if self.difference.narrow(&context.step.transaction, context.space, page, found) {
+            return self.after_items(context.space, LACKED_MAX);
+        }
+        self.pause(context);
+        self.after_items(context.space, STALLED_PAGE)
+    }
+
+    fn after_items(&self, space: &Space, page_size: usize) -> Stage {
+        if !self.difference.is_empty() {
+            Stage::Recheck(self.difference.page(page_size), None)
+        } else if self.difference.is_sample() {
+            Stage::Look
+        } else {
+            Stage::Confirm(space.items.fingerprint())
+        }
+    }
+
+    fn on_confirmed(&mut self, context: &mut Context<'_>, items: u64, flags: &[bool]) -> Stage {
+        let now = context.step.now.monotonic;
+        let &[is_equal, stays] = flags else { return self.start_again(context) };
+        let space = &mut *context.space;
+        // Items cover quarantined changes too, and a pruned deletion has no item. Only baselines show either.
+        let has_baselines = match self.equal_items {
+            Some(_) => space.retention.has_baselines_of(self.peer),
+            None => space.retention.shares_baseline_with(self.peer),
+        };
+        if !has_baselines {
+            return self.start_again(context);
+        }
+        self.is_delivered = true;
+        // An older node that is leaving denies only that the items are equal. It can be relying on this node's copy
+        // only if they were equal at the start.
+        let may_be_leaving = !is_equal
+            && self.equal_items == Some(self.target.items)
+            && space.presence.lacking(Feature::RELEASE_0_6).any(|member| member == self.peer);
+        if self.direction == Direction::Fetch {
+            return Stage::Done;
+        } else if !stays || may_be_leaving {
+            return self.start_again(context);
+        }
+        space.presence.update_lag(self.peer, |lag| {
+            lag.on_confirmed(now, self.target.at);
+            if is_equal && items == space.items.fingerprint() {
+                lag.on_equal(now);
+            } else if self.direction == Direction::Both {
+                lag.on_fetched(now, self.began);
+            }
+        });
+        if is_equal {
+            space.note_fingerprint(now, self.peer, items);
+        }
+        Stage::Done
+    }
+
+    fn start_again(&mut self, context: &mut Context<'_>) -> Stage {
+        self.pause(context);
+        Stage::Look
+    }
+
+    /// Delays the next request, and starts a sync session if one is due.
+    fn pause(&mut self, context: &mut Context<'_>) {
+        let now = context.step.now.monotonic;
+        self.due = now + (now.since(self.began) / 4).clamp(PAUSE.0, PAUSE.1);
+        if now >= self.sync_at {
+            context.anti_entropy.request_session(now, self.peer);
+            self.sync_at = now + SYNC.delay(self.syncs);
+            self.syncs += 1;
+        }
+    }
+}
+
+impl Context<'_> {
+    fn lag(&self, at: Moment, found: &Reconciliation) -> Duration {
+        self.anti_entropy.arrivals().lag(at, &self.step.transaction, self.space, &found.offers)
+    }
+
+    fn record_lag(&mut self, peer: AuthorKey, figure: Duration) {
+        self.space.presence.update_lag(peer, |lag| lag.measure(self.step.now.monotonic, figure));
+    }
+}

@@ -1,0 +1,279 @@
+//! Waits, departures and lag in a fleet whose members keep writing, 80 ms apart.
+
+use std::time::Duration;
+
+use starling_crdt::charter::Role;
+use starling_crdt::document::{Edit, Json};
+use starling_crdt::id::SpaceId;
+use starling_crdt::internal::{OwnWrites, WaitRequest};
+use starling_crdt::replica::{
+    Command, Input, LocalRequest, Nodes, Refusal, RefusalCause, Reply, RequestTicket, Waited,
+};
+use starling_testkit::mesh::Mesh;
+
+const SECOND: Duration = Duration::from_secs(1);
+const WRITE_INTERVAL: Duration = Duration::from_millis(40);
+const LEAVE_TICKET: u64 = u64::MAX;
+
+struct Fleet {
+    mesh: Mesh,
+    space: SpaceId,
+    /// Each of these writes 25 times a second.
+    writers: Vec<usize>,
+}
+
+impl Fleet {
+    fn new(size: u8, is_linked: fn(usize, usize) -> bool) -> Self {
+        let mut mesh = Mesh::new(size, 1);
+        let space = mesh.shared_space();
+        let pairs = (0..mesh.nodes.len()).flat_map(|b| (0..b).map(move |a| (a, b)));
+        pairs.filter(|(a, b)| !is_linked(*a, *b)).for_each(|(a, b)| mesh.partition(&[a], &[b]));
+        mesh.put(0, space, "first", "{}");
+        mesh.run(30 * SECOND);
+        mesh.distance = 37_000;
+        Self { mesh, space, writers: vec![1, 2] }
+    }
+
+    fn full(size: u8) -> Self {
+        Self::new(size, |_, _| true)
+    }
+
+    fn chain(size: u8) -> Self {
+        Self::new(size, |a, b| a + 1 == b)
+    }
+
+    fn run(&mut self, time: Duration) {
+        for _ in 0..time.as_millis() / WRITE_INTERVAL.as_millis() {
+            let now = self.mesh.now;
+            for &writer in &self.writers {
+                self.mesh.put(
+                    writer,
+                    self.space,
+                    &format!("load/{writer}/{}", now % 7),
+                    &format!(r#"{{"at":{now}}}"#),
+                );
+            }
+            self.mesh.run(WRITE_INTERVAL);
+        }
+    }
+
+    fn reply(&mut self, node: usize, ticket: u64) -> Result<Reply, Refusal> {
+        loop {
+            if let Some(reply) = self.mesh.nodes[node].replies.remove(&ticket) {
+                return reply;
+            }
+            self.run(WRITE_INTERVAL);
+        }
+    }
+
+    fn start_wait(&mut self, node: usize, own_writes: Option<OwnWrites>, timeout: Duration) -> u64 {
+        let request = WaitRequest { document: None, own_writes, nodes: Nodes::All, timeout };
+        self.mesh.start_command(node, self.space, Command::Wait(request))
+    }
+
+    /// Returns whether a wait was satisfied, and its holders.
+    fn finish(&mut self, node: usize, ticket: u64) -> (bool, Vec<usize>) {
+        let Ok(Reply::Waited(Waited { satisfied, holders, .. })) = self.reply(node, ticket) else {
+            panic!("refused")
+        };
+        let nodes = &self.mesh.nodes;
+        (satisfied, (0..nodes.len()).filter(|node| holders.contains(&nodes[*node].key)).collect())
+    }
+
+    fn wait(&mut self, node: usize, timeout: Duration) -> (bool, Vec<usize>) {
+        let ticket = self.start_wait(node, None, timeout);
+        self.finish(node, ticket)
+    }
+
+    fn start_leaving(&mut self, node: usize) {
+        let request = LocalRequest::LeaveSpace { space: self.space, confirm: Some(3 * SECOND) };
+        self.mesh.give(node, Input::Local { ticket: RequestTicket(LEAVE_TICKET), request });
+    }
+
+    /// Makes a node refuse all further changes.
+    fn fill(&mut self, node: usize) {
+        self.mesh.restart_with_quota(node, Some(1));
+        self.mesh.connect_all();
+        self.mesh.run(10 * SECOND);
+    }
+
+    fn put_without_gossip(&mut self, node: usize, name: &str) {
+        self.mesh.gossip_loss = 100;
+        self.mesh.put(node, self.space, name, "{}");
+        self.mesh.gossip_loss = 0;
+    }
+
+    fn has(&self, node: usize, name: &str) -> bool {
+        self.mesh.document(node, self.space, name).is_some()
+    }
+}
+
+#[test]
+fn a_wait_delivers_and_fetches_what_gossip_lost_while_all_write() {
+    let mut fleet = Fleet::full(4);
+    fleet.writers = vec![0, 1, 2, 3];
+    fleet.run(SECOND);
+    assert_eq!(fleet.wait(0, SECOND), (true, vec![1, 2, 3]));
+    fleet.put_without_gossip(0, "ours");
+    fleet.put_without_gossip(3, "theirs");
+    assert_eq!(fleet.wait(0, 2 * SECOND), (true, vec![1, 2, 3]));
+    assert!((1..4).all(|node| fleet.has(node, "ours")) && fleet.has(0, "theirs"));
+}
+
+#[test]
+fn members_confirm_over_several_hops() {
+    let mut fleet = Fleet::chain(4);
+    fleet.run(SECOND);
+    fleet.put_without_gossip(0, "ours");
+    assert_eq!(fleet.wait(0, 8 * SECOND), (true, vec![1, 2, 3]));
+    assert!(fleet.has(3, "ours"));
+}
+
+#[test]
+fn concurrent_waits_share_the_polls() {
+    let mut fleet = Fleet::chain(3);
+    let tickets = Vec::from_iter((0..20).map(|_| {
+        fleet.run(WRITE_INTERVAL);
+        fleet.start_wait(0, None, 4 * SECOND)
+    }));
+    tickets.into_iter().for_each(|ticket| assert_eq!(fleet.finish(0, ticket), (true, vec![1, 2])));
+}
+
+#[test]
+fn a_member_that_lacks_an_earlier_write_confirms_nothing_near_or_far() {
+    for mut fleet in [Fleet::full(4), Fleet::chain(4)] {
+        fleet.fill(3);
+        fleet.run(SECOND);
+        assert_eq!(fleet.wait(0, 3 * SECOND), (false, vec![1, 2]));
+    }
+}
+
+#[test]
+fn a_write_after_the_start_is_not_waited_for() {
+    let mut fleet = Fleet::full(4);
+    // Node 3 has more than the waiting node, so no fingerprint can confirm.
+    fleet.mesh.restart(3);
+    fleet.mesh.put(3, fleet.space, "theirs", "{}");
+    fleet.mesh.restart_with_quota(3, Some(1));
+    fleet.mesh.connect_all();
+    fleet.writers = vec![0, 1];
+    assert_eq!(fleet.wait(0, 2 * SECOND), (true, vec![1, 2, 3]));
+    assert_eq!(fleet.wait(0, 2 * SECOND), (false, vec![1, 2]));
+}
+
+#[test]
+fn a_node_that_cannot_fetch_can_still_deliver_and_leave() {
+    let mut fleet = Fleet::full(3);
+    fleet.fill(0);
+    fleet.run(SECOND);
+    assert!(!fleet.wait(0, 2 * SECOND).0);
+    let ticket = fleet.start_wait(0, Some(OwnWrites { since: 0, change: None }), SECOND);
+    assert_eq!(fleet.finish(0, ticket), (true, vec![1, 2]));
+    fleet.start_leaving(0);
+    assert!(fleet.reply(0, LEAVE_TICKET).is_ok());
+}
+
+#[test]
+fn a_large_difference_is_confirmed_whole_and_a_small_one_cheaply() {
+    let mut fleet = Fleet::full(3);
+    let names = Vec::from_iter((0..1_000).map(|number| format!("bulk/{number}")));
+    names.iter().for_each(|name| fleet.put_without_gossip(0, name));
+    assert!(fleet.wait(0, 10 * SECOND).0);
+    assert!(names.iter().all(|name| fleet.has(1, name) && fleet.has(2, name)));
+    fleet.run(3 * SECOND);
+    let bytes = |fleet: &Fleet| fleet.mesh.nodes.iter().map(|node| node.exchanged.bytes).sum::<usize>();
+    let before = bytes(&fleet);
+    assert!(fleet.wait(0, SECOND).0);
+    // A list of the items would take 30 kB for each neighbour.
+    assert!(bytes(&fleet) - before < 15_000, "{}", bytes(&fleet) - before);
+}
+
+#[test]
+fn an_earlier_heartbeat_confirms_nothing() {
+    let mut fleet = Fleet::full(2);
+    fleet.writers.clear();
+    fleet.mesh.partition(&[0], &[1]);
+    fleet.mesh.run(WRITE_INTERVAL);
+    assert_eq!(fleet.wait(0, 20 * SECOND), (false, vec![]));
+}
+
+#[test]
+fn holders_have_the_statements() {
+    for mut fleet in [Fleet::full(4), Fleet::chain(4)] {
+        fleet.writers.clear();
+        fleet.mesh.gossip_loss = 100;
+        fleet.mesh.grant(0, fleet.space, 1, Role::Admin);
+        fleet.mesh.gossip_loss = 0;
+        assert_eq!(fleet.wait(0, 8 * SECOND), (true, vec![1, 2, 3]));
+        let charter = |node| fleet.mesh.charter(node, fleet.space).fingerprint();
+        assert_eq!([1, 2, 3].map(charter), [charter(0); 3]);
+    }
+}
+
+#[test]
+fn a_node_that_keeps_writing_leaves_with_every_acknowledged_write_delivered() {
+    let mut fleet = Fleet::full(3);
+    fleet.run(SECOND);
+    fleet.start_leaving(0);
+    let mut acknowledged = Vec::new();
+    while !fleet.mesh.nodes[0].replies.contains_key(&LEAVE_TICKET) {
+        let name = format!("late/{}", acknowledged.len());
+        fleet.mesh.gossip_loss = 100;
+        match fleet.mesh.write(
+            0,
+            fleet.space,
+            &name,
+            Edit::Put { value: Json::parse("{}").unwrap(), base: None },
+        ) {
+            Ok(_) => acknowledged.push(name),
+            Err(refusal) => assert_eq!(refusal.specific_cause(), Some(RefusalCause::Leaving)),
+        }
+        fleet.mesh.gossip_loss = 0;
+        fleet.run(WRITE_INTERVAL);
+    }
+    assert!(fleet.reply(0, LEAVE_TICKET).is_ok() && !acknowledged.is_empty());
+    assert!([1, 2].iter().any(|node| acknowledged.iter().all(|name| fleet.has(*node, name))));
+}
+
+#[test]
+fn nodes_that_leave_together_confirm_nothing_and_keep_taking_writes() {
+    let mut fleet = Fleet::full(2);
+    fleet.writers = vec![0, 1];
+    fleet.start_leaving(0);
+    fleet.start_leaving(1);
+    let request =
+        WaitRequest { document: "first".parse().ok(), own_writes: None, nodes: Nodes::All, timeout: SECOND };
+    let ticket = fleet.mesh.start_command(0, fleet.space, Command::Wait(request));
+    assert_eq!(fleet.finish(0, ticket), (false, vec![]));
+    for node in 0..2 {
+        assert!(matches!(fleet.reply(node, LEAVE_TICKET), Err(Refusal::HeldNowhereElse)));
+    }
+}
+
+#[test]
+fn a_drain_is_confirmed_through_a_neighbour_that_is_stopping_too() {
+    let mut fleet = Fleet::chain(4);
+    fleet.writers = vec![2, 3];
+    fleet.run(SECOND);
+    fleet.put_without_gossip(0, "last");
+    let tickets = [0, 1].map(|node| fleet.mesh.start_command(node, fleet.space, Command::Drain(5 * SECOND)));
+    assert!(fleet.reply(0, tickets[0]).is_ok() && fleet.has(2, "last"));
+    assert!(fleet.reply(1, tickets[1]).is_ok());
+}
+
+#[test]
+fn lag_tells_writes_in_flight_from_a_member_that_is_behind() {
+    let mut fleet = Fleet::full(4);
+    fleet.fill(3);
+    let keys = Vec::from_iter(fleet.mesh.nodes.iter().map(|node| node.key));
+    fleet.run(30 * SECOND);
+    let synced = fleet.mesh.recovery(0, fleet.space);
+    assert!(synced.lags[&keys[3]] > 2 * SECOND, "{:?}", synced.lags);
+    fleet.wait(0, SECOND);
+    let asked = fleet.mesh.recovery(0, fleet.space);
+    assert!((29..35).contains(&asked.lags[&keys[3]].as_secs()), "{:?}", asked.lags);
+    for report in [synced, asked] {
+        assert_eq!(report.keeping_up, [keys[1], keys[2]].into());
+        assert!(report.lags[&keys[1]] < SECOND / 2);
+    }
+}
