@@ -1,5 +1,7 @@
 //! `starling compare`: shows which changes differ between this node and others.
 
+mod recheck;
+
 use std::io;
 use std::time::Duration;
 
@@ -26,10 +28,9 @@ const NODES_AT_ONCE_MAX: usize = 32;
 
 /// Show which changes differ between this node and others.
 ///
-/// Works with any live member, through a relay if necessary, and fetches no data.
-/// Replication continues meanwhile, so a difference may be
-/// temporary. Exits with 8 if documents or membership differ, and with 7 if no difference was found but a
-/// node was unreachable.
+/// Works with any live member, through a relay if necessary. Differences are checked again for about two seconds, so
+/// writes in flight do not count. Exits with 8 if documents or membership still differ, and with 7 if no difference was
+/// found but a node was unreachable.
 #[derive(Debug, Args)]
 pub(crate) struct CompareArgs {
     /// Members to compare with, by name, key or key prefix (default: all that are alive). If the first argument is
@@ -55,16 +56,11 @@ pub(crate) async fn run(global: &Global, args: CompareArgs, out: &mut Output) ->
     if nodes.is_empty() {
         nodes = live_members(&session, &space).await?;
     }
-    let mut parts = Vec::new();
+    let mut compared = ComparedList { items: Vec::new() };
     for nodes in nodes.chunks(NODES_AT_ONCE_MAX) {
-        parts.push(
-            session
-                .client
-                .compare(&space, &Compare { nodes: nodes.to_vec(), doc: doc.clone(), timeout_ms })
-                .await?,
-        );
+        let request = Compare { nodes: nodes.to_vec(), doc: doc.clone(), timeout_ms };
+        compared.items.extend(recheck::compare(&session.client, &space, request).await?);
     }
-    let compared = ComparedList { items: parts.into_iter().flat_map(|part| part.items).collect() };
     let is_compared = |member: &Member| {
         member.state == MemberState::Own || nodes.iter().any(|word| answers_to(member, word))
     };
@@ -201,7 +197,7 @@ fn sync_notes(comparison: &Told) -> Vec<&'static str> {
     let forks = comparison.differences.iter().filter(forked).count();
     let mut lines = Vec::new();
     if comparison.differing > forks as u64 {
-        lines.push("replication continues during a comparison, so these changes may already be in transit");
+        lines.push("these changes were still missing at a recheck; replication continues");
     }
     if forks > 0 {
         lines.push("sync cuts both branches of a fork: see `starling forks`");

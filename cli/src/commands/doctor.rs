@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use serde::Serialize;
 use starling_api::address::SOCKET_FILE;
-use starling_api::member::MemberList;
+use starling_api::member::{Member, MemberList};
 use starling_api::peer::PeerList;
 use starling_api::space::Space;
 use starling_api::status::{FullStatus, Network, Status};
@@ -147,10 +147,11 @@ async fn running(
     let mut spaces = Vec::new();
     for space in &status.spaces {
         // A space that is still being joined has no member list.
-        spaces.push((
-            space,
-            client.expected_members(&space.id).await.unwrap_or_else(|_| MemberList::default()),
-        ));
+        let members = client.full_expected_members(&space.id).await.unwrap_or_default().items.into_iter();
+        let items = members
+            .map(|full| Member { in_sync: super::members::health::is_in_sync(&full), ..full.member })
+            .collect();
+        spaces.push((space, MemberList { items }));
     }
     let node = RunningNode {
         status: &status,

@@ -4,6 +4,7 @@
 //! ephemeral host that has ended. One is written off if an admin has declared it lost without revoking it.
 
 pub(super) mod health;
+pub(super) mod lag;
 pub(crate) mod overdue;
 
 use std::collections::BTreeSet;
@@ -29,8 +30,9 @@ States, as seen from this node:
   left     shut down cleanly, left the space, or is an ephemeral host that is gone
   unknown  not seen yet
 
-A member's data is compared by its last report, so it is `unknown` if the member
-may have caught up since. `starling wait` asks all members and updates it.";
+On a terminal, the members are asked first. One is `in sync` if it differs only
+by writes in flight. `12 s behind` is the age of the oldest change that it lacks.
+With over 32 live members, run `starling wait` first to update these figures.";
 
 /// List members with their status and last-seen time.
 #[derive(Debug, Clone, Args)]
@@ -47,6 +49,9 @@ pub(crate) struct MembersArgs {
 pub(crate) async fn run(global: &Global, args: MembersArgs, out: &mut Output) -> Outcome {
     let session = Session::open(global)?;
     let space = session.space().await?;
+    if out.is_terminal() && !out.is_json() {
+        lag::current(&session.client, &space).await?;
+    }
     let mut list = session.client.full_members(&space).await?;
     if let Some(state) = &args.state {
         list.items.retain(|full| full.member.state.name() == state);
@@ -77,10 +82,10 @@ fn print_summary(members: &[FullMember], changes: u64, out: &mut Output) -> io::
     let row = |full: &FullMember| {
         let member = &full.member;
         let is_heard = member.age_ms.is_some() && member.state != MemberState::Own;
-        let sync = health::sync(member, changes).or(is_heard.then(|| "unknown".to_owned()));
+        let sync = health::sync(full, changes).or(is_heard.then(|| "unknown".to_owned()));
         let overdue = full.overdue.map(|edits| super::counted(edits, "overdue edit"));
         vec![
-            format!("{} {}", health::of(member).mark(), member.name),
+            format!("{} {}", health::of(full).mark(), member.name),
             rights(full, out),
             if full.gone {
                 "gone".to_owned()
@@ -152,7 +157,8 @@ fn row(full: &FullMember, out: &Output) -> Vec<String> {
     let member: &Member = &full.member;
     let role = rights(full, out);
     let unknown = if member.age_ms.is_some() { out.wording("unknown", "") } else { "" };
-    let in_sync = member.in_sync.map_or(unknown, |in_sync| if in_sync { "yes" } else { "no" });
+    let in_sync = if out.is_terminal() { health::is_in_sync(full) } else { member.in_sync };
+    let in_sync = in_sync.map_or(unknown, |in_sync| if in_sync { "yes" } else { "no" });
     let state = match &member.reason {
         Some(reason) if out.is_terminal() => {
             format!("{} ({})", member.state, reason.replace("farewell", "shut down").replace('_', " "))

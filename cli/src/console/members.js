@@ -8,6 +8,8 @@ const HEIGHT = 260;
 const NAMED_MAX = 14;
 /** Members that need attention come first. */
 const STATES = ["away", "suspect", "self", "alive", "unknown", "left"];
+/** Highest lag that writes in flight explain. */
+const IN_FLIGHT_MAX_MS = 2000;
 const GOLDEN_ANGLE = Math.PI * (3 - Math.sqrt(5));
 
 /** Draws a group around this node, if that is given: a ring if it is small, and an even spiral otherwise. */
@@ -40,6 +42,8 @@ const pictures = (own, alive, lost) => [
 
 function lag(member) {
   if (member.state === "self") return "";
+  if (member.keeps_up) return "in sync";
+  if (member.lag_ms > IN_FLIGHT_MAX_MS && !member.in_sync) return `${age(member.lag_ms)} behind`;
   if (member.changes_behind) return `${count(member.changes_behind, "change")} behind`;
   if (member.in_sync === undefined || member.state !== "alive") return "unknown";
   return member.in_sync ? "in sync" : "differs";

@@ -157,6 +157,14 @@ pub struct FullMember {
     /// True if it has left the space, or is an ephemeral host that is gone.
     #[serde(default, skip_serializing_if = "is_false")]
     pub gone: bool,
+    /// Replication lag in milliseconds: the time for which this node had had the oldest change that the member lacked,
+    /// at the last sync or wait. Absent if neither has shown it, if the member is not alive, and before 0.6.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lag_ms: Option<u64>,
+    /// True if a sync or wait in the last minute found no difference but writes in flight. Unlike `in_sync`, it holds
+    /// while members write.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub keeps_up: bool,
 }
 
 impl From<Member> for FullMember {
@@ -164,6 +172,8 @@ impl From<Member> for FullMember {
         Self {
             overdue: None,
             gone: false,
+            lag_ms: None,
+            keeps_up: false,
             rights: vec![Right::new(member.role, member.prefix.clone())],
             member,
         }

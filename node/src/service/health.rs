@@ -136,6 +136,8 @@ impl Service {
         if let Ok(node_snapshot) = node_snapshot {
             let members = node_snapshot.spaces.iter().flat_map(|space| &space.members);
             node.host.metrics.members(&Vec::from_iter(members.filter(|member| !member.this_node)));
+            let lags = node_snapshot.spaces.iter().flat_map(|space| space.recovery.report.lags.values());
+            node.host.metrics.member_lag_time(lags.max().copied().unwrap_or_default());
             node.host.metrics.hosts(each_host(node_snapshot.spaces.iter()).into_iter().map(|(host, _)| host));
             node.host.metrics.retention(&Vec::from_iter(
                 node_snapshot.spaces.iter().map(|space| &space.recovery.retention),

@@ -142,6 +142,8 @@ impl Service {
         let recovery = node.recovery(space).await;
         for (item, report) in list.items.iter_mut().zip(&reports) {
             item.overdue = recovery.overdue.get(&report.member.key).copied();
+            item.lag_ms = recovery.lags.get(&report.member.key).copied().map(report::millis);
+            item.keeps_up = recovery.keeping_up.contains(&report.member.key);
             item.gone =
                 recovery.left_space.contains(&report.member.key) || !expected.contains(&report.member.key);
         }

@@ -1,13 +1,16 @@
-//! A member's state in a few words, for `status` and `members` on a terminal.
+//! A member's state in a few words, for `status`, `members` and `top` on a terminal.
 
-use starling_api::member::{Member, MemberState};
+use starling_api::member::{FullMember, Member, MemberState};
 
 use crate::commands::about;
 use crate::output::Health;
 
-pub(crate) fn of(member: &Member) -> Health {
-    match member.state {
-        MemberState::Alive if member.in_sync == Some(false) => Health::Doubtful,
+/// Highest lag that writes in flight explain.
+const IN_FLIGHT_MAX_MS: u64 = 2_000;
+
+pub(crate) fn of(full: &FullMember) -> Health {
+    match full.member.state {
+        MemberState::Alive if is_in_sync(full) == Some(false) => Health::Doubtful,
         state => of_state(state),
     }
 }
@@ -36,10 +39,24 @@ pub(crate) fn state(state: MemberState, since_ms: Option<u64>) -> String {
     }
 }
 
-/// How a member's last report compares with this node's `changes`, unless it is out of date.
-pub(crate) fn sync(member: &Member, changes: u64) -> Option<String> {
+/// Whether a member differs from this node by no more than writes in flight, if that is known.
+pub(crate) fn is_in_sync(full: &FullMember) -> Option<bool> {
+    if full.keeps_up { Some(true) } else { trails_by(full).map(|_| false).or(full.member.in_sync) }
+}
+
+/// The lag of a member that is behind, in milliseconds.
+pub(crate) fn trails_by(full: &FullMember) -> Option<u64> {
+    full.lag_ms.filter(|lag| *lag > IN_FLIGHT_MAX_MS && full.member.in_sync != Some(true))
+}
+
+/// A member's lag, or else how its last report compares with this node's `changes`, unless that is out of date.
+pub(crate) fn sync(full: &FullMember, changes: u64) -> Option<String> {
+    if let Some(lag) = trails_by(full) {
+        return Some(format!("{} behind", about(lag)));
+    }
+    let member = &full.member;
     let ahead = member.changes.unwrap_or_default().saturating_sub(changes);
-    Some(match (member.in_sync?, member.changes_behind.unwrap_or_default()) {
+    Some(match (is_in_sync(full)?, member.changes_behind.unwrap_or_default()) {
         (true, _) => "in sync".to_owned(),
         // A prune or an erasure lowers the count of this node first.
         (false, 0) if ahead > 0 && member.state == MemberState::Alive => format!("{ahead} ahead"),

@@ -5,7 +5,7 @@ use std::io;
 use futures::future::try_join_all;
 use starling_api::command::suggest;
 use starling_api::fleet::Host;
-use starling_api::member::{Member, MemberState, Nodes, Wait, Waited};
+use starling_api::member::{FullMember, MemberState};
 use starling_api::past::ConflictsQuery;
 use starling_api::space::{JoinState, Space};
 use starling_api::status::{FreshnessState, FullStatus, Warning};
@@ -13,7 +13,7 @@ use starling_api::{Client, ClientError, warning};
 
 use super::{SPACES_LISTED_MAX, describe_progress, needs_retention};
 use crate::across::{self, SPACES_AT_ONCE_MAX};
-use crate::commands::members::health;
+use crate::commands::members::{health, lag};
 use crate::commands::{about, counted, space};
 use crate::failure::Failure;
 use crate::output::{Colour, Health, Output};
@@ -21,12 +21,8 @@ use crate::wrap::width;
 
 /// Most members of a space, or hosts, that are listed.
 const MEMBERS_LISTED_MAX: usize = 8;
-/// In a larger space, members are not asked for their current state.
-const MEMBERS_ASKED_MAX: usize = 32;
 /// In a larger space, conflicts appear only once the node's periodic count has found them.
 const DOCUMENTS_SEARCHED_MAX: u64 = 500;
-/// How long members may take to report their current state.
-const ASK_TIMEOUT_MS: u64 = 500;
 
 /// A part of a verdict.
 type Finding = (Health, String);
@@ -78,24 +74,10 @@ async fn read_space(
     space: &Space,
     label: &str,
 ) -> Result<Section, ClientError> {
-    let mut members = client.expected_members(&space.id).await?.items;
-    let alive = Vec::from_iter(members.iter().filter(|member| member.state == MemberState::Alive));
-    if full.status.spaces.len() <= SPACES_LISTED_MAX
-        && members.len() <= MEMBERS_ASKED_MAX
-        && alive.iter().any(|member| member.in_sync != Some(true))
-    {
-        // A heartbeat is usually older than the last write. The answers to a wait replace it.
-        let wait =
-            Wait { doc: None, nodes: Nodes::AtLeast(alive.len() as u32 + 1), timeout_ms: ASK_TIMEOUT_MS };
-        if let Ok(Waited { holders, .. }) = client.wait(&space.id, &wait).await {
-            members = client.expected_members(&space.id).await?.items;
-            // No answer is requested if a heartbeat has the same documents, even if it predates a membership change.
-            let is_equal = |member: &&mut Member| {
-                member.changes == Some(space.changes) && holders.iter().any(|holder| holder.key == member.key)
-            };
-            members.iter_mut().filter(is_equal).for_each(|member| member.in_sync = Some(true));
-        }
-    }
+    let members = match full.status.spaces.len() <= SPACES_LISTED_MAX {
+        true => lag::current(client, &space.id).await?,
+        false => client.full_expected_members(&space.id).await?.items,
+    };
     let mut conflicts = None;
     let is_warned = |it: &Warning| {
         it.code == warning::CONFLICTS.code && it.message.contains(&format!("{:?}", space.name))
@@ -117,16 +99,16 @@ fn space_section(
     full: &FullStatus,
     space: &Space,
     label: &str,
-    mut members: Vec<Member>,
+    mut members: Vec<FullMember>,
     conflicts: Option<String>,
 ) -> Section {
     // A written-off member is one that an admin has declared lost, so its absence is no finding.
-    members.retain(|member| !health::is_written_off(member));
+    members.retain(|it| !health::is_written_off(&it.member));
     let total = members.len();
-    members.retain(|member| member.state != MemberState::Own && follows(full, member.state));
+    members.retain(|it| it.member.state != MemberState::Own && follows(full, it.member.state));
     let mut findings = Vec::from_iter(own_state(full, space));
     if space.state == JoinState::Joined {
-        let states = Vec::from_iter(members.iter().map(|member| member.state));
+        let states = Vec::from_iter(members.iter().map(|it| it.member.state));
         findings.extend(absences(&states, total, "member"));
         findings.extend(lags(space, &members));
     } else {
@@ -134,8 +116,11 @@ fn space_section(
         members.clear();
     }
     if findings.is_empty() {
-        let state =
-            if members.iter().all(|member| member.in_sync == Some(true)) { "in sync" } else { "reachable" };
+        let state = if members.iter().all(|it| health::is_in_sync(it) == Some(true)) {
+            "in sync"
+        } else {
+            "reachable"
+        };
         findings.push((
             Health::Good,
             match members.len() + 1 {
@@ -192,19 +177,21 @@ fn absences(states: &[MemberState], total: usize, noun: &str) -> impl Iterator<I
     })
 }
 
-fn lags(space: &Space, members: &[Member]) -> Vec<Finding> {
-    let differing =
-        members.iter().filter(|member| member.state == MemberState::Alive && member.in_sync == Some(false));
+fn lags(space: &Space, members: &[FullMember]) -> Vec<Finding> {
+    let differing = members
+        .iter()
+        .filter(|it| it.member.state == MemberState::Alive && health::is_in_sync(it) == Some(false));
     let (ahead, others): (Vec<_>, Vec<_>) =
-        differing.partition(|member| member.changes > Some(space.changes));
+        differing.partition(|it| health::trails_by(it).is_none() && it.member.changes > Some(space.changes));
     let own = (!ahead.is_empty()).then(|| "this node is behind".to_owned());
     let others =
         (!others.is_empty()).then(|| format!("{} not in sync", counted(others.len() as u64, "member")));
     own.into_iter().chain(others).map(|text| (Health::Doubtful, text)).collect()
 }
 
-fn member_row(member: &Member, all: &[Member], space: &Space) -> Row {
-    let sync = health::sync(member, space.changes);
+fn member_row(full: &FullMember, all: &[FullMember], space: &Space) -> Row {
+    let member = &full.member;
+    let sync = health::sync(full, space.changes);
     let cells = match member.state {
         MemberState::Alive => [sync.unwrap_or_else(|| "alive".to_owned()), health::round_trip(member)],
         // What it held when it was last heard says nothing about what it has written since.
@@ -214,8 +201,8 @@ fn member_row(member: &Member, all: &[Member], space: &Space) -> Row {
         ],
     };
     Row {
-        health: health::of(member),
-        name: health::distinct(&member.name, &member.key, all.iter().map(|it| &it.name)),
+        health: health::of(full),
+        name: health::distinct(&member.name, &member.key, all.iter().map(|it| &it.member.name)),
         cells,
     }
 }

@@ -10,11 +10,12 @@ use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Color, Modifier, Style};
 use ratatui::text::{Line as TextLine, Span};
 use ratatui::widgets::{Block, Cell, Paragraph, Row, Sparkline, Table, TableState};
-use starling_api::member::{Member, MemberState};
+use starling_api::member::{FullMember, MemberState};
 use starling_api::peer::{Direction, Peer};
 use starling_api::space::Space;
 
 use super::state::{Line, Open, Pane, State};
+use crate::commands::members::health;
 use crate::commands::{age, bytes, counted};
 use crate::escape;
 
@@ -211,7 +212,8 @@ fn documents(frame: &mut Frame<'_>, area: Rect, state: &State) {
 }
 
 fn members(frame: &mut Frame<'_>, area: Rect, state: &State, palette: Palette) {
-    let rows = state.members.iter().map(|member| {
+    let rows = state.members.iter().map(|full| {
+        let member = &full.member;
         let style = match member.state {
             MemberState::Own | MemberState::Alive => palette.good(),
             MemberState::Suspect | MemberState::Unknown => palette.warning(),
@@ -222,7 +224,7 @@ fn members(frame: &mut Frame<'_>, area: Rect, state: &State, palette: Palette) {
         Row::new([
             Cell::new(safe(&member.name)),
             Cell::new(member.state.name()).style(style),
-            Cell::new(lag(member, state.changes())),
+            Cell::new(lag(full, state.changes())),
             Cell::new(heard),
         ])
     });
@@ -238,8 +240,12 @@ fn members(frame: &mut Frame<'_>, area: Rect, state: &State, palette: Palette) {
 }
 
 /// Describes a member's lag behind this node, as of its last report.
-fn lag(member: &Member, held: Option<u64>) -> Cow<'static, str> {
-    match (member.in_sync, member.changes, held) {
+fn lag(full: &FullMember, held: Option<u64>) -> Cow<'static, str> {
+    if let Some(lag) = health::trails_by(full) {
+        return format!("{} behind", crate::commands::about(lag)).into();
+    }
+    let member = &full.member;
+    match (health::is_in_sync(full), member.changes, held) {
         _ if member.state == MemberState::Own => "".into(),
         (Some(true), ..) => "in sync".into(),
         (None, Some(_), _) => "unknown".into(),

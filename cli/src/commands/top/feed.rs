@@ -7,12 +7,12 @@ use std::time::Duration;
 use starling_api::Client;
 use starling_api::client::ClientError;
 use starling_api::document::WatchQuery;
-use starling_api::member::{Member, MemberState, Nodes, Wait};
 use starling_api::past::HistoryQuery;
 use tokio::sync::{mpsc, watch};
 
 use super::event::{Event, Metrics};
 use crate::backoff::{Backoff, random};
+use crate::commands::members::lag;
 
 /// Polling interval.
 const ASK_PERIOD: Duration = Duration::from_secs(1);
@@ -72,7 +72,7 @@ async fn ask(client: &Client, space: &str, to: &mpsc::Sender<Event>) {
 
 async fn once(client: &Client, space: &str, to: &mpsc::Sender<Event>) -> Result<(), ClientError> {
     emit(to, Event::Status { status: Box::new(client.status().await?) }).await;
-    emit(to, Event::Members { list: client.expected_members(space).await? }).await;
+    emit(to, Event::Members { list: client.full_expected_members(space).await? }).await;
     emit(to, Event::Peers { list: client.peers().await? }).await;
     let figures = Metrics::read(&client.metrics().await?);
     emit(to, Event::Metrics { figures }).await;
@@ -81,12 +81,9 @@ async fn once(client: &Client, space: &str, to: &mpsc::Sender<Event>) -> Result<
 
 /// Makes the node query its members' state, because heartbeats are minutes apart in a large fleet.
 async fn refresh_lag(client: &Client, space: &str) {
-    let is_unknown = |member: &Member| member.state == MemberState::Alive && member.in_sync.is_none();
     loop {
-        if client.expected_members(space).await.is_ok_and(|list| list.items.iter().any(is_unknown)) {
-            // Responses update the lag even after the timeout, and `ask` reports a failing node.
-            let _ = client.wait(space, &Wait { doc: None, nodes: Nodes::All, timeout_ms: 200 }).await;
-        }
+        // `ask` reports a failing node.
+        lag::refresh(client, space).await.ok();
         tokio::time::sleep(REFRESH_PERIOD).await;
     }
 }

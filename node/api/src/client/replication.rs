@@ -8,7 +8,7 @@ use super::{Client, ClientError, ReadOptions, WAIT_TIME_EXTRA};
 use crate::{
     Code, NodeAddress,
     compare::{Compare, ComparedList},
-    member::{FullWaited, MemberList, Nodes, Wait, WaitQuery, Waited},
+    member::{FullMemberList, FullWaited, MemberList, Nodes, Wait, WaitQuery, Waited},
     route,
 };
 
@@ -21,6 +21,14 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn expected_members(&self, space: &str) -> Result<MemberList, ClientError> {
+        self.read_json(&route::with_query(&route::members(space), &[("gone", Some("false"))])).await
+    }
+
+    /// Like [`Self::full_members`], without those that have left for good.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn full_expected_members(&self, space: &str) -> Result<FullMemberList, ClientError> {
         self.read_json(&route::with_query(&route::members(space), &[("gone", Some("false"))])).await
     }
 

@@ -2,6 +2,8 @@
 //!
 //! They are computed at each scrape from this node's view of each space.
 
+use std::time::Duration;
+
 use starling_crdt::{
     presence::State,
     replica::{LastWord, MemberReport, RetentionStatus},
@@ -33,6 +35,11 @@ impl Metrics {
             .replication_lag
             .set(largest(|heartbeat| heartbeat.changes.saturating_sub(heartbeat.own_changes)));
         self.0.member_lag.set(largest(|heartbeat| heartbeat.own_changes.saturating_sub(heartbeat.changes)));
+    }
+
+    /// Sets the highest lag that a sync or a wait has measured.
+    pub(crate) fn member_lag_time(&self, lag: Duration) {
+        self.0.member_lag_time.set(lag.as_secs_f64());
     }
 
     /// Sets the number of other hosts in each state, given each member once.

@@ -134,6 +134,9 @@ metric_table! {
     "starling_member_lag_changes" Gauge "changes" []
         "Most changes by which the last heartbeat of a live member trails this node",
         "it keeps growing: `starling members` shows who is behind";
+    "starling_member_lag_seconds" Gauge "seconds" []
+        "Age of the oldest change that a live member lacked at its last sync or wait",
+        "it stays above 10: `starling members` shows who is behind";
     "starling_responsive" Gauge "boolean" []
         "1 if the replica answered this scrape within 2 s; otherwise other gauges are stale",
         "0: the node is overloaded or its disk is stalled";

@@ -1,0 +1,67 @@
+//! Makes a node measure its members' lag now. A heartbeat is usually older than the last write, and a wait's answers
+//! replace it.
+
+use starling_api::document::ListQuery;
+use starling_api::member::{FullMember, Holder, MemberState, Nodes, Wait};
+use starling_api::{Client, ClientError};
+
+/// Most live members that a command compares with.
+const COMPARED_MAX: usize = 32;
+/// The same for a command that repeats the question.
+const REPEATEDLY_COMPARED_MAX: usize = 12;
+/// Members get this time to answer, and [`ROUND_TRIPS`] of the slowest link.
+const TIMEOUT_MS: u64 = 1_200;
+const ROUND_TRIPS: u64 = 8;
+const TIMEOUT_MAX_MS: u64 = 5_000;
+
+/// Lists the members that are expected back, with a lag that was measured just now unless the space is large.
+pub(crate) async fn current(client: &Client, space: &str) -> Result<Vec<FullMember>, ClientError> {
+    let members = client.full_expected_members(space).await?.items;
+    if alive(&members).count() > COMPARED_MAX || are_equal(&members) {
+        return Ok(members);
+    }
+    ask(client, space, None, &members).await;
+    Ok(client.full_expected_members(space).await?.items)
+}
+
+/// Updates the node's figures for a live view. In a large space it waits for one document, whose confirmations show
+/// which members are equal and cost no reconciliation.
+pub(crate) async fn refresh(client: &Client, space: &str) -> Result<(), ClientError> {
+    let members = client.full_expected_members(space).await?.items;
+    if alive(&members).count() <= REPEATEDLY_COMPARED_MAX {
+        if !are_equal(&members) {
+            ask(client, space, None, &members).await;
+        }
+    } else if alive(&members).any(|full| full.member.in_sync.is_none() && !full.keeps_up) {
+        let first = ListQuery { limit: Some(1), ..ListQuery::default() };
+        let doc = client.documents(space, &first).await?.items.pop().map(|document| document.name);
+        ask(client, space, doc, &members).await;
+    }
+    Ok(())
+}
+
+fn alive(members: &[FullMember]) -> impl Iterator<Item = &FullMember> {
+    members.iter().filter(|full| full.member.state == MemberState::Alive)
+}
+
+fn are_equal(members: &[FullMember]) -> bool {
+    alive(members).all(|full| full.member.in_sync == Some(true))
+}
+
+/// Waits briefly for the live members, and returns those that confirm. If the node refuses, as for a token with a
+/// prefix, its last figures stand.
+pub(crate) async fn ask(
+    client: &Client,
+    space: &str,
+    doc: Option<String>,
+    members: &[FullMember],
+) -> Vec<Holder> {
+    let round_trip = alive(members).filter_map(|full| full.member.round_trip_ms).max().unwrap_or(0);
+    let timeout_ms = round_trip.saturating_mul(ROUND_TRIPS).saturating_add(TIMEOUT_MS).min(TIMEOUT_MAX_MS);
+    let nodes = Nodes::AtLeast(alive(members).count() as u32 + 1);
+    client
+        .wait(space, &Wait { doc, nodes, timeout_ms })
+        .await
+        .map(|waited| waited.holders)
+        .unwrap_or_default()
+}
