@@ -135,9 +135,11 @@ check_clients() {
 check_recipes() {
     cargo build --locked
     python3 tools/release/recipes.py "$target/debug/starling"
+    python3 tools/release/recipes.py "$target/debug/starling" --busy
     python3 -m venv "$cache/venv"
     "$cache/venv/bin/pip" --quiet install openfeature-provider-flagd==0.6.1
     "$cache/venv/bin/python" tools/release/outages.py "$target/debug/starling"
+    "$cache/venv/bin/python" tools/release/outages.py "$target/debug/starling" --busy
 }
 
 # The web console in a browser, through a partition and a heal.
@@ -235,6 +237,11 @@ check_drill() {
     for name in random-drill retention-drill fleet-drill sites-drill busy-drill; do
         "${drill[@]}" "$name" --seeds 1..50
         "${drill[@]}" "$name" --seeds 51..60 --old-binary "$cache/$last.starling"
+    done
+    # The same under the load and the round trips of two-busy-sites.
+    for name in simulations/drills/in-use/*.toml; do
+        "${drill[@]}" "$name" --seeds 1..10
+        "${drill[@]}" "$name" --seeds 11..12 --old-binary "$cache/$last.starling"
     done
     python3 tools/release/effects.py "$drills"
 }

@@ -126,9 +126,16 @@ fn a_config_file_means_the_same() {
 fn scenarios_and_a_saved_run_open() {
     for release in releases() {
         run(["sim", "lint", &file(&release, "every-fault.toml")]).expect(0);
-        for name in
-            ["spaces.toml", "retention.toml", "drill.toml", "rounds.toml", "own-data.toml", "secret.toml"]
-        {
+        for name in [
+            "spaces.toml",
+            "retention.toml",
+            "drill.toml",
+            "rounds.toml",
+            "own-data.toml",
+            "secret.toml",
+            "busy.toml",
+            "busy-drill.toml",
+        ] {
             if release.path().join(name).exists() {
                 run(["sim", "lint", &file(&release, name)]).expect(0);
             }

@@ -14,6 +14,7 @@
 mod admin;
 mod agreement;
 mod arrival;
+mod busy;
 mod decisions;
 mod documents;
 mod effects;
@@ -179,6 +180,9 @@ impl Drill<'_> {
         let clients: Vec<_> = (0..site.fleet.size()).map(|node| site.fleet.client(node)).collect();
         for (node, client) in clients.iter().enumerate() {
             spawn_local(traffic::observe(Rc::clone(&ledger), node, Rc::clone(client)));
+            if extensions.busy {
+                spawn_local(busy::write(Rc::clone(&ledger), node, Rc::clone(client)));
+            }
         }
         spawn_local(traffic::sample(Rc::clone(&ledger)));
         let network = Rc::clone(site.fleet.network());

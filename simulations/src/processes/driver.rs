@@ -300,7 +300,8 @@ impl<'a, 'sandbox> Driver<'a, 'sandbox> {
             Nodes::All => self.fleet.size() - 1,
             Nodes::AtLeast(count) => count as usize,
         };
-        let wait = clients::confirmation(document, confirm);
+        let mut wait = clients::confirmation(document, confirm);
+        wait.doc.take_if(|_| self.extensions.workload.confirm_space);
         let client = self.fleet.client(node);
         self.request(node, async move {
             Reply::Confirmed { write, asked, result: client.wait(SPACE, &wait).await }

@@ -7,7 +7,7 @@ use crate::scenario::{Behaviour, Clock, Expect, FaultKind, Loaded, extensions};
 const NODES_MAX: usize = 100;
 
 /// The added scenario keys that real runs accept. Their report says that `transport` has no effect.
-const KEYS: [&str; 12] = [
+const KEYS: [&str; 14] = [
     "transport",
     "expect.conflicts_max",
     "profile",
@@ -15,7 +15,9 @@ const KEYS: [&str; 12] = [
     "workload.confirm",
     "workload.confirm_share",
     "workload.confirm_timeout",
+    "workload.confirm_space",
     "bootstrap",
+    "busy",
     "random.actions",
     "random.forgets",
     "rounds",

@@ -1,7 +1,7 @@
 //! Checks properties 19 and 20 in a simulated run: requests write confirmations and member lists from nodes, as an
 //! operator would, and checks the replies.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use starling_api::member::Nodes;
 use starling_crdt::id::DocumentName;
@@ -19,6 +19,11 @@ use crate::world::queue::Time;
 const ROUND_SAMPLES: usize = 16;
 /// Maximum nodes asked per sample. A larger fleet has longer rounds, because each reply lists every member.
 const ASKED_PER_SAMPLE_MAX: usize = 8;
+/// Number of recent writes with which the confirmation of a whole space is checked.
+const RECENT_MAX: usize = 256;
+
+/// A write's number, document and heads.
+type Version = (u64, DocumentName, Vec<Hash>);
 
 /// The fleet's health, and the requests that await a reply.
 #[derive(Default)]
@@ -26,11 +31,12 @@ pub(super) struct Probes {
     pub(super) health: Health,
     pending: BTreeMap<u64, (Time, Probe)>,
     samples: usize,
+    recent: VecDeque<Version>,
 }
 
 enum Probe {
     Members,
-    Confirm { write: u64, document: DocumentName, heads: Vec<Hash>, asked: usize },
+    Confirm { write: u64, covered: Vec<Version>, asked: usize },
 }
 
 impl Run<'_> {
@@ -61,6 +67,9 @@ impl Run<'_> {
 
     /// Waits for confirmation of an acknowledged write, if the workload asks for it.
     pub(super) fn confirm(&mut self, node: usize, write: u64, document: &DocumentName, heads: &[Hash]) {
+        let is_whole_space = self.extensions.workload.confirm_space;
+        self.probes.recent.push_front((write, document.clone(), heads.to_vec()));
+        self.probes.recent.truncate(if is_whole_space { RECENT_MAX } else { 1 });
         let Some(confirm) = self.extensions.confirmation(write) else { return };
         let space = self.layout.space_of(document.as_str());
         let (nodes, asked) = match confirm.nodes {
@@ -69,15 +78,20 @@ impl Run<'_> {
         };
         let wait = LocalRequest::Wait {
             space: self.spaces[space].id,
-            document: Some(document.clone()),
+            document: (!is_whole_space).then(|| document.clone()),
             nodes,
             timeout: confirm.timeout,
         };
-        self.probe(
-            node,
-            wait,
-            Probe::Confirm { write, document: document.clone(), heads: heads.to_vec(), asked },
-        );
+        let covered = self.probes.recent.iter().filter(|(number, document, heads)| {
+            *number == write
+                || (self.layout.space_of(document.as_str()) == space
+                    && self.has_version(node, document, heads))
+        });
+        self.probe(node, wait, Probe::Confirm { write, covered: covered.cloned().collect(), asked });
+    }
+
+    fn has_version(&self, node: usize, document: &DocumentName, heads: &[Hash]) -> bool {
+        heads.iter().all(|head| self.oracle.ledger.holds(node, document.as_str(), head))
     }
 
     fn probe(&mut self, node: usize, request: LocalRequest, probe: Probe) {
@@ -101,16 +115,17 @@ impl Run<'_> {
                     absent.flat_map(|member| self.world.nodes_of(member.member.key)).collect();
                 membership::check(node, &absent)
             }
-            (Probe::Confirm { write, document, heads, asked }, Ok(Reply::Waited(waited))) => {
+            (Probe::Confirm { write, covered, asked }, Ok(Reply::Waited(waited))) => {
                 let holders = waited.holders.iter().filter_map(|key| self.world.nodes_of(*key).next());
                 let holders = holders.filter(|holder| self.is_honest(*holder) && !self.loses_disk(*holder));
-                let has = |holder: usize| {
-                    let mut with_clones = self.world.nodes_of(self.world.node(holder).key);
-                    with_clones.any(|node| {
-                        heads.iter().all(|head| self.oracle.ledger.holds(node, document.as_str(), head))
-                    })
-                };
-                confirmation::check_holders(node, write, holders, has).or_else(|| {
+                let lacking = covered.iter().find_map(|(number, document, heads)| {
+                    let has = |holder: usize| {
+                        let mut with_clones = self.world.nodes_of(self.world.node(holder).key);
+                        with_clones.any(|node| self.has_version(node, document, heads))
+                    };
+                    confirmation::check_holders(node, *number, holders.clone(), has)
+                });
+                lacking.or_else(|| {
                     confirmation::check(node, write, waited.holders.len(), asked).filter(|_| is_healthy)
                 })
             }

@@ -285,7 +285,8 @@ pub(crate) fn first_impossible(
 /// Returns every error in a scenario's drill keys.
 pub(super) fn lint(scenario: &Scenario, extensions: &Extensions, tree: &Node) -> Vec<Complaint> {
     if !extensions.bootstrap {
-        let used: [(&[&str], bool); 5] = [
+        let used: [(&[&str], bool); 6] = [
+            (&["busy"], extensions.busy),
             (&["rounds"], extensions.rounds > 0),
             (&["sites"], extensions.sites),
             (&["action"], !extensions.actions.is_empty()),

@@ -44,6 +44,8 @@ pub(crate) struct Extensions {
     pub(crate) ephemeral: Option<Span>,
     /// True if each host behind NAT also has a space of its own.
     pub(crate) sites: bool,
+    /// True if a drill runs beside writes that never pause.
+    pub(crate) busy: bool,
     /// The number of random rounds of a drill.
     pub(crate) rounds: usize,
     #[serde(rename = "action")]
@@ -180,6 +182,7 @@ pub(crate) struct Workload {
     pub(super) confirm: Option<Nodes>,
     pub(super) confirm_timeout: Option<Span>,
     pub(super) confirm_share: Option<f64>,
+    pub(crate) confirm_space: bool,
     pub(crate) races: usize,
 }
 

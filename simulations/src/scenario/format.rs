@@ -84,6 +84,11 @@ pub(crate) const SCENARIO: Shape = Shape::Table(&[
         "In a drill, each host behind NAT also has its own space with the hubs. Default false.",
     ),
     added(
+        "busy",
+        Shape::Flag,
+        "A drill runs beside 50 writes a second that never pause, and checks everyday commands after each procedure. Default false.",
+    ),
+    added(
         "rounds",
         Shape::Whole(0, ROUNDS_MAX as i64),
         "Number of random rounds of commands in a drill, after its duration. Default 0.",
@@ -218,6 +223,11 @@ const WORKLOAD: Shape = Shape::Table(&[
     ),
     added("confirm_timeout", Shape::Span, "How long to wait for confirmation. Default 5s."),
     added("confirm_share", SHARE, "Fraction of writes that ask for confirmation. Default 1."),
+    added(
+        "confirm_space",
+        Shape::Flag,
+        "Confirmations wait for the whole space, as `starling wait` does. Default false.",
+    ),
     may("retries", SHARE, "Fraction of writes sent a second time with the same request id."),
 ]);
 

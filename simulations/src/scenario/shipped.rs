@@ -53,6 +53,7 @@ embed![
     "prune-power-cuts",
     "churning-laptops",
     "everything-at-once",
+    "two-busy-sites",
 ];
 
 /// The built-in drills. They are not in [`SHIPPED`], whose users may run each entry in virtual time.

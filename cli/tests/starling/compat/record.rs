@@ -130,6 +130,8 @@ fn simulations(out: &Path) {
     fs::copy(sources.join("scenarios/examples/stock-per-site.toml"), out.join("own-data.toml")).unwrap();
     fs::copy(sources.join("scenarios/prune-long-absence.toml"), out.join("retention.toml")).unwrap();
     fs::copy(sources.join("scenarios/wiped-hosts.toml"), out.join("secret.toml")).unwrap();
+    fs::copy(sources.join("scenarios/two-busy-sites.toml"), out.join("busy.toml")).unwrap();
+    fs::copy(sources.join("drills/in-use/runbook.toml"), out.join("busy-drill.toml")).unwrap();
     fs::write(out.join("revocation.toml"), include_str!("revocation.toml")).unwrap();
     fs::write(out.join("fork.toml"), include_str!("fork.toml")).unwrap();
     fs::write(out.join("spaces.toml"), include_str!("spaces.toml")).unwrap();
@@ -158,6 +160,8 @@ fn assert_scenario_keys(out: &Path) {
         "retention.toml",
         "spaces.toml",
         "secret.toml",
+        "busy.toml",
+        "busy-drill.toml",
     ]
     .map(|name| fs::read_to_string(out.join(name)).unwrap());
     let lines = texts.iter().flat_map(|text| text.lines());

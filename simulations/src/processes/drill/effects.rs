@@ -45,9 +45,12 @@ pub(super) enum Outcome {
     WaitFailed,
     LeavePassed,
     LeaveFailed,
+    RevocationConfirmed,
+    LoadWritten,
+    CommandsPassed,
 }
 
-const OUTCOMES: [Outcome; 27] = [
+const OUTCOMES: [Outcome; 30] = [
     Outcome::WriteConfirmed,
     Outcome::RefusedAsStale,
     Outcome::MergeExact,
@@ -75,6 +78,9 @@ const OUTCOMES: [Outcome; 27] = [
     Outcome::WaitFailed,
     Outcome::LeavePassed,
     Outcome::LeaveFailed,
+    Outcome::RevocationConfirmed,
+    Outcome::LoadWritten,
+    Outcome::CommandsPassed,
 ];
 
 /// The count of every action and outcome, by name.

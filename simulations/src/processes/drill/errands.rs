@@ -130,9 +130,12 @@ pub(super) async fn apply(site: &mut Site<'_>, agreement: &Agreement, step: Step
     let directory = site.unused_path("applied");
     let prefix = format!("applied/{}/", step.choice);
     site.write(&format!("{directory}/flags.json"), "{}")?;
-    let command = ["apply", &directory, "--prefix", &prefix, "--timeout", "5s"];
+    let must_pass = agreement.must_confirm(site, step.on);
+    let command =
+        ["apply", &directory, "--prefix", &prefix, "--timeout", if must_pass { "30s" } else { "5s" }];
     let output = site.attempt_in(step.on, step.space, &command).await?;
-    if !output.succeeded_or(&[Exit::Unconfirmed, Exit::TryLater])?.is_success() {
+    if !output.succeeded_or(if must_pass { &[] } else { &[Exit::Unconfirmed, Exit::TryLater] })?.is_success()
+    {
         return Ok(());
     }
     let space = &site.secrets.spaces[step.space].name;

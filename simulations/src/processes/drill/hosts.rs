@@ -24,7 +24,7 @@ use super::intruders::Intruders;
 use super::ledger::{Shared, Standing};
 use super::secrets::SHARED;
 use super::site::Site;
-use super::{Halt, admin, traffic};
+use super::{Halt, admin, busy, traffic};
 use crate::processes::fleet::Outage;
 use crate::properties::Finding;
 use crate::properties::recovery::{self, CURRENT, REPORTED};
@@ -84,6 +84,9 @@ impl<'a> Hosts<'a> {
         self.write(on).await;
         self.ledger.borrow_mut().hosts[on].is_in_maintenance = true;
         self.site.stop(on, Outage::Kill).await?;
+        if is_done {
+            busy::await_revocation(&self.site, &self.agreement, by, &key).await?;
+        }
         Ok((!is_done).then_some(key))
     }
 

@@ -72,6 +72,8 @@ pub(super) struct Host {
     pub(super) standing: Standing,
     /// True while the operator works on it. Its applications then do not write.
     pub(super) is_in_maintenance: bool,
+    /// True while the operator keeps it cut off.
+    pub(super) is_isolated: bool,
     /// True if it answered the latest poll.
     pub(super) is_up: bool,
     /// The number of times that its directory was replaced.

@@ -22,7 +22,7 @@ use super::ledger::Shared;
 use super::record::{self, Taken};
 use super::secrets::SHARED;
 use super::site::Site;
-use super::{Halt, admin, decisions, errands, repairs};
+use super::{Halt, admin, busy, decisions, errands, repairs};
 use crate::processes::ProcessError;
 use crate::processes::fleet::Outage;
 use crate::processes::judge::Observed;
@@ -73,6 +73,7 @@ pub(super) struct Operator<'a> {
     unfinished: Vec<(Step, Rest)>,
     /// True if the partition has had an action on members, keys or policies, other than an erasure on the main side.
     has_amended_apart: bool,
+    is_busy: bool,
     duration: Time,
     version: String,
     /// The number of steps that had begun at the first violation.
@@ -103,6 +104,7 @@ impl<'a> Operator<'a> {
             cut: 0,
             has_amended_apart: false,
             unfinished: Vec::new(),
+            is_busy: extensions.busy,
             duration: scenario.duration.0,
             violated_after: None,
         })
@@ -130,7 +132,10 @@ impl<'a> Operator<'a> {
             }
             let known = self.ledger.borrow().findings.violations.len();
             let from = clock.now();
-            let result = self.take(step).await;
+            let mut result = self.take(step).await;
+            if result.is_ok() && self.is_busy && !step.kind.writes() {
+                result = busy::check_commands(&mut self.hosts.site, &self.hosts.agreement, step.by).await;
+            }
             taken.extend((!step.kind.writes()).then_some(Taken { step, from, to: clock.now() }));
             if let Err(Halt::Violated(findings)) = &result {
                 self.ledger.borrow_mut().report(findings.clone());
@@ -320,6 +325,8 @@ impl<'a> Operator<'a> {
     /// Cuts a host off, in the step's state.
     async fn isolate(&mut self, step: Step) -> Result<Option<Rest>, Halt> {
         let on = step.on;
+        let isolated = Vec::from_iter([on].into_iter().chain(step.with));
+        isolated.iter().for_each(|host| self.ledger.borrow_mut().hosts[*host].is_isolated = true);
         let hosts = &mut self.hosts;
         hosts.settle().await?;
         self.documents.check_all(&hosts.site, &hosts.agreement, "a sync").await?;
@@ -338,7 +345,6 @@ impl<'a> Operator<'a> {
         } else if state == State::Behind {
             hosts.site.stop(on, Outage::Stop).await?;
         }
-        let isolated = Vec::from_iter([on].into_iter().chain(step.with));
         let main = hosts.site.secrets.spaces[SHARED]
             .hosts
             .iter()
@@ -387,6 +393,7 @@ impl<'a> Operator<'a> {
             self.complete(step, rest).await?;
         }
         self.hosts.settle().await?;
+        self.ledger.borrow_mut().hosts.iter_mut().for_each(|host| host.is_isolated = false);
         self.ledger.borrow_mut().is_paused = true;
         self.decide(step, returned).await?;
         self.hosts.intruders.allow(self.documents.number());

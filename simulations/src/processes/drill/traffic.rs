@@ -159,7 +159,7 @@ async fn read(client: &Client, documents: &mut Documents) -> Result<Option<View>
     let mut query = ListQuery::default();
     loop {
         let page = client.documents(SPACE, &query).await?;
-        for item in page.items {
+        for item in page.items.into_iter().filter(|item| !item.name.starts_with(super::busy::LOAD)) {
             if documents.get(&item.name).is_none_or(|(heads, _)| *heads != item.heads) {
                 let document = client.document(SPACE, &item.name).await?;
                 let conflicts = client.conflicts(SPACE, &item.name).await?;

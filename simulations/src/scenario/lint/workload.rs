@@ -64,6 +64,9 @@ impl Lint<'_> {
                     format!("a writer has only {others} other nodes to confirm its writes"),
                 );
             }
+            None if workload.confirm_space => {
+                self.complain(&["workload"], "confirm_space needs \"confirm\"");
+            }
             None if workload.confirm_timeout.is_some() || workload.confirm_share.is_some() => {
                 self.complain(&["workload"], "confirm_timeout and confirm_share need \"confirm\"");
             }
