@@ -1,8 +1,11 @@
 """Runs the manual's recipes for git, nginx, HAProxy and OpenFeature through a partition and a restart, on loopback.
 
-Usage: outages.py BINARY, with git, nginx, haproxy, curl and openssl on PATH, and openfeature-provider-flagd installed.
+Usage: outages.py BINARY [--busy], with git, nginx, haproxy, curl and openssl on PATH, and
+openfeature-provider-flagd installed.
 """
 
+import argparse
+import itertools
 import os
 import re
 import signal
@@ -16,9 +19,9 @@ from typing import Any
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from nodes import Node, free_loopback_address, free_loopback_port, until
+from two_sites import EAST, LOAD_PREFIX, WEST, Fleet
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
-BINARY = Path(sys.argv[1]).resolve()
 TIMEOUT = 120
 CERTIFICATE = (
     "openssl req -x509 -newkey rsa:2048 -nodes -keyout api.key -out api.crt -subj /CN=starling"
@@ -31,13 +34,13 @@ def expect(what: str, condition: Callable[[], bool]) -> None:
 
 
 class Site:
-    """Two nodes with TLS, in a temporary working directory."""
+    """Two nodes with TLS, in a temporary working directory. With --busy, each is in one site of a busy fleet."""
 
-    def __init__(self, stack: ExitStack) -> None:
+    def __init__(self, stack: ExitStack, options: argparse.Namespace) -> None:
         self.stack = stack
         self.home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         stack.enter_context(chdir(self.home))
-        Path("starling").symlink_to(BINARY)
+        Path("starling").symlink_to(options.binary)
         subprocess.run(CERTIFICATE.split(), check=True, capture_output=True)
         # The manual's addresses and paths, and what stands in for them.
         examples = ["127.0.0.1:4700", "10.0.0.5:80"]
@@ -45,18 +48,36 @@ class Site:
         self.local |= {"/var/lib/starling": "east", "/etc/starling": ".", "/etc/nginx/conf.d": "."}
         self.local |= {f"10.0.0.{host}:4711": f"127.0.0.{host}:{free_loopback_port()}" for host in (1, 2)}
         self.local["4712"] = str(free_loopback_port())
-        self.east = self._start("east", self.local["10.0.0.1:4711"])
-        self.west = self._start("west", self.local["10.0.0.2:4711"])
-        self.east.run("space", "create", "app")
-        self.west.run("join", "--wait", self.east.run("invite"))
+        flags = {"east": self._api_flags("10.0.0.1:4711"), "west": self._api_flags("10.0.0.2:4711")}
+        start = self._start_busy_fleet if options.busy else self._start_pair
+        self.hosts = start(options.binary, flags)
+        self.east = self.hosts["east"]
+        self.west = self.hosts["west"]
         expect("the nodes know each other", lambda: "east" in self.west.run("members"))
         expect("both are ready", lambda: self.west.request("GET", "/readyz?synced&confirmed")[0] == 200)
 
-    def _start(self, name: str, api: str) -> Node:
-        flags = [f"--name={name}", f"--listen={free_loopback_address()}", f"--http={api}"]
-        flags += ["--tls-cert=api.crt", "--tls-key=api.key"]
-        flags.append(f"--metrics-listen={api.partition(':')[0]}:{self.local['4712']}")
-        return Node(str(BINARY), self.home / name, flags, timeout=TIMEOUT).start_in(self.stack)
+    def _api_flags(self, example: str) -> list[str]:
+        api = self.local[example]
+        metrics = f"{api.partition(':')[0]}:{self.local['4712']}"
+        return [f"--http={api}", "--tls-cert=api.crt", "--tls-key=api.key", f"--metrics-listen={metrics}"]
+
+    def _start_pair(self, binary: str, api_flags: dict[str, list[str]]) -> dict[str, Node]:
+        hosts = {}
+        for name in api_flags:
+            flags = [f"--name={name}", f"--listen={free_loopback_address()}", *api_flags[name]]
+            hosts[name] = Node(binary, self.home / name, flags, timeout=TIMEOUT).start_in(self.stack)
+        hosts["east"].run("space", "create", "app")
+        hosts["west"].run("join", "--wait", hosts["east"].run("invite"))
+        return hosts
+
+    def _start_busy_fleet(self, binary: str, api_flags: dict[str, list[str]]) -> dict[str, Node]:
+        fleet = Fleet(self.stack, binary, self.home, TIMEOUT)
+        for name, flags in api_flags.items():
+            fleet.start(name, flags)
+        fleet.hosts["east"].run("space", "create", "app")
+        fleet.join_all()
+        self.stack.enter_context(fleet.busy("app"))
+        return fleet.hosts
 
     def recipe(self, page: str, text: str) -> str:
         """Returns the page's only code block with this text."""
@@ -82,12 +103,17 @@ class Site:
         self.stack.callback(os.killpg, process.pid, signal.SIGKILL)
 
     def partition(self) -> None:
-        self.west.run("peers", "block", "east")
+        self._between_sites("block")
 
     def heal_and_restart(self) -> None:
         self.east.stop()
-        self.west.run("peers", "unblock", "east")
+        self._between_sites("unblock")
         self.east.start()
+
+    def _between_sites(self, action: str) -> None:
+        for west, east in itertools.product(WEST, EAST):
+            if west in self.hosts and east in self.hosts:
+                self.hosts[west].run("peers", action, east)
 
 
 def has(file: str, text: str) -> bool:
@@ -108,7 +134,8 @@ def git(site: Site) -> None:
     site.run(url, f"{deploy} --timeout 3s", 6)
     site.heal_and_restart()
     site.run(url, deploy)
-    assert site.west.query("export") == {"config/web": {"pool": 20}}
+    documents = {name: value for name, value in site.west.query("export").items() if not name.startswith(LOAD_PREFIX)}
+    assert documents == {"config/web": {"pool": 20}}
 
 
 def nginx(site: Site) -> None:
@@ -144,7 +171,7 @@ def haproxy(site: Site) -> None:
     Path("haproxy.cfg").write_text(site.recipe("operate/remote-api.md", "listen starling"))
     site.spawn(site.east, "haproxy -n 50 -f haproxy.cfg")
     url = f"http://{site.local['127.0.0.1:4700']}"
-    expect("HAProxy listens", lambda: site.run(url, "starling ls; echo $?") == "0")
+    expect("HAProxy listens", lambda: site.run(url, "starling ls flags/; echo $?") == "0")
     site.run(url, """starling put flags/pay '{"enabled": true}' --confirm-from west""")
     site.spawn(url, "starling sync flags/ --to out")
     site.partition()
@@ -186,7 +213,11 @@ def openfeature(site: Site) -> None:
     expect("the other side's stop wins", lambda: shows("off"))
 
 
+parser = argparse.ArgumentParser(description=__doc__)
+parser.add_argument("binary", type=os.path.abspath)
+parser.add_argument("--busy", action="store_true", help="run among five hosts in two sites, under constant writes")
+arguments = parser.parse_args()
 for check in [git, nginx, haproxy, openfeature]:
     with ExitStack() as resources:
-        check(Site(resources))
+        check(Site(resources, arguments))
     print(f"{check.__name__}: ok")

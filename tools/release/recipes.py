@@ -1,9 +1,11 @@
 """Runs the commands and configurations of docs/build/applications.md with real Prometheus and Traefik, on loopback.
 
-Usage: recipes.py BINARY, with prometheus, traefik and openssl on PATH.
+Usage: recipes.py BINARY [--busy], with prometheus, traefik and openssl on PATH.
 """
 
+import argparse
 import json
+import os
 import re
 import shlex
 import subprocess
@@ -18,6 +20,7 @@ from urllib.request import ProxyHandler, Request, build_opener
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from nodes import ANY_LOOPBACK_PORT, Node, free_loopback_port, until
+from two_sites import Fleet
 
 GUIDE = Path(__file__).resolve().parents[2] / "docs/build/applications.md"
 TIMEOUT = 120
@@ -41,17 +44,16 @@ class QuietHandler(SimpleHTTPRequestHandler):
 class Site:
     """A node with TLS, two web servers, and the guide with their addresses in place of its examples."""
 
-    def __init__(self, stack: ExitStack) -> None:
+    def __init__(self, stack: ExitStack, options: argparse.Namespace) -> None:
         self.stack = stack
         self.home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         openssl = "openssl req -x509 -newkey rsa:2048 -nodes -keyout api.key -out api.crt -subj /CN=starling"
         extensions = "-addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE"
         subprocess.run(f"{openssl} {extensions}".split(), cwd=self.home, check=True, capture_output=True)
         api = f"127.0.0.1:{free_loopback_port()}"
-        flags = ["--listen", ANY_LOOPBACK_PORT, "--http", api]
-        flags += [f"--tls-cert={self.home}/api.crt", f"--tls-key={self.home}/api.key"]
-        self.node = Node(sys.argv[1], self.home / "hub", flags, timeout=TIMEOUT).start_in(stack)
-        self.node.run("space", "create", "shop")
+        flags = ["--http", api, f"--tls-cert={self.home}/api.crt", f"--tls-key={self.home}/api.key"]
+        start = self._start_in_busy_fleet if options.busy else self._start_alone
+        self.node = start(options.binary, flags)
         self.first, self.second = self.serve("first"), self.serve("second")
         self.guide = GUIDE.read_text()
         for example, real in {
@@ -62,6 +64,19 @@ class Site:
             r"(?<=[iI]nterval: )\d+s": "2s",
         }.items():
             self.guide = re.sub(example, real, self.guide)
+
+    def _start_alone(self, binary: str, flags: list[str]) -> Node:
+        node = Node(binary, self.home / "hub", ["--listen", ANY_LOOPBACK_PORT, *flags], timeout=TIMEOUT)
+        node.start_in(self.stack).run("space", "create", "shop")
+        return node
+
+    def _start_in_busy_fleet(self, binary: str, flags: list[str]) -> Node:
+        fleet = Fleet(self.stack, binary, self.home, TIMEOUT)
+        node = fleet.start("east", flags)
+        node.run("space", "create", "shop")
+        fleet.join_all()
+        self.stack.enter_context(fleet.busy("shop"))
+        return node
 
     def serve(self, name: str) -> str:
         (self.home / name).mkdir()
@@ -138,7 +153,11 @@ def check_traefik(site: Site) -> None:
     assert page() == "second"
 
 
+parser = argparse.ArgumentParser(description=__doc__)
+parser.add_argument("binary", type=os.path.abspath)
+parser.add_argument("--busy", action="store_true", help="run among five hosts in two sites, under constant writes")
+arguments = parser.parse_args()
 for check in [check_traefik, check_prometheus]:
     with ExitStack() as processes:
-        check(Site(processes))
+        check(Site(processes, arguments))
     print(f"{check.__name__} passed", flush=True)
