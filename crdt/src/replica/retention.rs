@@ -115,6 +115,8 @@ pub(crate) struct Retention {
     work: Work,
     /// Bytes of the blobs that were fetched since unused ones were last removed.
     fetched: u64,
+    /// The baseline that the installed one has replaced in this run.
+    previous: Option<BaselineId>,
     /// Baselines that are concurrent with the installed one, and wait for a keeper to merge them.
     rivals: Vec<Candidate>,
     /// Baselines that this node will not install, newest first.

@@ -277,3 +277,35 @@ fn lag_tells_writes_in_flight_from_a_member_that_is_behind() {
         assert!(report.lags[&keys[1]] < SECOND / 2);
     }
 }
+
+#[test]
+fn frequent_prunes_do_not_hold_up_a_wait() {
+    let mut fleet = Fleet::full(3);
+    (0..3).for_each(|node| fleet.mesh.restart_as(node, starling_crdt::feature::VERSION));
+    fleet.mesh.connect_all();
+    fleet.mesh.run(15 * SECOND);
+    fleet.mesh.set_retention(fleet.space, [5, 5], &[0]);
+    for node in (0..3).cycle().take(30) {
+        assert!(fleet.wait(node, 2 * SECOND).0, "at {}", fleet.mesh.now);
+        fleet.run(SECOND / 4);
+    }
+    assert!(fleet.mesh.retention(2, fleet.space).last_prune.is_some());
+}
+
+#[test]
+fn a_member_that_missed_a_pruned_deletion_confirms_only_once_it_has_that() {
+    let mut fleet = Fleet::full(4);
+    (0..4).for_each(|node| fleet.mesh.restart_as(node, starling_crdt::feature::VERSION));
+    fleet.mesh.connect_all();
+    fleet.mesh.run(15 * SECOND);
+    fleet.mesh.set_retention(fleet.space, [5, 5], &[0]);
+    fleet.mesh.run(SECOND);
+    fleet.mesh.partition(&[0, 1, 2], &[3]);
+    fleet.mesh.write(0, fleet.space, "first", Edit::Remove).unwrap();
+    fleet.mesh.run(60 * SECOND);
+    fleet.mesh.heal();
+    let own_writes = Some(OwnWrites { since: 0, change: None });
+    let request = WaitRequest { document: None, own_writes, nodes: Nodes::Count(3), timeout: 30 * SECOND };
+    let ticket = fleet.mesh.start_command(0, fleet.space, Command::Wait(request));
+    assert!(fleet.finish(0, ticket).0 && !fleet.has(3, "first"));
+}

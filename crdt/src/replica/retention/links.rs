@@ -100,10 +100,9 @@ impl Retention {
         theirs.offered.iter().all(|id| processed.contains(id))
     }
 
-    /// Returns true if both nodes have installed the same baseline, and have no other to process.
+    /// Returns true if both nodes have installed the same baseline.
     pub(crate) fn shares_baseline_with(&self, peer: AuthorKey) -> bool {
-        let theirs = self.links.get(&peer).and_then(|link| link.summary.as_ref()?.offered.first());
-        self.agrees_with(peer) && theirs == self.summary().offered.first()
+        self.links.get(&peer).and_then(|link| link.installed) == self.installed.as_ref().map(Signed::id)
     }
 
     /// Returns true if a peer offers a baseline that this node has not looked at.
@@ -116,7 +115,15 @@ impl Retention {
 
     /// Returns true if a baseline is about to replace documents, so that changes may become overdue.
     pub(crate) fn awaits_installation(&self) -> bool {
-        self.is_enabled() && (self.progress == Progress::Unfinished || self.is_offered_another())
+        let is_ahead = |(peer, link): (&AuthorKey, &Link)| link.summary.is_some() && self.may_trail(*peer);
+        self.is_enabled() && (self.progress == Progress::Unfinished || self.links.iter().any(is_ahead))
+    }
+
+    /// The opposite of [`Self::has_baselines_of`], except for a peer that has yet to install this node's last prune.
+    pub(crate) fn may_trail(&self, peer: AuthorKey) -> bool {
+        let theirs = self.links.get(&peer).and_then(|link| link.summary.as_ref());
+        let is_behind = theirs.is_some_and(|theirs| theirs.offered == self.previous.as_slice());
+        !(self.has_baselines_of(peer) || (is_behind && self.progress != Progress::Unfinished))
     }
 
     /// Returns true if the last exchange with a peer left nothing to do, and this node has not changed since. A peer that

@@ -88,7 +88,7 @@ impl Space {
         }
         step.transaction.put_bytes(Table::Meta, Kind::Unfinished.key(self.index, &[]), Vec::new());
         let generation = header.generation;
-        retention.installed = Some(header);
+        retention.previous = retention.installed.replace(header).map(|previous| previous.id());
         retention.ledger = Some(baseline.ledger.clone());
         retention.progress = Progress::Unfinished;
         let deleted = retention.state.dormant.map_or(Deleted::Drop, |_| Deleted::Keep { generation });

@@ -61,21 +61,25 @@ impl Difference {
         &mut self,
         store: &dyn StoreRead,
         space: &Space,
-        own: AuthorKey,
+        [own, peer]: [AuthorKey; 2],
         found: &mut Reconciliation,
     ) {
         self.is_sample |= found.has_dropped_offers();
         self.add_lacked(store, space, found);
-        // A peer that is ahead in this node's own writes may have another branch of them. Only fetching shows that.
+        // In two cases a peer that seems ahead may lack something, unless this node can fetch what it has.
+        let has_other_baseline = !space.retention.shares_baseline_with(peer);
         let mut authors = BTreeMap::new();
-        let mut is_own = |key: ItemKey| {
-            space.items.item(key).is_some_and(|item| {
+        let mut may_hide_lack = |key: ItemKey| match space.items.item(key) {
+            // It may have missed a deletion that was pruned here, which leaves no item.
+            None => has_other_baseline,
+            // It may have another branch of this node's own writes.
+            Some(item) => {
                 let author = || Some(space.incarnation(store, item.actor).ok()??.author());
                 *authors.entry(item.actor).or_insert_with(author) == Some(own)
-            })
+            }
         };
         let wants = take(&mut found.wants).into_iter();
-        let mut wants = wants.filter(|(key, _)| self.direction != Direction::Deliver || is_own(*key));
+        let mut wants = wants.filter(|(key, _)| self.direction != Direction::Deliver || may_hide_lack(*key));
         self.wanted.extend(wants.by_ref().take(WANTED_MAX - self.wanted.len()));
         self.is_sample |= wants.next().is_some() || (found.is_done() && !found.is_complete());
     }

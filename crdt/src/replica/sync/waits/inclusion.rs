@@ -280,7 +280,7 @@ impl Inclusion {
     ) -> Stage {
         found.take_answers(&context.space.items, answers);
         self.lag = self.lag.max(context.lag(sent_at, &found));
-        self.difference.add(&context.step.transaction, context.space, context.own, &mut found);
+        self.difference.add(&context.step.transaction, context.space, [context.own, self.peer], &mut found);
         if !found.is_done() && !self.difference.is_sample() {
             return Stage::Reconcile(Some(found));
         }
@@ -323,13 +323,10 @@ impl Inclusion {
         let now = context.step.now.monotonic;
         let &[is_equal, stays] = flags else { return self.start_again(context) };
         let space = &mut *context.space;
-        // Items cover quarantined changes too, and a pruned deletion has no item. Only baselines show either.
-        let has_baselines = match self.equal_items {
-            Some(_) => space.retention.has_baselines_of(self.peer),
-            None => space.retention.shares_baseline_with(self.peer),
-        };
-        if !has_baselines {
-            return self.start_again(context);
+        // Items also cover the changes that the peer's baseline keeps out of its documents.
+        if space.retention.may_trail(self.peer) {
+            self.pause(context);
+            return Stage::Confirm(items);
         }
         self.is_delivered = true;
         // An older node that is leaving denies only that the items are equal. It can be relying on this node's copy
