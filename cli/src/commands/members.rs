@@ -31,8 +31,7 @@ States, as seen from this node:
   unknown  not seen yet
 
 On a terminal, the members are asked first. One is `in sync` if it differs only
-by writes in flight. `12 s behind` is the age of the oldest change that it lacks.
-With over 32 live members, run `starling wait` first to update these figures.";
+by writes in flight. `12 s behind` is the age of the oldest change that it lacks.";
 
 /// List members with their status and last-seen time.
 #[derive(Debug, Clone, Args)]
@@ -50,7 +49,8 @@ pub(crate) async fn run(global: &Global, args: MembersArgs, out: &mut Output) ->
     let session = Session::open(global)?;
     let space = session.space().await?;
     if out.is_terminal() && !out.is_json() {
-        lag::current(&session.client, &space).await?;
+        lag::measure(&session.client, &space, &session.client.full_expected_members(&space).await?.items)
+            .await;
     }
     let mut list = session.client.full_members(&space).await?;
     if let Some(state) = &args.state {

@@ -6,7 +6,7 @@ use crate::commands::about;
 use crate::output::Health;
 
 /// Highest lag that writes in flight explain.
-const IN_FLIGHT_MAX_MS: u64 = 2_000;
+pub(super) const IN_FLIGHT_MAX_MS: u64 = 2_000;
 
 pub(crate) fn of(full: &FullMember) -> Health {
     match full.member.state {

@@ -5,23 +5,38 @@ use starling_api::document::ListQuery;
 use starling_api::member::{FullMember, Holder, MemberState, Nodes, Wait};
 use starling_api::{Client, ClientError};
 
-/// Most live members that a command compares with.
+use super::health::IN_FLIGHT_MAX_MS;
+
+/// Most live members that a summary compares with.
 const COMPARED_MAX: usize = 32;
 /// The same for a command that repeats the question.
 const REPEATEDLY_COMPARED_MAX: usize = 12;
-/// Members get this time to answer, and [`ROUND_TRIPS`] of the slowest link.
+/// Members get this time to answer, and further time for each member and for the slowest link.
 const TIMEOUT_MS: u64 = 1_200;
+const MEMBER_TIME_MS: u64 = 10;
 const ROUND_TRIPS: u64 = 8;
 const TIMEOUT_MAX_MS: u64 = 5_000;
 
+/// Measures the lag of every live member, unless all are known to be equal.
+pub(crate) async fn measure(client: &Client, space: &str, members: &[FullMember]) {
+    if alive(members).any(|full| full.member.in_sync != Some(true)) {
+        ask(client, space, None, members).await;
+    }
+}
+
 /// Lists the members that are expected back, with a lag that was measured just now unless the space is large.
 pub(crate) async fn current(client: &Client, space: &str) -> Result<Vec<FullMember>, ClientError> {
-    let members = client.full_expected_members(space).await?.items;
-    if alive(&members).count() > COMPARED_MAX || are_equal(&members) {
-        return Ok(members);
+    let mut members = client.full_expected_members(space).await?.items;
+    if alive(&members).count() <= COMPARED_MAX {
+        measure(client, space, &members).await;
+        return Ok(client.full_expected_members(space).await?.items);
     }
-    ask(client, space, None, &members).await;
-    Ok(client.full_expected_members(space).await?.items)
+    // The difference in a report that has just arrived may be writes in flight.
+    for FullMember { member, .. } in &mut members {
+        let is_recent = member.state == MemberState::Alive && member.age_ms < Some(IN_FLIGHT_MAX_MS);
+        member.in_sync.take_if(|in_sync| is_recent && !*in_sync);
+    }
+    Ok(members)
 }
 
 /// Updates the node's figures for a live view. In a large space it waits for one document, whose confirmations show
@@ -29,9 +44,7 @@ pub(crate) async fn current(client: &Client, space: &str) -> Result<Vec<FullMemb
 pub(crate) async fn refresh(client: &Client, space: &str) -> Result<(), ClientError> {
     let members = client.full_expected_members(space).await?.items;
     if alive(&members).count() <= REPEATEDLY_COMPARED_MAX {
-        if !are_equal(&members) {
-            ask(client, space, None, &members).await;
-        }
+        measure(client, space, &members).await;
     } else if alive(&members).any(|full| full.member.in_sync.is_none() && !full.keeps_up) {
         let first = ListQuery { limit: Some(1), ..ListQuery::default() };
         let doc = client.documents(space, &first).await?.items.pop().map(|document| document.name);
@@ -44,10 +57,6 @@ fn alive(members: &[FullMember]) -> impl Iterator<Item = &FullMember> {
     members.iter().filter(|full| full.member.state == MemberState::Alive)
 }
 
-fn are_equal(members: &[FullMember]) -> bool {
-    alive(members).all(|full| full.member.in_sync == Some(true))
-}
-
 /// Waits briefly for the live members, and returns those that confirm. If the node refuses, as for a token with a
 /// prefix, its last figures stand.
 pub(crate) async fn ask(
@@ -57,8 +66,10 @@ pub(crate) async fn ask(
     members: &[FullMember],
 ) -> Vec<Holder> {
     let round_trip = alive(members).filter_map(|full| full.member.round_trip_ms).max().unwrap_or(0);
-    let timeout_ms = round_trip.saturating_mul(ROUND_TRIPS).saturating_add(TIMEOUT_MS).min(TIMEOUT_MAX_MS);
-    let nodes = Nodes::AtLeast(alive(members).count() as u32 + 1);
+    let count = alive(members).count() as u32;
+    let base_ms = TIMEOUT_MS + MEMBER_TIME_MS * u64::from(count);
+    let timeout_ms = round_trip.saturating_mul(ROUND_TRIPS).saturating_add(base_ms).min(TIMEOUT_MAX_MS);
+    let nodes = Nodes::AtLeast(count + 1);
     client
         .wait(space, &Wait { doc, nodes, timeout_ms })
         .await
