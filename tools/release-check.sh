@@ -232,16 +232,16 @@ check_drill() {
     [[ $package_binary ]] || cargo build --locked
     local last=${releases[-1]} drills=$cache/drills name
     rm -rf "$drills"
-    local drill=("${package_binary:-$target/debug/starling}" sim processes --out "$drills" --jobs "${STARLING_DRILL_JOBS:-4}")
+    local drill=("${package_binary:-$target/debug/starling}" sim processes --out "$drills") jobs=${STARLING_DRILL_JOBS:-4}
     [[ -x $cache/$last.starling ]] || build_release "$last"
     for name in random-drill retention-drill fleet-drill sites-drill busy-drill; do
-        "${drill[@]}" "$name" --seeds 1..50
-        "${drill[@]}" "$name" --seeds 51..60 --old-binary "$cache/$last.starling"
+        "${drill[@]}" "$name" --jobs "$jobs" --seeds 1..50
+        "${drill[@]}" "$name" --jobs "$jobs" --seeds 51..60 --old-binary "$cache/$last.starling"
     done
-    # The same under the load and the round trips of two-busy-sites.
+    # The same under the load and the round trips of two-busy-sites. One such fleet can fill two cores.
     for name in simulations/drills/in-use/*.toml; do
-        "${drill[@]}" "$name" --seeds 1..10
-        "${drill[@]}" "$name" --seeds 11..12 --old-binary "$cache/$last.starling"
+        "${drill[@]}" "$name" --seeds 1..5
+        "${drill[@]}" "$name" --seed 6 --old-binary "$cache/$last.starling"
     done
     python3 tools/release/effects.py "$drills"
 }

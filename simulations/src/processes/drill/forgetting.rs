@@ -30,6 +30,7 @@ use crate::processes::fleet::Outage;
 use crate::properties::Finding;
 use crate::properties::retention::{ERASURE, EXPIRY};
 use crate::scenario::drill::{Kind, State, Step};
+use crate::scenario::extensions::Extensions;
 use crate::world::queue::{SECOND, Time};
 
 /// The operator repeats an erasure that is pending for this long in a healthy fleet.
@@ -39,11 +40,16 @@ const EXPIRING: &str = "expiring/";
 const EXPIRY_AGE: Time = 8 * SECOND;
 /// A lease is renewed this often while the operator waits for a prune.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
-/// The longest wait for a prune during a partition: a mark, the grace period and the retention period, twice.
-const PRUNE_TIMEOUT: Time = 30 * SECOND;
+/// The grace period, and that of a busy drill. It must outlast the installation of a prune. Otherwise the keeper outruns
+/// connected members, and no sync with them completes.
+const GRACE: Time = 5 * SECOND;
+const BUSY_GRACE: Time = 15 * SECOND;
+/// The time for a mark and the retention period. A partition waits twice for these and the grace period.
+const PRUNE_TIME: Time = 10 * SECOND;
 
 #[derive(Default)]
 pub(super) struct Forgetting {
+    grace: Time,
     /// The spaces with a retention, and whether it has the short grace period and the expiry rule.
     policies: BTreeMap<usize, Kind>,
     /// The spaces whose retention was turned off during the present partition.
@@ -59,6 +65,10 @@ fn lease() -> String {
 }
 
 impl Forgetting {
+    pub(super) fn new(extensions: &Extensions) -> Self {
+        Self { grace: if extensions.busy { BUSY_GRACE } else { GRACE }, ..Self::default() }
+    }
+
     /// Sets the shortest retention, with the member `by` and the hubs as keepers. Returns false if that is refused.
     pub(super) async fn retain(
         &mut self,
@@ -66,10 +76,11 @@ impl Forgetting {
         agreement: &Agreement,
         step: Step,
     ) -> Result<bool, Halt> {
+        let grace = format!("{}s", self.grace / SECOND);
         let rule = format!("{EXPIRING}={}s", EXPIRY_AGE / SECOND);
         let mut command = vec!["space", "retention", "5s", "--yes", "--admin-key", &site.secrets.admin_key];
         if step.kind == Kind::Expire {
-            command.extend(["--grace", "5s", "--expire", &rule]);
+            command.extend(["--grace", &grace, "--expire", &rule]);
         }
         let hubs =
             site.fleet.hubs().iter().filter(|hub| **hub != step.by && Some(**hub) != step.with).take(2);
@@ -188,7 +199,8 @@ impl Forgetting {
         let since = agreement.now();
         let Some(&host) = agreement.hosts(site, step.space, 0).first() else { return Ok(false) };
         let name = documents::name(step.document);
-        while self.policies.get(&step.space) == Some(&Kind::Expire) && agreement.now() < since + PRUNE_TIMEOUT
+        while self.policies.get(&step.space) == Some(&Kind::Expire)
+            && agreement.now() < since + 2 * (PRUNE_TIME + self.grace)
         {
             self.check_lease(site, agreement, step.space).await?;
             self.renew(site, agreement, Step { on: host, ..step }).await?;

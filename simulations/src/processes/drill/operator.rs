@@ -99,7 +99,7 @@ impl<'a> Operator<'a> {
             hosts: Hosts::new(site, agreement, Rc::clone(&ledger)),
             ledger,
             documents: Documents::default(),
-            forgetting: Forgetting::default(),
+            forgetting: Forgetting::new(extensions),
             rules: Rules::new(scenario, extensions),
             cut: 0,
             has_amended_apart: false,
