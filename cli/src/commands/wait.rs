@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use futures::{StreamExt as _, stream};
-use starling_api::member::{FullWaited, Nodes, WAIT_TIME_MAX, Wait, WaitQuery};
+use starling_api::member::{FullWaited, Holder, Nodes, WAIT_TIME_MAX, Wait, WaitQuery};
 use starling_api::{ExitCode as Exit, NodeAddress};
 
 use crate::across;
@@ -47,7 +47,14 @@ pub(crate) struct WaitArgs {
 pub(crate) async fn run(global: &Global, args: WaitArgs, out: &mut Output) -> Outcome {
     let session = Session::open(global)?;
     let Some(spaces) = across::matching(global).await? else {
-        return report(&wait(&session, &session.space().await?, &args, args.timeout).await?, &args, out);
+        let space = session.space().await?;
+        let answer = wait(&session, &space, &args, args.timeout).await?;
+        return match report(&answer, &args, out) {
+            Err(failure) if args.doc.is_none() && answer.problem.is_none() => {
+                Err(with_own_lag(failure, &session, &space).await)
+            }
+            outcome => outcome,
+        };
     };
     let began = Instant::now();
     let session = &session;
@@ -106,6 +113,20 @@ fn report(answer: &FullWaited, args: &WaitArgs, out: &mut Output) -> Outcome {
     }
     let what = format!("too few nodes have the changes: {}, required: {}", waited.holders.len(), args.nodes);
     Err(unconfirmed(what, &waited.missing, &waited.not_waited_for))
+}
+
+/// A member is also missing if this node has not fetched its changes, which needs another remedy.
+async fn with_own_lag(failure: Failure, session: &Session, space: &str) -> Failure {
+    let members = session.client.full_expected_members(space).await.unwrap_or_default().items.into_iter();
+    let ahead = Vec::from_iter(
+        members.filter(|full| full.ahead).map(|full| Holder { key: full.member.key, name: full.member.name }),
+    );
+    if ahead.is_empty() {
+        return failure;
+    }
+    failure
+        .because(format!("this node has not fetched all changes of {}", few_names(&ahead)))
+        .next("wait longer; `starling status` shows if this node's disk or quota is full")
 }
 
 /// Splits a timeout into equal requests, and returns their count and length in milliseconds. Each request queries the

@@ -44,6 +44,7 @@ function lag(member) {
   if (member.state === "self") return "";
   if (member.keeps_up) return "in sync";
   if (member.lag_ms > IN_FLIGHT_MAX_MS && !member.in_sync) return `${age(member.lag_ms)} behind`;
+  if (member.ahead && !member.in_sync) return "ahead";
   if (member.changes_behind) return `${count(member.changes_behind, "change")} behind`;
   if (member.in_sync === undefined || member.state !== "alive") return "unknown";
   return member.in_sync ? "in sync" : "differs";

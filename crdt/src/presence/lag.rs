@@ -20,6 +20,8 @@ pub(crate) struct Lag {
     measured: Option<(Duration, Moment)>,
     /// The last time at which the member and this node differed only by writes in flight.
     kept_up_at: Option<Moment>,
+    /// True if the last exchange left this node without some of the member's changes.
+    is_ahead: bool,
 }
 
 impl Lag {
@@ -37,8 +39,15 @@ impl Lag {
 
     /// Records that this node has everything that the member had at `since`.
     pub(crate) fn on_fetched(&mut self, now: Moment, since: Moment) {
+        self.is_ahead = false;
         let is_close = self.measured.is_some_and(|(lag, _)| lag <= IN_FLIGHT_MAX);
         self.kept_up_at = (is_close && now.since(since) <= EXCHANGE_TIME_MAX).then_some(now);
+    }
+
+    /// Records that this node has not received all that the member had.
+    pub(crate) fn on_unfetched(&mut self) {
+        self.kept_up_at = None;
+        self.is_ahead = true;
     }
 
     /// Records that both nodes have the same changes and statements.
@@ -54,18 +63,31 @@ impl Lag {
     }
 }
 
+/// A member's lag as it is reported.
+pub(crate) struct LagReport {
+    pub(crate) member: AuthorKey,
+    pub(crate) lag: Duration,
+    pub(crate) keeps_up: bool,
+    pub(crate) is_ahead: bool,
+}
+
 impl Presence {
     pub(crate) fn update_lag(&mut self, member: AuthorKey, update: impl FnOnce(&mut Lag)) {
         self.members.entry(member).and_modify(|sighting| update(&mut sighting.lag));
     }
 
-    /// The lag of each member that is alive and has a figure from after it became so, and whether it keeps up.
-    pub(crate) fn lags(&self, now: Moment) -> impl Iterator<Item = (AuthorKey, Duration, bool)> {
+    /// The lag of each member that is alive and has a figure from after it became so.
+    pub(crate) fn lags(&self, now: Moment) -> impl Iterator<Item = LagReport> {
         let is_fresh = move |at: Moment| now.since(at) <= FRESH_FOR;
         self.members().filter(|(_, seen)| seen.state == State::Alive).filter_map(move |(member, seen)| {
             let (lag, at) = seen.lag.measured.filter(|(_, at)| now.since(*at) <= seen.since.age(now))?;
             let keeps_up = seen.lag.kept_up_at.is_some_and(is_fresh);
-            (is_fresh(at) || self.is_connected(member)).then_some((member, lag, keeps_up))
+            (is_fresh(at) || self.is_connected(member)).then_some(LagReport {
+                member,
+                lag,
+                keeps_up,
+                is_ahead: seen.lag.is_ahead,
+            })
         })
     }
 }

@@ -290,7 +290,7 @@ impl Space {
                 lag.measure(step.now.monotonic, figure);
                 match unfetched.is_empty() {
                     true => lag.on_fetched(step.now.monotonic, answer.began),
-                    false => lag.on_unconfirmed(answer.began),
+                    false => lag.on_unfetched(),
                 }
             });
         }

@@ -167,6 +167,7 @@ fn a_node_that_cannot_fetch_can_still_deliver_and_leave() {
     fleet.fill(0);
     fleet.run(SECOND);
     assert!(!fleet.wait(0, 2 * SECOND).0);
+    assert_eq!(fleet.mesh.recovery(0, fleet.space).ahead.len(), 2);
     let ticket = fleet.start_wait(0, Some(OwnWrites { since: 0, change: None }), SECOND);
     assert_eq!(fleet.finish(0, ticket), (true, vec![1, 2]));
     fleet.start_leaving(0);

@@ -165,6 +165,9 @@ pub struct FullMember {
     /// while members write.
     #[serde(default, skip_serializing_if = "is_false")]
     pub keeps_up: bool,
+    /// True if it has changes that the last sync or wait did not bring to this node.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub ahead: bool,
 }
 
 impl From<Member> for FullMember {
@@ -174,6 +177,7 @@ impl From<Member> for FullMember {
             gone: false,
             lag_ms: None,
             keeps_up: false,
+            ahead: false,
             rights: vec![Right::new(member.role, member.prefix.clone())],
             member,
         }

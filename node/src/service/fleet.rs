@@ -52,7 +52,10 @@ impl Lags {
         let previous = std::mem::take(&mut *checkpoints);
         for space in spaces {
             let period = own_beacon_period(space.members.len());
-            for member in space.members.iter().filter(|member| member.connected) {
+            // A host that has left the space may keep its connection.
+            for member in
+                space.members.iter().filter(|member| member.connected && member.state != Some(State::Left))
+            {
                 // `last_word` is the member's last heartbeat or confirmation. Its `own_changes` is this node's count
                 // now.
                 let Some(word) = member.last_word.as_ref().filter(|word| !word.in_sync) else { continue };
@@ -174,6 +177,17 @@ impl Service {
 mod tests {
     use super::*;
     use crate::service::warnings::tests::{member, space};
+
+    #[test]
+    fn a_connected_host_that_has_left_has_no_lag() {
+        let mut shop = member(2, "shop");
+        shop.last_word.as_mut().expect("a heartbeat").in_sync = false;
+        shop.connected = true;
+        shop.state = Some(State::Left);
+        let mut spaces = [space(vec![shop])];
+        Lags::default().measure(Duration::ZERO, &mut spaces);
+        assert!(spaces[0].lags.is_empty());
+    }
 
     #[test]
     fn lag_grows_only_while_one_side_does_not_reach_the_others_earlier_count() {

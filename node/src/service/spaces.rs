@@ -143,6 +143,7 @@ impl Service {
         for (item, report) in list.items.iter_mut().zip(&reports) {
             item.overdue = recovery.overdue.get(&report.member.key).copied();
             item.lag_ms = recovery.lags.get(&report.member.key).copied().map(report::millis);
+            item.ahead = recovery.ahead.contains(&report.member.key);
             item.keeps_up = recovery.keeping_up.contains(&report.member.key);
             item.gone =
                 recovery.left_space.contains(&report.member.key) || !expected.contains(&report.member.key);

@@ -41,7 +41,18 @@ pub(crate) fn state(state: MemberState, since_ms: Option<u64>) -> String {
 
 /// Whether a member differs from this node by no more than writes in flight, if that is known.
 pub(crate) fn is_in_sync(full: &FullMember) -> Option<bool> {
-    if full.keeps_up { Some(true) } else { trails_by(full).map(|_| false).or(full.member.in_sync) }
+    match full.member.state {
+        // A leaf does not follow this member, so its last report may be of any age.
+        MemberState::Unknown => full.member.in_sync.filter(|in_sync| *in_sync),
+        _ if full.keeps_up => Some(true),
+        _ => measured(full).map(|_| false).or(full.member.in_sync),
+    }
+}
+
+/// The difference that the last sync or wait found, if it is more than writes in flight.
+pub(crate) fn measured(full: &FullMember) -> Option<String> {
+    let is_ahead = full.ahead && full.member.in_sync != Some(true);
+    trails_by(full).map(|lag| format!("{} behind", about(lag))).or(is_ahead.then(|| "ahead".to_owned()))
 }
 
 /// The lag of a member that is behind, in milliseconds.
@@ -51,8 +62,8 @@ pub(crate) fn trails_by(full: &FullMember) -> Option<u64> {
 
 /// A member's lag, or else how its last report compares with this node's `changes`, unless that is out of date.
 pub(crate) fn sync(full: &FullMember, changes: u64) -> Option<String> {
-    if let Some(lag) = trails_by(full) {
-        return Some(format!("{} behind", about(lag)));
+    if let Some(difference) = measured(full) {
+        return Some(difference);
     }
     let member = &full.member;
     let ahead = member.changes.unwrap_or_default().saturating_sub(changes);
@@ -78,5 +89,27 @@ pub(crate) fn distinct<'a>(name: &str, key: &str, all: impl Iterator<Item = &'a 
         format!("{name} ({key:.8})")
     } else {
         name.to_owned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_measurement_replaces_the_counts_of_the_last_report() {
+        for (mut fields, expected) in [
+            (json!({"state": "alive", "lag_ms": 40, "keeps_up": true}), Some("in sync")),
+            (json!({"state": "alive", "lag_ms": 12_000}), Some("12 s behind")),
+            (json!({"state": "alive", "lag_ms": 0, "ahead": true}), Some("ahead")),
+            (json!({"state": "away"}), Some("3 behind")),
+            (json!({"state": "unknown"}), None),
+        ] {
+            let report = json!({"key": "k", "name": "b", "role": "writer", "connected": true, "in_sync": false, "changes_behind": 3});
+            fields.as_object_mut().unwrap().extend(report.as_object().unwrap().clone());
+            assert_eq!(sync(&serde_json::from_value(fields).unwrap(), 10).as_deref(), expected);
+        }
     }
 }

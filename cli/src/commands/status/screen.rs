@@ -181,8 +181,9 @@ fn lags(space: &Space, members: &[FullMember]) -> Vec<Finding> {
     let differing = members
         .iter()
         .filter(|it| it.member.state == MemberState::Alive && health::is_in_sync(it) == Some(false));
-    let (ahead, others): (Vec<_>, Vec<_>) =
-        differing.partition(|it| health::trails_by(it).is_none() && it.member.changes > Some(space.changes));
+    let (ahead, others): (Vec<_>, Vec<_>) = differing.partition(|it| {
+        health::trails_by(it).is_none() && (it.ahead || it.member.changes > Some(space.changes))
+    });
     let own = (!ahead.is_empty()).then(|| "this node is behind".to_owned());
     let others =
         (!others.is_empty()).then(|| format!("{} not in sync", counted(others.len() as u64, "member")));

@@ -241,8 +241,8 @@ fn members(frame: &mut Frame<'_>, area: Rect, state: &State, palette: Palette) {
 
 /// Describes a member's lag behind this node, as of its last report.
 fn lag(full: &FullMember, held: Option<u64>) -> Cow<'static, str> {
-    if let Some(lag) = health::trails_by(full) {
-        return format!("{} behind", crate::commands::about(lag)).into();
+    if let Some(difference) = health::measured(full) {
+        return difference.into();
     }
     let member = &full.member;
     match (health::is_in_sync(full), member.changes, held) {

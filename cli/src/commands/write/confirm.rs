@@ -231,7 +231,9 @@ pub(crate) fn unconfirmed(what: String, missing: &[Holder], not_waited_for: &[Ho
         }
     }
     if missing.is_empty() && not_waited_for.is_empty() {
-        failure = failure.because("there are no more members to wait for");
+        failure = failure.because(
+            "there are no more members to wait for; `starling status` shows if a seed has not answered",
+        );
     }
     failure.next(UNCONFIRMED_HINT)
 }

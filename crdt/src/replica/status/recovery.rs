@@ -64,6 +64,8 @@ pub struct Recovery {
     pub lags: std::collections::BTreeMap<AuthorKey, std::time::Duration>,
     /// The members that recently differed from this node by no more than writes in flight.
     pub keeping_up: BTreeSet<AuthorKey>,
+    /// The members with changes that the last sync or wait did not bring to this node.
+    pub ahead: BTreeSet<AuthorKey>,
 }
 
 /// Hidden work or a reversed decision.

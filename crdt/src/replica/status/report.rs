@@ -105,10 +105,11 @@ impl Reporter<'_> {
             incidents.retain(|incident| !dismissed.contains(&incident.id));
         }
         let seeds = self.peers.seeds(self.own);
-        let lags = || space.presence.lags(now).filter(|(member, ..)| !self.cannot_sync(*member));
+        let lags = || space.presence.lags(now).filter(|it| self.peers.policy().follows(it.member));
         Ok(Recovery {
-            lags: lags().map(|(member, lag, _)| (member, lag)).collect(),
-            keeping_up: lags().filter_map(|(member, _, keeps_up)| keeps_up.then_some(member)).collect(),
+            lags: lags().map(|it| (it.member, it.lag)).collect(),
+            keeping_up: lags().filter(|it| it.keeps_up).map(|it| it.member).collect(),
+            ahead: lags().filter(|it| it.is_ahead).map(|it| it.member).collect(),
             incidents,
             withholds: space.freshness.withholds(),
             is_own_seed: seeds.has_own,

@@ -56,6 +56,10 @@ impl Difference {
         self.lacked.is_empty()
     }
 
+    pub(super) fn is_fetched(&self) -> bool {
+        self.wanted.is_empty()
+    }
+
     /// Takes the results so far out of a reconciliation of the whole space.
     pub(super) fn add(
         &mut self,

@@ -277,7 +277,12 @@ impl Evidence {
     pub(super) fn on_timeout(&self, now: Moment, space: &mut Space) {
         if now.since(self.target.at) >= PROMPT_AFTER {
             for member in &self.missing {
-                space.presence.update_lag(*member, |lag| lag.on_unconfirmed(self.target.at));
+                space.presence.update_lag(*member, |lag| {
+                    lag.on_unconfirmed(self.target.at);
+                    if self.checks.get(member).is_some_and(Inclusion::is_fetching) {
+                        lag.on_unfetched();
+                    }
+                });
             }
         }
     }

@@ -144,6 +144,11 @@ impl Inclusion {
         self.is_delivered
     }
 
+    /// Returns true if this node is waiting for changes that the peer has.
+    pub(super) fn is_fetching(&self) -> bool {
+        matches!(self.stage, Stage::Recheck(..)) && !self.difference.is_fetched()
+    }
+
     /// The peer and the time of the next request.
     pub(super) fn next_request(&self) -> Option<(AuthorKey, Moment)> {
         (!self.is_done()).then_some((self.peer, self.due))
