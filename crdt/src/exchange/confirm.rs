@@ -39,7 +39,7 @@ pub struct ConfirmRequest {
     pub(crate) everyone: Option<bool>,
     /// Present from 0.6 on if the request covers the whole space.
     #[n(5)]
-    pub(crate) question: Option<Question>,
+    pub(crate) question: Option<Box<Question>>,
 }
 
 /// Asks whether a member has everything that the author had when a wait began. The member cannot compare with the
@@ -208,7 +208,9 @@ mod tests {
 
         let question = Question { id: 3, sources: vec![to.into()], tips: vec![StatementId([7; 32])] };
         let added = [&[5, 0x83, 3, 0x81, 0x1b][..], &[9; 8], &[0x81, 0x58, 32], &[7; 32]].concat();
-        assert!(codec::encode(&ConfirmRequest { question: Some(question), ..request }).ends_with(&added));
+        assert!(
+            codec::encode(&ConfirmRequest { question: Some(question.into()), ..request }).ends_with(&added)
+        );
         let answer = Answer { is_included: true, statements: [6; 8], neighbours: vec![to.into()] };
         let added = [&[4, 0x83, 0xf5, 0x48][..], &[6; 8], &[0x81, 0x1b], &[9; 8]].concat();
         assert!(codec::encode(&Ack { answer: Some(answer), ..ack }).ends_with(&added));

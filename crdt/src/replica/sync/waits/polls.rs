@@ -98,7 +98,7 @@ impl Polls {
             targets: named.unwrap_or(targets).into_iter().take(TARGETS_MAX).map(Into::into).collect(),
             documents,
             items: asking.is_some().then(|| space.items.fingerprint()),
-            question: asking.map(|evidence| evidence.ask(now, space)),
+            question: asking.map(|evidence| evidence.ask(now, space).into()),
         };
         let request = Signed::sign(identity, space.id, request);
         self.open.push_front(Poll { digest: request.digest(), ..poll });

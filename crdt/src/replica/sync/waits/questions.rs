@@ -55,7 +55,7 @@ impl Questions {
         peers: &Connected,
         request: &Signed<ConfirmRequest>,
     ) -> Option<Answer> {
-        let Question { id, sources, tips } = request.question.as_ref()?;
+        let Question { id, sources, tips } = request.question.as_deref()?;
         let key = (space.id, request.author(), *id);
         let via = space.routes.next_hop(request.author());
         let mut neighbours =
