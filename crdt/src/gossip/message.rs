@@ -67,7 +67,6 @@ impl ExtendedFrame {
 #[doc(alias = "ValidatedMessage")]
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-#[expect(clippy::large_enum_variant, reason = "nearly all are frames, so a box would only cost")]
 pub enum ScreenedMessage {
     /// A frame of a kind that release 0.1 already had, or a rejected payload.
     Frame(ScreenedFrame),

@@ -141,6 +141,7 @@ impl From<Input> for Event {
 /// An output of a step, to run after the commit. Replication works in a shell that handles only [`Action::Effect`].
 #[derive(Debug)]
 #[non_exhaustive]
+#[expect(clippy::large_enum_variant, reason = "`Recovery` is released without a box")]
 pub enum Action {
     /// One of the effects of 0.1.
     Effect(Effect),
