@@ -113,7 +113,11 @@ impl Forgetting {
         let is_done = agreement.amend(site, (step.by, step.space), &command, Needs::Nothing).await?.is_some();
         if is_done {
             self.policies.remove(&step.space);
-            self.ended_apart.extend(agreement.partition.is_some().then_some(step.space));
+            self.ended_apart.insert(step.space);
+            // A keeper can also prune while the statement is on its way.
+            if agreement.partition.is_none() {
+                self.accept_prunes(site, agreement).await?;
+            }
             agreement.count_action(Kind::RetentionOff);
         }
         Ok(is_done)
