@@ -5,6 +5,7 @@
 
 pub(super) mod dns;
 pub(super) mod egress;
+mod first_stream;
 pub(super) mod linger;
 pub(super) mod multiplexer;
 pub(super) mod no_proxy;
@@ -74,7 +75,12 @@ fn ip_transport(
     let totals = egress.totals.clone();
     let quic = Quic::new(config)
         .map(move |(peer, muxer), _| (peer, StreamMuxerBox::new(totals.counted_quic(muxer))));
-    Ok(OrTransport::new(tcp_and_relayed, quic).map(|either, _| either.into_inner()).boxed())
+    let used = OrTransport::new(tcp_and_relayed, quic).and_then(|either, endpoint| async move {
+        let (peer, muxer) = either.into_inner();
+        let muxer = if endpoint.is_listener() { first_stream::once_used(muxer).await? } else { muxer };
+        std::io::Result::Ok((peer, muxer))
+    });
+    Ok(used.boxed())
 }
 
 fn quic_config(keypair: &Keypair, timeouts: Patience) -> libp2p::quic::Config {

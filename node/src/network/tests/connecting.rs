@@ -293,3 +293,29 @@ fn inbound_connections_are_limited() {
     a.dial(Some(third), &others[2].address);
     a.wait_up(third);
 }
+
+#[test]
+fn the_unused_connections_of_a_dial_do_not_displace_its_winner() {
+    use libp2p::core::transport::{DialOpts, PortUse};
+    use libp2p::core::{Endpoint, upgrade};
+    use libp2p::{Transport as _, noise, tcp, yamux};
+
+    let mut listener = Node::new(201, TCP);
+    let mut dialler = Node::new(202, TCP);
+    let key = crate::network::task::keypair(&config(202, TCP).identity_seed).expect("a key");
+    let mut transport = tcp::tokio::Transport::default()
+        .upgrade(upgrade::Version::V1)
+        .authenticate(noise::Config::new(&key).expect("noise takes the key"))
+        .multiplex(yamux::Config::default());
+    let options = DialOpts { role: Endpoint::Dialer, port_use: PortUse::New };
+    let losers = [(); 2].map(|()| {
+        let address = listener.address.parse().expect("a multiaddr");
+        RUNTIME.block_on(async { transport.dial(address, options).expect("dials").await.expect("connects") })
+    });
+    dialler.dial(None, &listener.address);
+    // The losers would have taken both places, and a refused connection answers no ping.
+    for node in [&mut dialler, &mut listener] {
+        node.wait("a ping", |event| matches!(event, Event::RoundTrip { .. }).then_some(()));
+    }
+    drop(losers);
+}
