@@ -212,7 +212,20 @@ impl Charter {
             // The key was removed by a conflict between removals, such as two rotations of one key.
             removals.extend(self.authority.removals().filter(|at| self.authority.stands(*at)));
         }
-        let past = self.graph.closure_bits(&removals);
+        self.with_past(&removals)
+    }
+
+    /// The statements that show a key to be a member, in causal order. A removal can void another, so all are included.
+    pub(crate) fn proof_of_membership(&self, key: AuthorKey) -> impl Iterator<Item = StatementId> {
+        // The first statement stands in for a founder's proof, so that there is always one to push.
+        let first = (0..self.len()).take(1);
+        self.with_past(&Vec::from_iter(
+            self.authority.links_of(key).chain(self.authority.removals()).chain(first),
+        ))
+    }
+
+    fn with_past<'a>(&'a self, positions: &[usize]) -> impl Iterator<Item = StatementId> + use<'a> {
+        let past = self.graph.closure_bits(positions);
         let statements = self.graph.statements().enumerate();
         statements.filter(move |(at, _)| past.contains(*at)).map(|(_, statement)| statement.id())
     }

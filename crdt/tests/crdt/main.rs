@@ -28,6 +28,7 @@ mod hostile;
 mod leave;
 mod liars;
 mod long_histories;
+mod membership_log;
 mod merging;
 mod metered;
 mod old_rules;

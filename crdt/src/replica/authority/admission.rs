@@ -5,13 +5,14 @@
 use crate::address::Address;
 use crate::charter::{Genesis, Invite, JoinRefused, JoinRequest, Label, StatementBody, Ticket};
 use crate::id::{AuthorKey, SpaceId, StatementId};
-use crate::limits::{ADDRESSES_MAX, EXCHANGE_CHUNK_BYTES, SPACES_MAX};
+use crate::limits::{ADDRESSES_MAX, SPACES_MAX};
 use crate::replica::core::Core;
 use crate::replica::interface::cause::RefusalCause;
 use crate::replica::interface::effect::{Effect, Refusal, Reply};
 use crate::replica::interface::input::LocalRequest;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
+use crate::replica::sync::server::STATEMENTS_PAGE_BYTES;
 use crate::seal::EpochKey;
 use crate::store::Table;
 use crate::store::tables::gossip_key_key;
@@ -173,7 +174,7 @@ impl Core {
             })?;
         }
         let space = self.spaces.get(&request.space).ok_or(WitnessFault::UnknownSpace)?;
-        let mut bytes_left = EXCHANGE_CHUNK_BYTES;
+        let mut bytes_left = STATEMENTS_PAGE_BYTES;
         let fitting = space.charter.statements().map(|statement| statement.to_bytes()).take_while(|bytes| {
             let fits = bytes.len() <= bytes_left;
             bytes_left = bytes_left.saturating_sub(bytes.len());

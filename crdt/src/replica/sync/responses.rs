@@ -5,7 +5,7 @@
 //! A *greeting* is the part of a `Hello` for one space. With it comes the peer's *claim* of how current its copy is
 //! and, from a leaf, a *mark* that identifies it as one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::requests::UNSUPPORTED;
@@ -170,6 +170,9 @@ impl Core {
         code: RefusalCode,
         reason: String,
     ) {
+        if let (InFlight::Task(Task::Push { space, .. }), RefusalCode::NotAdmitted) = (&in_flight, code) {
+            self.sessions().record_push_refused(key, *space);
+        }
         // A host with a secret approves its own join, and pushes it.
         let is_own_join =
             matches!(in_flight, InFlight::Task(Task::Push { .. })) && code == RefusalCode::JoinRefused;
@@ -239,9 +242,8 @@ impl Core {
             (InFlight::Task(Task::Join { space, .. }), ScreenedAnswer::Joined(statements)) => {
                 self.receive_statements(step, space, key, statements);
                 // The response was truncated. The witness already treats this node as a member, so pull the rest.
-                if let Some(space_state) = self.spaces.get(&space).filter(|space| space.ticket.is_some()) {
-                    let pull = Pull::new(&space_state.charter);
-                    self.sessions().push_task(key, Task::Statements { space, pull });
+                if self.spaces.get(&space).is_some_and(|space| space.ticket.is_some()) {
+                    self.sessions().push_task(key, Task::Statements { space, pull: Pull::default() });
                 }
             }
             (
@@ -250,11 +252,13 @@ impl Core {
             ) => {
                 let after = pull.after + statements.len() as u64;
                 let continues = more && after > pull.after && after < STATEMENTS_MAX as u64;
-                let charter = |core: &Self| core.spaces.get(&space).map(|space| space.charter.fingerprint());
-                let before = charter(self);
+                let count = |core: &Self| core.spaces.get(&space).map_or(0, |space| space.charter.len());
+                let before = count(self);
                 self.receive_statements(step, space, key, statements);
+                let added = count(self).saturating_sub(before);
+                self.sessions().record_pulled(key, added);
                 self.note_claim(key, space);
-                if self.peers.policy().is_leaf() && charter(self) != before {
+                if self.peers.policy().is_leaf() && added > 0 {
                     // The next greeting gets this node the heartbeats of new members.
                     self.sessions().sync_soon(step.now.monotonic, key);
                 }
@@ -264,8 +268,14 @@ impl Core {
                 } else if !lacking.is_empty()
                     && let Some(space_state) = self.spaces.get(&space)
                     && space_state.charter.syncs_with(key)
+                    && let ids =
+                        VecDeque::from_iter(space_state.charter.beyond(&tips).map(VerifiedStatement::id))
+                    && self
+                        .anti_entropy
+                        .peers()
+                        .get(&key)
+                        .is_some_and(|peer| !peer.pulls_for_itself(step.now.monotonic, ids.len()))
                 {
-                    let ids = space_state.charter.beyond(&tips).map(VerifiedStatement::id).collect();
                     self.sessions().push_task(key, Task::Push { space, ids });
                 }
             }

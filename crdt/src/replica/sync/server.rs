@@ -21,7 +21,7 @@ use crate::exchange::{
 };
 use crate::history::{ItemKey, Items};
 use crate::id::{AuthorKey, Position, StatementId};
-use crate::limits::{COMPARED_ITEMS_MAX, EXCHANGE_CHUNK_BYTES, STATEMENT_TIPS_TOLD_MAX};
+use crate::limits::{COMPARED_ITEMS_MAX, STATEMENT_TIPS_TOLD_MAX};
 use crate::replica::interface::effect::{Counted, Effect, Note};
 use crate::replica::members::peers::Peers;
 use crate::replica::state::space::Space;
@@ -33,6 +33,8 @@ use crate::time::Moment;
 
 /// Retry delay returned after a store error.
 pub(crate) const FAULT_RETRY_MS: u32 = 5_000;
+/// Size of a page of statements. It takes a second at 1 Mbit/s, so the requester can tell a slow link from a stall.
+pub(crate) const STATEMENTS_PAGE_BYTES: usize = 128 * 1024;
 /// Budget cost of one item in a reconciliation, in bytes served. Its key, sequence number and hash are read.
 const ITEM_COST: u64 = 72;
 
@@ -241,14 +243,18 @@ fn statements(space: &Space, tips: &[StatementId], after: u64) -> (Response, usi
     let mut statements = Vec::new();
     let mut bytes = 0;
     let mut more = false;
+    // Each request repeats the tips, so many of them call for fewer pages.
+    let bytes_max = STATEMENTS_PAGE_BYTES + 4 * size_of_val(tips);
     for statement in space.charter.beyond(tips).skip(usize::try_from(after).unwrap_or(usize::MAX)) {
         let encoded = statement.to_bytes();
-        if bytes + encoded.len() > EXCHANGE_CHUNK_BYTES {
+        if bytes + encoded.len() > bytes_max {
             more = true;
             break;
         }
         bytes += encoded.len();
         statements.push(ByteVec::from(encoded));
     }
-    (Response::Statements { statements, lacking, more, tips: space.charter.told_tips() }, bytes)
+    // The requester reads only the last page's tips.
+    let tips = if more { Vec::new() } else { space.charter.told_tips() };
+    (Response::Statements { statements, lacking, more, tips }, bytes)
 }

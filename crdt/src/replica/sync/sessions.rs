@@ -19,6 +19,7 @@ pub(crate) mod listing;
 mod outgoing;
 mod pace;
 pub(crate) mod peer;
+mod pulls;
 pub(crate) mod rounds;
 mod stall;
 mod triggers;
@@ -34,12 +35,12 @@ pub(crate) use self::discovery::FEW_SPACES_MAX;
 use self::failures::SyncFailures;
 use self::listing::{ListTask, Listing};
 use self::peer::Peer;
+pub(crate) use self::pulls::Pull;
 use self::rounds::Round;
 use self::stall::Fingerprints;
 use super::lag::ArrivalTimes;
 use crate::address::Address;
 use crate::backoff::Backoff;
-use crate::charter::Charter;
 use crate::exchange::{OfferedItem, Reconciliation};
 use crate::history::ItemKey;
 use crate::id::{AuthorKey, DocumentName, SpaceId, StatementId};
@@ -107,19 +108,6 @@ pub(crate) enum Task {
     Round { space: SpaceId, round: Box<Round> },
     Retention { space: SpaceId },
     Blobs { space: SpaceId },
-}
-
-/// A cursor for paging through a peer's statements. The tips stay those of the first request, so that the offset
-/// remains valid while this node's charter grows.
-pub(crate) struct Pull {
-    pub(crate) tips: Vec<StatementId>,
-    pub(crate) after: u64,
-}
-
-impl Pull {
-    pub(crate) fn new(charter: &Charter) -> Self {
-        Self { tips: charter.told_tips(), after: 0 }
-    }
 }
 
 /// The fetch goal for each wanted item.
@@ -292,6 +280,7 @@ impl AntiEntropy {
         if let Some(peer) = self.peers.get_mut(&key) {
             peer.introduced.clear();
             peer.pushed.clear();
+            peer.awaits_pull.clear();
             peer.discovery.probed.clear();
         }
     }
@@ -379,7 +368,8 @@ impl AntiEntropy {
     pub(crate) fn wakeup(&self, spaces: &Spaces) -> Option<Moment> {
         let may_start = self.may_start(spaces);
         let due = self.peers.values().filter(|peer| may_start(peer)).map(|peer| peer.due).min();
-        due.map(|due| self.backoff.after(due)).into_iter().chain(self.probe_due()).min()
+        let pulls = self.peers.values().filter_map(|peer| peer.pull.waits_until());
+        due.map(|due| self.backoff.after(due)).into_iter().chain(self.probe_due()).chain(pulls).min()
     }
 }
 
@@ -498,6 +488,7 @@ impl<'a> Sessions<'a> {
 
     /// Starts the sessions that are due, longest overdue first.
     pub(crate) fn start_due(&mut self, step: &mut Step<'_>) -> Result<(), StoreError> {
+        self.resume_pulls(step)?;
         if self.context.spaces.is_empty()
             || self.state.backoff.after(step.now.monotonic) > step.now.monotonic
             || self.state.peers.values().all(|peer| peer.due > step.now.monotonic)
@@ -557,7 +548,7 @@ impl<'a> Sessions<'a> {
             peer.introduced.clear();
             peer.due = step.now.monotonic;
         }
-        while let Some(task) = self.state.peers.get_mut(&key).and_then(Peer::take_task) {
+        while let Some(task) = self.take_task(step.now.monotonic, key) {
             if let Some(peer) = self.state.peers.get_mut(&key) {
                 // These tasks do not count as work. A reconciliation counts at its end, if it found something new.
                 let compares = matches!(

@@ -6,14 +6,13 @@
 //! `Answer` is a session's result in one space, from which this node decides whether its own copy is current. A sync is
 //! *stalled* if the items differ but reconciling them yields nothing to fetch.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::discovery::Tagged;
 use super::listing::{ListTask, declared_size};
 use super::stall::Fingerprints;
 use super::{Pull, SYNC_LATER, Sessions, Task};
-use crate::charter::VerifiedStatement;
 use crate::exchange::{Greeting, Reconciliation, greeting_tag};
 use crate::id::{AuthorKey, SpaceId};
 use crate::jitter::between;
@@ -44,17 +43,26 @@ impl Sessions<'_> {
             }
             match theirs.get(&space.id) {
                 Some(greeting) if greeting.statements != space.charter.fingerprint() => {
-                    let pull = Pull::new(&space.charter);
+                    let pull = Pull { theirs: Some(greeting.statements), ..Pull::default() };
                     peer.tasks.push_back(Task::Statements { space: space.id, pull });
                 }
-                // The peer may not know that this node is a member. Push the charter once, then greet again.
+                // The peer may not know that this node is a member. Push the proof once, then greet again.
                 None if space.charter.is_member(key)
                     && space.charter.is_member(own)
-                    && peer.pushed.insert(space.id) =>
+                    && !peer.pushed.contains(&space.id) =>
                 {
-                    let ids = space.charter.statements().map(VerifiedStatement::id).collect();
+                    let mut ids = VecDeque::from_iter(space.charter.proof_of_membership(own));
+                    if peer.pulls_for_itself(self.context.now, ids.len()) {
+                        // One statement shows whether the peer holds the space at all.
+                        ids.truncate(usize::from(peer.awaits_pull.insert(space.id)));
+                        peer.due = peer
+                            .due
+                            .min(self.context.now + self.context.now.since(peer.since).max(CONNECT_TIME));
+                    } else {
+                        peer.pushed.insert(space.id);
+                        must_greet = true;
+                    }
                     peer.tasks.push_back(Task::Push { space: space.id, ids });
-                    must_greet = true;
                 }
                 // Nodes that approved their own joins do not know each other. A stranger is sent only an introduction.
                 None if peer.may_learn_of(self.context.spaces, space.id)
@@ -107,6 +115,7 @@ impl Sessions<'_> {
         for key in self.state.peers.keys().copied().filter(is_affected).collect::<Vec<_>>() {
             self.state.peers.entry(key).and_modify(|peer| {
                 peer.pushed.remove(&space);
+                peer.awaits_pull.remove(&space);
             });
             self.sync_soon(self.context.now, key);
         }

@@ -108,11 +108,14 @@ impl Sessions<'_> {
                 }
                 Some((InFlight::Task(Task::Hello), Request::Hello(self.hello(peer))))
             }
+            // Another member has approved the join meanwhile.
+            Task::Join { space, .. } if self.context.spaces.get(&space)?.ticket.is_none() => None,
             Task::Join { space, request } => {
                 let body = Request::Join(ByteVec::from(request.clone()));
                 Some((InFlight::Task(Task::Join { space, request }), body))
             }
             Task::Statements { space, pull } => {
+                let pull = pull.resume(&self.context.spaces.get(&space)?.charter)?;
                 let request = Request::Statements { space, tips: pull.tips.clone(), after: pull.after };
                 Some((InFlight::Task(Task::Statements { space, pull }), request))
             }

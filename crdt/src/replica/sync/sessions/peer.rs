@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::discovery::Discovery;
 use super::failures::ConnectionHealth;
 use super::pace::Pace;
+use super::pulls::PullState;
 use super::stall::Stall;
 use super::{FETCHES_MAX, Goal, Goals, InFlight, Task};
 use crate::address::Address;
@@ -61,7 +62,10 @@ pub(crate) struct Peer {
     pub(super) idle_sessions: u32,
     /// Spaces whose statements were already pushed to prove a membership or a removal.
     pub(super) pushed: BTreeSet<SpaceId>,
-    /// Spaces of which the peer is a member, but that it does not greet in even after that push.
+    /// Spaces in which that proof was too long to push, and is left for the peer to pull.
+    pub(super) awaits_pull: BTreeSet<SpaceId>,
+    pub(super) pull: PullState,
+    /// Spaces of which the peer is a member, but that it does not greet in even after a push.
     pub(crate) lacking: BTreeSet<SpaceId>,
     /// Spaces in which this node's own join was pushed to the peer, a stranger.
     pub(super) introduced: BTreeSet<SpaceId>,
@@ -104,6 +108,8 @@ impl Peer {
             found_work: false,
             idle_sessions: 0,
             pushed: BTreeSet::new(),
+            awaits_pull: BTreeSet::new(),
+            pull: PullState::Idle,
             lacking: BTreeSet::new(),
             introduced: BTreeSet::new(),
             refused: BTreeMap::new(),
@@ -125,9 +131,9 @@ impl Peer {
         (fetches + others, others == 0)
     }
 
-    /// Returns true if the session has a request in flight.
+    /// Returns true if the session has a request in flight, or waits for its turn to pull statements.
     pub(super) fn is_waiting(&self) -> bool {
-        self.requests_in_flight().0 > 0
+        self.requests_in_flight().0 > 0 || self.pull.waits_until().is_some()
     }
 
     /// Returns true if a fetch other than a retry is queued.
@@ -199,6 +205,7 @@ impl Peer {
     /// Clears the state for a space that this node is leaving, so that a rejoin fetches everything.
     pub(crate) fn forget_space(&mut self, space: SpaceId) {
         self.pushed.remove(&space);
+        self.awaits_pull.remove(&space);
         self.introduced.remove(&space);
         self.discovery.probed.remove(&space);
         self.stalls.remove(&space);
