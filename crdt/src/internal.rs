@@ -15,7 +15,8 @@ pub use crate::view::preview::{Preview, preview_readmission};
 /// The choice of neighbours for each gossip message.
 pub mod router {
     pub use crate::gossip::router::{
-        Control, DUPLICATE_CACHE_TIME, Message, MessageId, Mode, Packet, Router, TreeId,
+        Control, DUPLICATE_CACHE_TIME, LinkStats, Message, MessageId, Mode, Packet, Priority, Router,
+        Routing, TreeId,
     };
 }
 

@@ -4,13 +4,14 @@
 //! This is Plumtree (Leitão, Pereira and Rodrigues, "Epidemic Broadcast Trees", 2007), with one tree for each publisher
 //! and topic. Every link starts *eager* and carries full messages. A node that receives a duplicate *prunes* that link,
 //! which is then *lazy* and carries batches of IDs. The eager links that remain are the fastest paths from the
-//! publisher. A node that learns of a message only by its ID requests it, and *grafts* its links, so that they race
-//! again.
+//! publisher. A node that learns of a message only by its ID requests it from one neighbour, which *grafts* that
+//! link: it is eager again.
 //!
 //! Only a receiver can make its links lazy, and it still gets every ID. So a peer that lies can delay a message, but
 //! cannot keep it from a node that has an honest neighbour. Anti-entropy recovers whatever a limit here drops.
 
 mod recent;
+mod repair;
 #[cfg(test)]
 mod tests;
 
@@ -23,15 +24,12 @@ use minicbor::{Decode, Encode};
 use crate::id::{AuthorKey, Topic};
 use crate::time::Moment;
 use recent::Recent;
+pub use repair::LinkStats;
+use repair::Repairs;
 
 /// Interval at which IDs, prunes and grafts are sent. Nodes' intervals are not aligned, so of two neighbours usually only
 /// the first announces a message.
 const BATCH_PERIOD: Duration = Duration::from_millis(250);
-/// Time for an announced message to arrive by itself.
-const REQUEST_DELAY: Duration = Duration::from_millis(100);
-/// Time after which the other neighbours that announced a message are asked too. With the two above, it bounds the delay
-/// from a dead link and a neighbour that does not answer.
-const REQUEST_TIMEOUT: Duration = Duration::from_millis(300);
 /// Time for which a message is recognised as a duplicate.
 pub const DUPLICATE_CACHE_TIME: Duration = Duration::from_secs(30);
 /// Most IDs in the duplicate cache. Beyond it the oldest are dropped.
@@ -42,8 +40,6 @@ const OFFER_TIME: Duration = Duration::from_secs(10);
 const OFFER_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Most items in each list of a batch. A full batch is sent early.
 const BATCH_ITEMS_MAX: usize = 1_024;
-/// Most missing messages for each neighbour that announced them. Further IDs are ignored.
-const MISSING_MAX: usize = 4_096;
 /// Most pruned trees on each link and direction. Beyond it the link starts again as eager.
 const TREES_MAX: usize = 8_192;
 
@@ -80,6 +76,37 @@ pub enum Mode {
     Requested,
 }
 
+/// A message's place in this node's send queues. Each node decides it from the content.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Priority {
+    /// Entries, heartbeats and statements, which overtake bulk data.
+    Urgent,
+    /// Changes, and the confirmation requests that must follow them.
+    Bulk,
+}
+
+/// The way in which a node sends a message of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Routing {
+    /// A flooded message never waits for the repair of a tree.
+    pub mode: Mode,
+    /// Its place in the send queues.
+    pub priority: Priority,
+}
+
+impl Routing {
+    /// For changes.
+    pub const BULK: Self = Self { mode: Mode::Tree, priority: Priority::Bulk };
+    /// For entries and heartbeats.
+    pub const URGENT: Self = Self { mode: Mode::Tree, priority: Priority::Urgent };
+
+    /// The same priority, over every link.
+    #[must_use]
+    pub const fn flooded(self) -> Self {
+        Self { mode: Mode::Flood, ..self }
+    }
+}
+
 /// A gossip payload on its way.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
@@ -93,6 +120,14 @@ pub struct Message {
     pub mode: Mode,
     /// The encrypted frame.
     pub payload: Arc<[u8]>,
+    /// Not sent to neighbours.
+    pub priority: Priority,
+}
+
+impl Message {
+    fn is_published_by(&self, key: AuthorKey) -> bool {
+        self.tree == TreeId::of(key, self.topic)
+    }
 }
 
 /// A batch of everything other than messages.
@@ -107,9 +142,34 @@ pub struct Control {
     /// Trees that the sender grafts (true) or prunes (false).
     #[n(2)]
     pub eager: BTreeMap<TreeId, bool>,
+    /// The tree of each ID in `have`, in order. The last one stands for all further IDs. Release 0.5 omits and ignores it.
+    #[n(3)]
+    pub trees: Option<Vec<TreeId>>,
 }
 
-impl Control {
+/// A [`Control`] that is being collected.
+#[derive(Default)]
+struct Batch {
+    have: BTreeMap<MessageId, TreeId>,
+    want: BTreeSet<MessageId>,
+    eager: BTreeMap<TreeId, bool>,
+}
+
+impl Batch {
+    fn into_packet(self) -> Packet {
+        let mut trees = Vec::from_iter(self.have.values().copied());
+        while matches!(trees[..], [.., previous, last] if previous == last) {
+            trees.pop();
+        }
+        let trees = (!trees.is_empty()).then_some(trees);
+        Packet::Control(Control {
+            have: self.have.into_keys().collect(),
+            want: self.want,
+            eager: self.eager,
+            trees,
+        })
+    }
+
     /// The length of the longest list.
     fn items(&self) -> usize {
         self.have.len().max(self.want.len()).max(self.eager.len())
@@ -131,8 +191,6 @@ struct Link {
     lazy: BTreeSet<TreeId>,
     /// The trees that this node has pruned.
     pruned: BTreeSet<TreeId>,
-    /// Number of its entries in [`Router::missing`].
-    missing: usize,
 }
 
 /// A message, and the neighbours that may still request it.
@@ -146,14 +204,11 @@ pub struct Router {
     own: AuthorKey,
     prunes: bool,
     links: BTreeMap<AuthorKey, Link>,
-    /// The sender of each message's first copy, unless that was flooded.
-    seen: Recent<Option<AuthorKey>>,
+    /// The sender and mode of each message's first copy.
+    seen: Recent<(AuthorKey, Mode)>,
     offers: Recent<Offer>,
-    /// Announced messages, by the time at which to request them.
-    missing: BTreeSet<(Moment, AuthorKey, MessageId)>,
-    /// The time at which each first request times out.
-    requested: Recent<Moment>,
-    batches: BTreeMap<AuthorKey, Control>,
+    repairs: Repairs,
+    batches: BTreeMap<AuthorKey, Batch>,
     batches_due: Option<Moment>,
     output: Vec<(AuthorKey, Packet)>,
 }
@@ -168,8 +223,7 @@ impl Router {
             links: BTreeMap::new(),
             seen: Recent::new(DUPLICATE_CACHE_TIME, SEEN_MAX),
             offers: Recent::new(OFFER_TIME, OFFER_BYTES_MAX),
-            missing: BTreeSet::new(),
-            requested: Recent::new(OFFER_TIME, SEEN_MAX),
+            repairs: Repairs::default(),
             batches: BTreeMap::new(),
             batches_due: None,
             output: Vec::new(),
@@ -190,15 +244,21 @@ impl Router {
 
     /// Records a message from a neighbour, or from this node. Returns false for a duplicate.
     pub fn receive(&mut self, now: Moment, from: AuthorKey, message: &Message) -> bool {
-        if let Some(first) = self.seen.get(now, message.id) {
-            if let (Some(first), Mode::Tree) = (*first, message.mode) {
-                self.prune(now, from, first, message);
+        if let Some(&(first, first_mode)) = self.seen.get(now, message.id) {
+            match (first_mode, message.mode) {
+                (Mode::Flood, _) | (_, Mode::Flood) => {}
+                // The publisher's link was slow and not dead, so the request's graft is undone.
+                (Mode::Requested, _) if message.is_published_by(from) => {
+                    self.prune(now, first, from, message)
+                }
+                _ => self.prune(now, from, first, message),
             }
             return false;
         }
-        self.seen.insert(now, message.id, (message.mode != Mode::Flood).then_some(from), 1);
+        self.seen.insert(now, message.id, (from, message.mode), 1);
+        self.repairs.on_received(from, message);
         if message.mode == Mode::Requested {
-            self.graft(now, message.tree);
+            self.graft(now, from, message.tree);
         }
         true
     }
@@ -209,32 +269,30 @@ impl Router {
         let tree = message.tree;
         let is_replaced =
             faster != slower && self.links.get(&faster).is_none_or(|link| !link.pruned.contains(&tree));
-        if self.prunes && is_replaced && slower != self.own && tree != TreeId::of(slower, message.topic) {
+        if self.prunes && is_replaced && slower != self.own && !message.is_published_by(slower) {
             insert_tree(&mut self.links.entry(slower).or_default().pruned, tree);
             self.batch(now, slower).eager.insert(tree, false);
         }
     }
 
-    fn graft(&mut self, now: Moment, tree: TreeId) {
-        let pruned =
-            self.links.iter_mut().filter_map(|(peer, link)| link.pruned.remove(&tree).then_some(*peer));
-        for peer in Vec::from_iter(pruned) {
+    /// The request has made the link eager already. The graft supersedes a prune that has followed the request.
+    fn graft(&mut self, now: Moment, peer: AuthorKey, tree: TreeId) {
+        if self.links.get_mut(&peer).is_some_and(|link| link.pruned.remove(&tree)) {
             self.batch(now, peer).eager.insert(tree, true);
         }
     }
 
     /// Sends or announces a message that this node has published or accepted.
     pub fn forward(&mut self, now: Moment, mut message: Message, recipients: &[AuthorKey]) {
-        // Its tree has failed once, and each further request would add to the delay. The flood ends at the nodes that have it.
         if message.mode == Mode::Requested {
-            message.mode = Mode::Flood;
+            message.mode = Mode::Tree;
         }
         let mut peers = Vec::new();
         for &peer in recipients {
             if message.mode == Mode::Flood {
                 self.send_unannounced(now, peer, message.tree);
             } else if self.links.get(&peer).is_some_and(|link| link.lazy.contains(&message.tree)) {
-                self.batch(now, peer).have.insert(message.id);
+                self.batch(now, peer).have.insert(message.id, message.tree);
                 peers.push(peer);
                 continue;
             }
@@ -250,7 +308,7 @@ impl Router {
     /// overtake the write that it asks about.
     fn send_unannounced(&mut self, now: Moment, peer: AuthorKey, tree: TreeId) {
         let Some(batch) = self.batches.get_mut(&peer) else { return };
-        for id in self.offers.oldest_first(&batch.have) {
+        for id in self.offers.oldest_first(batch.have.keys()) {
             if let Some(offer) = self.offers.get(now, id).filter(|offer| offer.message.tree == tree) {
                 batch.have.remove(&id);
                 self.output
@@ -269,12 +327,13 @@ impl Router {
                 insert_tree(&mut link.lazy, *tree);
             }
         }
-        for id in &control.have {
+        let trees = control.trees.as_deref().unwrap_or_default();
+        for (position, id) in control.have.iter().enumerate() {
             if let Some(batch) = self.batches.get_mut(&from) {
                 batch.have.remove(id);
             }
-            if self.seen.get(now, *id).is_none() && link.missing < MISSING_MAX {
-                link.missing += usize::from(self.missing.insert((now + REQUEST_DELAY, from, *id)));
+            if self.seen.get(now, *id).is_none() {
+                self.repairs.on_announced(now, from, *id, trees.get(position).or(trees.last()).copied());
             }
         }
         for id in self.offers.oldest_first(&control.want) {
@@ -293,44 +352,28 @@ impl Router {
     pub fn disconnected(&mut self, peer: AuthorKey) {
         self.links.remove(&peer);
         self.batches.remove(&peer);
-        self.missing.retain(|(_, announcer, _)| *announcer != peer);
+        self.repairs.disconnected(peer);
     }
 
     /// The time at which [`Self::tick`] has work.
     #[must_use]
     pub fn next_tick(&self) -> Option<Moment> {
-        self.batches_due.into_iter().chain(self.missing.first().map(|(due, ..)| *due)).min()
+        self.batches_due.into_iter().chain(self.repairs.check_due()).min()
     }
 
     /// Sends the requests and batches that are due.
-    pub fn tick(&mut self, now: Moment) {
-        while let Some(&(due, peer, id)) = self.missing.first()
-            && due <= now
-        {
-            self.missing.pop_first();
-            let is_postponed = !self.has_seen(now, id)
-                && self.request(now, peer, id).is_some_and(|later| self.missing.insert((later, peer, id)));
-            self.links.entry(peer).and_modify(|link| link.missing -= usize::from(!is_postponed));
+    pub fn tick(&mut self, now: Moment, stats: impl Fn(AuthorKey) -> LinkStats) {
+        for (peer, id) in self.repairs.take_requests(now, &stats) {
+            self.batch(now, peer).want.insert(id);
         }
         let are_due = self.batches_due.take_if(|due| *due <= now).is_some();
         for (peer, batch) in std::mem::take(&mut self.batches) {
             if !are_due && batch.want.is_empty() {
                 self.batches.insert(peer, batch);
             } else if batch.items() > 0 {
-                self.output.push((peer, Packet::Control(batch)));
+                self.output.push((peer, batch.into_packet()));
             }
         }
-    }
-
-    /// Requests a message, or returns the time until which another neighbour may still answer.
-    fn request(&mut self, now: Moment, peer: AuthorKey, id: MessageId) -> Option<Moment> {
-        match self.requested.get(now, id) {
-            Some(timeout) if now < *timeout => return Some(*timeout),
-            Some(_) => {}
-            None => self.requested.insert(now, id, now + REQUEST_TIMEOUT, 1),
-        }
-        self.batch(now, peer).want.insert(id);
-        None
     }
 
     /// Takes the packets to send, in order.
@@ -339,11 +382,11 @@ impl Router {
     }
 
     /// The next batch for a neighbour, with room for one more item.
-    fn batch(&mut self, now: Moment, peer: AuthorKey) -> &mut Control {
+    fn batch(&mut self, now: Moment, peer: AuthorKey) -> &mut Batch {
         self.batches_due.get_or_insert(Moment((now.0 + 1).next_multiple_of(BATCH_PERIOD.as_micros() as u64)));
         let batch = self.batches.entry(peer).or_default();
         if batch.items() >= BATCH_ITEMS_MAX {
-            self.output.push((peer, Packet::Control(std::mem::take(batch))));
+            self.output.push((peer, std::mem::take(batch).into_packet()));
         }
         batch
     }

@@ -3,7 +3,7 @@
 //! `Outlet` executes the replica's effects, such as replies, watch events and network commands. `Intake` translates
 //! network events into the replica's inputs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
@@ -14,6 +14,7 @@ use starling_crdt::budget::Offence;
 use starling_crdt::connect::{AddressSource, DialTarget};
 use starling_crdt::id::{AuthorKey, DocumentName, SpaceId};
 use starling_crdt::internal::lock;
+use starling_crdt::internal::router::{Priority, Routing};
 use starling_crdt::presence::State;
 use starling_crdt::replica::{Action, Effect, Input, Load, MessageToken, Note, Reply, Verdict};
 
@@ -79,7 +80,7 @@ impl Outlet {
     pub(crate) fn perform(&self, actions: Vec<Action>) {
         let mut effects = Vec::with_capacity(actions.len());
         let mut heartbeats = Vec::new();
-        let mut flooded = BTreeSet::new();
+        let mut routings = BTreeMap::new();
         for action in actions {
             match action {
                 Action::Members(members) => {
@@ -121,7 +122,14 @@ impl Outlet {
                     self.network.reach(peer, addresses.iter().map(ToString::to_string).collect()).ok();
                 }
                 Action::Publish { topic, payload, except, .. } => heartbeats.push((topic, payload, except)),
-                Action::Flood(payload) => _ = flooded.insert(payload),
+                Action::Route(payload, routing) => _ = routings.insert(payload, routing),
+                Action::Urgent(token) => {
+                    self.shared
+                        .state()
+                        .messages
+                        .entry(token.0)
+                        .and_modify(|token| token.message.priority = Priority::Urgent);
+                }
                 // These leaves do not need the accepted message, so it is not forwarded to them.
                 Action::Withhold(token, peers) => {
                     self.shared
@@ -141,20 +149,20 @@ impl Outlet {
                 action => effects.extend(action.into_effect()),
             }
         }
-        self.release(effects, &flooded);
+        self.release(effects, &routings);
         // A heartbeat follows the changes that it reports.
         for (topic, payload, except) in heartbeats {
             self.metrics().gossip_message(Traffic::Out);
-            log_refusal(self.network.publish_by_tree(topic, payload, except));
+            log_refusal(self.network.publish(Routing::URGENT, topic, payload, except));
         }
     }
 
     /// Releases a step's effects. Replies and document changes go first, because local clients wait for them. The rest
-    /// follow in order. `flooded` has the payloads that go over every link.
+    /// follow in order. `routings` has the payloads that are not bulk data on a tree.
     ///
     /// If the store may hold unreported changes, watchers first get an empty batch, which makes them read the store.
     /// Otherwise they would see the later changes and skip the unreported ones.
-    pub(crate) fn release(&self, effects: Vec<Effect>, flooded: &BTreeSet<Vec<u8>>) {
+    pub(crate) fn release(&self, effects: Vec<Effect>, routings: &BTreeMap<Vec<u8>, Routing>) {
         let mut replies = Vec::new();
         let mut others = Vec::new();
         let mut changes = Vec::new();
@@ -183,25 +191,22 @@ impl Outlet {
         if !changes.is_empty() {
             self.handle.announce_changes(changes);
         }
-        others.into_iter().for_each(|effect| self.release_one(effect, flooded));
+        others.into_iter().for_each(|effect| self.release_one(effect, routings));
     }
 
     fn metrics(&self) -> &Metrics {
         self.handle.metrics()
     }
 
-    fn release_one(&self, effect: Effect, flooded: &BTreeSet<Vec<u8>>) {
+    fn release_one(&self, effect: Effect, routings: &BTreeMap<Vec<u8>, Routing>) {
         match effect {
             Effect::Reply { ticket, reply } => self.inbox.reply(vec![(ticket, reply)]),
             Effect::Subscribe(topic) => self.send(Command::Subscribe { topic }),
             Effect::Unsubscribe(topic) => self.send(Command::Unsubscribe { topic }),
             Effect::Publish { topic, payload } => {
                 self.metrics().gossip_message(Traffic::Out);
-                if flooded.contains(&payload) {
-                    self.send(Command::Publish { topic, payload });
-                } else {
-                    log_refusal(self.network.publish_by_tree(topic, payload, Vec::new()));
-                }
+                let routing = routings.get(&payload).copied().unwrap_or(Routing::BULK);
+                log_refusal(self.network.publish(routing, topic, payload, Vec::new()));
             }
             Effect::Verdict { token, verdict } => self.send_verdict(token, verdict),
             Effect::Ask { peer, id, body } => {

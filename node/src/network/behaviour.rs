@@ -5,9 +5,10 @@ use libp2p::identity::Keypair;
 use libp2p::request_response::{self, ProtocolSupport};
 use libp2p::swarm::NetworkBehaviour;
 use libp2p::swarm::behaviour::toggle::Toggle;
-use libp2p::{PeerId, identify, mdns};
+use libp2p::{identify, mdns};
 
 use super::connections::limiter::ConnectionLimiter;
+use super::connections::mdns::start_mdns;
 use super::directory::{NonDiallingKademlia, directory};
 use super::gossip::direct_only::DirectOnly;
 use super::gossip::push::{PUSH_PROTOCOL, PushStreams};
@@ -36,7 +37,7 @@ pub(crate) struct Protocols {
     pub(crate) identify: identify::Behaviour,
     pub(crate) ping: Pings,
     pub(crate) mdns: Toggle<mdns::tokio::Behaviour>,
-    /// One instance serves only one address family.
+    /// One instance serves only one address family. `Ipv6Mdns` starts this one.
     pub(crate) mdns_v6: Toggle<mdns::tokio::Behaviour>,
     pub(crate) directory: NonDiallingKademlia,
     pub(crate) nat: Nat,
@@ -61,10 +62,7 @@ impl Protocols {
         let announced = [DEFLATE_PROTOCOL].into_iter().chain(link.is_metered.then_some(METERED_PROTOCOL));
         let announced = announced.map(|protocol| (protocol, ProtocolSupport::Inbound));
         let exchange = request_response::Config::default().with_max_concurrent_streams(EXCHANGE_STREAMS_MAX);
-        let [mdns, mdns_v6] = [false, true].map(|enable_ipv6| {
-            let family = config.mdns.then(|| mdns::Config { enable_ipv6, ..mdns::Config::default() });
-            family.and_then(|family| local_discovery(family, keypair.public().to_peer_id())).into()
-        });
+        let mdns = config.mdns.then(|| start_mdns(mdns::Config::default(), keypair.public().to_peer_id()));
         Ok(Self {
             blocked: allow_block_list::Behaviour::default(),
             limiter: ConnectionLimiter::new(&config.connections, keypair.public().to_peer_id(), members),
@@ -81,21 +79,9 @@ impl Protocols {
             ),
             identify: identify::Behaviour::new(identify),
             ping: Pings::new(config.patience),
-            mdns,
-            mdns_v6,
+            mdns: mdns.flatten().into(),
+            mdns_v6: None.into(),
             directory: directory(keypair.public().to_peer_id(), !config.listen.is_empty() && !link.is_leaf),
         })
-    }
-}
-
-/// Starts mDNS. A failure, such as a network without multicast, is only logged, because nodes can
-/// still connect by address.
-fn local_discovery(config: mdns::Config, local: PeerId) -> Option<mdns::tokio::Behaviour> {
-    match mdns::tokio::Behaviour::new(config, local) {
-        Ok(behaviour) => Some(behaviour),
-        Err(error) => {
-            tracing::warn!(event = "mdns_failed", %error, "mDNS is unavailable; nodes on the local network will not be discovered");
-            None
-        }
     }
 }

@@ -6,6 +6,7 @@ pub(super) mod identify_limit;
 pub(super) mod interfaces;
 pub(super) mod limiter;
 pub(super) mod listen;
+pub(super) mod mdns;
 pub(super) mod persistent_faults;
 pub(super) mod seed_hosts;
 pub(super) mod transport_fallback;

@@ -24,7 +24,7 @@ use libp2p::gossipsub::{
 };
 use sha2::{Digest, Sha256};
 use starling_crdt::id::Topic;
-use starling_crdt::internal::router::{self, DUPLICATE_CACHE_TIME, Mode, TreeId};
+use starling_crdt::internal::router::{self, DUPLICATE_CACHE_TIME, Mode, Priority, TreeId};
 use starling_crdt::internal::unpoisoned;
 use starling_crdt::limits::GOSSIP_BYTES_MAX;
 
@@ -65,7 +65,14 @@ pub(crate) fn id_of(topic: &TopicHash, payload: &[u8]) -> MessageId {
 pub(crate) fn flooded(topic: Topic, payload: &[u8]) -> router::Message {
     let hash = id_of(&topic_hash(&topic), payload).0;
     let id = router::MessageId(u64::from_be_bytes(std::array::from_fn(|at| hash[at])));
-    router::Message { id, topic, tree: TreeId::default(), mode: Mode::Flood, payload: payload.into() }
+    router::Message {
+        id,
+        topic,
+        tree: TreeId::default(),
+        mode: Mode::Flood,
+        payload: payload.into(),
+        priority: Priority::Bulk,
+    }
 }
 
 fn message_id(message: &Message) -> MessageId {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use starling_crdt::id::{AuthorKey, Topic};
+use starling_crdt::internal::router::Routing;
 use starling_crdt::limits::{EXCHANGE_FRAME_BYTES_MAX, GOSSIP_BYTES_MAX};
 use tokio::sync::{mpsc, watch};
 
@@ -62,7 +63,7 @@ pub(crate) struct CommandQueue {
 pub(crate) enum Instruction {
     Command(Command),
     Reach { peer: AuthorKey, addresses: Vec<String> },
-    Publish { topic: Topic, payload: Vec<u8>, except: Vec<AuthorKey> },
+    Publish { routing: Routing, topic: Topic, payload: Vec<u8>, except: Vec<AuthorKey> },
     Reroute(AuthorKey),
 }
 
@@ -148,15 +149,16 @@ impl NetworkHandle {
         self.instruct(Instruction::Reach { peer, addresses })
     }
 
-    /// Publishes along this node's tree, whereas [`Command::Publish`] floods. The neighbours in `except` are left out.
-    pub(crate) fn publish_by_tree(
+    /// Publishes with a choice of routing, whereas [`Command::Publish`] floods. The neighbours in `except` are left out.
+    pub(crate) fn publish(
         &self,
+        routing: Routing,
         topic: Topic,
         payload: Vec<u8>,
         except: Vec<AuthorKey>,
     ) -> Result<(), SendError> {
         let reservation = Quota::reserve(&self.data, check_size(payload.len(), GOSSIP_BYTES_MAX)?)?;
-        let instruction = Instruction::Publish { topic, payload, except };
+        let instruction = Instruction::Publish { routing, topic, payload, except };
         self.commands
             .send(Queued { instruction, _reservation: Some(reservation) })
             .map_err(|_| SendError::Stopped)

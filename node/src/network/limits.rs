@@ -47,13 +47,17 @@ const _: () = assert!(GOSSIP_CONTROL_IDS_MAX * 34 + 256 <= GOSSIP_CONTROL_BYTES_
 
 const _: () = assert!(TOPICS_MAX * 80 <= GOSSIP_CONTROL_BYTES_MAX);
 
-/// Maximum bytes of pushed gossip queued for one peer: the heartbeats of all spaces, twice. Beyond it messages are
+/// Maximum bytes of pushed gossip queued for one peer and priority: the heartbeats of all spaces, twice. Beyond it messages are
 /// dropped and the peer is reported as slow.
 pub(crate) const PUSH_QUEUE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Size at which a push takes no further message. A link of 50 kbit/s sends it within [`REQUEST_TIMEOUT`].
 pub(crate) const PUSH_BATCH_BYTES: usize = 64 * 1024;
-/// A push that takes longer shows a slow link.
-pub(crate) const PUSH_SLOW: Duration = Duration::from_secs(2);
+/// The same on a stream, where a batch costs no round trip. Urgent packets wait behind one batch.
+pub(crate) const PUSH_STREAM_BATCH_BYTES: usize = 16 * 1024;
+/// Bulk data that stays queued for this long shows a slow link.
+pub(crate) const PUSH_BULK_DELAY_MAX: Duration = Duration::from_secs(2);
+/// The same for urgent packets. Most of them are superseded within this time.
+pub(crate) const PUSH_URGENT_DELAY_MAX: Duration = Duration::from_secs(30);
 /// Maximum bytes of one topic that stay queued for a slow link. A longer backlog is dropped, because a sync sends it
 /// compressed and does not delay confirmations.
 pub(crate) const PUSH_SLOW_BACKLOG_BYTES_MAX: usize = 16 * 1024;

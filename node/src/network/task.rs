@@ -12,6 +12,7 @@ mod gossiping;
 mod reachability;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use futures::StreamExt;
 use libp2p::core::upgrade::Version;
@@ -20,7 +21,7 @@ use libp2p::identity::Keypair;
 use libp2p::swarm::{Config, ConnectionId, Swarm};
 use libp2p::{Multiaddr, PeerId};
 use starling_crdt::id::{AuthorKey, Topic};
-use starling_crdt::internal::router::{Mode, Router};
+use starling_crdt::internal::router::{Router, Routing};
 use starling_crdt::limits::DEGREE_TARGET;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout_at};
 use zeroize::Zeroizing;
@@ -31,6 +32,7 @@ use super::connections::dials::Dials;
 use super::connections::duplicate_keys::Instances;
 use super::connections::identify_limit::IdentifyLimiter;
 use super::connections::listen::{Listeners, advertised, listen_addresses};
+use super::connections::mdns::Ipv6Mdns;
 use super::connections::persistent_faults::PersistenceTracker;
 use super::directory::{Agenda, DirectoryTask, record_key};
 use super::event_backlog::{Deliver, Outbox};
@@ -63,6 +65,7 @@ pub(crate) struct SwarmTask {
     outbox: Outbox,
     link: Link,
     listeners: Listeners,
+    ipv6_mdns: Ipv6Mdns,
     dials: Dials,
     requests: Requests,
     subscribed: SubscribedTopics,
@@ -109,6 +112,7 @@ struct PeerConnection {
     id: ConnectionId,
     relayed: bool,
     bytes: ConnectionBytes,
+    round_trip_min: Option<Duration>,
 }
 
 /// Converts the node's key to a libp2p keypair. Apart from the identity, only this keypair and the swarm hold the key.
@@ -184,6 +188,7 @@ impl SwarmTask {
             queue,
             outbox,
             listeners,
+            ipv6_mdns: Ipv6Mdns::new(config),
             dials: Dials::new(link.egress.clone()),
             requests: Requests::new(counters.clone()),
             subscribed,
@@ -231,9 +236,9 @@ impl SwarmTask {
                 queued = self.queue.commands.recv(), if !paused => match queued.map(|queued| queued.instruction) {
                     Some(Instruction::Command(command)) => self.execute(command),
                     Some(Instruction::Reach { peer, addresses }) => self.reach(peer, addresses),
-                    Some(Instruction::Publish { topic, payload, except }) => {
+                    Some(Instruction::Publish { routing, topic, payload, except }) => {
                         self.take_topic_members();
-                        self.publish(topic, payload, Mode::Tree, &except);
+                        self.publish(topic, payload, routing, &except);
                     }
                     Some(Instruction::Reroute(peer)) => self.dials.reroute(peer),
                     None => break,
@@ -348,7 +353,7 @@ impl SwarmTask {
         match command {
             Command::Subscribe { topic } => self.topics.hold(topic),
             Command::Unsubscribe { topic } => self.topics.release(&topic),
-            Command::Publish { topic, payload } => self.publish(topic, payload, Mode::Flood, &[]),
+            Command::Publish { topic, payload } => self.publish(topic, payload, Routing::BULK.flooded(), &[]),
             Command::Verdict { message, verdict } => self.apply_verdict(&message, verdict),
             Command::Request { peer, id, body } => {
                 let exchange = &mut self.swarm.behaviour_mut().exchange;

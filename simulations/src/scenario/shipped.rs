@@ -54,6 +54,7 @@ embed![
     "churning-laptops",
     "everything-at-once",
     "two-busy-sites",
+    "thin-links",
 ];
 
 /// The built-in drills. They are not in [`SHIPPED`], whose users may run each entry in virtual time.

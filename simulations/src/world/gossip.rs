@@ -9,10 +9,13 @@
 //! or removes eager links. A *leaf* is a node that connects only to its *hubs*, and a *parcel* is one frame.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use starling_crdt::delta::VerifiedDelta;
 use starling_crdt::id::{AuthorKey, Topic};
-use starling_crdt::internal::router::{Control, Message, MessageId, Mode, Packet, Router, TreeId};
+use starling_crdt::internal::router::{
+    Control, LinkStats, Message, MessageId, Mode, Packet, Priority, Router, TreeId,
+};
 use starling_crdt::limits::INBOX_INPUTS_MAX;
 use starling_crdt::replica::{self, Action, MessageToken, Verdict};
 use starling_crdt::time::Moment;
@@ -73,7 +76,9 @@ impl Neighbourhood {
             Action::Publish { payload, except, .. } => {
                 _ = self.own_withheld.insert(payload.clone(), except.clone())
             }
-            Action::Flood(payload) => _ = self.flooded.insert(payload.clone()),
+            Action::Route(payload, routing) if routing.mode == Mode::Flood => {
+                _ = self.flooded.insert(payload.clone())
+            }
             _ => {}
         }
     }
@@ -104,6 +109,8 @@ impl World {
             tree,
             mode,
             payload: cached.payload.clone(),
+            // Send queues are not modelled.
+            priority: Priority::Bulk,
         })
     }
 
@@ -182,7 +189,15 @@ impl World {
         let Some(process) = self.nodes[node].process_if(number) else { return };
         let gossip = &mut process.gossip;
         if gossip.tick_at.take_if(|scheduled| *scheduled <= self.now).is_some() && !is_paused {
-            gossip.router.tick(gossip.clock(self.now));
+            let stats = |peer| {
+                let connection = self.connections.get(*process.links.get(&peer)?)?;
+                let (outbound, other) = connection.way_from(node);
+                let way = &connection.ways[1 - outbound];
+                let is_cut = !self.reach.cutting(other, node).is_empty();
+                let received = if is_cut { 0 } else { way.transmitted(self.now) };
+                Some(LinkStats { received, round_trip: Duration::from_micros(2 * way.latency_min?) })
+            };
+            gossip.router.tick(gossip.clock(self.now), |peer| stats(peer).unwrap_or_default());
             self.send_routed(node);
         }
     }

@@ -8,6 +8,8 @@ use super::queue::{MILLISECOND, SECOND, Time};
 use crate::scenario::LinkShape;
 use crate::scenario::network::{Latency, LinkOverrides};
 
+/// The packet headers of a frame.
+const HEADER_BYTES: u64 = 60;
 /// Minimum retransmission timeout.
 const RESEND_MIN: Time = 200 * MILLISECOND;
 /// Maximum loss on a healthy link, in parts per million.
@@ -70,6 +72,18 @@ pub struct Way {
     pub(super) busy_until: Time,
     /// Frames remaining in the current loss burst, whether the link or a fault caused it.
     burst_left: u32,
+    pub(super) latency_min: Option<Time>,
+    bytes: u64,
+    /// The rate at which the last frame is transmitted.
+    bytes_per_second: u64,
+}
+
+impl Way {
+    /// The bytes that have left the sender's queue, including those of an incomplete frame.
+    pub(super) fn transmitted(&self, now: Time) -> u64 {
+        self.bytes
+            .saturating_sub(self.free_at.saturating_sub(now).saturating_mul(self.bytes_per_second) / SECOND)
+    }
 }
 
 /// The outcome of sending a frame.
@@ -142,6 +156,9 @@ impl Link {
         let latency = self.latency(draws);
         let start = at.max(way.free_at);
         way.free_at = start + self.transmission(bytes, &mut fare);
+        way.latency_min = Some(way.latency_min.unwrap_or(latency).min(latency));
+        way.bytes += bytes as u64 + HEADER_BYTES;
+        way.bytes_per_second = (bytes as u64 + HEADER_BYTES) * SECOND / (way.free_at - start).max(1);
         let mut arrives = way.free_at + latency;
         if self.added.iter().any(|(_, added)| matches!(added, Added::Slow(_))) {
             self.strike(&mut fare, |added| matches!(added, Added::Slow(_)));
@@ -195,7 +212,7 @@ impl Link {
             }
             _ => self.bandwidth,
         };
-        if bandwidth == 0 { 0 } else { (bytes as u64 + 60) * 8 * 1_000_000 / bandwidth.max(1) }
+        if bandwidth == 0 { 0 } else { (bytes as u64 + HEADER_BYTES) * 8 * 1_000_000 / bandwidth.max(1) }
     }
 
     fn strike(&self, fare: &mut Fare, which: impl Fn(&Added) -> bool) {

@@ -31,6 +31,8 @@ const STALLED_MAX: usize = 4_096;
 const FRAME_BYTES: usize = 80;
 /// Bytes of one item in a gossip control packet.
 const ID_BYTES: usize = 9;
+/// Encoded size of the tree that accompanies an ID.
+const TREE_BYTES: usize = 5;
 
 impl World {
     /// Sends a frame over a connection.
@@ -80,6 +82,7 @@ impl World {
                 Parcel::Ask { body, .. } | Parcel::Answer { body, .. } => body.len(),
                 Parcel::Control(control) => {
                     ID_BYTES * (control.have.len() + control.want.len() + control.eager.len())
+                        + TREE_BYTES * control.trees.as_ref().map_or(0, Vec::len)
                 }
                 Parcel::Damaged => 0,
             }

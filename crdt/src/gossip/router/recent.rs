@@ -1,6 +1,6 @@
 //! The gossip router's cache of recent messages, keyed by message ID and bounded by age and by total weight.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use super::MessageId;
@@ -55,8 +55,8 @@ impl<T> Recent<T> {
     }
 
     /// Sorts IDs by insertion, so that changes are sent after their dependencies.
-    pub(super) fn oldest_first(&self, ids: &BTreeSet<MessageId>) -> Vec<MessageId> {
-        let mut sorted = Vec::from_iter(ids.iter().copied());
+    pub(super) fn oldest_first<'a>(&self, ids: impl IntoIterator<Item = &'a MessageId>) -> Vec<MessageId> {
+        let mut sorted = Vec::from_iter(ids.into_iter().copied());
         sorted.sort_by_cached_key(|id| self.position(*id));
         sorted
     }

@@ -1,3 +1,4 @@
+use super::repair::{MISSING_MAX, REQUEST_DELAY, WAIT_MAX};
 use super::*;
 
 const TOPIC: Topic = Topic([200; 32]);
@@ -14,6 +15,7 @@ fn message(id: u64, publisher: u8, mode: Mode) -> Message {
         tree: TreeId::of(key(publisher), TOPIC),
         mode,
         payload: [0].into(),
+        priority: Priority::Bulk,
     }
 }
 
@@ -60,12 +62,12 @@ impl Fleet {
         is_new
     }
 
-    /// Publishes at node 0, and asserts that every node has the message within a second.
+    /// Publishes at node 0, and asserts that every node has the message before the offers expire.
     fn publish(&mut self, mode: Mode) -> Spread {
         let id = self.now.0;
         self.accept(0, 0, message(id, 0, mode));
         let mut spread = Spread { copies: 0, slowest_ms: 0 };
-        for elapsed in 1..=1_000 {
+        for elapsed in 1..=OFFER_TIME.as_millis() as u64 {
             self.now.0 += MILLISECOND;
             for (from, output) in (0..).zip(Vec::from_iter(self.routers.iter_mut().map(Router::take_output)))
             {
@@ -87,7 +89,7 @@ impl Fleet {
             }
             let due =
                 self.routers.iter_mut().filter(|router| router.next_tick().is_some_and(|at| at <= self.now));
-            due.for_each(|router| router.tick(self.now));
+            due.for_each(|router| router.tick(self.now, |_| LinkStats::default()));
         }
         assert!(self.routers.iter().all(|router| router.has_seen(self.now, MessageId(id))));
         spread
@@ -115,15 +117,77 @@ fn a_dead_link_delays_one_message() {
 }
 
 #[test]
-fn neighbours_that_announce_and_never_send_delay_a_message_by_less_than_a_second() {
+fn a_neighbour_that_announces_and_never_sends_delays_a_message_by_less_than_a_second() {
     let mut fleet = Fleet::new(7, &[1, 2, 3]);
     fleet.fault =
-        |from, to, packet| (to != 1 || from == 6 || matches!(packet, Packet::Control(_))).then_some(packet);
+        |from, to, packet| (to != 1 || from > 2 || matches!(packet, Packet::Control(_))).then_some(packet);
     assert!((600..700).contains(&fleet.publish(Mode::Tree).slowest_ms));
 }
 
+/// Node 1, which gets node 0's messages from `parent`. Nodes 2 to 4 have just announced `count` more.
+fn with_missing(parent: u8, count: u64) -> Router {
+    let mut router = Router::new(key(1));
+    router.receive(Moment(0), key(parent), &message(0, 0, Mode::Tree));
+    let trees = Some(vec![TreeId::of(key(0), TOPIC)]);
+    let control = Control { have: (1..=count).map(MessageId).collect(), trees, ..Control::default() };
+    (2..=4).for_each(|from| router.on_control(Moment(0), key(from), &control));
+    router
+}
+
+/// The millisecond and the target of every request. `stats` takes the same pair.
+fn requests(mut router: Router, stats: impl Fn(u64, u8) -> LinkStats) -> Vec<(u64, u8)> {
+    let mut requests = Vec::new();
+    while let Some(now) = router.next_tick() {
+        let millisecond = now.0 / MILLISECOND;
+        router.tick(now, |peer| stats(millisecond, peer.0[0]));
+        for (peer, packet) in router.take_output() {
+            let Packet::Control(control) = packet else { continue };
+            requests.extend(control.want.iter().map(|_| (millisecond, peer.0[0])));
+        }
+    }
+    requests
+}
+
+/// A LAN link that has delivered 20 kB a second for this long.
+fn busy_for(milliseconds: u64) -> LinkStats {
+    LinkStats { received: 20 * (1_000 + milliseconds), ..LinkStats::default() }
+}
+
 #[test]
-fn a_false_tree_delays_a_message_by_less_than_a_second() {
+fn announcers_are_asked_one_at_a_time_and_the_nearest_first() {
+    let stats = |_, peer| LinkStats {
+        received: 0,
+        round_trip: Duration::from_millis(if peer == 4 { 0 } else { 50 }),
+    };
+    assert_eq!(requests(with_missing(0, 1), stats), [(100, 4), (400, 2), (1_000, 3)]);
+}
+
+#[test]
+fn a_backlog_on_a_slow_link_causes_one_late_request() {
+    assert_eq!(requests(with_missing(0, 100), |at, _| busy_for(at)), [(WAIT_MAX.as_millis() as u64, 2)]);
+}
+
+#[test]
+fn other_traffic_does_not_delay_the_repair_of_a_dead_link() {
+    let stats = |at, peer| busy_for(if peer == 0 { 0 } else { at });
+    assert_eq!(requests(with_missing(0, 2), stats)[..2], [(350, 2); 2]);
+    // Here the dead link is upstream of a busy parent.
+    assert_eq!(requests(with_missing(5, 2), |at, _| busy_for(at))[..2], [(400, 2); 2]);
+}
+
+#[test]
+fn a_needless_request_leaves_no_second_eager_link() {
+    for copies in [[(2, Mode::Requested), (0, Mode::Tree)], [(0, Mode::Tree), (2, Mode::Requested)]] {
+        let mut router = with_missing(0, 1);
+        for (from, mode) in copies {
+            router.receive(Moment(0), key(from), &message(1, 0, mode));
+        }
+        assert_eq!(router.batches[&key(2)].eager, [(TreeId::of(key(0), TOPIC), false)].into());
+    }
+}
+
+#[test]
+fn a_false_tree_delays_a_message_by_one_repair_for_each_hop() {
     let mut fleet = Fleet::new(60, &[1, 2]);
     // The worst tree to claim is one in which every link is lazy.
     let prune = Control { eager: [(TreeId::of(key(30), TOPIC), false)].into(), ..Control::default() };
@@ -136,7 +200,7 @@ fn a_false_tree_delays_a_message_by_less_than_a_second() {
         }
         other => Some(other),
     };
-    assert!((100..400).contains(&fleet.publish(Mode::Tree).slowest_ms));
+    assert!((100..14 * 350).contains(&fleet.publish(Mode::Tree).slowest_ms));
 }
 
 #[test]
@@ -197,9 +261,9 @@ fn a_neighbour_cannot_grow_the_state_without_bound() {
     let eager = (0..20_000).map(|tree| (TreeId(tree), false)).collect();
     router.on_control(Moment(0), key(2), &Control { have, eager, ..Control::default() });
     assert!(router.links[&key(2)].lazy.len() <= TREES_MAX);
-    router.tick(Moment(0) + REQUEST_DELAY);
+    router.tick(Moment(0) + REQUEST_DELAY, |_| LinkStats::default());
     assert_eq!(router.take_output().len(), MISSING_MAX / BATCH_ITEMS_MAX);
-    assert_eq!(router.links[&key(2)].missing, 0);
+    assert_eq!(requests(router, |_, _| LinkStats::default()), []);
 }
 
 #[test]

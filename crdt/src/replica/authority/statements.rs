@@ -10,6 +10,7 @@ use crate::admin::FirstSeen;
 use crate::budget::{Offence, Usage};
 use crate::charter::{InsertError, Inserted, IssueError, StatementKind, VerifiedStatement, VoidReason};
 use crate::exchange::{RefusalCode, Response};
+use crate::gossip::router::Routing;
 use crate::gossip::{Frame, ScreenedStatement, statement_offence};
 use crate::id::{AuthorKey, SpaceId};
 use crate::replica::core::Core;
@@ -53,7 +54,7 @@ impl Core {
             }
             let payload = Frame::Statement(statement.to_bytes().into()).seal(&key);
             if self.insert_statement(step, id, statement)? != Inserted::Known {
-                step.flood(topic, payload);
+                step.publish(Routing::URGENT.flooded(), topic, payload);
             }
         }
         Ok(())

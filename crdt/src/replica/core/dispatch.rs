@@ -44,6 +44,7 @@ impl Core {
                     ScreenedMessage::Deltas(deltas) => self.gossiped_deltas(step, from, space, deltas),
                     ScreenedMessage::Entry(version) => match space.and_then(|id| self.spaces.get(&id)) {
                         Some(space) if !space.all_spaces.refused().contains(&from) => {
+                            step.actions.push(Action::Urgent(token));
                             self.entries.on_gossip(step.now, space, version)
                         }
                         _ => Verdict::Ignore,
@@ -94,6 +95,9 @@ impl Core {
                 {
                     let except = held.leaves.withheld_from(&held.presence, heartbeat);
                     step.actions.extend((!except.is_empty()).then(|| Action::Withhold(token, except)));
+                }
+                if matches!(frame, ScreenedFrame::Beacon(_) | ScreenedFrame::Statement(_)) {
+                    step.actions.push(Action::Urgent(token));
                 }
                 let outcome = self.gossip(step, from, space, frame);
                 // The network expects exactly one verdict, even after an error.

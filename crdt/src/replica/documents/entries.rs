@@ -10,10 +10,11 @@ use self::space::SpaceEntries;
 use crate::entry::{Digest, Put, Rejection, Saved, Source, Version};
 use crate::exchange::confirm::Signed;
 use crate::gossip::ExtendedFrame;
+use crate::gossip::router::Routing;
 use crate::id::{AuthorKey, SpaceId};
 use crate::identity::Identity;
 use crate::replica::interface::cause::RefusalCause;
-use crate::replica::interface::effect::{Effect, Refusal, Verdict};
+use crate::replica::interface::effect::{Refusal, Verdict};
 use crate::replica::interface::event::Action;
 use crate::replica::state::space::Space;
 use crate::replica::state::spaces::Spaces;
@@ -45,7 +46,7 @@ impl Entries {
             Rejection::Invalid | Rejection::Untimely | Rejection::Stale => Refusal::Internal,
         })?;
         if !space.withholds_gossip() {
-            step.effects.push(Effect::Publish { topic: space.topic, payload });
+            step.publish(Routing::URGENT, space.topic, payload);
         }
         Ok(())
     }

@@ -11,6 +11,7 @@ use crate::entry::Entry;
 use crate::exchange::MessageError;
 use crate::exchange::retention::RetentionAnswer;
 use crate::gossip::ScreenedAnswer;
+use crate::gossip::router::Routing;
 use crate::gossip::{ScreenedMessage, ScreenedNotice, Screener};
 use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId, Topic};
 
@@ -225,9 +226,13 @@ pub enum Action {
     /// The result of a check. The compatibility guarantees do not cover it.
     #[doc(hidden)]
     Checked(RequestTicket, Result<(), crate::replica::freshness::check::Shortfall>),
-    /// This payload, which the step publishes, goes over every link. The compatibility guarantees do not cover it.
+    /// The routing of a payload that the step publishes, unless it is bulk data on a tree. The compatibility guarantees
+    /// do not cover it.
     #[doc(hidden)]
-    Flood(Vec<u8>),
+    Route(Vec<u8>, Routing),
+    /// The gossip message with this token is urgent. The compatibility guarantees do not cover it.
+    #[doc(hidden)]
+    Urgent(MessageToken),
 }
 
 impl Action {

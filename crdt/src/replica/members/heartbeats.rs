@@ -10,6 +10,7 @@ use super::peers::Peers;
 use crate::address::Address;
 use crate::connect::AddressSource;
 use crate::gossip::Frame;
+use crate::gossip::router::Routing;
 use crate::id::{AuthorKey, SpaceId};
 use crate::identity::Identity;
 use crate::presence::{Departure, Facts, Reason, StateChange, VerifiedBeacon};
@@ -115,7 +116,7 @@ impl Membership<'_> {
         let except =
             space.leaves.own_withheld_from(step.now.monotonic, &beacon, space.presence.member_count());
         if except.is_empty() {
-            step.effects.push(Effect::Publish { topic: space.topic, payload });
+            step.publish(Routing::URGENT, space.topic, payload);
         } else {
             step.actions.push(Action::Publish { topic: space.topic, payload, except });
         }
@@ -165,7 +166,7 @@ impl Membership<'_> {
                     && let Some(newer_heartbeat) = space.presence.correction(now, &beacon)
                 {
                     let payload = Frame::Beacon(newer_heartbeat.to_bytes().into()).seal(space.key.current());
-                    step.effects.push(Effect::Publish { topic: space.topic, payload });
+                    step.publish(Routing::URGENT, space.topic, payload);
                 }
                 return HeartbeatOutcome::Ignored;
             }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::chunk::ChangeChunk;
 use crate::document::LocalChange;
+use crate::gossip::router::Routing;
 use crate::id::{Actor, AuthorKey, DocumentName, SpaceId, Topic};
 use crate::limits::{DELTA_BYTES_MAX, DELTA_CHANGES_MAX};
 use crate::replica::interface::effect::{Counted, Effect, Note, Refusal, Reply};
@@ -122,9 +123,9 @@ impl<'s> Step<'s> {
         }
     }
 
-    /// Publishes a payload that must not wait for the repair of a gossip tree.
-    pub(crate) fn flood(&mut self, topic: Topic, payload: Vec<u8>) {
-        self.actions.push(Action::Flood(payload.clone()));
+    /// Publishes a payload other than changes.
+    pub(crate) fn publish(&mut self, routing: Routing, topic: Topic, payload: Vec<u8>) {
+        self.actions.push(Action::Route(payload.clone(), routing));
         self.effects.push(Effect::Publish { topic, payload });
     }
 

@@ -77,6 +77,13 @@ impl Interfaces {
         usable
     }
 
+    fn has_ipv6_lan(mut self) -> bool {
+        self.0
+            .retain(|ip, _| !ip.is_loopback() && !matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local()));
+        let best = self.0.values().map(|(class, _)| *class).min();
+        self.0.iter().any(|(ip, (class, _))| ip.is_ipv6() && Some(*class) == best)
+    }
+
     fn announced(&self, listening: &[Multiaddr]) -> Vec<Multiaddr> {
         let mut ranked = self.rank(listening);
         let best = ranked.first().map(|address| self.class(address).0);
@@ -114,6 +121,15 @@ pub(crate) fn announced(listening: &[String]) -> Vec<String> {
     Interfaces::read().announced(&listening).iter().map(ToString::to_string).collect()
 }
 
+/// Returns true if the host has an IPv6 address that it would announce, other than that of a tunnel.
+pub(crate) fn has_ipv6_lan() -> bool {
+    let mut interfaces = Interfaces::read();
+    for tunnel in if_addrs::get_if_addrs().unwrap_or_default().iter().filter(|interface| interface.is_p2p()) {
+        interfaces.0.remove(&tunnel.ip());
+    }
+    interfaces.has_ipv6_lan()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -125,6 +141,18 @@ mod tests {
         let listening = interfaces.0.keys().map(|ip| Multiaddr::from(*ip).with(Protocol::Tcp(1)));
         let announced = interfaces.announced(&Vec::from_iter(listening));
         announced.iter().filter_map(ip_of).map(|ip| ip.to_string()).collect()
+    }
+
+    #[test]
+    fn the_ipv6_addresses_of_containers_are_no_lan() {
+        let has_lan = |ip: &str, class| {
+            let rows = [("192.168.7.20", Class::Outward), ("::1", Class::Outward), (ip, class)];
+            Interfaces(rows.map(|(ip, class)| (ip.parse().expect("an address"), (class, 1))).into())
+                .has_ipv6_lan()
+        };
+        assert!(has_lan("fd00::1", Class::Outward));
+        assert!(!has_lan("fd00::1", Class::Inward));
+        assert!(!has_lan("fe80::1", Class::Outward));
     }
 
     #[test]

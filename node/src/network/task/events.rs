@@ -112,6 +112,7 @@ impl SwarmTask {
         // Each container has a link-local address, which changes nothing.
         if address::usable(address).is_some() {
             self.choose_addresses();
+            self.ipv6_mdns.check_soon();
         }
     }
 
@@ -149,7 +150,7 @@ impl SwarmTask {
             self.set_push_version(author, self.topics.version(&author));
         }
         let connections = self.connections_by_peer.entry(author).or_default();
-        connections.push(PeerConnection { id: connection, relayed, bytes });
+        connections.push(PeerConnection { id: connection, relayed, bytes, round_trip_min: None });
         if connections.len() == 1 {
             if requested_addresses.is_some() {
                 self.dials.fallbacks.on_dialled(author, address.clone(), Instant::now());
@@ -361,6 +362,10 @@ impl SwarmTask {
         if let (Ok(duration), Some(peer)) = (event.result, peer_id::author_key(&event.peer)) {
             self.liveness.answered(event.connection, Instant::now());
             self.early_closes.clear(&peer);
+            let mut links = self.connections_by_peer.get_mut(&peer).into_iter().flatten();
+            if let Some(link) = links.find(|link| link.id == event.connection) {
+                link.round_trip_min = Some(link.round_trip_min.unwrap_or(duration).min(duration));
+            }
             if let Some(address) = self.instances.duplicate(event.connection, duration, Instant::now()) {
                 self.outbox.send_best_effort(Event::Doubled { peer, address });
                 // A connection above the limit was let in only for this proof.

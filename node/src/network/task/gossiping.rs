@@ -12,7 +12,7 @@ use libp2p::PeerId;
 use libp2p::gossipsub::{self, IdentTopic, MessageAcceptance, MessageId, PublishError, TopicHash};
 use libp2p::request_response::{self, Message, OutboundFailure};
 use starling_crdt::id::{AuthorKey, Topic};
-use starling_crdt::internal::router::{self, Mode, Packet, TreeId};
+use starling_crdt::internal::router::{self, LinkStats, Packet, Routing, TreeId};
 use starling_crdt::time::Moment;
 use tokio::time::Instant;
 
@@ -79,14 +79,16 @@ impl SwarmTask {
         );
     }
 
-    pub(super) fn publish(&mut self, topic: Topic, payload: Vec<u8>, mode: Mode, except: &[AuthorKey]) {
+    pub(super) fn publish(&mut self, topic: Topic, payload: Vec<u8>, routing: Routing, except: &[AuthorKey]) {
         let mut route = self.topics.route(&topic, None);
         withhold(&mut route.pushed_to, except);
         let is_pushed = !route.pushed_to.is_empty();
         if !is_pushed && !route.uses_gossipsub {
             return self.counters.published_to_nobody.increment();
         }
-        let message = router::Message { tree: TreeId::of(self.own, topic), mode, ..flooded(topic, &payload) };
+        let Routing { mode, priority } = routing;
+        let message =
+            router::Message { tree: TreeId::of(self.own, topic), mode, priority, ..flooded(topic, &payload) };
         if !self.router.receive(self.now(), self.own, &message) {
             return self.counters.published_again.increment();
         }
@@ -120,7 +122,14 @@ impl SwarmTask {
     }
 
     pub(super) fn tick_router(&mut self) {
-        self.router.tick(self.now());
+        self.router.tick(self.now(), |peer| {
+            let links =
+                self.connections_by_peer.get(&peer).into_iter().flatten().filter(|link| !link.relayed);
+            LinkStats {
+                received: links.clone().map(|link| link.bytes.received()).sum(),
+                round_trip: links.filter_map(|link| link.round_trip_min).min().unwrap_or_default(),
+            }
+        });
         self.send_routed();
     }
 

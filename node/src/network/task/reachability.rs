@@ -46,6 +46,7 @@ impl SwarmTask {
     pub(super) fn maintain_reachability(&mut self) {
         let now = Instant::now();
         self.listeners.retry(&mut self.swarm, now);
+        self.ipv6_mdns.maintain(&mut self.swarm, now);
         self.relays.maintain(&mut self.swarm, now);
         let announced = self.relays.announced();
         for address in self.announced.difference(&announced).cloned() {

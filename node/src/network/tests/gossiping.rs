@@ -274,7 +274,15 @@ fn a_pruned_link_delivers_when_the_eager_one_does_not() {
         // The first round gives the reader a duplicate. In the second, the writer leaves it out.
         let modes = [vec![], vec![reader.key()]].map(|except| {
             number += 1;
-            writer.handle.publish_by_tree(TOPIC, number.to_be_bytes().into(), except).expect("queued");
+            writer
+                .handle
+                .publish(
+                    starling_crdt::internal::router::Routing::BULK,
+                    TOPIC,
+                    number.to_be_bytes().into(),
+                    except,
+                )
+                .expect("queued");
             let heard = relay.hear();
             relay.send_verdict(&heard, Verdict::Accept);
             let heard = reader.hear();

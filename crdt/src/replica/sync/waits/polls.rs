@@ -12,6 +12,7 @@ use crate::codec;
 use crate::exchange::confirm::{Ack, ConfirmRequest, REQUEST_DOCUMENTS_MAX, Signed};
 use crate::feature::Feature;
 use crate::gossip::ExtendedFrame;
+use crate::gossip::router::Routing;
 use crate::id::{AuthorKey, SpaceId};
 use crate::identity::Identity;
 use crate::replica::state::space::Space;
@@ -103,7 +104,8 @@ impl Polls {
         let request = Signed::sign(identity, space.id, request);
         self.open.push_front(Poll { digest: request.digest(), ..poll });
         self.open.truncate(OPEN_MAX);
-        step.flood(
+        step.publish(
+            Routing::BULK.flooded(),
             space.topic,
             ExtendedFrame::ConfirmRequest(request.into_envelope()).seal(space.key.current()),
         );

@@ -93,12 +93,28 @@ mod tests {
             have: [message.id].into(),
             want: [MessageId(2)].into(),
             eager: [(TreeId(5), false)].into(),
+            trees: None,
         };
         let packets = [Packet::Message(message), Packet::Control(control)];
         assert_eq!(Vec::from_iter(Version::V1.decode(&fixture())), packets);
         let mut batch = Vec::new();
         packets.into_iter().for_each(|packet| Version::V1.encode(packet, &mut batch));
         assert_eq!(batch, fixture());
+    }
+
+    #[test]
+    fn release_0_5_skips_the_trees_of_announced_messages() {
+        #[derive(Decode)]
+        struct ReleasedControl(#[n(0)] Vec<u64>);
+
+        let control =
+            Control { have: [MessageId(2)].into(), trees: Some(vec![TreeId(5)]), ..Control::default() };
+        let mut batch = Vec::new();
+        Version::V1.encode(Packet::Control(control), &mut batch);
+        assert_eq!(batch, b"\x82\x01\x81\x84\x81\x02\x80\xa0\x81\x05");
+        let mut decoder = Decoder::new(&batch[3..]);
+        assert_eq!(decoder.decode::<ReleasedControl>().expect("a control packet").0, [2]);
+        assert_eq!(decoder.position(), batch.len() - 3);
     }
 
     #[test]
