@@ -1,5 +1,6 @@
 //! Fetch planning: selects the items to request from each peer, and the follow-up fetches after a response.
 
+use super::peer::DELIVERY_BYTES_MIN;
 use super::listing::BEHIND_OFFERS_MAX;
 use super::rounds::Round;
 use super::{Goal, Goals, InFlight, Sessions, Task};
@@ -27,7 +28,7 @@ impl Sessions<'_> {
         }
         let items = &self.context.spaces.get(&space)?.items;
         let tip = |key: ItemKey| items.item(key).map_or(0, |item| item.tip.seq);
-        let arriving = self.long_fetches(space, goals.keys().copied());
+        let arriving = self.long_fetches(peer, space, goals.keys().copied());
         let peer_state = self.state.peers.get_mut(&peer)?;
         goals.retain(|key, goal| !matches!(goal, Goal::Reach(seq) if tip(*key) >= *seq));
         let rounds = Round::split_off(&mut goals).into_iter();
@@ -50,14 +51,24 @@ impl Sessions<'_> {
     }
 
     /// The peers from which one of these items is arriving in a large response.
-    fn long_fetches(&self, space: SpaceId, items: impl Iterator<Item = ItemKey>) -> Vec<AuthorKey> {
+    fn long_fetches(&self, other: AuthorKey, space: SpaceId, items: impl Iterator<Item = ItemKey>) -> Vec<AuthorKey> {
         let mut peers =
             Vec::from_iter(items.filter_map(|key| self.state.fetching.get(&(space, key)).copied()));
         peers.sort_unstable();
         peers.dedup();
-        peers.retain(|by| self.state.peers.get(by).is_some_and(|by| by.has_long_fetch(self.context.now)));
+        peers.retain(|by| self.is_delivering(*by, other));
         peers
     }
+
+fn is_delivering(&self, by: AuthorKey, other: AuthorKey) -> bool {
+let peers = &self.state.peers;
+peers.get(&by).zip(peers.get(&other)).is_some_and(|(by, other)| by.is_delivering(self.context.now, other))
+}
+
+/// Records the size of a response that added changes.
+pub(crate) fn record_delivery(&mut self, key: AuthorKey, bytes: usize) {
+if let Some(peer) = self.state.peers.get_mut(&key).filter(|_| bytes >= DELIVERY_BYTES_MIN) { peer.delivered_at = Some(self.context.now); }
+}
 
     /// Builds the request for a round's next page. At the end of the round, plans a fetch of the remainder.
     pub(super) fn round_request(
@@ -72,7 +83,7 @@ impl Sessions<'_> {
             && let Some((item, by)) = self.state.fetching.range((space, first.first_of_document())..).next()
             && (item.0, item.1.document()) == (space, first.document())
             && let is_arriving =
-                self.state.peers.get(by).is_some_and(|by| by.has_long_fetch(self.context.now))
+                self.is_delivering(*by, peer)
             && (*by == peer || self.state.peers.get_mut(&peer)?.defer(self.context.now, *item, is_arriving))
         {
             return None;

@@ -27,6 +27,12 @@ const REFUSED_TTL: Duration = Duration::from_secs(10 * 60);
 /// It starts again while a fetch has lasted longer, which the shell allows only with progress, and only for minutes.
 /// Without a limit, a peer could block an item by offering it and never sending it.
 const DEFERRAL_TIMEOUT: Duration = Duration::from_secs(20);
+/// Bytes of a response with new changes that also start that time again.
+pub(super) const DELIVERY_BYTES_MIN: usize = 32 * 1024;
+/// Age of a session up to which they do.
+const DELIVERY_TIME_MAX: Duration = Duration::from_secs(10 * 60);
+/// A peer whose round trip is this many times shorter probably has another link, and may take over.
+const NEARER_FACTOR: u32 = 10;
 /// Maximum number of deferred items per peer, enough for every fetch that can be in flight. Further items are not
 /// deferred and may be fetched twice.
 const DEFERRED_ITEMS_MAX: usize = EXCHANGES_MAX * FETCHES_MAX * FETCH_WANTS_MAX;
@@ -55,6 +61,8 @@ pub(crate) struct Peer {
     pub(super) health: ConnectionHealth,
     /// Number of fetch responses that added changes to a history.
     pub(super) productive_fetches: u64,
+/// The time of the last large one.
+pub(super) delivered_at: Option<Moment>,
     pub(super) pace: Pace,
     /// True if the current session has found work to do.
     pub(super) found_work: bool,
@@ -103,7 +111,7 @@ impl Peer {
             session_started_at: now,
             failures: 0,
             health: ConnectionHealth::default(),
-            productive_fetches: 0,
+            productive_fetches: 0, delivered_at: None,
             pace: Pace::default(),
             found_work: false,
             idle_sessions: 0,
@@ -171,15 +179,17 @@ impl Peer {
         self.refused.get(&item).is_some_and(|(refused, until)| seq <= *refused && now < *until)
     }
 
-    /// Returns true if a fetch has outlasted the shell's timeout, so that a large response must be arriving.
-    pub(super) fn has_long_fetch(&self, now: Moment) -> bool {
-        self.in_flight
-            .values()
-            .any(|request| matches!(request, InFlight::Fetch { at, .. } if now > *at + DEFERRAL_TIMEOUT))
+    /// Returns true if a large transfer from this peer is under way, so that `other` should not repeat it. Either a fetch
+    /// has outlasted the shell's timeout, or large responses keep arriving and `other` is not much nearer.
+    pub(super) fn is_delivering(&self, now: Moment, other: &Self) -> bool {
+        let is_long = |request: &InFlight| matches!(request, InFlight::Fetch { at, .. } if now > *at + DEFERRAL_TIMEOUT);
+        let is_farther = self.round_trip.zip(other.round_trip).is_some_and(|(own, other)| own > NEARER_FACTOR * other);
+        let is_steady = self.delivered_at.is_some_and(|at| now <= at + DEFERRAL_TIMEOUT) && now < self.session_started_at + DELIVERY_TIME_MAX;
+        self.in_flight.values().any(is_long) || (is_steady && !is_farther)
     }
 
     /// Returns true if an item that another peer is fetching should be deferred. If so, schedules a session with this
-    /// peer for when the deferral expires. `is_arriving` is that peer's [`Self::has_long_fetch`].
+    /// peer for when the deferral expires. `is_arriving` is that peer's [`Self::is_delivering`].
     pub(super) fn defer(&mut self, now: Moment, item: (SpaceId, ItemKey), is_arriving: bool) -> bool {
         if is_arriving {
             self.deferred.remove(&item);
