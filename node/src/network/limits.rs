@@ -158,5 +158,8 @@ pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for the last heartbeat to be sent before the connections close. Gossipsub does not report when it has been.
 pub(crate) const GOSSIP_FLUSH_TIME: Duration = Duration::from_millis(50);
+/// Time for QUIC to send its close frames, which libp2p does not wait for. A peer that misses one keeps the connection,
+/// and refuses or closes those of the next process.
+pub(crate) const CLOSE_FLUSH_TIME: Duration = Duration::from_millis(50);
 /// Timeout for a graceful shutdown, after which remaining connections are dropped.
 pub(crate) const STOP_TIMEOUT: Duration = Duration::from_millis(900);

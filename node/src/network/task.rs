@@ -42,7 +42,7 @@ use super::gossip::validation_quota::PendingGossip;
 use super::gossip::{SubscribedTopics, topic_hash};
 use super::handle::{CommandQueue, Instruction, NetworkHandle};
 use super::limits::{
-    BACKLOG_RETRY, BLOCKED_PEERS_MAX, DIAL_CONCURRENCY, GOSSIP_FLUSH_TIME, IDLE_TIMEOUT, STALL_TIMEOUT,
+    BACKLOG_RETRY, BLOCKED_PEERS_MAX, CLOSE_FLUSH_TIME, DIAL_CONCURRENCY, GOSSIP_FLUSH_TIME, IDLE_TIMEOUT, STALL_TIMEOUT,
     STOP_TIMEOUT, STREAMS_NEGOTIATING_MAX,
 };
 use super::liveness::restart_detection::{self, Canaries};
@@ -279,7 +279,7 @@ impl SwarmTask {
             self.handle_event(event);
         }
         let peers: Vec<PeerId> = self.swarm.connected_peers().copied().collect();
-        for peer in peers {
+        for &peer in &peers {
             // An error means that the peer is already disconnected.
             let _ = self.swarm.disconnect_peer_id(peer);
         }
@@ -289,6 +289,7 @@ impl SwarmTask {
                 Err(_) => break,
             }
         }
+if !peers.is_empty() { sleep(CLOSE_FLUSH_TIME).await; }
         for failure in self.dials.abandon().chain(self.requests.abandon()) {
             self.outbox.send_essential(failure);
         }
