@@ -42,8 +42,8 @@ use super::gossip::validation_quota::PendingGossip;
 use super::gossip::{SubscribedTopics, topic_hash};
 use super::handle::{CommandQueue, Instruction, NetworkHandle};
 use super::limits::{
-    BACKLOG_RETRY, BLOCKED_PEERS_MAX, CLOSE_FLUSH_TIME, DIAL_CONCURRENCY, GOSSIP_FLUSH_TIME, IDLE_TIMEOUT, STALL_TIMEOUT,
-    STOP_TIMEOUT, STREAMS_NEGOTIATING_MAX,
+    BACKLOG_RETRY, BLOCKED_PEERS_MAX, CLOSE_FLUSH_TIME, DIAL_CONCURRENCY, GOSSIP_FLUSH_TIME, IDLE_TIMEOUT,
+    STALL_TIMEOUT, STOP_TIMEOUT, STREAMS_NEGOTIATING_MAX,
 };
 use super::liveness::restart_detection::{self, Canaries};
 use super::liveness::transfer_progress::Transfers;
@@ -289,7 +289,9 @@ impl SwarmTask {
                 Err(_) => break,
             }
         }
-if !peers.is_empty() { sleep(CLOSE_FLUSH_TIME).await; }
+        if !peers.is_empty() {
+            sleep(CLOSE_FLUSH_TIME).await;
+        }
         for failure in self.dials.abandon().chain(self.requests.abandon()) {
             self.outbox.send_essential(failure);
         }

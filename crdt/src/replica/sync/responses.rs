@@ -369,11 +369,11 @@ impl Core {
         // Items for which a delta arrived, and documents whose history grew.
         let mut received = BTreeSet::new();
         let mut grown = BTreeSet::new();
-let mut bytes = 0;
+        let mut bytes = 0;
         for delta in deltas {
             if let ScreenedDelta::Verified(delta, _) = &delta {
                 step.count(Counted::FetchedBytes, delta.bytes() as u64);
-bytes += delta.bytes();
+                bytes += delta.bytes();
             }
             let item = delta.item();
             let before = self.items_fingerprint(space);
@@ -399,7 +399,7 @@ bytes += delta.bytes();
         {
             space_state.views.on_fetched(step.now.monotonic);
             self.anti_entropy.record_progress(step, key, true);
-self.sessions().record_delivery(key, bytes);
+            self.sessions().record_delivery(key, bytes);
         }
         if let Some(mut round) = round {
             round.on_response(goals, &received, !grown.is_empty());

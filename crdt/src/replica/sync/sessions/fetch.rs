@@ -1,7 +1,7 @@
 //! Fetch planning: selects the items to request from each peer, and the follow-up fetches after a response.
 
-use super::peer::DELIVERY_BYTES_MIN;
 use super::listing::BEHIND_OFFERS_MAX;
+use super::peer::DELIVERY_BYTES_MIN;
 use super::rounds::Round;
 use super::{Goal, Goals, InFlight, Sessions, Task};
 use crate::exchange::{OfferedItem, Request, Want};
@@ -51,7 +51,12 @@ impl Sessions<'_> {
     }
 
     /// The peers from which one of these items is arriving in a large response.
-    fn long_fetches(&self, other: AuthorKey, space: SpaceId, items: impl Iterator<Item = ItemKey>) -> Vec<AuthorKey> {
+    fn long_fetches(
+        &self,
+        other: AuthorKey,
+        space: SpaceId,
+        items: impl Iterator<Item = ItemKey>,
+    ) -> Vec<AuthorKey> {
         let mut peers =
             Vec::from_iter(items.filter_map(|key| self.state.fetching.get(&(space, key)).copied()));
         peers.sort_unstable();
@@ -60,15 +65,20 @@ impl Sessions<'_> {
         peers
     }
 
-fn is_delivering(&self, by: AuthorKey, other: AuthorKey) -> bool {
-let peers = &self.state.peers;
-peers.get(&by).zip(peers.get(&other)).is_some_and(|(by, other)| by.is_delivering(self.context.now, other))
-}
+    fn is_delivering(&self, by: AuthorKey, other: AuthorKey) -> bool {
+        let peers = &self.state.peers;
+        peers
+            .get(&by)
+            .zip(peers.get(&other))
+            .is_some_and(|(by, other)| by.is_delivering(self.context.now, other))
+    }
 
-/// Records the size of a response that added changes.
-pub(crate) fn record_delivery(&mut self, key: AuthorKey, bytes: usize) {
-if let Some(peer) = self.state.peers.get_mut(&key).filter(|_| bytes >= DELIVERY_BYTES_MIN) { peer.delivered_at = Some(self.context.now); }
-}
+    /// Records the size of a response that added changes.
+    pub(crate) fn record_delivery(&mut self, key: AuthorKey, bytes: usize) {
+        if let Some(peer) = self.state.peers.get_mut(&key).filter(|_| bytes >= DELIVERY_BYTES_MIN) {
+            peer.delivered_at = Some(self.context.now);
+        }
+    }
 
     /// Builds the request for a round's next page. At the end of the round, plans a fetch of the remainder.
     pub(super) fn round_request(
@@ -82,8 +92,7 @@ if let Some(peer) = self.state.peers.get_mut(&key).filter(|_| bytes >= DELIVERY_
         if let Some(first) = round.first()
             && let Some((item, by)) = self.state.fetching.range((space, first.first_of_document())..).next()
             && (item.0, item.1.document()) == (space, first.document())
-            && let is_arriving =
-                self.is_delivering(*by, peer)
+            && let is_arriving = self.is_delivering(*by, peer)
             && (*by == peer || self.state.peers.get_mut(&peer)?.defer(self.context.now, *item, is_arriving))
         {
             return None;

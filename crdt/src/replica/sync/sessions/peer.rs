@@ -61,8 +61,8 @@ pub(crate) struct Peer {
     pub(super) health: ConnectionHealth,
     /// Number of fetch responses that added changes to a history.
     pub(super) productive_fetches: u64,
-/// The time of the last large one.
-pub(super) delivered_at: Option<Moment>,
+    /// The time of the last large one.
+    pub(super) delivered_at: Option<Moment>,
     pub(super) pace: Pace,
     /// True if the current session has found work to do.
     pub(super) found_work: bool,
@@ -111,7 +111,8 @@ impl Peer {
             session_started_at: now,
             failures: 0,
             health: ConnectionHealth::default(),
-            productive_fetches: 0, delivered_at: None,
+            productive_fetches: 0,
+            delivered_at: None,
             pace: Pace::default(),
             found_work: false,
             idle_sessions: 0,
@@ -183,8 +184,10 @@ impl Peer {
     /// has outlasted the shell's timeout, or large responses keep arriving and `other` is not much nearer.
     pub(super) fn is_delivering(&self, now: Moment, other: &Self) -> bool {
         let is_long = |request: &InFlight| matches!(request, InFlight::Fetch { at, .. } if now > *at + DEFERRAL_TIMEOUT);
-        let is_farther = self.round_trip.zip(other.round_trip).is_some_and(|(own, other)| own > NEARER_FACTOR * other);
-        let is_steady = self.delivered_at.is_some_and(|at| now <= at + DEFERRAL_TIMEOUT) && now < self.session_started_at + DELIVERY_TIME_MAX;
+        let is_farther =
+            self.round_trip.zip(other.round_trip).is_some_and(|(own, other)| own > NEARER_FACTOR * other);
+        let is_steady = self.delivered_at.is_some_and(|at| now <= at + DEFERRAL_TIMEOUT)
+            && now < self.session_started_at + DELIVERY_TIME_MAX;
         self.in_flight.values().any(is_long) || (is_steady && !is_farther)
     }
 
