@@ -94,8 +94,9 @@ pub(crate) use saved::{
 };
 pub(crate) use snapshot::{Base, Compactor, Extent, Snapshot};
 pub(crate) use stale::merged_put;
+pub(crate) use tag::MergeRules;
 pub use timeline::{HeadsFault, PastChange};
-pub use undo::{Undo, Undoable};
+pub use undo::{KeptValue, Undo, Undoable};
 
 use capacity::Capacity;
 use index::Index;
@@ -109,7 +110,7 @@ pub struct Document {
     /// Set when automerge failed in the middle of a change, which leaves its state undefined.
     damaged: bool,
     capacity: Capacity,
-    writes_whole_lines: bool,
+    rules: MergeRules,
     last_put: Option<Arc<write::LastPut>>,
     /// Number of local changes read back from automerge. Reading one back takes longer the more often a counter in it
     /// has been incremented.
@@ -125,7 +126,7 @@ impl Document {
             index: Index::new(),
             damaged: false,
             capacity: Capacity::new(),
-            writes_whole_lines: false,
+            rules: MergeRules::Words,
             last_put: None,
             #[cfg(test)]
             collected: 0,
@@ -218,9 +219,9 @@ impl Document {
         self.capacity.is_live = is_live;
     }
 
-    /// Sets whether local edits rewrite whole lines of a text instead of words. Every member must run 0.5.0 or later.
-    pub(crate) fn write_whole_lines(&mut self, is_supported: bool) {
-        self.writes_whole_lines = is_supported;
+    /// Sets the rules that local edits rely on.
+    pub(crate) fn write_for(&mut self, rules: MergeRules) {
+        self.rules = rules;
     }
 
     /// Serialises the document as a standard automerge file.

@@ -87,9 +87,9 @@ pub fn count_overdue(
     Ok(count)
 }
 
-/// Makes a document write texts as a node does once every member runs 0.5.0 or later.
+/// Makes a document write texts as a node does once every member runs this release.
 pub fn write_whole_lines(document: &mut crate::document::Document) {
-    document.write_whole_lines(true);
+    document.write_for(crate::document::MergeRules::Marks);
 }
 
 /// The ranges of `old` and of `new` in which two lists of lines differ.

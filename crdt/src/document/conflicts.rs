@@ -18,6 +18,7 @@ mod exchange;
 mod fields;
 mod lost;
 mod sequence;
+mod versions;
 
 use std::collections::BTreeSet;
 

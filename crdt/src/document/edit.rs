@@ -16,7 +16,7 @@ use super::patch::{Patch, PatchStep};
 use super::pointer::Pointer;
 use super::read::ReadError;
 use super::write::{LastPut, WriteError};
-use super::{DELETION_MESSAGE, Document, is_deletion};
+use super::{DELETION_MESSAGE, Document, MergeRules, is_deletion};
 use crate::chunk::ChangeChunk;
 use crate::id::{Actor, ChangeHash};
 use crate::limits::{
@@ -374,7 +374,7 @@ impl Document {
         let mut start = Start {
             base,
             script,
-            whole_lines: self.writes_whole_lines,
+            whole_lines: self.rules >= MergeRules::Lines,
             clears: deletion.clears(edit, is_deleted, || self.automerge.length(automerge::ROOT)),
         };
         let mut changes = Vec::new();

@@ -30,7 +30,7 @@ use std::sync::Arc;
 
 use super::digest;
 use super::origin::{EditId, Origin};
-use super::tag::{Intent, Settlement, Tag};
+use super::tag::{self, Intent, Settlement, Tag};
 use crate::history::{ChangeCounts, HistoryTotals};
 use crate::id::{Actor, ChangeHash};
 use races::Races;
@@ -128,10 +128,11 @@ struct OpRange {
 pub(super) struct ChangeNode {
     pub(super) hash: ChangeHash,
     pub(super) actor: ActorRef,
-    /// Says whether equal concurrent writes count once. Like the next two fields, it comes from the change's message.
+    /// Says whether equal concurrent writes count once. Like the next three fields, it comes from the change's message.
     pub(super) intent: Intent,
     /// True if the change rewrites whole lines of a text instead of words.
     pub(super) whole_lines: bool,
+    pub(super) mark: Option<tag::Mark>,
     /// Present if the change reapplies or undoes an earlier edit. Nodes that do so independently use the same edit ID,
     /// so that their changes can count once.
     pub(super) origin: Option<Origin>,
@@ -582,6 +583,7 @@ impl Index {
             hash: change.hash,
             intent: change.tag.intent,
             whole_lines: change.tag.whole_lines,
+            mark: change.tag.mark,
             origin: change.origin,
             first_op: mark.ops as OpRef,
             start_op: change.start_op,

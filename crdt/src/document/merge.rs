@@ -24,6 +24,7 @@ mod layout;
 mod place;
 mod repeats;
 mod replay;
+mod undos;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +35,7 @@ use automerge::ObjId;
 use super::bridge;
 use super::index::{ChangeRef, Clock, Index, ObjectRef, OpRef, Place, ROOT};
 use super::origin::EditId;
-use super::tag::{Intent, Settlement, ShortId};
+use super::tag::{Intent, Mark, Settlement, ShortId};
 use crate::id::ChangeHash;
 pub(super) use disputes::{Dispute, Span};
 pub(super) use layout::{Element, FullLayout, Layout, Spot};
@@ -151,6 +152,31 @@ impl<'a> Scope<'a> {
 
     pub(super) fn is_in_whole_line(&self, op: OpRef) -> bool {
         self.index.node(self.change(op)).whole_lines
+    }
+
+    pub(super) fn mark(&self, op: OpRef) -> Option<Mark> {
+        self.index.node(self.change(op)).mark
+    }
+
+    /// Returns true if a marked change rewrites whole lines of an existing text.
+    fn is_in_marked_line(&self, op: OpRef) -> bool {
+        self.is_in_whole_line(op) && self.mark(op).is_some() && !self.is_initial(op)
+    }
+
+    /// The latest resolves of a list or text, if they are concurrent and did not all keep what was shown.
+    pub(super) fn rival_resolves(&self, makers: &[OpRef]) -> Vec<ChangeRef> {
+        let mark = |change: &ChangeRef| self.index.node(*change).mark;
+        let settlers = makers
+            .iter()
+            .flat_map(|maker| self.index.settled_by(Settlement::Sequence(self.short_id(*maker))));
+        let mut latest = self.latest(settlers.filter(|change| self.includes(*change)).collect());
+        latest.retain(|change| matches!(mark(change), Some(Mark::Keep | Mark::Choose)));
+        latest.sort_by_key(|change| self.index.rank(*change));
+        if latest.len() > 1 && latest.iter().any(|change| mark(change) == Some(Mark::Choose)) {
+            latest
+        } else {
+            Vec::new()
+        }
     }
 
     /// The operation whose value an element has after these operations on its copies; `None` if it is absent or deleted.

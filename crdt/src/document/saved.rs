@@ -107,6 +107,9 @@ struct Operation {
     key: Key,
     #[n(2)]
     action: Action,
+    /// For an undo's increment, the edit that set the counter. Absent before 0.6.0.
+    #[n(3)]
+    counter: Option<EditId>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

@@ -29,7 +29,7 @@ use minicbor::{Decode, Encode};
 
 use super::index::{Index, Kind};
 use super::origin::Origin;
-use super::tag::{Intent, Settlement};
+use super::tag::{Intent, Mark, Settlement};
 use super::{Document, RULES};
 use crate::history::{ChangeCounts, Floor, HistoryTotals};
 use crate::id::{Actor, ChangeHash};
@@ -40,7 +40,7 @@ pub(super) use restore::Aliases;
 
 /// Versions of the merge rules, in the upper half, and of the validation rules. A snapshot keeps only what its own merge
 /// rules need, so one from another version is rebuilt.
-const SNAPSHOT_RULES: u32 = 2 << 16 | RULES;
+const SNAPSHOT_RULES: u32 = 3 << 16 | RULES;
 /// Estimated stored size in bytes of a change and of an operation, excluding names and values.
 const CHANGE_BYTES: usize = 64;
 const OP_BYTES: usize = 4;
@@ -107,6 +107,8 @@ pub(super) struct KeptChange {
     pub(super) origin: Option<Origin>,
     #[n(15)]
     pub(super) whole_lines: Option<bool>,
+    #[n(16)]
+    pub(super) mark: Option<Mark>,
 }
 
 #[derive(Debug, Clone, Encode, Decode)]

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use super::{DELETION_MESSAGE, Edit, annotation};
+use super::{Annotation, DELETION_MESSAGE, Edit, annotation};
 use crate::chunk::{NUMBERED_DELETION, Serial};
 use crate::id::Actor;
 use crate::limits::CHANGE_MESSAGE_BYTES_MAX;
@@ -61,6 +61,52 @@ impl Intent {
             Self::Set => "~set",
             Self::Add => "~add",
             Self::Increment => "~inc",
+        }
+    }
+}
+
+/// The newest merge rules that every member of a space has, and that local edits may therefore rely on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum MergeRules {
+    /// Texts are rewritten by word.
+    Words,
+    /// Texts are rewritten by line, since release 0.5.0.
+    Lines,
+    /// Changes also get a [`Mark`], since release 0.6.0.
+    Marks,
+}
+
+/// Subjects a change to the merge rules of release 0.6.0, and says what it does. Changes without one read as before.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+#[cbor(index_only)]
+pub(super) enum Mark {
+    /// It rewrites whole lines, and is none of the others.
+    #[n(0)]
+    Lines,
+    /// It undoes changes.
+    #[n(1)]
+    Undo,
+    /// It writes every field again, after an undo of the document's deletion.
+    #[n(2)]
+    Restore,
+    /// It resolves a list or text as it is shown.
+    #[n(3)]
+    Keep,
+    /// It resolves a list or text with another value.
+    #[n(4)]
+    Choose,
+}
+
+impl Mark {
+    const ALL: [Self; 5] = [Self::Lines, Self::Undo, Self::Restore, Self::Keep, Self::Choose];
+
+    fn word(self) -> &'static str {
+        match self {
+            Self::Lines => "v",
+            Self::Undo => "vu",
+            Self::Restore => "vr",
+            Self::Keep => "vk",
+            Self::Choose => "vc",
         }
     }
 }
@@ -126,6 +172,7 @@ pub(super) struct Tag {
     pub(super) intent: Intent,
     /// True if the change rewrites whole lines of a text, so that rival lines are hidden (see `merge::disputes`).
     pub(super) whole_lines: bool,
+    pub(super) mark: Option<Mark>,
     pub(super) settlements: BTreeSet<Settlement>,
 }
 
@@ -138,10 +185,18 @@ impl Tag {
             Some(intent) => Self {
                 intent,
                 whole_lines: words.clone().any(|word| word == WHOLE_LINES),
+                mark: words.clone().find_map(|word| Mark::ALL.into_iter().find(|mark| mark.word() == word)),
                 settlements: words.filter_map(Settlement::parse).collect(),
             },
             None => Self::default(),
         }
+    }
+
+    /// Gives the change its mark, or none if a member would not understand it.
+    pub(super) fn choose_mark(&mut self, rules: MergeRules, user_message: Option<&str>) {
+        let is_undo = !Annotation::parse(user_message).undone.is_empty();
+        let mark = self.mark.or(is_undo.then_some(Mark::Undo)).or(self.whole_lines.then_some(Mark::Lines));
+        self.mark = mark.filter(|_| rules == MergeRules::Marks);
     }
 
     /// Builds the message of an edit's change. An annotation always gets the tag. Any other `user_message` gets it only
@@ -162,8 +217,10 @@ impl Tag {
         if is_needless || message.len() > CHANGE_MESSAGE_BYTES_MAX {
             return user_message.filter(|user_message| !user_message.is_empty()).map(str::to_owned);
         }
-        let mark = self.whole_lines.then(|| format!(" {WHOLE_LINES}"));
-        for word in mark.into_iter().chain(self.settlements.iter().map(|settlement| format!(" {settlement}")))
+        let marks = self.whole_lines.then_some(WHOLE_LINES).into_iter().chain(self.mark.map(Mark::word));
+        for word in marks
+            .map(|word| format!(" {word}"))
+            .chain(self.settlements.iter().map(|settlement| format!(" {settlement}")))
         {
             if message.len() + word.len() <= CHANGE_MESSAGE_BYTES_MAX {
                 message.push_str(&word);
@@ -183,7 +240,7 @@ mod tests {
     fn the_stored_spelling_is_fixed() {
         let id = ShortId::new((12, Actor([10; 16])));
         let settlements = [Settlement::Document, Settlement::Sequence(id), Settlement::Discard(id)].into();
-        let tag = Tag { intent: Intent::Set, whole_lines: true, settlements };
+        let tag = Tag { intent: Intent::Set, whole_lines: true, mark: None, settlements };
         let text = "~set l k k12@0a0a0a0a d12@0a0a0a0a";
         assert_eq!(tag.message(None, &EDIT).as_deref(), Some(text));
         assert_eq!(Tag::parse(Some(&format!("why\n{text} é x1@2 d@"))), tag);
@@ -196,8 +253,9 @@ mod tests {
     #[test]
     fn settlements_that_do_not_fit_are_left_out() {
         let settlements = (0..500).map(|n| Settlement::Discard(ShortId::new((n, Actor([1; 16]))))).collect();
-        let message =
-            Tag { intent: Intent::Set, whole_lines: false, settlements }.message(None, &EDIT).expect("a tag");
+        let message = Tag { intent: Intent::Set, whole_lines: false, mark: None, settlements }
+            .message(None, &EDIT)
+            .expect("a tag");
         assert!((CHANGE_MESSAGE_BYTES_MAX - 20..=CHANGE_MESSAGE_BYTES_MAX).contains(&message.len()));
     }
 }

@@ -1,7 +1,8 @@
 //! Plans an undo: computes the value that a document has without some of its changes, and the edits that produce it.
 //!
 //! The *effect* of a change is the difference that it makes to the document made of everything that had not seen it,
-//! concurrent changes included. So undoing a write that won a conflict shows the value that it hid. The effects are
+//! with the concurrent changes that are not undone.
+//! So undoing a write that won a conflict shows the value that it hid. The effects are
 //! reversed newest first, except where a later change has touched the same field or element. Each inverse is a *saved
 //! edit*, which can be applied without its history.
 //!
@@ -9,9 +10,11 @@
 //! *annotation* is metadata in a change's message. That of an undo records the reversed changes, in a limited number of
 //! sequence ranges, so that they are not undone twice.
 
+mod kept;
 mod planner;
+mod rivals;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::annotation::{Annotation, SeqRange};
@@ -21,7 +24,9 @@ use super::saved::{SavedEdit, value_digest};
 use super::tag::Intent;
 use super::{Document, Edit, EditError, Json, PastChange, Pointer, ReadError};
 use crate::id::ChangeHash;
+pub use kept::KeptValue;
 use planner::{Planner, Reversed};
+use rivals::Rivals;
 
 /// Edits after which an undo leaves the older changes for another write, so that a step stays short.
 const EDITS_MAX: usize = 256;
@@ -68,6 +73,38 @@ fn annotate(runs: Vec<(SeqRange, Reversed)>, annotation: &Annotation) -> Vec<Sav
     annotated.collect()
 }
 
+/// An edit without an effect, which records the runs that have rivals.
+fn record_alone(runs: Vec<(SeqRange, Reversed)>, annotation: &Annotation) -> Option<SavedEdit> {
+    let mut annotation = annotation.clone();
+    let recorded =
+        runs.into_iter().filter_map(|(seqs, run)| run.record.filter(|_| annotation.record_undone(seqs)));
+    let mut edit = Vec::from_iter(recorded).pop()?;
+    edit.annotation = annotation.commit_message();
+    Some(edit)
+}
+
+/// Selects a change again if its undo had no effect because of a rival, which another node was undoing at that time.
+fn with_unfinished(rivals: &Rivals<'_>, selection: &Undoable) -> Undoable {
+    let scope = &rivals.scope;
+    let index = scope.index;
+    let undo_of = |change| index.node_of(selection.undone.get(&index.node(change).hash)?);
+    let is_unfinished = |change: &ChangeRef| {
+        undo_of(*change).filter(|undo| index.node(*undo).is_empty()).is_some_and(|undo| {
+            let is_concurrent = |other| {
+                !scope.has_seen(undo, other) && !scope.has_seen(other, undo) && scope.has_seen(other, *change)
+            };
+            rivals.of(*change, |rival| undo_of(rival).is_some_and(is_concurrent)).next().is_some()
+        })
+    };
+    let unfinished = selection.repeated.iter().filter_map(|hash| index.node_of(hash)).filter(is_unfinished);
+    let mut all = selection.clone();
+    all.changes.extend(unfinished.map(|change| index.node(change).hash));
+    if all.changes.len() > selection.changes.len() {
+        all.changes.sort_by_key(|hash| index.node_of(hash));
+    }
+    all
+}
+
 /// The selected changes of one document that have not been undone, from [`crate::view::Reader::undoable`].
 #[derive(Debug, Clone, Default)]
 pub struct Undoable {
@@ -75,6 +112,12 @@ pub struct Undoable {
     pub(crate) changes: Vec<ChangeHash>,
     /// The changes that do not count as touching a place: the selected ones, undos, and those that are fully undone.
     pub(crate) cancelled: BTreeSet<ChangeHash>,
+    /// The selected changes that are fully undone already.
+    pub(crate) repeated: Vec<ChangeHash>,
+    /// Every fully undone change, with its latest undo.
+    pub(crate) undone: BTreeMap<ChangeHash, ChangeHash>,
+    /// The changes that are neither cancelled nor pruned, with their units.
+    pub(crate) standing: BTreeMap<ChangeHash, Option<String>>,
     pub(crate) skipped: BTreeSet<String>,
 }
 
@@ -105,6 +148,10 @@ pub struct Undo {
     pub is_partial: bool,
     /// Set if the inverse of a change cannot be written. The value is then the current one.
     pub error: Option<EditError>,
+    /// The values that stay, because concurrent changes wrote them too.
+    pub kept: Vec<KeptValue>,
+    /// True if the undo is to be written even if the value stays the same, because later undos depend on its record.
+    pub needs_record: bool,
 }
 
 impl Document {
@@ -131,12 +178,15 @@ impl Document {
             annotation: plain.clone(),
             is_partial: false,
             error: None,
+            kept: Vec::new(),
+            needs_record: false,
         };
-        let changes = &self.with_clearings(changes);
+        let rivals = Rivals::new(&self.index);
+        let changes = &self.with_clearings(&with_unfinished(&rivals, changes));
         let selected =
             changes.changes.iter().map(|hash| self.index.node_of(hash).ok_or(ReadError::UnknownHead(*hash)));
         let runs = planner::runs(&self.index, &selected.collect::<Result<Vec<_>, _>>()?);
-        let mut planner = Planner::new(self, changes);
+        let mut planner = Planner::new(self, &rivals, changes);
         let mut reversed = Vec::new();
         let mut edits = 0;
         for run in runs.iter().rev() {
@@ -159,9 +209,18 @@ impl Document {
             reversed.push((seqs, run));
         }
         undo.value = planner.copy.existing_value(None)?;
+        let has_rivals = reversed.iter().any(|(_, run)| run.record.is_some());
         undo.annotation.record_skipped(&undo.skipped);
-        let inverse =
-            Inverse { edits: annotate(reversed, &plain), value: undo.value.as_ref().map(value_digest) };
+        if !undo.is_partial {
+            undo.kept = kept::find(self, &rivals, changes, undo.value.as_ref())?;
+        }
+        let edits = if edits == 0 {
+            Vec::from_iter(record_alone(reversed, &plain))
+        } else {
+            annotate(reversed, &plain)
+        };
+        undo.needs_record = !edits.is_empty() && has_rivals;
+        let inverse = Inverse { edits, value: undo.value.as_ref().map(value_digest) };
         undo.annotation.inverse = Some(Arc::new(inverse));
         Ok(undo)
     }

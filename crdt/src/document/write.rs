@@ -88,6 +88,8 @@ pub(super) struct Writer<'a, 'd> {
     pub(super) always: bool,
     /// Set if a changed line of a text may be rewritten whole.
     pub(super) whole_lines: bool,
+    /// Set if a `resolve` may write a slow text anew: a user makes it now, and it has not proved too large.
+    pub(super) may_compact: bool,
 }
 
 impl<'d> Writer<'_, 'd> {

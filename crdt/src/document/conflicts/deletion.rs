@@ -14,7 +14,7 @@ use crate::document::index::{ChangeRef, Index};
 use crate::document::merge::Scope;
 use crate::document::pointer::Pointer;
 use crate::document::read::{Crashed, View};
-use crate::document::tag::{Intent, Settlement};
+use crate::document::tag::{Intent, Mark, Settlement};
 
 /// Maximum number of document versions, and of deletions, that the conflict lists.
 pub(super) const VERSIONS_MAX: usize = 16;
@@ -63,6 +63,14 @@ fn has_untagged_successor(scope: &Scope<'_>, deletion: ChangeRef) -> bool {
     })
 }
 
+/// The change that wrote the fields again after an undo had brought the document back.
+fn restoration(index: &Index, revival: ChangeRef) -> Option<ChangeRef> {
+    let node = index.node(revival);
+    index.writes_of(node.edit_id()).find(|change| {
+        index.node(*change).actor == node.actor && index.node(*change).mark == Some(Mark::Restore)
+    })
+}
+
 impl DeletionConflict {
     /// Returns true if the next write would end the conflict unless it has a tag.
     pub(in crate::document) fn needs_tagged_write(index: &Index) -> bool {
@@ -79,7 +87,13 @@ impl DeletionConflict {
         next.extend(next.clone().into_iter().flat_map(|change| scope.index.dependencies(change)));
         after_deletions(scope, &deletions)
             .into_iter()
-            .flat_map(|[first, unaware]| [first.filter(|first| scope.index.creates(*first)), unaware])
+            .flat_map(|[first, unaware]| {
+                [
+                    first.filter(|first| scope.index.creates(*first)),
+                    first.and_then(|first| restoration(scope.index, first)),
+                    unaware,
+                ]
+            })
             .flatten()
             .chain(next)
     }
@@ -113,11 +127,13 @@ impl DeletionConflict {
             creations.extend(first.filter(|first| index.creates(*first)));
             edits.extend(unaware.filter(is_open));
         }
-        // An undo of the deletion keeps the old fields, but a concurrent creation removes them.
+        // An undo of the deletion keeps the old fields, but a concurrent creation removes them unless
+        // they were written again.
         let (revivals, fresh): (Vec<_>, Vec<_>) =
             creations.into_iter().partition(|change| index.revives(*change));
         let is_lost = |revival: &ChangeRef| {
-            fresh.iter().any(|other| !scope.is_settled(Settlement::Document, &[*revival, *other]))
+            restoration(index, *revival).is_none()
+                && fresh.iter().any(|other| !scope.is_settled(Settlement::Document, &[*revival, *other]))
         };
         edits.extend(revivals.into_iter().filter(is_lost));
         is_cleared |= !fresh.is_empty();

@@ -55,6 +55,9 @@ impl<R: ReadDoc> View<'_, R> {
         for copy in merged.superseded {
             removed.insert(index.id(copy.value), (copy.value, copy.by, Some(copy.node)));
         }
+        // An object that is shown in place of its restored copy has lost nothing.
+        let shown = merged.entry.iter().flat_map(|entry| entry.node.objects()).filter_map(|id| scope.op(id));
+        shown.for_each(|op| _ = removed.remove(&index.id(op)));
         let is_tagged_counter =
             |entry: &Entry| scope.op(&entry.id).is_some_and(|op| scope.is_tagged_counter(op));
         let mut lost = Vec::new();

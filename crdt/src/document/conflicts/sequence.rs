@@ -35,6 +35,8 @@ use crate::document::tag::{Intent, Settlement};
 /// Maximum number of removed elements per list to compare with the visible ones. Beyond it, lost edits are listed
 /// without the comparison, and moves are not recognised.
 const COMPARED_MAX: usize = 1_000;
+/// Number of latest overlapping merges that are checked for garbled lines. Each takes a replay for each version.
+const CHECKED_MERGES_MAX: usize = 8;
 
 /// An alternative to the visible list or text.
 pub(in crate::document) struct Alternative {
@@ -43,6 +45,26 @@ pub(in crate::document) struct Alternative {
     /// The change that it lost to.
     pub(super) winner: ChangeRef,
     proposal: Proposal,
+}
+
+impl Alternative {
+    /// One for each of several concurrent versions.
+    fn versions(changes: &[ChangeRef]) -> impl Iterator<Item = Self> {
+        changes.iter().zip(changes.iter().cycle().skip(1)).map(|(&change, &winner)| Self {
+            change,
+            winner,
+            proposal: Proposal::Version,
+        })
+    }
+}
+
+/// The list or text whose alternatives are listed.
+struct Listing<'a> {
+    node: &'a Node,
+    shown: &'a Json,
+    /// As [`FullLayout::is_partial`].
+    is_partial: bool,
+    lists_all: bool,
 }
 
 /// The edit that turns the visible list or text into an alternative.
@@ -89,7 +111,11 @@ impl<R: ReadDoc> View<'_, R> {
         };
         let mut raced =
             ids.iter().filter_map(|id| scope.object(id)).flat_map(|list| scope.index.raced_values_in(list));
-        if !scope.may_have_copies(ids) && !raced.any(|value| self.has_open_edit(value, &is_open)) {
+        let opposite = self.opposite_resolves(node, &makers)?;
+        if opposite.is_empty()
+            && !scope.may_have_copies(ids)
+            && !raced.any(|value| self.has_open_edit(value, &is_open))
+        {
             return Ok(findings);
         }
         // The full layout has every element that the sequence has ever had. `true` asks for its disputes too.
@@ -114,6 +140,34 @@ impl<R: ReadDoc> View<'_, R> {
                 proposal: Proposal::Version,
             }));
         }
+        candidates.extend(Alternative::versions(&opposite));
+        self.add_alternatives(
+            &mut findings,
+            candidates,
+            Listing { node, shown: &shown, is_partial: full_layout.is_partial, lists_all },
+        )?;
+        // A write needs this costly check only before it settles a dormant conflict.
+        if findings.alternatives.is_empty() && (lists_all || findings.has_dormant) {
+            for versions in
+                full_layout.overlaps.iter().filter(|versions| is_open(versions)).take(CHECKED_MERGES_MAX)
+            {
+                if self.is_garbled(node, versions, &shown)? {
+                    findings.alternatives.extend(Alternative::versions(versions));
+                    break;
+                }
+            }
+        }
+        Ok(findings)
+    }
+
+    /// Adds the candidates that differ from what is shown.
+    fn add_alternatives(
+        &self,
+        findings: &mut SequenceConflicts,
+        candidates: Vec<Alternative>,
+        listing: Listing<'_>,
+    ) -> Result<(), Crashed> {
+        let Listing { node, shown, is_partial, lists_all } = listing;
         let mut listed = BTreeSet::new();
         let mut bytes = 0;
         for candidate in candidates {
@@ -122,12 +176,12 @@ impl<R: ReadDoc> View<'_, R> {
             }
             // Past the size limit of a report, alternatives are only counted.
             if bytes < super::REPORT_BYTES_MAX
-                && !(full_layout.is_partial && matches!(candidate.proposal, Proposal::Version))
+                && !(is_partial && matches!(candidate.proposal, Proposal::Version))
             {
-                let value = self.proposed(node, &shown, &candidate)?;
-                findings.has_dormant |= value == shown;
-                if value == shown
-                    || !listed.insert((scope.index.actor_of(candidate.change), digest::of_json(&value)))
+                let value = self.proposed(node, shown, &candidate)?;
+                findings.has_dormant |= value == *shown;
+                if value == *shown
+                    || !listed.insert((self.scope.index.actor_of(candidate.change), digest::of_json(&value)))
                 {
                     continue;
                 }
@@ -135,7 +189,7 @@ impl<R: ReadDoc> View<'_, R> {
             }
             findings.alternatives.push(candidate);
         }
-        Ok(findings)
+        Ok(())
     }
 
     /// One alternative for each version in an open dispute, with its side of all its disputes, latest first.

@@ -21,7 +21,7 @@ use crate::document::index::Index;
 use crate::document::merge::Scope;
 use crate::document::tag::{Intent, Tag};
 use crate::document::write::Writer;
-use crate::document::{DELETION_MESSAGE, Document, Json, PoisonReason, bridge};
+use crate::document::{DELETION_MESSAGE, Document, Json, Origin, PoisonReason, bridge};
 use crate::id::ChangeHash;
 use crate::limits::OP_COUNTER_MAX;
 
@@ -99,8 +99,9 @@ impl Document {
             base: base.as_ref(),
             value_bytes: 0,
             made: RecordedOps::default(),
-            tag: Tag { intent: declared.unwrap_or(Intent::of(edit, false)), whole_lines: false, settlements },
+            tag: Tag { intent: declared.unwrap_or(Intent::of(edit, false)), settlements, ..Tag::default() },
             whole_lines: start.whole_lines,
+            may_compact: start.whole_lines && Origin::parse(commit.message).is_none(),
             resolves_conflict: false,
             always: matches!(edit, Edit::Set { .. }) && is_always(commit.message),
         };
@@ -155,6 +156,7 @@ impl Document {
         if created || (tag.intent == Intent::Explicit && DeletionConflict::needs_tagged_write(&self.index)) {
             tag.intent = Intent::Increment;
         }
+        tag.choose_mark(self.rules, commit.message);
         let message = tag.message(commit.message, edit);
         let commit = Commit { message: message.as_deref(), ..commit };
         let options = options(commit);

@@ -11,6 +11,7 @@
 //! | A removed or replaced value has concurrent edits, which are *lost* | `Settlement::Discard` for each such value |
 //! | The visible value hides concurrent values, or a concurrent removal of its field | The value is written again |
 //! | Concurrent edits of a list or text clash | `Settlement::Sequence`, or a rewrite if the work limit was hit |
+//! | None, but every read of a text replays an earlier merge | The text is written anew |
 
 use super::EditError;
 use super::steps::set;
@@ -18,8 +19,11 @@ use crate::document::conflicts::{DeletionConflict, hidden};
 use crate::document::json::Json;
 use crate::document::pointer::{Pointer, list_position};
 use crate::document::read::Node;
-use crate::document::tag::Settlement;
+use crate::document::tag::{Mark, Settlement};
 use crate::document::write::{Slot, Writer};
+
+/// Characters, including removed ones, from which replaying a merged text costs more than the rest of a write.
+const SLOW_TEXT_CHARS_MIN: usize = 1_024;
 
 /// Resolves the conflicts at `pointer`. A `value` of `None` keeps what is shown there, so a removed value stays
 /// removed. With `None`, it is an error if the pointer has neither a value nor lost edits.
@@ -60,20 +64,29 @@ pub(super) fn write(
         let view = writer.view();
         // Rewrite the value if it hides concurrent ones, or is a conflicted list or text whose search for copies hit
         // the work limit. Any other conflicted list or text only needs a settlement.
-        let is_disputed = !view.sequence_conflicts(&entry.node, false)?.alternatives.is_empty();
+        let is_disputed = !view.sequence_conflicts(&entry.node, true)?.alternatives.is_empty();
         let is_partial =
             is_disputed && view.layout(entry.node.objects())?.is_some_and(|layout| layout.is_partial);
         let was_removed = match &slot {
             Slot::Member { maps, key } => !scope.lost_removals(&view.places(maps, key), entry).is_empty(),
             Slot::Element { .. } => false,
         };
-        if is_partial || was_removed || !hidden(&view, entry)?.is_empty() {
+        let is_slow = match &entry.node {
+            Node::Text(texts) if writer.may_compact && scope.may_have_copies(texts) => {
+                let all = view.full_layout(texts, false)?.elements.len();
+                // A rewrite conflicts with every concurrent edit, so settling a dispute does it only for a large gain.
+                all >= SLOW_TEXT_CHARS_MIN && (!is_disputed || all > 2 * view.length(texts)?)
+            }
+            _ => false,
+        };
+        if is_partial || is_slow || was_removed || !hidden(&view, entry)?.is_empty() {
             let shown = view.json(&entry.node)?;
             return Ok(writer.replace(&slot, value.unwrap_or(&shown))?);
         }
         if let Some(maker) = scope.op(&entry.id).filter(|_| is_disputed) {
             let is_kept = value.is_none() || value == Some(&view.json(&entry.node)?);
             writer.settle(Settlement::Sequence(scope.short_id(maker)));
+            writer.tag.mark = Some(if is_kept { Mark::Keep } else { Mark::Choose });
             // Otherwise the next concurrent edits would each delete the hidden characters, and so clash.
             if is_kept && let Node::Text(texts) = &entry.node {
                 writer.remove_losers(texts)?;

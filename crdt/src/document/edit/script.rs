@@ -7,7 +7,7 @@ use std::ops::Range;
 use super::{Commit, Deletion, Edit, EditError, Edited, steps};
 use crate::document::pointer::list_position;
 use crate::document::read::Node;
-use crate::document::tag::Intent;
+use crate::document::tag::{Intent, Mark};
 use crate::document::write::{Slot, Writer};
 use crate::document::{Document, Json, Pointer};
 
@@ -15,6 +15,7 @@ use crate::document::{Document, Json, Pointer};
 pub(in crate::document) struct Script {
     pub(in crate::document) steps: Vec<Step>,
     pub(in crate::document) intent: Intent,
+    pub(in crate::document) mark: Option<Mark>,
 }
 
 /// One write. Its positions must be valid after the earlier steps.
@@ -57,6 +58,7 @@ impl Script {
     /// Returns true if an increment created its counter.
     pub(super) fn write(&self, writer: &mut Writer<'_, '_>) -> Result<bool, EditError> {
         writer.tag.intent = self.intent;
+        writer.tag.mark = self.mark;
         let mut created = false;
         for step in &self.steps {
             match step {

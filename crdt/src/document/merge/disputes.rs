@@ -39,30 +39,37 @@ pub(in crate::document) struct Span {
     pub(in crate::document) shown: [Vec<usize>; 2],
 }
 
+#[derive(Default)]
+pub(in crate::document) struct Findings {
+    pub(in crate::document) disputes: Vec<Dispute>,
+    /// The versions of each merge in which marked changes of whole lines met in one region, latest merge first.
+    pub(in crate::document) overlaps: Vec<Vec<ChangeRef>>,
+}
+
 /// Hides the lines that lose a dispute at the current heads. If `lists` is set, also returns all disputes.
 pub(super) fn settle(
     scope: &Scope<'_>,
     objects: &[ObjectRef],
     replayed: &mut Replayed,
     lists: bool,
-) -> Vec<Dispute> {
+) -> Findings {
     let index = scope.index;
     let is_text = objects.iter().any(|object| index.object(*object).kind == Kind::Text);
     let hides = is_text && replayed.compared.iter().any(|op| scope.is_in_whole_line(*op));
     if replayed.compared.is_empty() || !(lists || hides) {
-        return Vec::new();
+        return Findings::default();
     }
     let edits = Edits::new(scope, replayed);
     let heads = edits.merged_by(None);
     if !lists && heads.len() < 2 {
-        return Vec::new();
+        return Findings::default();
     }
     let sequence = Sequence::new(scope, replayed, is_text);
     let mut search = Search {
         losers: Losers::new(&sequence, &replayed.clashes),
         sequence: &sequence,
         visited: BTreeMap::new(),
-        found: Vec::new(),
+        found: Findings::default(),
     };
     search.merge(&heads);
     let hidden = search.losers.finish();
@@ -75,7 +82,8 @@ pub(super) fn settle(
         let clashes = replayed.clashes.iter().map(|clash| clash.changes.to_vec());
         merges.chain(clashes).filter(is_open).for_each(|versions| search.merge(&versions));
     }
-    let found = search.found;
+    let mut found = search.found;
+    found.overlaps.dedup();
     replayed.is_partial |= !sequence.spend(0);
     hidden.into_iter().for_each(|at| replayed.groups[at].is_loser = true);
     found
@@ -117,7 +125,7 @@ struct Search<'a> {
     losers: Losers<'a>,
     /// The compared pairs, each with true if they differ.
     visited: BTreeMap<[ChangeRef; 2], bool>,
-    found: Vec<Dispute>,
+    found: Findings,
 }
 
 impl Search<'_> {
@@ -125,19 +133,28 @@ impl Search<'_> {
     fn merge(&mut self, versions: &[ChangeRef]) {
         let mut distinct = Vec::new();
         for version in versions {
-            if distinct.iter().all(|other| self.sequence.spend(1) && self.compare([*other, *version])) {
+            if distinct
+                .iter()
+                .all(|other| self.sequence.spend(1) && self.compare([*other, *version], versions))
+            {
                 distinct.push(*version);
             }
         }
     }
 
-    /// Returns true if the versions differ.
-    fn compare(&mut self, versions: [ChangeRef; 2]) -> bool {
+    /// Returns true if two of the versions of a merge differ.
+    fn compare(&mut self, versions: [ChangeRef; 2], merge: &[ChangeRef]) -> bool {
         *self.visited.entry([versions[0].min(versions[1]), versions[0].max(versions[1])]).or_insert_with(
             || {
                 let comparison = Comparison::new(self.sequence, versions);
                 let Some(regions) = comparison.regions() else { return true };
-                self.found.extend(match self.sequence.is_text {
+                if self.sequence.is_text
+                    && comparison.has_only_marked_lines()
+                    && regions.iter().any(|items| lines::is_edited_by_both(items))
+                {
+                    self.found.overlaps.push(merge.to_vec());
+                }
+                self.found.disputes.extend(match self.sequence.is_text {
                     true => lines::disputes(&comparison, &regions, &mut self.losers),
                     false => runs::disputes(&comparison, &regions),
                 });

@@ -16,9 +16,9 @@ use std::rc::Rc;
 use automerge::{ObjId, ReadDoc};
 
 use super::Scope;
-use super::disputes::{self, Dispute};
+use super::disputes::{self, Dispute, Findings};
 use super::replay::replay;
-use crate::document::index::{Effect, Kind, OpRef, Place};
+use crate::document::index::{ChangeRef, Effect, Kind, OpRef, Place};
 use crate::document::read::{Crashed, View};
 
 /// The location of a live element in automerge.
@@ -45,6 +45,8 @@ pub(in crate::document) struct FullLayout {
     pub(in crate::document) elements: Vec<(Element, bool)>,
     /// The disagreements between concurrent versions. Their positions refer to `elements`.
     pub(in crate::document) disputes: Vec<Dispute>,
+    /// As [`Findings::overlaps`].
+    pub(in crate::document) overlaps: Vec<Vec<ChangeRef>>,
     /// True if the search for copies or disputes stopped at its work limit.
     pub(in crate::document) is_partial: bool,
     /// As [`Layout::losers`].
@@ -166,9 +168,10 @@ impl<R: ReadDoc> View<'_, R> {
             }
         }
         let mut replayed = replay(self, &objects, is_text, needs_disputes)?;
-        let disputes = disputes::settle(scope, &objects, &mut replayed, needs_disputes);
+        let Findings { disputes, overlaps } =
+            disputes::settle(scope, &objects, &mut replayed, needs_disputes);
         let mut full_layout =
-            FullLayout { disputes, is_partial: replayed.is_partial, ..FullLayout::default() };
+            FullLayout { disputes, overlaps, is_partial: replayed.is_partial, ..FullLayout::default() };
         for group in replayed.groups {
             let inserts = || group.ops.iter().copied().filter(|op| index.op(*op).insert);
             let kept = inserts()

@@ -49,6 +49,7 @@ pub(in crate::document) struct Superseded {
 impl Scope<'_> {
     /// Merges the live values of `places`, given with automerge's winner first.
     pub(in crate::document) fn merge(&self, places: &[Place], mut values: Vec<(Node, ObjId)>) -> Merged {
+        let has_yielded = self.yield_restored(places, &mut values);
         // Fast path: automerge's result is final for a single value at an uncontested place, unless the value is a
         // tagged counter that must be recomputed.
         let is_simple = |(node, id): &(Node, ObjId)| {
@@ -67,9 +68,9 @@ impl Scope<'_> {
             if is_trivial { None } else { values.iter().map(|(_, id)| self.op(id)).collect() };
         // `ops` is also `None` if the open transaction wrote a value, which has then replaced all others.
         let Some(mut ops) = ops else {
-            return Merged { entry: Entry::new(values, true), superseded: Vec::new() };
+            return Merged { entry: Entry::new(values, !has_yielded), superseded: Vec::new() };
         };
-        let is_only_value = values.len() == 1;
+        let is_only_value = values.len() == 1 && !has_yielded;
         let mut superseded = Vec::new();
         for (rank, by) in self.superseded(places, &ops).into_iter().rev() {
             superseded.push(Superseded { node: values.remove(rank).0, value: ops.remove(rank), by });
@@ -205,7 +206,7 @@ impl Scope<'_> {
         let (increments, mut writes): (Vec<_>, Vec<_>) =
             self.unseen(places, &seen).into_iter().partition(|op| self.adds(*op));
         writes.retain(|op| !self.are_repeats(first, *op));
-        for write in writes.into_iter().rev().map(|op| self.change(op)) {
+        for write in writes.iter().rev().map(|op| self.change(*op)) {
             if !self.index.covers(&seen, write) {
                 seen.merge(&self.clock(write));
             }
@@ -214,7 +215,10 @@ impl Scope<'_> {
         let counted = increments
             .into_iter()
             .filter(|op| !self.index.covers(&seen, self.change(*op)) && !repeats.contains(op));
-        let sum = counted.map(amount).fold(0, i64::wrapping_add);
+        let mut counted = Vec::from_iter(counted);
+        writes.push(first);
+        self.drop_needless_undos(&mut counted, &writes);
+        let sum = counted.into_iter().map(amount).fold(0, i64::wrapping_add);
         // Other tagged counters remain as rivals only if they were set to a different initial value.
         values.retain(|(_, op)| {
             *op == first

@@ -15,6 +15,9 @@
 //! In a text, two sides that rewrote the same words differently *clash*, and only the winner's are shown. Changes that
 //! rewrite whole lines are left to `disputes`.
 //!
+//! Marked changes of whole lines are compared only where versions merge, as in git. Otherwise a line that one side has
+//! since replaced would take the other side's equal line with it.
+//!
 //! A change that has seen all others is compared with nothing, so a local edit never regroups the elements it read.
 //!
 //! *Repeats* are concurrent changes that reapply or undo the same edit, and so share an *edit ID*. In the index, an
@@ -39,6 +42,7 @@ use crate::document::index::{ChangeRef, Clock, ObjectRef, OpRef};
 use crate::document::origin::EditId;
 use crate::document::read::{Crashed, View};
 use crate::id::Actor;
+use align::LastLine;
 pub(super) use clashes::Clash;
 pub(super) use order::Group;
 use order::{GroupRef, Order};
@@ -101,12 +105,18 @@ pub(super) fn replay<R: ReadDoc>(
         is_text,
         order,
         actors,
+        marked: ops
+            .iter()
+            .filter(|op| is_text && scope.is_in_marked_line(**op))
+            .map(|op| scope.change(*op))
+            .collect(),
         changes_by_value: BTreeMap::new(),
         insertions_by_edit: BTreeMap::new(),
         clashes: Vec::new(),
         work_left: Cell::new(WORK_MAX),
     };
     ops.iter().try_for_each(|op| replay.step(*op))?;
+    replay.compare_merged(None)?;
     // Spending nothing only tests whether the work limit was reached.
     let is_partial = !replay.spend(0);
     let hides = replay.clashes.iter().any(|(_, hides)| *hides);
@@ -139,6 +149,8 @@ struct Replay<'a, R> {
     is_text: bool,
     order: Order,
     actors: BTreeMap<Actor, ActorOps>,
+    /// The marked changes that rewrite whole lines.
+    marked: BTreeSet<ChangeRef>,
     /// For the digest of each list value or inserted string, the changes that declared it.
     changes_by_value: BTreeMap<u64, Vec<ChangeRef>>,
     /// The insertions of the last change with each edit ID that has repeats.
@@ -159,6 +171,13 @@ impl<R: ReadDoc> Replay<'_, R> {
     fn step(&mut self, op: OpRef) -> Result<(), Crashed> {
         let scope = self.scope;
         let change = self.scope.change(op);
+        if self
+            .actors
+            .get(&scope.index.id(op).1)
+            .is_some_and(|actor_ops| actor_ops.replayed == actor_ops.finished)
+        {
+            self.compare_merged(Some(change))?;
+        }
         self.order.add(op, scope.index.op(op));
         let actor_ops = self.actors.entry(scope.index.id(op).1).or_default();
         actor_ops.replayed += 1;
@@ -175,13 +194,18 @@ impl<R: ReadDoc> Replay<'_, R> {
             return Ok(());
         }
         self.work_left.set(self.work_left.get().saturating_add(change_ops.len() * WORK_PER_OP));
+        if self.marked.contains(&change) {
+            return Ok(());
+        }
         // First compare with concurrent changes that declared an equal value, even if their actors have since moved on.
         for other in self.concurrent_equal_writes(change, &change_ops) {
             self.join_copies(&self.sides([change, other]), &change_ops)?;
         }
         // Then compare with each actor's latest replayed change, if it is concurrent.
         let latest = self.actors.values().filter_map(|actor_ops| actor_ops.ops[..actor_ops.finished].last());
-        let concurrent = latest.map(|op| scope.change(*op)).filter(|other| !scope.has_seen(change, *other));
+        let concurrent = latest
+            .map(|op| scope.change(*op))
+            .filter(|other| !scope.has_seen(change, *other) && !self.marked.contains(other));
         // If this actor's next change has not seen `other` either, defer the comparison to that change.
         let others: Vec<_> =
             concurrent.filter(|other| next.is_none_or(|next| scope.has_seen(next, *other))).collect();
@@ -189,6 +213,29 @@ impl<R: ReadDoc> Replay<'_, R> {
             // Stop at an equal version, which has already been compared with the remaining ones.
             if !self.spend(self.actors.len()) || self.compare([change, other])? {
                 break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Compares the latest versions before an edit, or else of all. `step` compares the pairs without a marked change.
+    fn compare_merged(&mut self, edit: Option<ChangeRef>) -> Result<(), Crashed> {
+        if self.marked.is_empty() {
+            return Ok(());
+        }
+        let scope = self.scope;
+        let is_before = |op: &OpRef| edit.is_none_or(|edit| scope.has_seen(edit, scope.change(*op)));
+        let last = self.actors.values().filter_map(|ActorOps { ops, finished, .. }| {
+            ops[..ops[..*finished].partition_point(is_before)].last()
+        });
+        let mut versions = scope.latest(last.map(|op| scope.change(*op)).collect());
+        versions.sort_by_key(|change| scope.index.rank(*change));
+        for (position, version) in versions.iter().enumerate() {
+            for other in &versions[..position] {
+                let is_marked = self.marked.contains(version) || self.marked.contains(other);
+                if is_marked && (!self.spend(self.actors.len()) || self.compare([*version, *other])?) {
+                    break;
+                }
             }
         }
         Ok(())
@@ -368,7 +415,21 @@ impl<R: ReadDoc> Replay<'_, R> {
             let pairs = self.pair(sides, &added)?.into_iter();
             let pairs: Vec<_> = pairs.map(|[one, other]| [added[0][one].0, added[1][other].0]).collect();
             let paired: BTreeSet<GroupRef> = pairs.iter().flatten().copied().collect();
-            let ranks: BTreeMap<GroupRef, usize> = gap.into_iter().zip(0..).collect();
+            let ranks: BTreeMap<GroupRef, usize> = gap.iter().copied().zip(0..).collect();
+            if self.is_text && added.iter().flatten().any(|(_, op)| self.scope.is_in_marked_line(*op)) {
+                let is_old = |group: &GroupRef| {
+                    sides
+                        .iter()
+                        .all(|side| self.order.ops(*group).iter().any(|op| self.side_has_seen(side, *op)))
+                };
+                let old = gap.iter().filter(|group| is_old(group)).map(|group| ranks[group]).collect();
+                let pairs = Vec::from_iter(pairs.iter().map(|pair| pair.map(|group| ranks[&group])));
+                if (0..2).any(|side| {
+                    align::reorders(&pairs, side, added[side].iter().map(|(group, _)| ranks[group]), &old)
+                }) {
+                    continue;
+                }
+            }
             for pair in pairs {
                 // Move the earlier copy, with the elements inserted after it, to the later copy. This preserves the
                 // order of each side.
@@ -399,7 +460,11 @@ impl<R: ReadDoc> Replay<'_, R> {
             added.each_ref().map(|side| side.iter().map(|(_, op)| content(*op)).collect());
         if self.is_text {
             let is_whole = added.iter().flatten().any(|(_, op)| self.scope.is_in_whole_line(*op));
-            return Ok(if is_whole { align::lines(&contents) } else { align::characters(&contents) });
+            return Ok(if is_whole {
+                align::lines(&contents, self.last_line(sides, added))
+            } else {
+                align::characters(&contents)
+            });
         }
         let mut pairs = align::elements(&contents);
         pairs.extend(self.pair_edited(sides, added, &pairs)?);
@@ -412,6 +477,23 @@ impl<R: ReadDoc> Replay<'_, R> {
             pairs.retain(|[one, _]| !repeated.contains(&contents[0][*one]));
         }
         Ok(pairs)
+    }
+
+    /// Decides whether additions that do not end in a newline are the new content of an existing line.
+    fn last_line(&self, sides: &[Side; 2], added: &[Additions; 2]) -> LastLine {
+        let is_marked = added.iter().flatten().any(|(_, op)| self.scope.is_in_marked_line(*op));
+        let shorter = usize::from(added[1].len() < added[0].len());
+        let mut rest = added[shorter].last().into_iter().flat_map(|(group, _)| self.order.after(*group));
+        let anchors = added
+            .each_ref()
+            .map(|side| side.first().map(|(_, op)| self.order.group_of(self.scope.index.op(*op).link)));
+        if is_marked
+            && (anchors[0] != anchors[1] || rest.any(|group| self.shown(&sides[shorter], group).is_some()))
+        {
+            LastLine::Rewritten
+        } else {
+            LastLine::Open
+        }
     }
 
     /// Pairs the remaining objects that differed when they were inserted, and were then edited until they were equal.

@@ -183,6 +183,7 @@ impl<'a> Locator<'a> {
                 if !self.steps.is_empty() || (!self.exists && self.edit.target == Target::New) {
                     return Ok(Write::Script(Script {
                         intent: self.intent(),
+                        mark: None,
                         steps: std::mem::take(&mut self.steps),
                     }));
                 }
@@ -248,6 +249,7 @@ impl<'a> Locator<'a> {
             Action::Set(set) => self.set(&found, set)?,
             Action::Remove(_) if self.has_rival_key(operation, &found)? => self.clash(&found.pointer),
             Action::Remove(seen) => self.remove(&found, seen)?,
+            Action::Increment(_) if self.has_other_counter(operation, &found) => self.clash(&found.pointer),
             Action::Increment(by) => self.increment(&found, *by),
             Action::Splice(maker, hunks) => self.splice(&found, *maker, hunks)?,
         }
@@ -255,6 +257,13 @@ impl<'a> Locator<'a> {
             self.located.parents.extend(missing);
         }
         Ok(())
+    }
+
+    /// Returns true if the counter was set since an undo, which may have discarded the undone increment already.
+    fn has_other_counter(&self, increment: &Operation, found: &Found) -> bool {
+        let scope = self.present.scope;
+        let present = found.entry.as_ref().and_then(|entry| scope.op(&entry.id)).map(|op| scope.edit_id(op));
+        !self.overwrites() && increment.counter.is_some() && increment.counter != present
     }
 
     /// Returns true if the edit replaces a key with another, where a third is now the map's only one.

@@ -22,7 +22,7 @@ use crate::document::index::{ChangeRef, Effect, Index, NONE, OpRef, Place};
 use crate::document::merge::Scope;
 use crate::document::origin::EditId;
 use crate::document::read::{Crashed, Entry, Node};
-use crate::document::tag::Intent;
+use crate::document::tag::{Intent, Mark};
 use crate::document::{Annotation, Document, Json, ReadError};
 use crate::history::originals;
 use crate::id::ChangeHash;
@@ -183,7 +183,7 @@ impl Recorder<'_> {
                     &ops,
                 )?,
             };
-            self.push(key, action);
+            self.push(key, action, &ops);
         }
         Ok(())
     }
@@ -199,8 +199,25 @@ impl Recorder<'_> {
         if self.is_inverse { counts.then(|| by.wrapping_neg()) } else { Some(by) }
     }
 
-    fn push(&mut self, key: Key, action: Option<Action>) {
-        self.operations.extend(action.map(|action| Operation { parents: self.parents.clone(), key, action }));
+    fn push(&mut self, key: Key, action: Option<Action>, ops: &[OpRef]) {
+        let scope = self.from.scope;
+        let is_undo = |op: &&OpRef| {
+            !self.is_inverse
+                && scope.mark(**op) == Some(Mark::Undo)
+                && scope.index.op(**op).effect == Effect::Increment
+        };
+        let counter = ops
+            .iter()
+            .find(is_undo)
+            .map(|op| scope.index.op(*op).link)
+            .filter(|counter| *counter != NONE)
+            .map(|counter| scope.edit_id(counter));
+        self.operations.extend(action.map(|action| Operation {
+            parents: self.parents.clone(),
+            key,
+            action,
+            counter,
+        }));
     }
 
     /// Returns the action at one field or element, and records those inside it.
@@ -281,7 +298,7 @@ impl Recorder<'_> {
                 if let Some(Action::Set(set)) = &mut action {
                     set.similar = self.similar(old, std::slice::from_ref(&set.value.0))?;
                 }
-                self.push(key, action);
+                self.push(key, action, &ops);
             }
         }
         hunks.extend(self.hunk((old, done.0..old.len()), (new, done.1..new.len()))?);

@@ -13,7 +13,7 @@ use super::locate::{Fit, Located, Rule, Write};
 use crate::chunk::Serial;
 use crate::document::annotation::{PENDING_INTENT, carrier_message, with_intent};
 use crate::document::edit::{Script, Step, hashes};
-use crate::document::tag::Intent;
+use crate::document::tag::{Intent, Mark, MergeRules};
 use crate::document::{Commit, Deletion, Document, Edit, EditError, Json, LocalChange, Pointer, ReadError};
 use crate::history::reissue_message;
 use crate::id::Actor;
@@ -42,8 +42,7 @@ pub(crate) struct Rewrite {
     pub(crate) deletion: Deletion,
     /// True if every member counts repeats once.
     pub(crate) counts_once: bool,
-    /// As [`Document::write_whole_lines`].
-    pub(crate) whole_lines: bool,
+    pub(crate) rules: MergeRules,
 }
 
 impl Rewrite {
@@ -54,7 +53,7 @@ impl Rewrite {
         serial: None,
         deletion: Deletion::Mark,
         counts_once: true,
-        whole_lines: true,
+        rules: MergeRules::Marks,
     };
 }
 
@@ -144,7 +143,7 @@ impl Document {
         let message = edit.message(how);
         let mut changes = Vec::new();
         let commit = Commit { actor: how.actor, time_seconds: how.time_seconds, message: Some(&message) };
-        self.write_whole_lines(how.whole_lines);
+        self.write_for(how.rules);
         self.write_changes(located, commit, how.deletion, &mut changes)
             .inspect_err(|_| self.roll_back(&hashes(&changes)))?;
         Ok(changes)
@@ -163,8 +162,10 @@ impl Document {
         if !located.parents.is_empty() {
             // In a change of their own, they merge with the equal ones that other nodes create.
             let steps = located.parents.into_iter().map(|(pointer, value)| Step::Replace { pointer, value });
-            changes
-                .extend(self.run(commit, &Script { steps: steps.collect(), intent: Intent::Set })?.changes);
+            changes.extend(
+                self.run(commit, &Script { steps: steps.collect(), intent: Intent::Set, mark: None })?
+                    .changes,
+            );
         }
         let edited = match located.write {
             Write::Script(script) => self.run(commit, &script)?,
@@ -186,8 +187,8 @@ impl Document {
         Ok(())
     }
 
-    /// Brings back the fields that a deletion left in place, so that concurrent edits of them still apply. Counters are
-    /// set again instead: that keeps concurrent increments, and also those that create the document again.
+    /// Brings back the fields that a deletion left in place, and writes them again, so that a concurrent creation of the
+    /// document cannot remove them. Beside an older member, or if they exceed one change, only counters are written again.
     fn write_restored(
         &mut self,
         commit: Commit<'_>,
@@ -195,11 +196,13 @@ impl Document {
         changes: &mut Vec<LocalChange>,
     ) -> Result<(), EditError> {
         let Json::Map(members) = &value else { return Err(EditError::RootNotObject) };
-        let counters = members.iter().filter(|(_, value)| matches!(value, Json::Counter(_)));
-        let mut steps = Vec::from_iter(counters.map(|(name, value)| Step::Replace {
+        let replace = |(name, value): (&String, &Json)| Step::Replace {
             pointer: Pointer::root().child(name),
             value: value.clone(),
-        }));
+        };
+        let mut steps = Vec::from_iter(
+            members.iter().filter(|(_, value)| matches!(value, Json::Counter(_))).map(replace),
+        );
         // A deletion by `Deletion::Mark` leaves the fields in place, so an empty change after it shows them again.
         if self.is_deleted(None) && steps.len() < members.len() {
             changes.push(
@@ -208,12 +211,27 @@ impl Document {
                     ..commit
                 })?,
             );
-            if steps.is_empty() && self.read(None, None)? == value {
+            let is_whole = self.read(None, None)? == value;
+            if is_whole && self.rules == MergeRules::Marks {
+                let script = Script {
+                    steps: members.iter().map(replace).collect(),
+                    intent: Intent::Set,
+                    mark: Some(Mark::Restore),
+                };
+                match self.run(commit, &script) {
+                    Err(EditError::TooLarge | EditError::Exhausted) if !self.damaged => {}
+                    edited => {
+                        changes.extend(edited?.changes);
+                        return Ok(());
+                    }
+                }
+            }
+            if steps.is_empty() && is_whole {
                 return Ok(());
             }
         }
         steps.push(Step::Edit(Edit::Put { value, base: None }));
-        changes.extend(self.run(commit, &Script { steps, intent: Intent::Set })?.changes);
+        changes.extend(self.run(commit, &Script { steps, intent: Intent::Set, mark: None })?.changes);
         Ok(())
     }
 }
@@ -221,6 +239,26 @@ impl Document {
 impl Located {
     pub(in crate::document) fn writes(&self) -> bool {
         !matches!(self.write, Write::Nothing)
+    }
+
+    /// The list elements and texts that it inserts.
+    pub(in crate::document) fn insertions(&self) -> Vec<&Json> {
+        let Write::Script(script) = &self.write else { return Vec::new() };
+        let inserted = script.steps.iter().flat_map(|step| match step {
+            Step::Splice { inserted: Json::List(items), .. } => items.as_slice(),
+            Step::Splice { inserted: inserted @ Json::Text(text), .. } if !text.is_empty() => {
+                std::slice::from_ref(inserted)
+            }
+            _ => &[],
+        });
+        inserted.collect()
+    }
+
+    /// Makes its insertions count once beside equal ones.
+    pub(in crate::document) fn make_declarative(&mut self) {
+        if let Write::Script(script) = &mut self.write {
+            script.intent = Intent::Set;
+        }
     }
 
     pub(in crate::document) fn restores(&self) -> bool {

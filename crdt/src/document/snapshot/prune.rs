@@ -27,7 +27,7 @@ use std::rc::Rc;
 use crate::document::conflicts::DeletionConflict;
 use crate::document::index::{ChangeRef, Clock, Effect, Index, Kind, NONE, ObjectRef, OpRef, ROOT};
 use crate::document::merge::Scope;
-use crate::document::tag::Settlement;
+use crate::document::tag::{Mark, Settlement};
 
 /// Maximum number of values at one place to compare with each expired operation there.
 const COMPARED_MAX: usize = 256;
@@ -276,6 +276,15 @@ impl Pruner<'_> {
             return self.covers(&bound.horizon, op);
         }
         let removal = paired_with(&self.removals, op).find(|removal| self.supersedes(bound, *removal, op));
+        // The original of a restored object may be shown in its place.
+        let is_restored = |by: OpRef| {
+            scope.mark(by) == Some(Mark::Restore)
+                && !paired_with(&self.removals, by).any(|later| self.supersedes(bound, later, by))
+                && scope.originals(index.place(op), by).iter().any(|original| index.is_raced(*original))
+        };
+        if !index.is_raced(op) && paired_with(&self.removals, op).any(is_restored) {
+            return false;
+        }
         if self.effect(op) != Effect::Scalar && index.is_raced(op) {
             // An edit is no longer reported as lost once a write to the place, within the horizon, has seen it.
             let is_edit_resolved = |edit| {
@@ -302,7 +311,11 @@ impl Pruner<'_> {
         if values.len() > COMPARED_MAX {
             values.retain(|op| self.is_live(*op) || self.effect(*op) != Effect::Scalar);
         }
-        if values.len() > COMPARED_MAX || values.iter().any(|op| self.effect(*op) == Effect::Counter) {
+        if values.len() > COMPARED_MAX
+            || values
+                .iter()
+                .any(|op| self.effect(*op) == Effect::Counter || scope.mark(*op) == Some(Mark::Restore))
+        {
             return;
         }
         let may_be_copy = |op: &OpRef| {

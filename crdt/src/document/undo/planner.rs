@@ -8,14 +8,15 @@
 //!
 //! A `Scope` is the history behind some heads, or behind the current version for `None`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Undoable;
-use crate::document::index::{ChangeRef, Effect, Index, Kind};
+use super::rivals::Rivals;
+use crate::document::index::{ChangeRef, Effect, Index, Kind, OpRef};
 use crate::document::merge::Scope;
 use crate::document::saved::{Later, Located, Matching, Rewrite, Rule, SavedEdit};
 use crate::document::tag::Intent;
-use crate::document::{Annotation, Document, EditError, Json, Pointer, ReadError};
+use crate::document::{Annotation, Document, EditError, EditId, Json, Pointer, ReadError, record};
 use crate::id::ChangeHash;
 
 /// The result of reversing one run.
@@ -23,10 +24,13 @@ use crate::id::ChangeHash;
 pub(super) struct Reversed {
     pub(super) edits: Vec<SavedEdit>,
     pub(super) skipped: BTreeSet<Pointer>,
+    /// For a run with rivals, of which nothing was skipped: an empty edit that can record its undo.
+    pub(super) record: Option<SavedEdit>,
 }
 
 pub(super) struct Planner<'a> {
-    scope: Scope<'a>,
+    scope: &'a Scope<'a>,
+    rivals: &'a Rivals<'a>,
     selection: &'a Undoable,
     pub(super) copy: Document,
     /// Each actor's changes that have seen none of the runs reversed so far.
@@ -46,7 +50,7 @@ pub(super) fn runs(index: &Index, changes: &[ChangeRef]) -> Vec<Vec<ChangeRef>> 
             })
     };
     let mut runs = Vec::<Vec<ChangeRef>>::new();
-    let mut open = std::collections::BTreeMap::<_, usize>::new();
+    let mut open = BTreeMap::<_, usize>::new();
     for &change in changes {
         let actor = index.node(change).actor;
         let may_chain = !is_alone(change);
@@ -62,9 +66,10 @@ pub(super) fn runs(index: &Index, changes: &[ChangeRef]) -> Vec<Vec<ChangeRef>> 
 }
 
 impl<'a> Planner<'a> {
-    pub(super) fn new(document: &'a Document, selection: &'a Undoable) -> Self {
+    pub(super) fn new(document: &'a Document, rivals: &'a Rivals<'a>, selection: &'a Undoable) -> Self {
         Self {
-            scope: Scope::new(&document.index, None),
+            scope: &rivals.scope,
+            rivals,
             selection,
             copy: document.without_size_limit(),
             unaware: document.index.changes_by_actor().collect(),
@@ -72,15 +77,30 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// The heads of everything that had not seen a run, with and without it.
+    /// The heads of everything that had not seen a run, with and without it. Rivals that were undone since are left out.
     fn versions(&mut self, run: &[ChangeRef]) -> Result<[Vec<ChangeHash>; 2], ReadError> {
-        let scope = &self.scope;
+        let scope = self.scope;
         let index = self.scope.index;
         for changes in &mut self.unaware {
             *changes = &changes[..changes.partition_point(|change| !scope.has_seen(*change, run[0]))];
         }
+        let is_undone = |rival| {
+            let undo =
+                self.selection.undone.get(&index.node(rival).hash).and_then(|undo| index.node_of(undo));
+            undo.is_some_and(|undo| scope.has_seen(undo, run[0]))
+        };
+        let mut unaware = self.unaware.clone();
+        for rival in BTreeSet::from_iter(
+            run.iter()
+                .filter(|_| !self.selection.undone.is_empty())
+                .flat_map(|change| self.rivals.of(*change, is_undone)),
+        ) {
+            for changes in &mut unaware {
+                *changes = &changes[..changes.partition_point(|change| !scope.has_seen(*change, rival))];
+            }
+        }
         let [with, without] = [run.last(), None].map(|last| {
-            let tips = self.unaware.iter().filter_map(|changes| changes.last()).chain(last);
+            let tips = unaware.iter().filter_map(|changes| changes.last()).chain(last);
             Vec::from_iter(
                 scope.latest(tips.copied().collect()).into_iter().map(|head| index.node(head).hash),
             )
@@ -97,13 +117,56 @@ impl<'a> Planner<'a> {
     pub(super) fn reverse(&mut self, run: &[ChangeRef]) -> Result<Reversed, EditError> {
         let heads = self.versions(run)?;
         let mut reversed = Reversed::default();
-        for (edit, mut located) in self.inverses(run, &heads)? {
+        for (mut edit, mut located) in self.inverses(run, &heads)? {
             reversed.skipped.append(&mut located.clashes);
             if located.writes() {
+                if self.states_value(run, &located.insertions()) {
+                    located.make_declarative();
+                }
                 reversed.edits.push(self.write(edit, located)?);
+            } else {
+                edit.id = self.undo_id(edit.id)?;
+                reversed.record = Some(edit.emptied());
             }
         }
+        let has_rivals = || run.iter().any(|change| self.rivals.of(*change, |_| true).next().is_some());
+        reversed.record = reversed.record.filter(|_| reversed.skipped.is_empty() && has_rivals());
         Ok(reversed)
+    }
+
+    /// Returns true if what an undo puts back is to count once beside an equal write, such as a revert. It is not if the
+    /// undo of another change could put back an equal element.
+    fn states_value(&self, run: &[ChangeRef], insertions: &[&Json]) -> bool {
+        let scope = self.scope;
+        let index = scope.index;
+        if insertions.iter().all(|value| record::name(value).is_some()) {
+            return !insertions.is_empty();
+        }
+        let is_removal = |op: &OpRef| index.op(*op).effect == Effect::Delete;
+        let removals = Vec::from_iter(run.iter().flat_map(|change| index.ops_of(*change)).filter(is_removal));
+        let kind = |op: OpRef| index.object(index.op(op).object).kind;
+        let from_lists = removals.iter().filter(|op| kind(**op) == Kind::List).map(|op| index.op(*op).key);
+        let elements = BTreeSet::from_iter(from_lists);
+        let by_value =
+            BTreeMap::from_iter(elements.iter().map(|element| (scope.content(*element).1, *element)));
+        // An element that a put removed and later added again is the same one.
+        let is_twin = |removal: OpRef| {
+            let other = index.op(removal).key;
+            !elements.contains(&other)
+                && by_value
+                    .get(&scope.content(other).1)
+                    .is_some_and(|own| !scope.is_declarative(*own) || !scope.op_has_seen(*own, removal))
+        };
+        let lists = BTreeSet::from_iter(elements.iter().map(|element| index.op(*element).object));
+        !removals.iter().any(|op| kind(*op) == Kind::Text && !scope.is_declarative(*op))
+            && !lists.into_iter().flat_map(|list| index.ops_in(list)).filter(is_removal).any(is_twin)
+    }
+
+    /// The ID derives from the reversed edit and the number of its earlier undos. Nodes that undo it concurrently get the
+    /// same ID, so their undos count once.
+    fn undo_id(&self, reversed: EditId) -> Result<EditId, EditError> {
+        let mut ids = (0..).map(|earlier| reversed.undo(earlier));
+        ids.find(|id| self.copy.index.writes_of(*id).next().is_none()).ok_or(EditError::Crash)
     }
 
     /// Computes the difference from the version with the run to the one without it, and locates it in the copy. Its
@@ -145,10 +208,7 @@ impl<'a> Planner<'a> {
 
     /// Writes an inverse, and returns it in the terms of the present document.
     fn write(&mut self, mut edit: SavedEdit, located: Located) -> Result<SavedEdit, EditError> {
-        // The ID derives from the reversed edit and the number of its earlier undos. Nodes that undo it concurrently
-        // get the same ID, so their undos count once.
-        let mut ids = (0..).map(|earlier| edit.id.undo(earlier));
-        let id = ids.find(|id| self.copy.index.writes_of(*id).next().is_none()).ok_or(EditError::Crash)?;
+        let id = self.undo_id(edit.id)?;
         edit.id = id;
         let restores = located.restores();
         let changes = self.copy.write_located(located, &edit, Rewrite::TRIAL)?;

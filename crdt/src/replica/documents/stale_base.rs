@@ -101,7 +101,7 @@ impl Core {
             return if put.overlaps { Err(Refusal::Internal.into()) } else { Ok(None) };
         };
         version.limit_live_size(put.live_size_only);
-        version.write_whole_lines(self.space(write.space)?.merges_whole_lines());
+        version.write_for(self.space(write.space)?.merge_rules());
         let spare = self.spare_actor(write, &version)?;
         let numbered = Serial::of(commit.message)
             .map(|serial| put.annotation.numbered_message(Serial { number: spare.writes, ..serial }));

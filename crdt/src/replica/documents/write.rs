@@ -115,7 +115,7 @@ impl Core {
         }
         self.check_size_limit(step, write)?;
         self.load(step, write.space, &write.document)?;
-        self.check_condition(write)?;
+        self.check_condition(write, annotation)?;
         let outcome = match annotation.inverse.as_ref().and_then(|inverse| inverse.edits_for(&write.edit)) {
             // Beside an older member, only a put makes the same undo on two nodes count once.
             Some(edits) if self.space(write.space)?.counts_repeats_once() => {
@@ -182,7 +182,7 @@ impl Core {
             && (!fits(&held) || self.space(space)?.presence.lacking(Feature::RELEASE_0_2).next().is_none()))
     }
 
-    fn check_condition(&mut self, write: &Write) -> Result<(), Refusal> {
+    fn check_condition(&mut self, write: &Write, annotation: &Annotation) -> Result<(), Refusal> {
         let history = self.loaded_history(write.space, &write.document)?;
         let heads = history.view_heads();
         let exists = !heads.is_empty() && !history.deleted();
@@ -197,7 +197,8 @@ impl Core {
             return Err(Refusal::Precondition { heads });
         }
         let needs_document = matches!(write.edit, Edit::Remove | Edit::Resolve { .. });
-        if needs_document && !exists {
+        // An undo is recorded even if the document stays deleted.
+        if needs_document && !exists && annotation.inverse.is_none() {
             return Err(Refusal::UnknownDocument(write.document.clone()));
         }
         Ok(())
@@ -282,10 +283,14 @@ impl Core {
                 message: message.as_deref(),
             };
             // The fast path edits no text, and so need not look at every member.
-            let whole_lines = self.loaded_view(write.space, &write.document)?.document_mut().is_some()
-                && self.space(write.space)?.merges_whole_lines();
+            if self.loaded_view(write.space, &write.document)?.document_mut().is_some() {
+                let rules = self.space(write.space)?.merge_rules();
+                self.loaded_view(write.space, &write.document)?
+                    .document_mut()
+                    .into_iter()
+                    .for_each(|document| document.write_for(rules));
+            }
             let view = self.loaded_view(write.space, &write.document)?;
-            view.document_mut().into_iter().for_each(|document| document.write_whole_lines(whole_lines));
             view.limit_live_size(live_size_only);
             let snapshot_changes = view.extent().changes;
             // The reach is `None` for a view from the newest snapshot. Otherwise the view was asked to start from a

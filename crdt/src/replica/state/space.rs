@@ -18,7 +18,7 @@ use super::step::Step;
 use crate::charter::ephemeral::EphemeralSecrets;
 use crate::charter::{Charter, Genesis, Right, Role, Ticket};
 use crate::codec;
-use crate::document::{Deletion, Rewrite};
+use crate::document::{Deletion, MergeRules, Rewrite};
 use crate::feature::Feature;
 use crate::planted::is_planted;
 use crate::replica::Note;
@@ -391,9 +391,12 @@ impl Space {
         self.presence.lacking(Feature::RELEASE_0_4).next().is_none()
     }
 
-    /// Returns true if every member merges texts by line.
-    pub(crate) fn merges_whole_lines(&self) -> bool {
-        self.presence.lacking(Feature::RELEASE_0_5).next().is_none()
+    /// The newest merge rules that every member has.
+    pub(crate) fn merge_rules(&self) -> MergeRules {
+        let releases = [(Feature::RELEASE_0_6, MergeRules::Marks), (Feature::RELEASE_0_5, MergeRules::Lines)];
+        let newest =
+            releases.into_iter().find(|(feature, _)| self.presence.lacking(*feature).next().is_none());
+        newest.map_or(MergeRules::Words, |(_, rules)| rules)
     }
 
     /// The settings with which an actor writes saved edits, without serial numbers.
@@ -405,7 +408,7 @@ impl Space {
             serial: None,
             deletion: self.deletion(),
             counts_once: self.counts_repeats_once(),
-            whole_lines: self.merges_whole_lines(),
+            rules: self.merge_rules(),
         }
     }
 

@@ -147,7 +147,11 @@ impl Reader {
             if !annotation.undone.is_empty()
                 && (selects_own || !filter.is_author(witness.author(change.actor)?))
             {
-                undos.push((SeqRange::of(change), EditId::of_chunk(change), annotation.clone()));
+                undos.push((
+                    SeqRange::of(change),
+                    EditId::of_chunk(change),
+                    UndoRecord { change: change.hash, annotation: annotation.clone() },
+                ));
             }
             Ok(())
         })?;
@@ -169,37 +173,50 @@ impl Reader {
                 && (filter.matches(change, annotation, witness)?
                     || edit_of(change).is_some_and(|edit| edits.contains(&edit)));
             match undo {
-                Some(undo) if is_selected => found.skipped.extend(undo.skipped.clone()),
+                Some(undo) if is_selected => found.skipped.extend(undo.annotation.skipped.clone()),
                 None if is_selected => found.changes.push(change.hash),
                 _ => {}
             }
             // A cancelled change does not stop this undo from reversing earlier writes to the same values. A change
             // that was only partly undone still does.
-            let is_cancelled = undo.map_or(is_selected || is_undo, |undo| undo.skipped.is_none());
-            found.cancelled.extend(is_cancelled.then_some(change.hash));
+            let carries_undo = Annotation::is_carrier(change) && !Annotation::of(change).undone.is_empty();
+            let is_cancelled =
+                undo.map_or(is_selected || is_undo || carries_undo, |undo| undo.annotation.skipped.is_none());
+            if is_cancelled {
+                found.cancelled.insert(change.hash);
+                found.undone.extend(undo.map(|undo| (change.hash, undo.change)));
+                found.repeated.extend((is_selected && undo.is_some()).then_some(change.hash));
+            } else {
+                found.standing.insert(change.hash, annotation.unit().map(str::to_owned));
+            }
             Ok(())
         })?;
         Ok(Some(found))
     }
 }
 
+struct UndoRecord {
+    change: ChangeHash,
+    annotation: Annotation,
+}
+
 /// The undos that stand. Their sequence ranges miss an edit that was written again since, but their IDs do not.
 #[derive(Default)]
 struct UndoneChanges<'a> {
-    by_actor: BTreeMap<u64, Vec<(SeqRange, &'a Annotation)>>,
-    by_id: BTreeMap<EditId, &'a Annotation>,
+    by_actor: BTreeMap<u64, Vec<(SeqRange, &'a UndoRecord)>>,
+    by_id: BTreeMap<EditId, &'a UndoRecord>,
 }
 
 impl<'a> UndoneChanges<'a> {
-    fn add(&mut self, id: EditId, undo: &'a Annotation) {
+    fn add(&mut self, id: EditId, undo: &'a UndoRecord) {
         self.by_id.insert(id, undo);
-        for range in &undo.undone {
+        for range in &undo.annotation.undone {
             self.by_actor.entry(range.actor).or_default().push((*range, undo));
         }
     }
 
-    /// The annotation of the undo that reversed a change.
-    fn undo_of(&self, change: SeqRange, id: EditId) -> Option<&Annotation> {
+    /// The latest undo that reversed a change.
+    fn undo_of(&self, change: SeqRange, id: EditId) -> Option<&UndoRecord> {
         let mut ranges = self.by_actor.get(&change.actor).into_iter().flatten();
         let named = ranges.find(|(range, _)| (range.first..=range.last).contains(&change.first));
         named.map(|(_, undo)| *undo).or_else(|| id.undos().find_map(|undo| self.by_id.get(&undo).copied()))

@@ -122,12 +122,14 @@ impl Fleet {
         let document = self.document(node, name);
         let annotation = Annotation::default().with_unit(unit).unwrap();
         let undo = document.undo(&selected.unwrap().expect("a change matches"), Some(&annotation)).unwrap();
-        if undo.value != document.existing_value(None).unwrap() {
+        if undo.needs_record || undo.value != document.existing_value(None).unwrap() {
             let edit =
                 undo.value.map_or(Edit::Remove, |value| Edit::Put { value, base: Some(document.heads()) });
             self.write(node, name, edit, undo.annotation);
         }
-        let mut skipped = Vec::from_iter(undo.skipped.iter().map(ToString::to_string));
+        let mut skipped = Vec::from_iter(
+            undo.skipped.iter().chain(undo.kept.iter().map(|kept| &kept.pointer)).map(ToString::to_string),
+        );
         skipped.extend(undo.is_partial.then(|| self.undo(node, name, filter, unit)).into_iter().flatten());
         skipped
     }

@@ -149,6 +149,13 @@ impl<'a> Comparison<'a> {
         intent != Intent::Set && !(self.sequence.is_text && intent == Intent::Add)
     }
 
+    /// Returns true if the sides differ only by whole lines, and a marked change is among them.
+    pub(super) fn has_only_marked_lines(&self) -> bool {
+        let scope = self.sequence.scope;
+        self.differing.iter().all(|op| scope.is_in_whole_line(*op) || scope.is_initial(*op))
+            && self.differing.iter().any(|op| scope.is_in_marked_line(*op))
+    }
+
     fn item(&self, at: usize) -> Option<Item> {
         let scope = self.sequence.scope;
         let index = scope.index;

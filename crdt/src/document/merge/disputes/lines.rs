@@ -140,7 +140,7 @@ pub(super) fn disputes(
     found
 }
 
-fn is_edited_by_both(items: &[Item]) -> bool {
+pub(super) fn is_edited_by_both(items: &[Item]) -> bool {
     (0..2).all(|side| items.iter().any(|item| item.ops[side].is_some()))
 }
 
@@ -190,7 +190,31 @@ impl Region<'_> {
             }
         }
         found.extend(self.doubled(&blocks, None, losers));
+        if (0..2).any(|side| self.brings_back_removed(side, losers)) {
+            found.push(self.dispute(&(0..self.lines.len())));
+        }
         found
+    }
+
+    /// Returns true if a marked change has put back a line that its side had removed, and that the other side removed too.
+    fn brings_back_removed(&self, side: usize, losers: &Losers<'_>) -> bool {
+        let scope = self.comparison.sequence.scope;
+        let base = lines_of(self.items, |item| !item.is_added() && (!item.is_copy || item.ends_line()));
+        let is_removed = |line: &&Vec<Item>| {
+            line.iter().any(|item| item.status == Status::RemovedByBoth && is_in_word(item))
+        };
+        let mut removed = BTreeSet::from_iter(base.iter().filter(is_removed).map(|line| text(line)));
+        for line in lines_of(self.items, |item| item.is_shown_by(1 - side)) {
+            removed.remove(&text(&line));
+        }
+        let is_new = |item: &Item| {
+            is_in_word(item)
+                && !losers.is_gone(item)
+                && item.ops[side].is_some_and(|op| scope.is_in_marked_line(op))
+        };
+        lines_of(self.items, |item| item.is_shown_by(side))
+            .iter()
+            .any(|line| added(line, side).any(is_new) && removed.contains(&text(line)))
     }
 
     fn of(&self, block: &Block) -> &[Item] {

@@ -1,7 +1,7 @@
 //! Matches the equal values that two concurrent versions (the *sides*) inserted between the same two elements of a list
 //! or text, so that each is shown once. Values are given as digests, and each pair holds an index into either side.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::chunk::{Action, Scalar};
 use crate::document::{diff, digest};
@@ -34,17 +34,28 @@ pub(super) fn characters([one, other]: &[Vec<u64>; 2]) -> Vec<[usize; 2]> {
         .collect()
 }
 
+/// The meaning of characters after the shorter side's last newline.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum LastLine {
+    /// They must stay with an existing newline, and so are no copy of an inserted line.
+    Rewritten,
+    /// The other side may continue them with a newline.
+    Open,
+}
+
 /// Pairs the characters of equal lines. Different blocks must not share a header, a brace or a blank line, so lines with
 /// any structure are paired only if one side's are the first or last of the other's.
-pub(super) fn lines(sides: &[Vec<u64>; 2]) -> Vec<[usize; 2]> {
+pub(super) fn lines(sides: &[Vec<u64>; 2], last: LastLine) -> Vec<[usize; 2]> {
     let bytes = sides.each_ref().map(|side| Vec::from_iter(side.iter().copied().map(digest::to_ascii)));
     let run =
         |[one, other]: [usize; 2], length| (0..length).map(move |offset| [one + offset, other + offset]);
     let common = sides[0].len().min(sides[1].len());
     if sides[0][..common] == sides[1][..common]
-        && bytes
-            .iter()
-            .all(|side| side.get(common).is_none_or(|next| *next == b'\n' || side[..common].ends_with(b"\n")))
+        && bytes.iter().all(|side| {
+            side.get(common).is_none_or(|next| {
+                (*next == b'\n' && last == LastLine::Open) || side[..common].ends_with(b"\n")
+            })
+        })
     {
         return run([0; 2], common).collect();
     }
@@ -78,6 +89,23 @@ pub(super) fn lines(sides: &[Vec<u64>; 2]) -> Vec<[usize; 2]> {
         pairs.extend(run(ends, sides[0].len() - ends[0]));
     }
     pairs
+}
+
+/// Returns true if moving a side's copies to their later partners would carry one past a character that the side `added`
+/// after it. Such a character moves along only if no `old` one lies between. All numbers are positions in the gap.
+pub(super) fn reorders(
+    pairs: &[[usize; 2]],
+    side: usize,
+    added: impl Iterator<Item = usize>,
+    old: &BTreeSet<usize>,
+) -> bool {
+    let partners = BTreeMap::from_iter(pairs.iter().map(|pair| (pair[side], pair[1 - side])));
+    added.filter(|at| !partners.contains_key(at)).any(|at| {
+        partners
+            .range(..at)
+            .next_back()
+            .is_some_and(|(from, to)| *to > at && old.range(*from..at).next().is_some())
+    })
 }
 
 /// Returns true if the lines have the same indentation and no brackets, and each has a word.

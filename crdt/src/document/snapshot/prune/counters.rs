@@ -27,6 +27,13 @@ impl Pruner<'_> {
         if increments.is_empty() || writes.len() > super::COMPARED_MAX {
             return;
         }
+        // An undo that is concurrent with a write, now or later, looks for its own increment among those that count.
+        let is_contested = |write: &&OpRef| {
+            !self.covers(&bound.horizon, **write)
+                || increments.iter().any(|op| self.scope.is_contested_undo(*op, &[**write]))
+        };
+        let contested = Vec::from_iter(writes.iter().filter(is_contested));
+        increments.retain(|op| !contested.iter().any(|write| self.scope.concurrent(**write, *op)));
         increments.retain(|op| {
             self.covers(&bound.horizon, *op)
                 && !self.index.may_be_repeat(self.scope.change(*op))
