@@ -3,13 +3,13 @@
 //! A unit is an ID that all writes of one command carry, so that `starling undo` can take them back together. A place
 //! is a location in a document, named by a JSON pointer. The empty pointer names the whole document.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, IsTerminal, Write};
 
 use indicatif::ProgressBar;
 use starling_api::ExitCode as Exit;
 use starling_api::client::ClientError;
-use starling_api::past::{Difference, PatchOp};
+use starling_api::past::{Difference, PatchOp, Writer};
 use starling_api::undo::{DiffPage, DocumentDiff, Effect};
 
 use super::counted;
@@ -30,6 +30,9 @@ pub(crate) struct Report {
     bar: ProgressBar,
     effects: BTreeMap<Effect, u64>,
     skipped: u64,
+    kept: u64,
+    /// The changes and units that the command undoes.
+    pub(crate) selected: BTreeSet<String>,
     failed: u64,
     first_failure: Option<Exit>,
     remarks: u64,
@@ -48,6 +51,8 @@ impl Report {
             bar: progress(None, "examined"),
             effects: BTreeMap::new(),
             skipped: 0,
+            kept: 0,
+            selected: BTreeSet::new(),
             failed: 0,
             first_failure: None,
             remarks: 0,
@@ -96,8 +101,9 @@ impl Report {
         } else {
             self.own_writes.record(doc, item.heads.clone().unwrap_or_default());
             *self.effects.entry(item.effect).or_default() += 1;
-            self.skipped += item.skipped.len() as u64;
-            for pointer in &item.skipped {
+            let mut kept = self.report_kept(item);
+            for pointer in item.skipped.iter().filter(|pointer| !kept.remove(pointer)) {
+                self.skipped += 1;
                 self.remark(&match (item.effect, pointer.as_str()) {
                     (Effect::AlreadyUndone, "") => format!("{doc}: an earlier undo left parts of it alone"),
                     (Effect::AlreadyUndone, _) => {
@@ -118,6 +124,26 @@ impl Report {
             (false, true) => print_diff(item, out),
             (false, false) => out.rows(&[], [vec![doc.clone(), item.effect.name().to_owned()]]),
         });
+    }
+
+    /// Names the changes that keep an undone value, unless this command undoes them too. Returns all their pointers.
+    fn report_kept<'a>(&mut self, item: &'a DocumentDiff) -> BTreeSet<&'a String> {
+        for kept in &item.kept {
+            if self.selected.contains(&kept.by.change)
+                || kept.unit.as_ref().is_some_and(|unit| self.selected.contains(unit))
+            {
+                continue;
+            }
+            self.kept += 1;
+            let what = if kept.pointer.is_empty() { "the deletion" } else { &kept.pointer };
+            let unit = kept.unit.as_ref().map_or_else(String::new, |unit| format!(" (unit {unit})"));
+            self.remark(&format!(
+                "{}: {what} stays, because {}{unit} made the same edit",
+                item.doc,
+                change_by(&kept.by)
+            ));
+        }
+        item.kept.iter().map(|kept| &kept.pointer).collect()
     }
 
     fn remark(&mut self, text: &str) {
@@ -158,6 +184,15 @@ impl Report {
                 .because("a later change touched each of them; see above")
                 .next("check them with `starling blame DOC`, and correct them with `starling set` or `starling revert`"));
         }
+        if self.kept > 0 {
+            return Err(Failure::new(
+                Exit::Precondition,
+                "partly-undone",
+                "an undone value is still in place",
+            )
+            .because("a concurrent change made the same edit; see above")
+            .next("undo that change too"));
+        }
         Ok(self.printed.end()?)
     }
 }
@@ -171,13 +206,15 @@ pub(crate) fn print_diff(item: &DocumentDiff, out: &mut Output) -> io::Result<()
     item.patch.iter().try_for_each(|difference| print_difference(difference, out))
 }
 
+fn change_by(writer: &Writer) -> String {
+    let author = writer.author_name.clone().unwrap_or_else(|| format!("{:.12}", writer.author));
+    format!("{:.12} by {author}", writer.change)
+}
+
 /// The warnings about the revert of one document.
 pub(crate) fn warnings(item: &DocumentDiff) -> Vec<String> {
     let doc = &item.doc;
-    let changes = Vec::from_iter(item.also_undoes.iter().map(|writer| {
-        let author = writer.author_name.clone().unwrap_or_else(|| format!("{:.12}", writer.author));
-        format!("{:.12} by {author}", writer.change)
-    }));
+    let changes = Vec::from_iter(item.also_undoes.iter().map(change_by));
     let others = (!changes.is_empty()).then(|| {
         format!(
             "warning: {doc}: the revert also undoes {}; `starling undo` takes back single changes",

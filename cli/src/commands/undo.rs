@@ -26,6 +26,9 @@ const CANDIDATES_MAX: usize = 8;
 /// touched the same place, that place is left alone and named, and the command exits with 5. So does a dry run. Edits
 /// that were concurrent with an undone deletion are shown, and `conflicts` lists the deletion.
 ///
+/// If a concurrent change made the same edit, the value stays until you undo that change too. The command names it,
+/// and exits with 5.
+///
 /// It is safe to run again: no change is undone twice. The undo is itself a unit, which you can undo. Without `--doc`
 /// or `--prefix`, it scans every document.
 ///
@@ -103,6 +106,8 @@ async fn run_in_one(global: &Global, args: UndoArgs, out: &mut Output) -> Outcom
     };
     let mut report = Report::new(unit);
     report.own_writes = own_writes;
+    report.selected =
+        requests.iter().flat_map(|request| request.changes.iter().chain(&request.unit)).cloned().collect();
     let mut unknown = Vec::new();
     for mut request in requests {
         report.own_writes.next_request();

@@ -274,3 +274,25 @@ fn a_token_is_named_in_the_history_and_undoes_only_under_its_prefix() {
     assert_eq!(with(&writer, &format!("undo {id}")).expect(0).stdout, "sales/2\tdeleted\n");
     assert_eq!(values(&node), json!({ "secret": {} }));
 }
+
+#[test]
+fn an_undo_names_the_concurrent_change_that_keeps_its_value() {
+    let (_directory, east) = node_with_shop("east");
+    let (_other, west) = joined(&east, "west");
+    let put = |doc, port| [json!({"op": "put", "doc": doc, "value": {"port": port}})];
+    batch(&east, put("apart", 80).into_iter().chain(put("together", 80)));
+    sync(&east, "west");
+    ok(&east, "peers block west");
+    let [apart, together] =
+        ["apart", "together"].map(|doc| [&east, &west].map(|node| batch(node, put(doc, 81))));
+    ok(&east, "peers unblock west");
+    sync(&east, "west");
+
+    let first = run(&east, &format!("undo {} --output json", apart[0])).expect(5);
+    assert_eq!(diffs(&first)[0]["kept"][0]["unit"], apart[1].as_str());
+    assert_eq!(values(&east)["apart"]["port"], 81);
+    for units in [&apart[1], &apart[0], &together.join(" ")] {
+        ok(&east, &format!("undo {units}"));
+    }
+    assert_eq!(values(&east), json!({"apart": {"port": 80}, "together": {"port": 80}}));
+}

@@ -130,10 +130,13 @@ pub struct DocumentDiff {
     /// Its heads after the write.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub heads: Option<Heads>,
-    /// Pointers to the places that an undo left alone, because a later change had touched them. For a document that
-    /// was already undone, a pointer may enclose several such places.
+    /// Pointers to the places that an undo left alone, because a later change had touched them or `kept` lists them.
+    /// For a document that was already undone, a pointer may enclose several such places.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub skipped: Vec<String>,
+    /// The undone values that stay, because a concurrent change wrote them too.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub kept: Vec<KeptValue>,
     /// Up to ten changes that a revert takes back although another member made them, or they are concurrent with the
     /// restored version.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
@@ -144,6 +147,28 @@ pub struct DocumentDiff {
     /// Why the document could not be read or written.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub error: Option<Problem>,
+}
+
+/// A value that stays until a concurrent change is undone too.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct KeptValue {
+    /// Its field, or the outermost list or text around it.
+    pub pointer: String,
+    /// The concurrent change.
+    pub by: Writer,
+    /// That change's unit.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub unit: Option<String>,
+}
+
+impl KeptValue {
+    /// Creates one from its fields.
+    #[must_use]
+    pub fn new(pointer: String, by: Writer, unit: Option<String>) -> Self {
+        Self { pointer, by, unit }
+    }
 }
 
 /// Response of the undo, revert and diff routes of a space.

@@ -3,11 +3,12 @@
 //! An *undo* reverses selected changes and keeps later and concurrent ones. A *revert* restores an earlier version. A
 //! *unit* is an ID that several writes share so that they can be undone together.
 
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 use starling_api::{
     Code, Problem,
-    undo::{DiffPage, DocumentDiff, Effect, Revert, SpaceDiffQuery, Undo},
+    undo::{DiffPage, DocumentDiff, Effect, KeptValue, Revert, SpaceDiffQuery, Undo},
 };
 use starling_crdt::{
     document::{Annotation, Document, Edit, EditError, Json},
@@ -63,6 +64,8 @@ struct Target {
     annotation: Annotation,
     /// True if one write cannot reverse all the selected changes, so that the older ones need another.
     is_partial: bool,
+    /// True if it is written even if the value stays the same.
+    needs_record: bool,
 }
 
 impl Inspector<'_> {
@@ -112,7 +115,6 @@ impl Inspector<'_> {
             if selected.is_empty() {
                 target.remarks.effect = Effect::AlreadyUndone;
                 target.remarks.skipped = selected.skipped_earlier().map(str::to_owned).collect();
-                return Ok(Some(target));
             }
             let (undo, current, heads) = inspector.with_document(name, |document, _| {
                 let undo = document.undo(&selected, Some(annotation).filter(|_| !dry_run));
@@ -126,7 +128,19 @@ impl Inspector<'_> {
                     error.to_string(),
                 ));
             }
-            target.remarks.skipped = undo.skipped.iter().map(ToString::to_string).collect();
+            target.remarks.skipped.extend(undo.skipped.iter().map(ToString::to_string));
+            // Older clients know only `skipped`.
+            let pointers = BTreeSet::from_iter(undo.kept.iter().map(|kept| &kept.pointer));
+            target.remarks.skipped.extend(pointers.into_iter().map(ToString::to_string));
+            for kept in undo.kept {
+                let author = witness.author(kept.by.actor).map_err(|error| store_problem(&error))?;
+                target.remarks.kept.push(KeptValue::new(
+                    kept.pointer.to_string(),
+                    inspector.writer(&kept.by, author),
+                    kept.unit,
+                ));
+            }
+            target.needs_record = undo.needs_record;
             let wanted = undo.value;
             let annotation = undo.annotation;
             let is_partial = undo.is_partial;
@@ -274,7 +288,8 @@ impl Inspector<'_> {
         dry_run: bool,
         previous: &str,
     ) -> Inspected<()> {
-        let Target { heads, current, wanted, remarks: mut item, annotation, is_partial } = target;
+        let Target { heads, current, wanted, remarks: mut item, annotation, is_partial, needs_record } =
+            target;
         let doc = name.as_str();
         let before = current.as_ref();
         let after = wanted.as_ref();
@@ -284,7 +299,7 @@ impl Inspector<'_> {
         if current != wanted {
             item.effect = diff.effect;
         }
-        if current != wanted && !dry_run {
+        if (current != wanted || needs_record) && !dry_run {
             let (edit, condition) = match wanted {
                 Some(value) => (Edit::Put { value, base: Some(heads) }, Condition::default()),
                 None => (Edit::Remove, Condition { heads: Some(heads), ..Condition::default() }),
