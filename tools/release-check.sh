@@ -46,6 +46,7 @@ check_upgrade() {
         [[ -x $cache/$release.starling ]] || build_release "$release"
         python3 tools/release/upgrade.py "$cache/$release.starling" "$target/debug/starling"
     done
+    python3 tools/release/baselines.py "$cache/${releases[-1]}.starling" "$target/debug/starling"
 }
 
 # cargo-semver-checks would resolve and build the dependencies anew for each crate, so it gets rustdoc's JSON instead.

@@ -2,8 +2,10 @@
 
 mod always;
 mod cases;
+mod command_pairs;
 mod delivery;
 mod fleet;
+mod line_pairs;
 mod lines;
 mod manual;
 mod oracle;
@@ -24,6 +26,11 @@ fn json(text: &str) -> Json {
     Json::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
+/// Returns true if enumerations are to use their larger bound.
+fn is_exhaustive() -> bool {
+    std::env::var_os("STARLING_TEST_EXHAUSTIVE").is_some()
+}
+
 fn pointer(text: &str) -> Pointer {
     text.parse().unwrap_or_else(|error| panic!("{text}: {error}"))
 }
@@ -39,7 +46,7 @@ fn command(text: &str) -> Edit {
         "inc" => Edit::Increment { pointer: pointer(at), by: value.parse().expect("a number") },
         "rm" if at.is_empty() => Edit::Remove,
         "rm" => Edit::Unset { pointer: pointer(at) },
-        "resolve" => Edit::Resolve { pointer: pointer(at), value: None },
+        "resolve" => Edit::Resolve { pointer: pointer(at), value: (!value.is_empty()).then(|| json(value)) },
         "splice" => {
             let words: Vec<&str> = value.splitn(3, ' ').collect();
             let [start, delete] = [0, 1].map(|word| words[word].parse().expect("a number"));

@@ -12,12 +12,12 @@ use super::random::for_seeds;
 use super::{Node, command, heal, pointer};
 use crate::retention::{load_store, save_store};
 
-fn set(node: &mut Node, text: &str) {
+pub(super) fn set(node: &mut Node, text: &str) {
     node.put(&Json::Map([("t".to_owned(), Json::Text(text.to_owned()))].into()));
 }
 
 /// The shown text, and then the hidden ones.
-fn texts(node: &Node) -> Vec<String> {
+pub(super) fn texts(node: &Node) -> Vec<String> {
     let shown = node.document.read(Some(&pointer("/t")), None).ok();
     let hidden =
         node.conflicts().into_iter().flat_map(|conflict| conflict.values).skip(1).map(|listed| listed.value);
@@ -25,7 +25,7 @@ fn texts(node: &Node) -> Vec<String> {
     [shown].into_iter().chain(hidden).map(text).collect()
 }
 
-fn merge<const N: usize>(mut nodes: [Node; N], base: &str, sides: [&str; N]) -> [Node; N] {
+pub(super) fn merge<const N: usize>(mut nodes: [Node; N], base: &str, sides: [&str; N]) -> [Node; N] {
     set(&mut nodes[0], base);
     heal(&mut nodes);
     nodes.iter_mut().zip(sides).for_each(|(node, side)| set(node, side));
@@ -38,7 +38,7 @@ fn lines(text: &str) -> Vec<&str> {
 }
 
 /// Merges as diff3 does. `None` if different hunks overlap or touch.
-fn three_way(base: &str, sides: [&str; 2]) -> Option<String> {
+pub(super) fn three_way(base: &str, sides: [&str; 2]) -> Option<String> {
     let base = lines(base);
     let mut hunks = Vec::<(Range<usize>, String)>::new();
     for side in sides.map(lines) {
@@ -89,11 +89,11 @@ fn draw_files<const N: usize>(draws: &mut Draws) -> (String, [String; N]) {
     (join(&base, is_terminated), sides)
 }
 
-fn count(text: &str, line: &str) -> usize {
+pub(super) fn count(text: &str, line: &str) -> usize {
     text.lines().filter(|other| other.trim_end() == line.trim_end()).count()
 }
 
-fn is_ungarbled(text: &str, sides: &[&str]) -> bool {
+pub(super) fn is_ungarbled(text: &str, sides: &[&str]) -> bool {
     text.lines().all(|line| sides.iter().any(|side| count(side, line) > 0))
 }
 

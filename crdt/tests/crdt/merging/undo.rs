@@ -7,6 +7,7 @@ use starling_testkit::draws::Draws;
 use super::fleet::Fleet;
 use super::overdue::{START, random_command};
 use super::{Node, command};
+use crate::retention::{load_store, save_store};
 
 /// The start, the steps, the result, and then the places left alone and those in conflict (`!`). A step is `split`,
 /// `heal`, or a node and its command. Commands are numbered from 1, for `undo`.
@@ -30,7 +31,18 @@ const STORIES: &str = r#"
 {"n":#1} | split; 0 rm; 0 inc /n 500; 1 inc /n 20; heal; 0 resolve; 1 inc /n 3; 0 undo 2 | {"n":#23} | '/n'
 {"n":#1} | 0 rm; 0 inc /n 500; 0 undo 2; 0 undo 1 | {"n":#1} |
 {"n":#100} | 0 rm; split; 0 undo 1; 1 inc /n 2 | {"n":#102} |
-{"a":1,"n":#100} | 0 rm; split; 0 undo 1; 1 inc /n 2 | {"n":#102} | !''
+{"a":1,"n":#100} | 0 rm; split; 0 undo 1; 1 inc /n 2 | {"a":1,"n":#102} |
+{"n":#10} | 0 inc /n 100; split; 0 undo 1; 0 undo 2; 1 set /n #10 | {"n":#10} |
+{"n":#10} | split; 0 inc /n 100; 0 undo 1; 1 set /n #40 | {"n":#40} |
+{"n":#10} | 0 inc /n 100; split; 0 undo 1; 0 inc /n 3; 2 undo 1; 1 set /n #10 | {"n":#13} |
+{"n":#10} | 0 set /n #1000; 0 inc /n 5; split; 0 undo 1; 1 undo 2 | {"n":#10} |
+{"a":1,"m":{"l":[1]}} | split; 0 rm; 0 undo 1; 1 rm /a; 1 insert /m/l/- 2; heal; 2 set /m/b 3; 0 insert /m/l/- 4; 0 resolve | {"m":{"b":3,"l":[1,2,4]}} |
+{} | split; 0 set /m {"a":1}; 1 set /m {"b":1}; heal; split; 0 rm; 0 undo 3; 1 set /m/c 1; heal; 0 resolve | {"m":{"a":1,"b":1,"c":1}} |
+{"m":{"a":1}} | 0 rm; split; 0 undo 1; 0 set /m/a 2; 1 set /m {"b":1} | {"m":{"a":2,"b":1}} |
+{"a":1} | split; 0 set /a 2; 1 set /a 2; 2 set /a 3; heal; 0 undo 3; 1 undo 1; 2 undo 2; 0 undo 1 | {"a":1} | '/a'
+{"a":1} | split; 0 set /a 2; 1 set /a 2; heal; split; 0 undo 1; 1 undo 2; heal; 0 undo 1; 1 undo 2 | {"a":1} | '/a' '/a'
+{"l":[7,7]} | 0 set /l [7]; 1 set /l []; split; 0 undo 1; 1 undo 2 | {"l":[7,7]} |
+{"l":[{"id":1}]} | split; 0 rm /l/0; 1 set /l/0/a 1; heal; split; 0 resolve /l; 1 resolve /l [{"a":1,"id":1}] | {"l":[{"a":1,"id":1}]} | !'/l'
 {"a":1,"l":[1],"n":#1} | 0 rm; split; 0 undo 1; 1 undo 1 | {"a":1,"l":[1],"n":#1} |
 {"a":1,"l":[1],"n":#1} | split; 0 rm; 0 undo 1; 1 set /a 2; 1 insert /l/- 2; 2 inc /n 1 | {"a":2,"l":[1,2],"n":#2} | !''
 {"a":1} | 0 rm; 1 put {"a":2}; 1 rm; 0 undo 1 | none | ''
@@ -129,6 +141,73 @@ fn each_story_ends_as_told_and_a_prune_changes_nothing() {
     assert_survives_prune(&mut fleet);
 }
 
+/// Stories that give another result without the marks of release 0.6.0: the start, the steps, the result, and the
+/// number of conflicts.
+const MARKED: [(&str, &str, &str, usize); 4] = [
+    (r#"{"n":#10}"#, "0 inc /n 100; split; 0 undo 1; 1 set /n #10", r#"{"n":#10}"#, 0),
+    (r#"{"a":1}"#, "0 rm; split; 0 undo 1; 1 set /b 2", r#"{"a":1,"b":2}"#, 0),
+    (
+        r#"{"t":{"$text":"off\n"}}"#,
+        r#"split; 0 set /t {"$text":"on\n"}; 0 set /t {"$text":"off\n"}; 1 set /t {"$text":"on\n"}"#,
+        r#"{"t":{"$text":"on\n"}}"#,
+        0,
+    ),
+    (
+        r#"{"l":[{"id":1}]}"#,
+        r#"split; 0 rm /l/0; 1 set /l/0/a 1; heal; split; 0 resolve /l; 1 resolve /l [{"a":1,"id":1}]"#,
+        r#"{"l":[{"a":1,"id":1}]}"#,
+        1,
+    ),
+];
+
+fn play_marked(fleet: &mut Fleet, prefix: &str) {
+    for (rank, (start, steps, ..)) in MARKED.iter().enumerate() {
+        let name = format!("{prefix}{rank}");
+        fleet.run(0, &name, &counters(&format!("put {start}")));
+        play(fleet, &name, &counters(steps));
+    }
+}
+
+/// Later releases must read the marks in a change and in a baseline. `STARLING_TEST_RECORD=1` writes the fixture.
+#[test]
+fn stored_marked_changes_keep_their_values_and_conflicts() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/marked_store.txt");
+    if std::env::var_os("STARLING_TEST_RECORD").is_some() {
+        let mut fleet = Fleet::new(2);
+        play_marked(&mut fleet, "pruned");
+        fleet.mesh.set_retention(fleet.space, [20, 40], &[0]);
+        fleet.wait_for_prune();
+        fleet.stop_pruning();
+        play_marked(&mut fleet, "recent");
+        save_store(&fleet.mesh, path);
+    }
+    let mut fleet = Fleet::new(1);
+    load_store(&mut fleet.mesh, path);
+    for prefix in ["pruned", "recent"] {
+        for (rank, (.., value, conflicts)) in MARKED.iter().enumerate() {
+            let name = format!("{prefix}{rank}");
+            let document = fleet.document(0, &name);
+            assert_eq!(document.trimmed_until().is_some(), prefix == "pruned");
+            assert_eq!(
+                (fleet.shown(&name), document.conflicts().unwrap().len()),
+                (counters(value), *conflicts)
+            );
+        }
+    }
+}
+
+#[test]
+fn changes_written_beside_an_older_member_keep_the_value_that_it_shows() {
+    let mut fleet = Fleet::new(3);
+    fleet.mesh.restart_as(2, "0.5.0");
+    fleet.heal();
+    play_marked(&mut fleet, "d");
+    fleet.mesh.restart_as(2, starling_crdt::feature::VERSION);
+    fleet.heal();
+    let expected = [r#"{"n":{"$counter":-90}}"#, r#"{"b":2}"#, r#"{"t":{"$text":"off\n"}}"#];
+    assert_eq!(["d0", "d1", "d2"].map(|name| fleet.shown(name)), expected);
+}
+
 #[test]
 fn undoing_by_hash_an_increment_that_created_a_document_again_deletes_it() {
     let mut fleet = Fleet::new(2);
@@ -150,7 +229,7 @@ fn undoing_by_hash_an_increment_that_created_a_document_again_deletes_it() {
     assert_eq!(fleet.shown("cleared"), counters(r#"{"n":#1}"#));
 }
 
-fn assert_survives_prune(fleet: &mut Fleet) {
+pub(super) fn assert_survives_prune(fleet: &mut Fleet) {
     let before = fleet.mesh.contents(0, fleet.space);
     fleet.mesh.set_retention(fleet.space, [10, 100], &[0]);
     fleet.wait(60);

@@ -1,0 +1,199 @@
+//! Every pair of commands with which two sides of a partition can react to one bad write, judged only by values.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use starling_crdt::document::{Annotation, Edit, Json};
+use starling_crdt::id::ChangeHash;
+use starling_crdt::view::ChangeFilter;
+
+use super::fleet::Fleet;
+use super::undo::{assert_survives_prune, counters};
+use super::{command, is_exhaustive, json};
+
+/// The good value of `/v`, the bad writes, and further reactions. `apply` writes what `put` does.
+const TYPES: &str = r#"
+{"a":1,"b":1} | set /v/a 2; set /v/a 3; rm /v/a; set /v/c 1 | set /v/a 4; set /v/b 4; rm /v/b
+#10 | inc /v 100; inc /v -3; set /v #110; set /v #7 | inc /v 5
+[1,2,3] | set /v [1,3]; rm /v/1; set /v/1 8; set /v/1 9; set /v [1,2,7,3]; insert /v/1 6 | insert /v/- 5; rm /v/0
+[{"id":1},{"id":2}] | set /v [{"id":1}]; rm /v/1; set /v/1/p 8; set /v/1/p 9; insert /v/- {"id":6} | insert /v/0 {"id":5}; set /v/0/q 1
+<a~n 1~z~> | set /v <a~z~>; set /v <a~n 2~z~>; set /v <a~n 3~z~>; set /v <a~n 1~x~z~> | set /v <a~n 1~z~y~>"#;
+const ANY_BAD_WRITE: [&str; 2] = ["rm /v", "rm"];
+const ANY_REACTION: [&str; 8] =
+    ["undo", "revert", "resolve /v", "rm /v", "rm", "set /s 1", "inc /n 1", "insert /log/- 1"];
+
+struct Type {
+    start: String,
+    bad: Vec<String>,
+    reactions: Vec<String>,
+}
+
+fn types() -> Vec<Type> {
+    let table = counters(TYPES).replace('<', r#"{"$text":""#).replace('>', r#""}"#).replace('~', r"\n");
+    let row = |row: &str| {
+        let cells = Vec::from_iter(row.split(" | "));
+        let start = format!(r#"put {{"f":1,"log":[],"v":{}}}"#, cells[0]);
+        let mut reactions =
+            Vec::from_iter(ANY_REACTION.into_iter().chain(cells[2].split("; ")).map(str::to_owned));
+        reactions.extend([start.clone(), format!("set /v {}", cells[0])]);
+        Type { start, bad: cells[1].split("; ").chain(ANY_BAD_WRITE).map(str::to_owned).collect(), reactions }
+    };
+    table.lines().skip(1).map(row).collect()
+}
+
+fn pairs(commands: &[String]) -> impl Iterator<Item = [&str; 2]> {
+    commands.iter().flat_map(|one| commands.iter().map(|other| [one.as_str(), other]))
+}
+
+fn undo(fleet: &mut Fleet, node: usize, name: &str, change: ChangeHash) -> Vec<String> {
+    let mut filter = ChangeFilter::default();
+    filter.hashes = vec![change.to_string()];
+    fleet.undo(node, name, &filter, "u000000000000")
+}
+
+/// A three-way merge of values.
+struct Oracle {
+    /// The number of sides whose command counts even beside an equal one.
+    explicit: usize,
+    is_listed: bool,
+}
+
+impl Oracle {
+    fn accepts(&self, [base, left, right, merged]: [Option<&Json>; 4]) -> bool {
+        if left == base || right == base || (left == right && self.explicit < 2) {
+            return merged == if left == base { right } else { left };
+        }
+        match (left, right, merged) {
+            (Some(Json::Counter(left)), Some(Json::Counter(right)), Some(Json::Counter(merged)))
+                if self.explicit > 0 =>
+            {
+                *merged == left + right - if let Some(Json::Counter(base)) = base { *base } else { 0 }
+            }
+            (Some(left), Some(right), Some(merged))
+                if [left, right, merged].iter().all(|value| parts(value).is_some()) =>
+            {
+                let all = [base, Some(left), Some(right), Some(merged)]
+                    .map(|value| value.and_then(parts).unwrap_or_default());
+                let keys = BTreeSet::from_iter(all.iter().flat_map(BTreeMap::keys));
+                keys.into_iter().all(|key| self.accepts(all.each_ref().map(|parts| parts.get(key))))
+                    || (self.is_listed && !matches!(merged, Json::Map(_)))
+            }
+            _ => self.is_listed && [left, right].contains(&merged),
+        }
+    }
+}
+
+/// The fields of a map, or the number of each line, element and field of a record.
+fn parts(value: &Json) -> Option<BTreeMap<String, Json>> {
+    let element = |item: &Json| match item {
+        Json::Map(fields) => fields.iter().map(|field| format!("{:?} {field:?}", fields["id"])).collect(),
+        scalar => vec![scalar.to_text()],
+    };
+    let all: Vec<String> = match value {
+        Json::Map(fields) => return Some(fields.clone()),
+        Json::List(items) => items.iter().flat_map(element).collect(),
+        Json::Text(text) => text.lines().map(str::to_owned).collect(),
+        _ => return None,
+    };
+    Some(
+        all.iter()
+            .map(|part| {
+                (part.clone(), Json::Counter(all.iter().filter(|other| *other == part).count() as i64))
+            })
+            .collect(),
+    )
+}
+
+/// Runs a reaction. A command that does not fit the document is refused, and changes nothing.
+fn react(fleet: &mut Fleet, node: usize, name: &str, reaction: &str, [good, bad]: [ChangeHash; 2]) {
+    let edit = match reaction {
+        "undo" => return assert_eq!(undo(fleet, node, name, bad), [""; 0]),
+        "revert" => Edit::Revert { to: vec![good] },
+        other => command(other),
+    };
+    fleet.mesh.write_annotated(node, (fleet.space, name), (edit, Annotation::default()), None).ok();
+}
+
+/// Returns the wrong merges. The small bound has one order of the actors, and both for an undo.
+fn react_in_pairs(kind: &Type, bad: &str) -> Vec<String> {
+    let mut fleet = Fleet::new(2);
+    let selected =
+        pairs(&kind.reactions).filter(|pair| is_exhaustive() || pair.is_sorted() || pair.contains(&"undo"));
+    let cases = Vec::from_iter(selected.enumerate().map(|(number, pair)| {
+        let name = format!("d{number}");
+        ([&kind.start, bad].map(|text| fleet.run(0, &name, text)), name, pair)
+    }));
+    fleet.heal();
+    fleet.split();
+    let base = fleet.value(0, "d0");
+    let sides = Vec::from_iter(cases.iter().map(|(changes, name, pair)| {
+        [0, 1].map(|node| {
+            react(&mut fleet, node, name, pair[node], *changes);
+            fleet.value(node, name)
+        })
+    }));
+    fleet.heal();
+    let mut wrong = Vec::new();
+    for ((_, name, pair), [left, right]) in cases.iter().zip(sides) {
+        let shown = fleet.shown(name);
+        let is_listed = !fleet.document(0, name).conflicts().unwrap().is_empty();
+        let oracle =
+            Oracle { explicit: pair.iter().filter(|text| text.starts_with("in")).count(), is_listed };
+        let is_right = oracle.accepts([&base, &left, &right, &fleet.value(0, name)].map(Option::as_ref));
+        wrong.extend(
+            (!is_right || (is_listed && left == right))
+                .then(|| format!("{bad}, then {pair:?} give {shown}, listed: {is_listed}")),
+        );
+    }
+    assert_survives_prune(&mut fleet);
+    wrong
+}
+
+#[test]
+fn any_two_reactions_to_a_bad_write_merge_as_their_values_do() {
+    let wrong = Vec::from_iter(
+        types().iter().flat_map(|kind| kind.bad.iter().flat_map(|bad| react_in_pairs(kind, bad))),
+    );
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn the_oracle_sees_an_undo_that_counts_twice() {
+    for row in ["#110 #10 #10 #0", "[1] [1,2] [1,2,3] [1,2,2,3]", r#"{} {"a":1} {"b":1} {"b":1}"#] {
+        let values = Vec::from_iter(counters(row).split(' ').map(json));
+        assert!(
+            !Oracle { explicit: 0, is_listed: false }.accepts(std::array::from_fn(|at| values.get(at))),
+            "{row}"
+        );
+    }
+}
+
+#[test]
+fn undoing_any_two_concurrent_writes_in_turn_restores_the_old_value() {
+    let mut wrong = Vec::new();
+    for kind in types() {
+        let mut fleet = Fleet::new(2);
+        let orders = pairs(&kind.bad).flat_map(|pair| [(pair, 0), (pair, 1)]);
+        let cases = Vec::from_iter((0..).map(|number| format!("d{number}")).zip(orders));
+        cases.iter().for_each(|(name, _)| _ = fleet.run(0, name, &kind.start));
+        fleet.split();
+        let good = fleet.value(0, "d0");
+        let changes = Vec::from_iter(
+            cases.iter().map(|(name, (pair, _))| [0, 1].map(|node| fleet.run(node, name, pair[node]))),
+        );
+        fleet.heal();
+        for ((name, (pair, first)), changes) in cases.iter().zip(changes) {
+            let left = [*first, 1 - first, *first].map(|side| undo(&mut fleet, 0, name, changes[side]));
+            let is_kept = pair[0] == pair[1] && !pair[0].starts_with("in");
+            let value = fleet.value(0, name);
+            if value != good || !left[1..].concat().is_empty() || (is_kept && left[0].is_empty()) {
+                wrong.push(format!(
+                    "{pair:?}, {first} first, leave {:?} and {left:?}",
+                    value.map(|value| value.to_text())
+                ));
+            }
+        }
+        fleet.heal();
+        assert_survives_prune(&mut fleet);
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
