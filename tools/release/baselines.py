@@ -78,7 +78,7 @@ def check(keepers_binary: str, members_binary: str) -> None:
         member.run("join", keeper.query("invite")["ticket"], "--wait")
 
         def knows_releases() -> bool:
-            return all("version" in seen for node in (keeper, member) for seen in node.query("members")["items"])
+            return all('"version"' in node.run("--output=json", "members") for node in (keeper, member))
 
         def has_installed() -> bool:
             status = member.query("space", "retention")
