@@ -302,7 +302,7 @@ fn the_unused_connections_of_a_dial_do_not_displace_its_winner() {
 
     let mut listener = Node::new(201, TCP);
     let mut dialler = Node::new(202, TCP);
-    let key = crate::network::task::keypair(&config(202, TCP).identity_seed).expect("a key");
+    let key = crate::network::task::keypair(&config(202, &[TCP]).identity_seed).expect("a key");
     let mut transport = tcp::tokio::Transport::default()
         .upgrade(upgrade::Version::V1)
         .authenticate(noise::Config::new(&key).expect("noise takes the key"))
