@@ -15,11 +15,13 @@ use crate::document::tag::Mark;
 
 impl Scope<'_> {
     /// Returns true for an undo's increment that one of these writes is concurrent with. A write by another undo keeps
-    /// the increments that it has seen, and so is ignored.
+    /// the increments that it has seen, and so is ignored. So is an `inc` that created the counter without knowing of this one.
     pub(in crate::document) fn is_contested_undo(&self, increment: OpRef, writes: &[OpRef]) -> bool {
+        let counter = self.index.op(increment).link;
         let discards = |write: &OpRef| {
             !matches!(self.mark(*write), Some(Mark::Undo | Mark::Restore))
                 && self.concurrent(*write, increment)
+                && (!self.adds(*write) || (counter != NONE && self.op_has_seen(*write, counter)))
         };
         self.mark(increment) == Some(Mark::Undo) && writes.iter().any(discards)
     }

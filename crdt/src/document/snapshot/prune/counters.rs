@@ -28,8 +28,13 @@ impl Pruner<'_> {
             return;
         }
         // An undo that is concurrent with a write, now or later, looks for its own increment among those that count.
+        let counters = Vec::from_iter(ops.iter().filter(|op| self.effect(**op) == Effect::Counter));
+        let may_discard = |write: OpRef| {
+            !self.scope.adds(write)
+                || counters.iter().any(|old| **old != write && self.scope.op_has_seen(write, **old))
+        };
         let is_contested = |write: &&OpRef| {
-            !self.covers(&bound.horizon, **write)
+            (!self.covers(&bound.horizon, **write) && may_discard(**write))
                 || increments.iter().any(|op| self.scope.is_contested_undo(*op, &[**write]))
         };
         let contested = Vec::from_iter(writes.iter().filter(is_contested));
