@@ -95,5 +95,7 @@ pub fn write_whole_lines(document: &mut crate::document::Document) {
 /// The ranges of `old` and of `new` in which two lists of lines differ.
 #[must_use]
 pub fn changed_lines(old: &[&str], new: &[&str]) -> Vec<[std::ops::Range<usize>; 2]> {
-    crate::document::diff::lines(old, new).into_iter().map(|hunk| [hunk.old, hunk.new]).collect()
+    let texts = [old, new].map(|lines| Vec::from_iter(lines.iter().map(|line| Vec::from_iter(line.chars()))));
+    let [old, new] = texts.each_ref().map(|lines| Vec::from_iter(lines.iter().map(Vec::as_slice)));
+    crate::document::diff::lines(&old, &new).into_iter().map(|hunk| [hunk.old, hunk.new]).collect()
 }

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use gix_imara_diff::{Algorithm, Diff, NoSliderHeuristic, Token};
+use gix_imara_diff::{Algorithm, Diff, Token};
 
 /// Replaces the range `old` of the old sequence with the range `new` of the new one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,18 +17,25 @@ pub(crate) struct Hunk {
     pub(crate) new: Range<usize>,
 }
 
-/// Diffs lines as git does for a merge, so that an ambiguous edit ends up where git would put it.
-pub(crate) fn lines<T: Ord>(old: &[T], new: &[T]) -> Vec<Hunk> {
+/// Diffs lines so that similar blocks keep their identity: it aligns rare lines first, as `git merge` does, and an
+/// insertion or removal that fits in several places starts at the last of its least indented lines.
+pub(crate) fn lines(old: &[&[char]], new: &[&[char]]) -> Vec<Hunk> {
     let mut tokens = BTreeMap::new();
+    let mut indents = Vec::new();
     let [before, after] = [old, new].map(|lines| {
         Vec::from_iter(lines.iter().map(|line| {
-            let next = Token(tokens.len() as u32);
-            *tokens.entry(line).or_insert(next)
+            *tokens.entry(line).or_insert_with(|| {
+                indents.push(line.iter().take_while(|c| c.is_whitespace()).count());
+                Token(indents.len() as u32 - 1)
+            })
         }))
     });
     let mut diff = Diff::default();
-    diff.compute_with(Algorithm::Myers, &before, &after, tokens.len() as u32);
-    diff.postprocess_with(&before, &after, NoSliderHeuristic);
+    diff.compute_with(Algorithm::Histogram, &before, &after, tokens.len() as u32);
+    diff.postprocess_with(&before, &after, |lines: &[Token], lowest: Range<u32>, earliest_end: u32| {
+        let first_indent = |end: &u32| indents[lines[*end as usize - lowest.len()].0 as usize];
+        (earliest_end..=lowest.end).rev().min_by_key(first_indent).unwrap_or(lowest.end)
+    });
     let widen = |range: Range<u32>| range.start as usize..range.end as usize;
     diff.hunks().map(|hunk| Hunk { old: widen(hunk.before), new: widen(hunk.after) }).collect()
 }

@@ -130,6 +130,23 @@ fn texts_merge_as_diff3_does_or_list_a_conflict() {
 }
 
 #[test]
+fn an_edit_stays_in_its_block_when_similar_blocks_come_and_go() {
+    let file = |hosts: &[u8], secure: u8| {
+        String::from_iter(hosts.iter().map(|host| {
+            let (port, timeout) = if *host == secure { (443, 60) } else { (80, 30) };
+            format!("server {{\n listen {port};\n name s{host};\n location / {{\n  timeout {timeout};\n }}\n gzip on;\n}}\n\n")
+        }))
+    };
+    let before = [1, 2, 3, 4, 5, 6];
+    for after in [&[1, 3, 4, 5, 6][..], &[1, 2, 9, 3, 4, 5, 6], &[1, 9, 2, 3, 4, 6], &[1, 3, 4, 9, 5, 6]] {
+        for actors in [[1, 2], [2, 1]] {
+            let nodes = merge(actors.map(Node::new), &file(&before, 0), [&file(after, 0), &file(&before, 3)]);
+            assert_eq!(texts(&nodes[0]), [file(after, 3)], "{after:?}");
+        }
+    }
+}
+
+#[test]
 fn three_writers_show_only_lines_that_one_of_them_had() {
     for_seeds(200, |draws| {
         let (base, sides) = draw_files::<3>(draws);
