@@ -65,9 +65,9 @@ impl Agreement {
 
 impl Answer {
     async fn read(client: &Client) -> Result<Self, ClientError> {
-        let space = client.space(SPACE).await?;
-        // The members are read last, so that they are at least as recent as the statements.
+        // The statements are read first, so that everything else is at least as recent.
         let statements = statements(client).await?;
+        let space = client.space(SPACE).await?;
         let members = client.members(SPACE).await?.items;
         let own = members.iter().find(|member| member.state == starling_api::member::MemberState::Own);
         Ok(Self {
