@@ -407,6 +407,11 @@ impl Presence {
         self.write_offs = write_offs;
     }
 
+    /// Returns true if every member counts concurrent changes that repeat or undo the same edit once.
+    pub(crate) fn counts_repeats_once(&self) -> bool {
+        self.lacking(Feature::RELEASE_0_4).next().is_none()
+    }
+
     /// A member's write-off, unless it has been heard from since. The admin's node may have missed its last heartbeats.
     pub(crate) fn write_off(&self, member: AuthorKey) -> Option<&WriteOff> {
         let write_off = self.write_offs.of(member)?;

@@ -315,7 +315,7 @@ impl Space {
                 freshness.answers.insert(peer, Some(theirs));
             }
             if answer.is_current() || freshness.copy.state == CopyState::Assumed {
-                self.on_current_session(peer);
+                self.retention.on_current_session(peer);
             }
         }
         // After a session, so that the charter also has the revocations that came with the withdrawal.
@@ -384,7 +384,7 @@ pub(super) fn tick(
         if !space.freshness.is_current() {
             space.freshness.review(&space.charter, &space.presence, own, seeds.clone());
         }
-        space.resume_readmission();
+        space.retention.resume_readmission(&space.presence);
         if space.freshness.copy.is_joining {
             space.continue_join(now, own, anti_entropy.peers());
         }

@@ -20,6 +20,7 @@
 
 mod admission;
 mod apply;
+mod context;
 mod decisions;
 mod delivery;
 mod erase;
@@ -41,7 +42,9 @@ use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
 
-pub(super) use self::admission::{prepare_write, without_pruned};
+pub(super) use self::admission::{note_reissues, prepare_write, without_pruned};
+pub(super) use self::apply::withdraw_dormant;
+pub(super) use self::context::Context;
 use self::keeper::Keeper;
 use self::links::Link;
 use self::overdue::OverdueIndex;

@@ -13,6 +13,7 @@ use crate::replica::interface::command::{Command, WaitRequest};
 use crate::replica::interface::effect::{Effect, Refusal, Reply, Verdict};
 use crate::replica::interface::event::{Action, Event};
 use crate::replica::interface::input::{Input, LocalRequest, RequestTicket};
+use crate::replica::retention::Context;
 use crate::replica::retention::readmit_overdue;
 use crate::replica::state::step::Step;
 use crate::replica::sync::compare::CompareRequest;
@@ -229,7 +230,13 @@ impl Core {
                 return Ok(None);
             }
             Command::Submit(statements) => {
-                self.space(space)?.check_erasures(self.identity.key(), &statements)?;
+                let held = self.space(space)?;
+                held.retention.check_erasures(
+                    &held.charter,
+                    &held.items,
+                    self.identity.key(),
+                    &statements,
+                )?;
                 self.submit(step, space, statements)?;
             }
             Command::Join(ticket, _) | Command::Bootstrap { ticket, .. }
@@ -270,7 +277,8 @@ impl Core {
                 )?;
             }
             Command::DiscardOverdue { document, change } => {
-                self.spaces.require_mut(space)?.discard_overdue(step, &document, change)?
+                let held = self.spaces.require_mut(space)?;
+                held.retention.discard_overdue(held.index, step, &document, change)?
             }
             Command::AwaitSync(awaited) => self.spaces.require_mut(space)?.freshness.begin(self.now, awaited),
             Command::Check(request) => {
@@ -285,7 +293,8 @@ impl Core {
                 .actions
                 .push(Action::Charter(ticket, self.reporter().select(self.now, space, selection)?)),
             Command::Retention => {
-                let status = self.space(space)?.retention_status(self.now);
+                let held = self.space(space)?;
+                let status = held.retention.status(Context::of(held), self.now);
                 step.actions.push(Action::Retention(space, Box::new(status)));
             }
             Command::PutEntry(put) => {

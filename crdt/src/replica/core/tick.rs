@@ -110,7 +110,12 @@ impl Core {
                 self.sessions().sync_now(now, peer);
             }
             let Some(space) = self.spaces.get_mut(&id) else { continue };
-            for peer in space.announce_retention(now, self.anti_entropy.peers().keys().copied()) {
+            for peer in space.retention.announce(
+                &space.charter,
+                &space.presence,
+                now,
+                self.anti_entropy.peers().keys().copied(),
+            ) {
                 self.sessions().sync_soon(now, peer);
             }
         }

@@ -100,7 +100,14 @@ impl Core {
             && let Some(first_reply) = self.request_ids.lookup(step, id)?
         {
             let space = self.spaces.require_mut(write.space)?;
-            space.on_repeated_request(step, self.identity.key(), &write.document, &first_reply.written)?;
+            space.retention.on_repeated_request(
+                space.index,
+                &space.charter,
+                step,
+                self.identity.key(),
+                &write.document,
+                &first_reply.written,
+            )?;
             return Ok(first_reply);
         }
         // A deletion adds one small change, and lets a prune free the rest.
@@ -118,7 +125,7 @@ impl Core {
         self.check_condition(write, annotation)?;
         let outcome = match annotation.inverse.as_ref().and_then(|inverse| inverse.edits_for(&write.edit)) {
             // Beside an older member, only a put makes the same undo on two nodes count once.
-            Some(edits) if self.space(write.space)?.counts_repeats_once() => {
+            Some(edits) if self.space(write.space)?.presence.counts_repeats_once() => {
                 let written =
                     undo::write(&mut self.document_writer(write.space)?, step, &write.document, edits)?;
                 WriteOutcome { written, next_base: None }
@@ -126,9 +133,16 @@ impl Core {
             _ => self.apply_edit(step, write, annotation)?,
         };
         // This node's overdue edits must not be written again automatically over this newer write.
-        let space = self.spaces.require_mut(write.space)?;
-        space
-            .hold_superseded(step, self.identity.key(), &write.document, &write.edit, &outcome.written.heads)
+        let (retention, context) = retention::Context::split(self.spaces.require_mut(write.space)?);
+        retention
+            .hold_superseded(
+                context,
+                step,
+                self.identity.key(),
+                &write.document,
+                &write.edit,
+                &outcome.written.heads,
+            )
             .inspect_err(|error| step.abort = Some(error.clone().into()))?;
         if let Some(id) = request {
             self.request_ids.remember(step, id, &outcome);
@@ -273,7 +287,8 @@ impl Core {
             // A build can quarantine local changes, which retires the actor, so fetch it on each attempt.
             let actor = self.own_actor(step, write.space)?;
             // With a retention policy, each actor numbers its writes, so that the ledger can list them as ranges.
-            let serial = self.space(write.space)?.next_serial(changes == 0);
+            let space = self.space(write.space)?;
+            let serial = space.retention.next_serial(space.own.as_ref(), changes == 0);
             let message = serial
                 .map(|serial| annotation.numbered_message(serial))
                 .or_else(|| annotation.commit_message());

@@ -213,8 +213,10 @@ impl<'a> DocumentWriter<'a> {
         self.build_for_write(step, name)?;
         let actor = self.core.own_actor(step, self.id)?;
         let is_new = self.history(name)?.shown().changes == 0;
-        let mut how =
-            Rewrite { serial: self.space().next_serial(is_new), ..self.space().rewrite_as(actor, step.now) };
+        let mut how = Rewrite {
+            serial: self.space().retention.next_serial(self.space().own.as_ref(), is_new),
+            ..self.space().rewrite_as(actor, step.now)
+        };
         let document = self.core.loaded_view(self.id, name)?.document_mut().ok_or(Refusal::Internal)?;
         let existed = document.exists();
         let changes = write(document, &mut how);

@@ -4,12 +4,16 @@
 //! created afresh, this module also drops what remains of its erased history, or of a pruned deletion (a *dormant*
 //! document).
 
+use super::Context;
+use super::Retention;
 use super::apply::{IfEmpty, install_document};
 use super::erase::erase_document;
 use super::{Fate, Progress};
+use crate::charter::Charter;
 use crate::chunk::{ChangeChunk, Serial};
 use crate::delta::VerifiedDelta;
 use crate::document::{Compactor, PoisonReason};
+use crate::history::Items;
 use crate::history::{ItemKey, Source, originals};
 use crate::id::{Actor, AuthorKey, DocumentName};
 use crate::incarnation::VerifiedIncarnation;
@@ -17,47 +21,57 @@ use crate::planted::is_planted;
 use crate::replica::documents::receive::{Arrival, DeltaOutcome};
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::effect::{Counted, Refusal, store_error};
+use crate::replica::state::space::OwnIncarnation;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::retention::Deleted;
 use crate::store::retention::{DECISIONS_SUFFIX, DormantRecord};
+use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, StoreRead, Table};
 
-impl Space {
+impl Retention {
     /// The serial number for this node's next write, if the space has a retention policy. Each actor numbers its writes
     /// across documents, so that the ledger can list them as ranges. A document's first change also carries the
     /// *height* of its author's baseline, which increases with each baseline.
-    pub(crate) fn next_serial(&self, is_first_change: bool) -> Option<Serial> {
-        let own = self.own.as_ref().filter(|_| self.retention.terms.policy.is_some())?;
-        let baseline = Some(self.retention.height()).filter(|height| is_first_change && *height > 0);
+    pub(crate) fn next_serial(&self, own: Option<&OwnIncarnation>, is_first_change: bool) -> Option<Serial> {
+        let own = own.filter(|_| self.terms.policy.is_some())?;
+        let baseline = Some(self.height()).filter(|height| is_first_change && *height > 0);
         Some(Serial { number: own.writes, baseline })
     }
 
     /// Returns true if the document was erased, and the actor is from before that.
-    pub(crate) fn predates_erasure(&self, name: &DocumentName, incarnation: &VerifiedIncarnation) -> bool {
-        self.retention.terms.erasures.last(name).is_some_and(|erasure| {
+    pub(crate) fn predates_erasure(
+        &self,
+        charter: &Charter,
+        name: &DocumentName,
+        incarnation: &VerifiedIncarnation,
+    ) -> bool {
+        self.terms.erasures.last(name).is_some_and(|erasure| {
             !is_planted("admit-erased-changes")
-                && self.charter.past_of(incarnation.tips()).is_none_or(|cites| !cites(erasure))
+                && charter.past_of(incarnation.tips()).is_none_or(|cites| !cites(erasure))
         })
     }
 
     pub(crate) fn last_pruned(
         &self,
+        index: SpaceIndex,
         store: &dyn StoreRead,
         name: &DocumentName,
         actor: Actor,
     ) -> Result<u64, StoreError> {
-        if self.retention.installed.is_none() {
-            Ok(0)
-        } else {
-            Source { store, space: self.index, name }.last_pruned(actor)
-        }
+        if self.installed.is_none() { Ok(0) } else { Source { store, space: index, name }.last_pruned(actor) }
     }
 
     /// The number of a delta's first changes that the ledger lists.
-    fn pruned_prefix(&self, store: &dyn StoreRead, delta: &VerifiedDelta) -> Result<usize, StoreError> {
+    fn pruned_prefix(
+        &self,
+        index: SpaceIndex,
+        items: &Items,
+        store: &dyn StoreRead,
+        delta: &VerifiedDelta,
+    ) -> Result<usize, StoreError> {
         let sent = delta.delta();
-        let Some(ledger) = &self.retention.ledger else { return Ok(0) };
+        let Some(ledger) = &self.ledger else { return Ok(0) };
         let count = delta
             .chunks()
             .iter()
@@ -66,33 +80,31 @@ impl Space {
         let previous = sent.first_seq - 1;
         // After a change that is not pruned, a listed serial number can only have been used twice.
         let follows_stored = count > 0
-            && self
-                .items
+            && items
                 .item(ItemKey::of(&sent.document, sent.actor))
                 .is_some_and(|item| item.tip.seq >= previous)
-            && previous > self.last_pruned(store, &sent.document, sent.actor)?;
+            && previous > self.last_pruned(index, store, &sent.document, sent.actor)?;
         Ok(if follows_stored || is_planted("admit-pruned-changes") { 0 } else { count })
     }
 
     /// Returns true if a first change must wait for a baseline, which may drop the document that has its name here.
     fn awaits_baseline(&self, from: AuthorKey, delta: &VerifiedDelta) -> bool {
-        let retention = &self.retention;
         let first = delta.chunks().first();
         let Some(height) = first.and_then(|first| Serial::of(first.message.as_deref())?.baseline) else {
             return false;
         };
-        let erasure = retention.terms.erasures.last(&delta.delta().document);
+        let erasure = self.terms.erasures.last(&delta.delta().document);
         // The sender's baseline may be a *rival*, one that is concurrent with this node's. That decides whether erasing
         // this node's base loses an edit.
         let may_be_rival =
-            erasure.is_some_and(|id| !retention.state.applied.contains(&id)) && !retention.agrees_with(from);
+            erasure.is_some_and(|id| !self.state.applied.contains(&id)) && !self.agrees_with(from);
         // The next height is always awaited. A greater one is awaited only until both nodes have processed each other's
         // baselines, which shows that the claimed height is false.
         may_be_rival
-            || retention.progress == Progress::Unfinished
+            || self.progress == Progress::Unfinished
             || height
-                .checked_sub(retention.height())
-                .is_some_and(|ahead| ahead == 1 || (ahead > 1 && !retention.agrees_with(from)))
+                .checked_sub(self.height())
+                .is_some_and(|ahead| ahead == 1 || (ahead > 1 && !self.agrees_with(from)))
     }
 
     /// Returns true if a change that depends only on the document's base may be stored.
@@ -101,18 +113,19 @@ impl Space {
     /// baseline. But an older release can store it after that, and this node must then hold the same items.
     pub(crate) fn admits_on_base(
         &self,
+        index: SpaceIndex,
         store: &dyn StoreRead,
         name: &DocumentName,
         (chunk, bytes): (&ChangeChunk, &[u8]),
         from: AuthorKey,
         arrival: Arrival,
     ) -> Result<bool, StoreError> {
-        let own = self.retention.installed.as_ref().map(|header| header.id());
-        let theirs = self.retention.links.get(&from).and_then(|link| link.installed);
+        let own = self.installed.as_ref().map(|header| header.id());
+        let theirs = self.links.get(&from).and_then(|link| link.installed);
         if arrival == Arrival::Fetched && own == theirs {
             return Ok(true);
         }
-        let source = Source { store, space: self.index, name };
+        let source = Source { store, space: index, name };
         // The usual change follows every head, which shows that it applies without loading the base.
         if source
             .outline()?
@@ -124,29 +137,29 @@ impl Space {
         let verdict = base.ok_or_else(|| source.damaged_base())?.add(chunk.clone(), bytes.to_vec());
         Ok(!matches!(verdict, Err(PoisonReason::Dependency(_))))
     }
+}
 
-    /// Clears the overdue edits that an admitted delta writes again, or decides about.
-    pub(crate) fn note_reissues(
-        &mut self,
-        step: &mut Step<'_>,
-        delta: &VerifiedDelta,
-    ) -> Result<(), StoreError> {
-        let name = &delta.delta().document;
-        if name.as_str().ends_with(DECISIONS_SUFFIX) {
-            self.retention.overdue.review_all();
-        }
-        if !self.retention.overdue.has(name) {
-            return Ok(());
-        }
-        let named = Vec::from_iter(
-            delta.chunks().iter().filter_map(|chunk| originals(chunk.message.as_deref()?)).flatten(),
-        );
-        if !named.is_empty() && !self.is_late(&step.transaction, delta.delta())? {
-            self.retention.overdue.remove(step, self.index, name, named, Fate::Written);
-            self.retention.schedule.wake();
-        }
-        Ok(())
+/// Clears the overdue edits that an admitted delta writes again, or decides about.
+pub(crate) fn note_reissues(
+    space: &mut Space,
+    step: &mut Step<'_>,
+    delta: &VerifiedDelta,
+) -> Result<(), StoreError> {
+    let name = &delta.delta().document;
+    if name.as_str().ends_with(DECISIONS_SUFFIX) {
+        space.retention.overdue.review_all();
     }
+    if !space.retention.overdue.has(name) {
+        return Ok(());
+    }
+    let named = Vec::from_iter(
+        delta.chunks().iter().filter_map(|chunk| originals(chunk.message.as_deref()?)).flatten(),
+    );
+    if !named.is_empty() && !space.is_late(&step.transaction, delta.delta())? {
+        space.retention.overdue.remove(step, space.index, name, named, Fate::Written);
+        space.retention.schedule.wake();
+    }
+    Ok(())
 }
 
 /// Returns the part of a delta that may be admitted, or the outcome if there is none.
@@ -169,16 +182,17 @@ pub(crate) fn without_pruned(
             Some(known) => Some(known.clone()),
             None => writer.incarnation(step, actor)?,
         };
-        is_erased = incarnation.is_none_or(|incarnation| space.predates_erasure(&name, &incarnation));
+        is_erased = incarnation
+            .is_none_or(|incarnation| space.retention.predates_erasure(&space.charter, &name, &incarnation));
     }
-    let pruned = space.pruned_prefix(&step.transaction, &delta)?;
+    let pruned = space.retention.pruned_prefix(space.index, &space.items, &step.transaction, &delta)?;
     let Some(delta) = delta.without_first(pruned).filter(|_| !is_erased) else {
         step.count(Counted::Refused(if is_erased { "erased" } else { "pruned" }), 1);
         return Ok(Err(DeltaOutcome::AuthorsFault));
     };
     let source = Source { store: &step.transaction, space: space.index, name: &name };
     if delta.chunks()[0].dependencies.is_empty() {
-        if space.awaits_baseline(from, &delta) && source.has_rows(Table::Frontiers)? {
+        if space.retention.awaits_baseline(from, &delta) && source.has_rows(Table::Frontiers)? {
             return Ok(Err(DeltaOutcome::Waiting));
         }
         if writer.check_quota().is_ok() {
@@ -221,6 +235,7 @@ fn drop_dormant(
     {
         return Ok(());
     }
-    let rules = space.rules(step.now, writer.own_key(), None, Deleted::DropUnused);
+    let rules =
+        space.retention.rules(Context::of(space), step.now, writer.own_key(), None, Deleted::DropUnused);
     install_document(writer, step, name, &rules, None)
 }

@@ -32,136 +32,133 @@ pub(super) enum IfEmpty {
     Replace,
 }
 
-impl Space {
-    /// Leaves a dormant document's pruned changes out of anti-entropy.
-    fn withdraw(&mut self, name: &DocumentName, mut frontier: Frontier, dormant: &DormantRecord) {
-        frontier.retain(|actor, tip| dormant.tips.get(actor) != Some(tip));
-        self.items.replace(&Arc::new(name.clone()), &frontier);
-    }
+/// Leaves a dormant document's pruned changes out of anti-entropy.
+fn withdraw(space: &mut Space, name: &DocumentName, mut frontier: Frontier, dormant: &DormantRecord) {
+    frontier.retain(|actor, tip| dormant.tips.get(actor) != Some(tip));
+    space.items.replace(&Arc::new(name.clone()), &frontier);
+}
 
-    pub(crate) fn withdraw_dormant(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {
-        Kind::Dormant.each(store, self.index, |name, row| {
-            if let Some((name, dormant)) = name_in(name).zip(record(row, "dormant document").ok()) {
-                self.withdraw(&name, Source { store, space: self.index, name: &name }.frontier()?, &dormant);
-            }
-            Ok(())
-        })
-    }
-
-    /// Removes the dropped and the overdue changes, and replaces the base. Returns the new frontier.
-    fn rewrite(
-        &mut self,
-        step: &mut Step<'_>,
-        name: &DocumentName,
-        prune: &Prune,
-    ) -> Result<Frontier, StoreError> {
-        let index = self.index;
-        let rows = self.index.document_rows(name);
-        let source = Source { store: &step.transaction, space: index, name };
-        let old = source.frontier()?;
-        let mut new = prune.base.as_ref().map(|base| base.tips()).unwrap_or_default();
-        // An actor keeps the changes after its last pruned one (`dropped`) and before its first overdue one
-        // (`rejected`).
-        let dropped = |actor: Actor| prune.dropped.get(&actor).map_or(0, |tip| tip.seq);
-        for (&actor, &tip) in &old {
-            let last = match prune.rejected.get(&actor).map(|first| first - 1) {
-                Some(seq) => source
-                    .chunk(actor, seq)?
-                    .map(|chunk| crate::store::tables::FrontierRecord { seq, hash: chunk.hash }),
-                None => Some(tip),
-            };
-            new.extend(last.filter(|last| last.seq > dropped(actor)).map(|last| (actor, last)));
+pub(crate) fn withdraw_dormant(space: &mut Space, store: &dyn StoreRead) -> Result<(), StoreError> {
+    Kind::Dormant.each(store, space.index, |name, row| {
+        if let Some((name, dormant)) = name_in(name).zip(record(row, "dormant document").ok()) {
+            withdraw(space, &name, Source { store, space: space.index, name: &name }.frontier()?, &dormant);
         }
-        let mut removed = Vec::new();
-        let mut shortened = Vec::new();
-        for actor in BTreeSet::from_iter(prune.dropped.keys().chain(prune.rejected.keys()).copied()) {
-            let first_kept = dropped(actor) + 1;
-            let end = prune.rejected.get(&actor).copied().unwrap_or(u64::MAX);
-            walk_prefix(source.store, Table::Deltas, &index.actor_rows(name, actor), |key, row| {
-                let first = delta_key(key).map_or(0, |key| key.1);
-                let mut delta = record::<DeltaRecord>(row, "delta record")?;
-                let (from, until) = (first.max(first_kept), (delta.last_admitted(first) + 1).min(end));
-                if (from, until) != (first, delta.last_admitted(first) + 1) || from >= until {
-                    removed.push((Table::Deltas, key.to_vec()));
-                    if from < until {
-                        // The signature also covers the rest of a delta.
-                        delta.changes.drain(..(from - first) as usize);
-                        shortened.push((
-                            index.delta(name, actor, from),
-                            DeltaRecord { admitted: until - from, ..delta },
-                        ));
-                    }
+        Ok(())
+    })
+}
+
+/// Removes the dropped and the overdue changes, and replaces the base. Returns the new frontier.
+fn rewrite(
+    space: &mut Space,
+    step: &mut Step<'_>,
+    name: &DocumentName,
+    prune: &Prune,
+) -> Result<Frontier, StoreError> {
+    let index = space.index;
+    let rows = space.index.document_rows(name);
+    let source = Source { store: &step.transaction, space: index, name };
+    let old = source.frontier()?;
+    let mut new = prune.base.as_ref().map(|base| base.tips()).unwrap_or_default();
+    // An actor keeps the changes after its last pruned one (`dropped`) and before its first overdue one
+    // (`rejected`).
+    let dropped = |actor: Actor| prune.dropped.get(&actor).map_or(0, |tip| tip.seq);
+    for (&actor, &tip) in &old {
+        let last = match prune.rejected.get(&actor).map(|first| first - 1) {
+            Some(seq) => source
+                .chunk(actor, seq)?
+                .map(|chunk| crate::store::tables::FrontierRecord { seq, hash: chunk.hash }),
+            None => Some(tip),
+        };
+        new.extend(last.filter(|last| last.seq > dropped(actor)).map(|last| (actor, last)));
+    }
+    let mut removed = Vec::new();
+    let mut shortened = Vec::new();
+    for actor in BTreeSet::from_iter(prune.dropped.keys().chain(prune.rejected.keys()).copied()) {
+        let first_kept = dropped(actor) + 1;
+        let end = prune.rejected.get(&actor).copied().unwrap_or(u64::MAX);
+        walk_prefix(source.store, Table::Deltas, &index.actor_rows(name, actor), |key, row| {
+            let first = delta_key(key).map_or(0, |key| key.1);
+            let mut delta = record::<DeltaRecord>(row, "delta record")?;
+            let (from, until) = (first.max(first_kept), (delta.last_admitted(first) + 1).min(end));
+            if (from, until) != (first, delta.last_admitted(first) + 1) || from >= until {
+                removed.push((Table::Deltas, key.to_vec()));
+                if from < until {
+                    // The signature also covers the rest of a delta.
+                    delta.changes.drain(..(from - first) as usize);
+                    shortened.push((
+                        index.delta(name, actor, from),
+                        DeltaRecord { admitted: until - from, ..delta },
+                    ));
                 }
-                Ok(())
-            })?;
-        }
-        // A fork proof is obsolete once the point of the fork (`cut`) is pruned, or the document has no change left.
-        let mut settled = Vec::new();
-        walk_prefix(source.store, Table::Forks, &rows, |key, row| {
-            if let Some((actor, _)) =
-                delta_key(key).filter(|(actor, cut)| new.is_empty() || *cut <= dropped(*actor))
-            {
-                settled.push((actor, row.len() as u64));
-                removed.push((Table::Forks, key.to_vec()));
             }
             Ok(())
         })?;
-        let caches = Cache::ALL.map(|cache| cache.key(index, name, &[]));
-        for prefix in caches.into_iter().chain(new.is_empty().then(|| evicted_key(&rows))) {
-            walk_prefix(source.store, Table::Meta, &prefix, |key, _| {
-                removed.push((Table::Meta, key.to_vec()));
-                Ok(())
-            })?;
-        }
-        if DormantRecord::of(source.store, index, name) != Ok(None) {
-            removed.push((Table::Meta, Kind::Dormant.of_document(index, name)));
-        }
-
-        let transaction = &mut step.transaction;
-        removed.extend(
-            prune.unquarantined.iter().map(|hash| (Table::Quarantine, index.quarantined(name, *hash))),
-        );
-        removed.extend(old.keys().map(|actor| (Table::Frontiers, index.actor_rows(name, *actor))));
-        removed.into_iter().for_each(|(table, key)| transaction.remove(table, key));
-        shortened.into_iter().for_each(|(key, delta)| transaction.put(Table::Deltas, key, &delta));
-        new.iter()
-            .for_each(|(actor, tip)| transaction.put(Table::Frontiers, index.actor_rows(name, *actor), tip));
-        match &prune.base {
-            Some(base) => transaction.put(Table::Meta, Kind::Base.of_document(index, name), base),
-            None => transaction.remove(Table::Meta, Kind::Base.of_document(index, name)),
-        }
-        for (actor, bytes) in settled {
-            self.forks.remove_cut(name, actor);
-            self.proof_bytes = self.proof_bytes.saturating_sub(bytes);
-        }
-        self.items.replace(&Arc::new(name.clone()), &new);
-        // An actor's next change must depend on its last one.
-        self.own.take_if(|own| old.get(&own.incarnation.actor()) != new.get(&own.incarnation.actor()));
-        self.retention.overdue.add(step, index, name, &prune.overdue);
-        Ok(new)
     }
-
-    /// Replaces or removes a document's record without an entry in the change feed.
-    fn amend_record(
-        &mut self,
-        step: &mut Step<'_>,
-        name: &DocumentName,
-        old: &DocumentRecord,
-        new: Option<DocumentRecord>,
-    ) {
-        self.replace_record(step, name, Some(old), new.as_ref());
-        if new.is_none() {
-            step.transaction.remove(Table::Changed, self.index.changed(old.commit, name));
-        }
-    }
-
-    /// Records that the change feed lacks a deletion of this commit.
-    fn raise_feed_start(&self, step: &mut Step<'_>, commit: u64) -> Result<(), StoreError> {
-        if Kind::FeedStart.read(&step.transaction, self.index, &[])?.is_none_or(|start: u64| start < commit) {
-            step.transaction.put(Table::Meta, Kind::FeedStart.key(self.index, &[]), &commit);
+    // A fork proof is obsolete once the point of the fork (`cut`) is pruned, or the document has no change left.
+    let mut settled = Vec::new();
+    walk_prefix(source.store, Table::Forks, &rows, |key, row| {
+        if let Some((actor, _)) =
+            delta_key(key).filter(|(actor, cut)| new.is_empty() || *cut <= dropped(*actor))
+        {
+            settled.push((actor, row.len() as u64));
+            removed.push((Table::Forks, key.to_vec()));
         }
         Ok(())
+    })?;
+    let caches = Cache::ALL.map(|cache| cache.key(index, name, &[]));
+    for prefix in caches.into_iter().chain(new.is_empty().then(|| evicted_key(&rows))) {
+        walk_prefix(source.store, Table::Meta, &prefix, |key, _| {
+            removed.push((Table::Meta, key.to_vec()));
+            Ok(())
+        })?;
     }
+    if DormantRecord::of(source.store, index, name) != Ok(None) {
+        removed.push((Table::Meta, Kind::Dormant.of_document(index, name)));
+    }
+
+    let transaction = &mut step.transaction;
+    removed
+        .extend(prune.unquarantined.iter().map(|hash| (Table::Quarantine, index.quarantined(name, *hash))));
+    removed.extend(old.keys().map(|actor| (Table::Frontiers, index.actor_rows(name, *actor))));
+    removed.into_iter().for_each(|(table, key)| transaction.remove(table, key));
+    shortened.into_iter().for_each(|(key, delta)| transaction.put(Table::Deltas, key, &delta));
+    new.iter()
+        .for_each(|(actor, tip)| transaction.put(Table::Frontiers, index.actor_rows(name, *actor), tip));
+    match &prune.base {
+        Some(base) => transaction.put(Table::Meta, Kind::Base.of_document(index, name), base),
+        None => transaction.remove(Table::Meta, Kind::Base.of_document(index, name)),
+    }
+    for (actor, bytes) in settled {
+        space.forks.remove_cut(name, actor);
+        space.proof_bytes = space.proof_bytes.saturating_sub(bytes);
+    }
+    space.items.replace(&Arc::new(name.clone()), &new);
+    // An actor's next change must depend on its last one.
+    space.own.take_if(|own| old.get(&own.incarnation.actor()) != new.get(&own.incarnation.actor()));
+    space.retention.overdue.add(step, index, name, &prune.overdue);
+    Ok(new)
+}
+
+/// Replaces or removes a document's record without an entry in the change feed.
+fn amend_record(
+    space: &mut Space,
+    step: &mut Step<'_>,
+    name: &DocumentName,
+    old: &DocumentRecord,
+    new: Option<DocumentRecord>,
+) {
+    space.replace_record(step, name, Some(old), new.as_ref());
+    if new.is_none() {
+        step.transaction.remove(Table::Changed, space.index.changed(old.commit, name));
+    }
+}
+
+/// Records that the change feed lacks a deletion of this commit.
+fn raise_feed_start(space: &Space, step: &mut Step<'_>, commit: u64) -> Result<(), StoreError> {
+    if Kind::FeedStart.read(&step.transaction, space.index, &[])?.is_none_or(|start: u64| start < commit) {
+        step.transaction.put(Table::Meta, Kind::FeedStart.key(space.index, &[]), &commit);
+    }
+    Ok(())
 }
 
 /// Installs a baseline in one document. The plan is made again if it is absent or the document has changed.
@@ -185,7 +182,7 @@ pub(super) fn install_document(
             // A repair that failed must not start another.
             space.retention.schedule.needs_repair |=
                 is_revived && DormantRecord::of(source.store, space.index, name)?.is_none();
-            space.withdraw(name, source.frontier()?, &record);
+            withdraw(space, name, source.frontier()?, &record);
             step.transaction.put(Table::Meta, Kind::Dormant.of_document(space.index, name), &record);
         }
         None => {}
@@ -202,7 +199,7 @@ pub(super) fn apply_prune(
 ) -> Result<(), Refusal> {
     let space = writer.space_mut();
     let old = Source { store: &step.transaction, space: space.index, name }.record()?;
-    let frontier = space.rewrite(step, name, prune)?;
+    let frontier = rewrite(space, step, name, prune)?;
     writer.invalidate(name);
     let space = writer.space_mut();
     if !prune.overdue.is_empty() {
@@ -213,10 +210,10 @@ pub(super) fn apply_prune(
             space.review.findings.forget(name);
             step.unreviewed.remove(&(space.id, name.clone()));
             if if_empty == IfEmpty::Report {
-                space.raise_feed_start(step, if old.deleted { old.commit } else { step.commit })?;
+                raise_feed_start(space, step, if old.deleted { old.commit } else { step.commit })?;
             }
             match old.deleted || if_empty == IfEmpty::Replace {
-                true => space.amend_record(step, name, &old, None),
+                true => amend_record(space, step, name, &old, None),
                 false => writer.remove_record(step, name)?,
             }
         }
@@ -226,7 +223,7 @@ pub(super) fn apply_prune(
         (Some(old @ DocumentRecord { bytes: Some(bytes), pending: None, .. }), Some((base, removed))) => {
             let changes = (old.changes + 1).saturating_sub(removed.0);
             let bytes = Some((bytes + base.held.bytes).saturating_sub(removed.1));
-            space.amend_record(step, name, &old, Some(DocumentRecord { changes, bytes, ..old.clone() }));
+            amend_record(space, step, name, &old, Some(DocumentRecord { changes, bytes, ..old.clone() }));
             if space.review.findings.has(name) {
                 space.mark_for_review(step, name);
             }
@@ -246,7 +243,7 @@ fn record_pruned(
 ) -> Result<(), Refusal> {
     // The old record describes a history that is gone, and would mislead the load.
     if let Some(old) = &old {
-        writer.space_mut().amend_record(step, name, old, Some(DocumentRecord { changes: 0, ..old.clone() }));
+        amend_record(writer.space_mut(), step, name, old, Some(DocumentRecord { changes: 0, ..old.clone() }));
     }
     writer.load_history(step, name)?;
     let history = writer.history(name)?;
@@ -256,7 +253,8 @@ fn record_pruned(
             let bytes = Some(history.change_bytes());
             let pending = history.pending_bytes();
             let old = DocumentRecord { changes: 0, ..old };
-            writer.space_mut().amend_record(
+            amend_record(
+                writer.space_mut(),
                 step,
                 name,
                 &old,

@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::Retention;
 use crate::charter::Charter;
 use crate::codec::Signable;
 use crate::document::{OnClash, SavedEdit};
@@ -24,6 +25,7 @@ use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::retention::{Erasures, Ledger};
 use crate::store::retention::DECISIONS_SUFFIX;
+use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, StoreRead};
 use crate::time::Moment;
 use crate::view::ShownEdits;
@@ -63,15 +65,21 @@ pub(super) struct Decisions {
 }
 
 impl Decisions {
-    pub(super) fn read(store: &dyn StoreRead, space: &Space, own: AuthorKey) -> Result<Self, StoreError> {
+    pub(super) fn read(
+        store: &dyn StoreRead,
+        retention: &Retention,
+        index: SpaceIndex,
+        charter: &Charter,
+        own: AuthorKey,
+    ) -> Result<Self, StoreError> {
         let read = |(prefix, name)| {
-            let shown = ShownEdits::read(Source { store, space: space.index, name: &name })?;
+            let shown = ShownEdits::read(Source { store, space: index, name: &name })?;
             Ok((prefix, name, shown))
         };
         Ok(Self {
-            logs: logs(&space.charter, own).into_iter().map(read).collect::<Result<_, StoreError>>()?,
-            ledger: space.retention.ledger.clone().unwrap_or_default(),
-            erasures: space.retention.terms.erasures.clone(),
+            logs: logs(charter, own).into_iter().map(read).collect::<Result<_, StoreError>>()?,
+            ledger: retention.ledger.clone().unwrap_or_default(),
+            erasures: retention.terms.erasures.clone(),
         })
     }
 

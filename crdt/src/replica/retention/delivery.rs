@@ -4,36 +4,40 @@
 //! It is in neither the heads nor the fingerprint, so no peer can tell that it lacks one. A peer's confirmation
 //! therefore counts only while this node has no overdue edit in the wait's scope.
 
+use super::Retention;
 use super::decisions::{Decision, Decisions};
 use super::overdue::Overdue;
+use crate::charter::Charter;
 use crate::history::Source;
 use crate::id::{AuthorKey, ChangeHash, DocumentName};
+use crate::presence::Presence;
 use crate::replica::interface::cause::RefusalCause;
 use crate::replica::interface::effect::{Refusal, Written};
-use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
+use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, StoreRead};
 use crate::view::ShownEdits;
 
-impl Space {
+impl Retention {
     /// The overdue edits of one document, or of all.
     pub(crate) fn overdue_edits(&self, name: Option<&DocumentName>) -> impl Iterator<Item = &Overdue> {
-        self.retention.overdue.of(name)
+        self.overdue.of(name)
     }
 
     /// The reason why the edits that `is_in_scope` accepts are not delivered; `None` if there are none.
     pub(crate) fn undelivered(
         &self,
+        presence: &Presence,
         name: Option<&DocumentName>,
         is_in_scope: impl Fn(&Overdue) -> bool,
     ) -> Option<RefusalCause> {
         let mut edits = self.overdue_edits(name).filter(|edit| is_in_scope(edit)).peekable();
         edits.peek()?;
-        Some(if self.retention.overdue.readmission.wakeup().is_some() {
+        Some(if self.overdue.readmission.wakeup().is_some() {
             RefusalCause::OverduePending
         } else if edits.any(|edit| !edit.is_automatic) {
             RefusalCause::OverdueHeld
-        } else if self.counts_repeats_once() {
+        } else if presence.counts_repeats_once() {
             RefusalCause::OverduePending
         } else {
             RefusalCause::OverdueBesideOlderMember
@@ -44,6 +48,8 @@ impl Space {
     /// it was given up.
     pub(crate) fn on_repeated_request(
         &mut self,
+        index: SpaceIndex,
+        charter: &Charter,
         step: &mut Step<'_>,
         own: AuthorKey,
         name: &DocumentName,
@@ -51,14 +57,14 @@ impl Space {
     ) -> Result<(), Refusal> {
         let mut change =
             written.heads.first().copied().filter(|_| written.changed && written.heads.len() == 1);
-        if let Some(change) = change.take_if(|change| !self.retention.overdue.contains(name, change)) {
-            if self.is_discarded(&step.transaction, own, name, change)? {
+        if let Some(change) = change.take_if(|change| !self.overdue.contains(name, change)) {
+            if self.is_discarded(index, charter, &step.transaction, own, name, change)? {
                 return Err(RefusalCause::OverdueGivenUp.into());
-            } else if self.is_rewritten(&step.transaction, name, change)? {
+            } else if self.is_rewritten(index, &step.transaction, name, change)? {
                 return Ok(());
             }
         }
-        self.retention.overdue.renew(step, self.index, name, |edit| {
+        self.overdue.renew(step, index, name, |edit| {
             change.map_or(edit.commit >= written.position.commit, |change| edit.change == change)
         })?;
         Ok(())
@@ -67,23 +73,27 @@ impl Space {
     /// Returns true if the document has overdue edits, but has this change as a re-issue.
     pub(crate) fn is_rewritten(
         &self,
+        index: SpaceIndex,
         store: &dyn StoreRead,
         name: &DocumentName,
         change: ChangeHash,
     ) -> Result<bool, StoreError> {
-        Ok(self.retention.overdue.has(name)
-            && (self.retention.ledger.as_ref().is_some_and(|ledger| ledger.has_repeated(name, change))
-                || ShownEdits::read(Source { store, space: self.index, name })?.repeats(change)))
+        Ok(self.overdue.has(name)
+            && (self.ledger.as_ref().is_some_and(|ledger| ledger.has_repeated(name, change))
+                || ShownEdits::read(Source { store, space: index, name })?.repeats(change)))
     }
 
     pub(crate) fn is_discarded(
         &self,
+        index: SpaceIndex,
+        charter: &Charter,
         store: &dyn StoreRead,
         own: AuthorKey,
         name: &DocumentName,
         change: ChangeHash,
     ) -> Result<bool, StoreError> {
-        Ok(self.retention.is_enabled()
-            && Decisions::read(store, self, own)?.about(name, change) == Some(Decision::Discarded))
+        Ok(self.is_enabled()
+            && Decisions::read(store, self, index, charter, own)?.about(name, change)
+                == Some(Decision::Discarded))
     }
 }

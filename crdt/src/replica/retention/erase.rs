@@ -10,10 +10,12 @@
 
 use std::collections::BTreeSet;
 
+use super::Context;
 use super::Retention;
 use super::apply::{IfEmpty, apply_prune};
 use crate::charter::{Charter, Role, StatementKind, VerifiedStatement, covers};
 use crate::document::{Annotation, Json};
+use crate::history::Items;
 use crate::history::Source;
 use crate::id::{AuthorKey, DocumentName, StatementId};
 use crate::replica::documents::loads::WriteError;
@@ -26,6 +28,7 @@ use crate::replica::state::step::Step;
 use crate::retention::check_rewrite;
 use crate::retention::{Coverage, Deleted, Manifest, Names, OUTDATED_ERASURE, Page, of_missed};
 use crate::store::retention::OverdueRecord;
+use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, StoreRead, Table};
 use crate::time::WallTime;
 use crate::view::BuiltView;
@@ -83,15 +86,20 @@ impl Retention {
         }
         released
     }
-}
 
-impl Space {
     /// Refuses a plan of the node `own` that erases a document whose history another erasure has replaced since. It lists
     /// none of the present changes, so it would hide the value and write no new one.
-    pub(crate) fn check_erasures(&self, own: AuthorKey, plan: &[VerifiedStatement]) -> Result<(), Refusal> {
+    pub(crate) fn check_erasures(
+        &self,
+        charter: &Charter,
+        items: &Items,
+        own: AuthorKey,
+        plan: &[VerifiedStatement],
+    ) -> Result<(), Refusal> {
         let is_outdated = |statement: &VerifiedStatement| match statement.kind() {
             StatementKind::Erasure(erasure) if erasure.writer == own => {
-                self.charter.statement(statement.id()).is_none() && self.is_replaced(erasure.frontier, plan)
+                charter.statement(statement.id()).is_none()
+                    && self.is_replaced(charter, items, erasure.frontier, plan)
             }
             _ => false,
         };
@@ -99,9 +107,14 @@ impl Space {
     }
 
     /// Returns true if an erased document has changes, but none by the actors that a frontier lists for it.
-    fn is_replaced(&self, frontier: StatementId, plan: &[VerifiedStatement]) -> bool {
-        let find =
-            |id| plan.iter().find(|statement| statement.id() == id).or_else(|| self.charter.statement(id));
+    fn is_replaced(
+        &self,
+        charter: &Charter,
+        items: &Items,
+        frontier: StatementId,
+        plan: &[VerifiedStatement],
+    ) -> bool {
+        let find = |id| plan.iter().find(|statement| statement.id() == id).or_else(|| charter.statement(id));
         let part = |id| match find(id)?.kind() {
             StatementKind::Frontier(part) => Some(part),
             _ => None,
@@ -109,68 +122,42 @@ impl Space {
         let parts = std::iter::successors(part(frontier), |later| part(later.previous?));
         let listed = BTreeSet::from_iter(parts.flat_map(|part| &part.entries).map(|entry| entry.item));
         let documents = BTreeSet::from_iter(listed.iter().map(|item| item.first_of_document()));
-        documents.into_iter().filter(|first| self.retention.terms.erasures.covers(*first)).any(|first| {
-            let held = self.items.range(first, None).map(|(item, _)| item);
+        documents.into_iter().filter(|first| self.terms.erasures.covers(*first)).any(|first| {
+            let held = items.range(first, None).map(|(item, _)| item);
             let held = BTreeSet::from_iter(held.take_while(|item| item.document() == first.document()));
             !held.is_empty() && held.is_disjoint(&listed)
         })
     }
 
-    /// The pending erasure of a document that still has history from before it.
-    fn unapplied_erasure(
-        &self,
-        store: &dyn StoreRead,
-        name: &DocumentName,
-    ) -> Result<Option<StatementId>, StoreError> {
-        let Retention { terms, state, .. } = &self.retention;
-        let Some(erasure) = terms.erasures.last(name).filter(|id| !state.applied.contains(id)) else {
-            return Ok(None);
-        };
-        let source = Source { store, space: self.index, name };
-        // The outline is the row that describes the base. It names the document's last erasure when the base was
-        // installed, and so shows whether the base predates this one.
-        let outline = source.outline()?;
-        if outline
-            .as_ref()
-            .is_some_and(|base| base.erasure.is_none_or(|seen| seen != erasure && self.charter.stands(seen)))
-        {
-            return Ok(Some(erasure));
-        }
-        let pruned = outline.map(|base| base.tips()).unwrap_or_default();
-        for (actor, _) in source.frontier()?.into_iter().filter(|(actor, tip)| pruned.get(actor) != Some(tip))
-        {
-            if self
-                .incarnation(store, actor)?
-                .is_none_or(|incarnation| self.predates_erasure(name, &incarnation))
-            {
-                return Ok(Some(erasure));
-            }
-        }
-        Ok(None)
-    }
-
     /// The record for a document that an erasure leaves without a value, unless it was deleted anyway.
     fn lost_value(
         &self,
+        index: SpaceIndex,
+        charter: &Charter,
         source: Source<'_>,
         now: WallTime,
         erasure: StatementId,
     ) -> Result<Option<OverdueRecord>, Refusal> {
         if source.has_rows(Table::Quarantine)? {
             // The visible value may be one that the erasure was meant to drop, so only the loss is reported.
-            let mut erasures = self.charter.erasures();
+            let mut erasures = charter.erasures();
             let is_taken_over =
-                erasures.any(|(id, erased, _)| id == erasure && !self.charter.is_member(erased.writer));
+                erasures.any(|(id, erased, _)| id == erasure && !charter.is_member(erased.writer));
             return Ok(if is_taken_over { of_missed(source, None, now, erasure)? } else { None });
         }
-        let Some(value) = self.erased_value(source.store, source.name)? else { return Ok(None) };
+        let Some(value) = self.erased_value(index, source.store, source.name)? else { return Ok(None) };
         Ok(of_missed(source, Some(&value), now, erasure)?)
     }
 
     /// A document's value at the changes that its erasure lists; `None` if it is deleted.
-    fn erased_value(&self, store: &dyn StoreRead, name: &DocumentName) -> Result<Option<Json>, Refusal> {
-        let source = Source { store, space: self.index, name };
-        let erasures = &self.retention.terms.erasures;
+    fn erased_value(
+        &self,
+        index: SpaceIndex,
+        store: &dyn StoreRead,
+        name: &DocumentName,
+    ) -> Result<Option<Json>, Refusal> {
+        let source = Source { store, space: index, name };
+        let erasures = &self.terms.erasures;
         let tips = source
             .shorten(source.shown_frontier()?, |chunk| Ok(chunk.seq <= erasures.listed(name, chunk.actor)))?;
         if tips.is_empty() {
@@ -181,6 +168,38 @@ impl Space {
             .then(|| document.read(None, None).map_err(|_| Refusal::Internal))
             .transpose()
     }
+}
+
+/// The pending erasure of a document that still has history from before it.
+fn unapplied_erasure(
+    space: &Space,
+    store: &dyn StoreRead,
+    name: &DocumentName,
+) -> Result<Option<StatementId>, StoreError> {
+    let Retention { terms, state, .. } = &space.retention;
+    let Some(erasure) = terms.erasures.last(name).filter(|id| !state.applied.contains(id)) else {
+        return Ok(None);
+    };
+    let source = Source { store, space: space.index, name };
+    // The outline is the row that describes the base. It names the document's last erasure when the base was
+    // installed, and so shows whether the base predates this one.
+    let outline = source.outline()?;
+    if outline
+        .as_ref()
+        .is_some_and(|base| base.erasure.is_none_or(|seen| seen != erasure && space.charter.stands(seen)))
+    {
+        return Ok(Some(erasure));
+    }
+    let pruned = outline.map(|base| base.tips()).unwrap_or_default();
+    for (actor, _) in source.frontier()?.into_iter().filter(|(actor, tip)| pruned.get(actor) != Some(tip)) {
+        if space
+            .incarnation(store, actor)?
+            .is_none_or(|incarnation| space.retention.predates_erasure(&space.charter, name, &incarnation))
+        {
+            return Ok(Some(erasure));
+        }
+    }
+    Ok(None)
 }
 
 /// Applies erasures to one page of documents. The last page also removes their overdue edits.
@@ -227,17 +246,26 @@ pub(super) fn erase_document(
     writer.flush(step, name)?;
     let space = writer.space();
     let store = &step.transaction;
-    let Some(erasure) = space.unapplied_erasure(store, name)? else { return Ok(()) };
+    let Some(erasure) = unapplied_erasure(space, store, name)? else { return Ok(()) };
     let source = Source { store, space: space.index, name };
     let is_own = space.retention.state.own.contains(&erasure);
-    let value = if is_own { space.erased_value(store, name)? } else { None };
-    let mut prune = space.rules(step.now, writer.own_key(), None, Deleted::Drop).erase(source)?;
+    let value = if is_own { space.retention.erased_value(space.index, store, name)? } else { None };
+    let mut prune = space
+        .retention
+        .rules(Context::of(space), step.now, writer.own_key(), None, Deleted::Drop)
+        .erase(source)?;
     match space.retention.terms.erasures.coverage(name, &source.frontier()?, space.retention.height()) {
         // This node lacks some of the changes that the erasure lists, so it reports that its value may be an older one.
         Coverage::Partial if is_own => prune.overdue.extend(of_missed(source, None, step.now.wall, erasure)?),
         // No new value has come, so its writer lacked the document.
         Coverage::Whole if !is_own && if_empty == IfEmpty::Report => {
-            prune.overdue.extend(space.lost_value(source, step.now.wall, erasure)?);
+            prune.overdue.extend(space.retention.lost_value(
+                space.index,
+                &space.charter,
+                source,
+                step.now.wall,
+                erasure,
+            )?);
         }
         _ => {}
     }

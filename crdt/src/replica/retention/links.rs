@@ -14,10 +14,10 @@ use minicbor::bytes::ByteVec;
 
 use super::{Progress, Retention};
 
+use crate::charter::Charter;
 use crate::exchange::Signed;
 use crate::exchange::retention::{BaselineId, Receipt, RetentionRequest, RetentionResponse, Status, Summary};
 use crate::id::{AuthorKey, SpaceId};
-use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::replica::sync::server::chunk::CHUNK_BYTES;
 use crate::replica::sync::sessions::Task;
@@ -208,6 +208,63 @@ impl Retention {
             }
         })
     }
+
+    /// Stores the blobs that a peer sent, and returns the next request.
+    pub(crate) fn on_blobs_response(
+        &mut self,
+        id: SpaceId,
+        index: SpaceIndex,
+        step: &mut Step<'_>,
+        peer: AuthorKey,
+        blobs: Vec<(BlobId, Vec<u8>)>,
+        quota: Option<u64>,
+    ) -> Option<Task> {
+        let continues = self.on_blobs(step, index, peer, blobs) && !self.is_over(quota);
+        continues.then_some(Task::Blobs { space: id })
+    }
+
+    /// Applies a member's status.
+    pub(crate) fn on_status(
+        &mut self,
+        charter: &Charter,
+        step: &Step<'_>,
+        peer: AuthorKey,
+        status: Status,
+        quota: Option<u64>,
+    ) -> FollowUp {
+        let Status { summary, headers, receipts, next: (cursor, has_more) } = status;
+        let link = self.links.entry(peer).or_default();
+        let has_more = has_more && cursor > link.cursor && !receipts.is_empty();
+        let mut has_unknown_author = false;
+        for receipt in receipts.into_iter().filter(|receipt| self.receipts.is_new(receipt)) {
+            match charter.is_member(receipt.author()) {
+                true => _ = link.held_back.insert(receipt.author(), receipt),
+                false => has_unknown_author |= !charter.is_removed(receipt.author()),
+            }
+        }
+        // An unknown author's join may still arrive. The cursor stays, so that a later session gets the receipt again.
+        let has_more = has_more && !has_unknown_author;
+        if !has_unknown_author {
+            link.cursor = cursor;
+        }
+        link.installed = summary.offered.first().copied().filter(|id| summary.processed.contains(id));
+        if link.summary.replace(summary).is_none() {
+            self.schedule.wake();
+        }
+        let must_reconcile = !link.held_back.is_empty();
+        if must_reconcile {
+            link.retry_at.get_or_insert(step.now.monotonic + RETRY.0 * 4);
+        }
+        headers.into_iter().for_each(|header| self.on_header(charter, peer, header, quota));
+        let space = charter.space();
+        let task = if has_more {
+            Some(Task::Retention { space })
+        } else {
+            (!self.is_over(quota)).then_some(Task::Blobs { space })
+        };
+        let agrees = self.agrees_with(peer);
+        FollowUp { must_reconcile: must_reconcile && agrees, task, agrees }
+    }
 }
 
 /// The rest of a session with a peer, after its status.
@@ -218,61 +275,4 @@ pub(crate) struct FollowUp {
     pub(crate) task: Option<Task>,
     /// False if either node has a baseline to process, so that the session does not count as complete.
     pub(crate) agrees: bool,
-}
-
-impl Space {
-    /// Stores the blobs that a peer sent, and returns the next request.
-    pub(crate) fn on_retention_blobs(
-        &mut self,
-        step: &mut Step<'_>,
-        peer: AuthorKey,
-        blobs: Vec<(BlobId, Vec<u8>)>,
-        quota: Option<u64>,
-    ) -> Option<Task> {
-        let continues =
-            self.retention.on_blobs(step, self.index, peer, blobs) && !self.retention.is_over(quota);
-        continues.then_some(Task::Blobs { space: self.id })
-    }
-
-    /// Applies a member's status.
-    pub(crate) fn on_retention_status(
-        &mut self,
-        step: &Step<'_>,
-        peer: AuthorKey,
-        status: Status,
-        quota: Option<u64>,
-    ) -> FollowUp {
-        let Status { summary, headers, receipts, next: (cursor, has_more) } = status;
-        let retention = &mut self.retention;
-        let link = retention.links.entry(peer).or_default();
-        let has_more = has_more && cursor > link.cursor && !receipts.is_empty();
-        let mut has_unknown_author = false;
-        for receipt in receipts.into_iter().filter(|receipt| retention.receipts.is_new(receipt)) {
-            match self.charter.is_member(receipt.author()) {
-                true => _ = link.held_back.insert(receipt.author(), receipt),
-                false => has_unknown_author |= !self.charter.is_removed(receipt.author()),
-            }
-        }
-        // An unknown author's join may still arrive. The cursor stays, so that a later session gets the receipt again.
-        let has_more = has_more && !has_unknown_author;
-        if !has_unknown_author {
-            link.cursor = cursor;
-        }
-        link.installed = summary.offered.first().copied().filter(|id| summary.processed.contains(id));
-        if link.summary.replace(summary).is_none() {
-            retention.schedule.wake();
-        }
-        let must_reconcile = !link.held_back.is_empty();
-        if must_reconcile {
-            link.retry_at.get_or_insert(step.now.monotonic + RETRY.0 * 4);
-        }
-        headers.into_iter().for_each(|header| retention.on_header(&self.charter, peer, header, quota));
-        let task = if has_more {
-            Some(Task::Retention { space: self.id })
-        } else {
-            (!retention.is_over(quota)).then_some(Task::Blobs { space: self.id })
-        };
-        let agrees = retention.agrees_with(peer);
-        FollowUp { must_reconcile: must_reconcile && agrees, task, agrees }
-    }
 }

@@ -11,12 +11,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::Context;
 use super::Progress;
+use super::Retention;
 use super::decisions::{Decision, Decisions};
 use super::overdue::Fate;
+
 use crate::document::{Edit, NewerWrite, OnClash};
 use crate::history::Source;
 use crate::id::{AuthorKey, ChangeHash, DocumentName};
+use crate::presence::Presence;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::effect::Refusal;
@@ -25,6 +29,7 @@ use crate::replica::state::step::Step;
 use crate::retention::Deleted;
 use crate::store::StoreError;
 use crate::store::retention::OverdueRecord;
+use crate::store::tables::SpaceIndex;
 use crate::time::Moment;
 use crate::view::{Choice, OverdueEdits, Rewritten, ShownEdits};
 
@@ -74,18 +79,18 @@ impl Readmission {
     }
 }
 
-impl Space {
+impl Retention {
     /// Handles a complete sync with a member that does not await one itself.
     pub(crate) fn on_current_session(&mut self, peer: AuthorKey) {
-        if !self.retention.overdue.readmission.postponed.is_empty() && self.retention.agrees_with(peer) {
-            self.retention.overdue.readmission.has_synced = true;
+        if !self.overdue.readmission.postponed.is_empty() && self.agrees_with(peer) {
+            self.overdue.readmission.has_synced = true;
         }
     }
 
     /// Resumes the postponed documents after a sync, as soon as every member counts repeats once.
-    pub(crate) fn resume_readmission(&mut self) {
-        if self.retention.overdue.readmission.has_synced && self.counts_repeats_once() {
-            let queue = &mut self.retention.overdue.readmission;
+    pub(crate) fn resume_readmission(&mut self, presence: &Presence) {
+        if self.overdue.readmission.has_synced && presence.counts_repeats_once() {
+            let queue = &mut self.overdue.readmission;
             queue.has_synced = false;
             queue.is_in_touch = true;
             queue.due.append(&mut queue.postponed);
@@ -93,32 +98,32 @@ impl Space {
     }
 
     /// Returns true if this node or a connected author is about to write edits again, which a dismissal must let happen.
-    pub(super) fn is_rewriting(&self) -> bool {
-        let retention = &self.retention;
-        let mark = retention.installed.as_ref().map(|header| header.mark);
+    pub(super) fn is_rewriting(&self, presence: &Presence) -> bool {
+        let mark = self.installed.as_ref().map(|header| header.mark);
         let is_at_work = |author| {
-            retention.links.contains_key(&author)
-                && retention
+            self.links.contains_key(&author)
+                && self
                     .receipts
                     .of(author)
                     .is_none_or(|receipt| receipt.overdue.is_some() || receipt.installed != mark)
         };
-        retention.overdue.readmission.wakeup().is_some()
-            || (retention.overdue.of(None).any(|edit| edit.is_automatic && is_at_work(edit.author))
-                && self.counts_repeats_once())
+        self.overdue.readmission.wakeup().is_some()
+            || (self.overdue.of(None).any(|edit| edit.is_automatic && is_at_work(edit.author))
+                && presence.counts_repeats_once())
     }
 
     /// Gives up an overdue edit, together with its undos.
     pub(crate) fn discard_overdue(
         &mut self,
+        index: SpaceIndex,
         step: &mut Step<'_>,
         name: &DocumentName,
         change: ChangeHash,
     ) -> Result<(), StoreError> {
-        let records = OverdueRecord::all(&step.transaction, self.index, name)?;
+        let records = OverdueRecord::all(&step.transaction, index, name)?;
         let discarded = OverdueEdits::new(&records, &ShownEdits::default()).discarded_with(change);
-        self.retention.schedule.wake();
-        self.retention.overdue.decide(step, self.index, name, |record| {
+        self.schedule.wake();
+        self.overdue.decide(step, index, name, |record| {
             discarded.contains(&record.change).then_some(Decision::Discarded)
         })
     }
@@ -126,25 +131,26 @@ impl Space {
     /// Holds the overdue edits of the node `own` that its new write supersedes, even if that changed nothing.
     pub(crate) fn hold_superseded(
         &mut self,
+        Context { index, charter, .. }: Context<'_>,
         step: &mut Step<'_>,
         own: AuthorKey,
         name: &DocumentName,
         write: &Edit,
         heads: &[ChangeHash],
     ) -> Result<(), StoreError> {
-        let overdue = &mut self.retention.overdue;
+        let overdue = &mut self.overdue;
         let Some(write) = overdue.has(name).then(|| NewerWrite::of(write, heads)).flatten() else {
             return Ok(());
         };
-        let keys = self.charter.lineage(own);
+        let keys = charter.lineage(own);
         let mut decisions = BTreeMap::new();
-        for mut record in OverdueRecord::all(&step.transaction, self.index, name)? {
+        for mut record in OverdueRecord::all(&step.transaction, index, name)? {
             let is_open = keys.contains(&record.author) && record.is_superseded.is_none();
             let Some(mut edit) = is_open.then(|| record.saved_edit()).flatten() else { continue };
             // Both decisions hold the edit, but only `Superseded` makes its readmission need `--force`. An edit that
             // only adds cannot overwrite the newer write.
             if !write.supersedes(&mut edit) {
-                overdue.amend(step, self.index, name, &mut record, &edit);
+                overdue.amend(step, index, name, &mut record, &edit);
             } else if !edit.only_adds() {
                 decisions.insert(record.change, Decision::Superseded);
             } else if record.is_automatic.is_some() {
@@ -154,19 +160,17 @@ impl Space {
         if decisions.is_empty() {
             return Ok(());
         }
-        overdue.decide(step, self.index, name, |record| decisions.get(&record.change).copied())
+        overdue.decide(step, index, name, |record| decisions.get(&record.change).copied())
     }
 
     /// Returns true if no other baseline or erasure is about to replace a document, and a repeat would count once.
-    fn may_readmit(&self, name: &DocumentName) -> bool {
-        let retention = &self.retention;
-        retention.overdue.readmission.is_in_touch
-            && retention.progress != Progress::Damaged
-            && retention.rivals.is_empty()
-            && !retention.is_offered_another()
-            && retention.terms.erasures.last(name).is_none_or(|erasure| !retention.pending.contains(&erasure))
-            && !self.freshness.is_awaited()
-            && self.counts_repeats_once()
+    fn may_readmit(&self, presence: &Presence, name: &DocumentName) -> bool {
+        self.overdue.readmission.is_in_touch
+            && self.progress != Progress::Damaged
+            && self.rivals.is_empty()
+            && !self.is_offered_another()
+            && self.terms.erasures.last(name).is_none_or(|erasure| !self.pending.contains(&erasure))
+            && presence.counts_repeats_once()
     }
 }
 
@@ -179,7 +183,8 @@ pub(super) fn readmit_own(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) 
     // After an error, they wait for the next sync.
     let names = Vec::from_iter(queue.due.iter().take(DOCUMENTS_MAX).cloned());
     names.iter().for_each(|name| queue.postpone(name));
-    let decisions = Decisions::read(&step.transaction, writer.space(), writer.own_key())?;
+    let Space { retention, index, charter, .. } = writer.space();
+    let decisions = Decisions::read(&step.transaction, retention, *index, charter, writer.own_key())?;
     let mut written = 0;
     for name in &names {
         if written >= WRITTEN_MAX {
@@ -216,7 +221,8 @@ fn readmit_document(
         overdue.readmission.forget(name);
         return Ok(0);
     }
-    if !writer.space().may_readmit(name) {
+    let space = writer.space();
+    if space.freshness.is_awaited() || !space.retention.may_readmit(&space.presence, name) {
         return Ok(0);
     }
     let outcome = write(writer, step, name, Choice::Automatic(&keys));
@@ -271,7 +277,13 @@ fn write(
     writer.flush(step, name)?;
     let mut records = OverdueRecord::all(&step.transaction, index, name)?;
     let shown = ShownEdits::read(Source { store: &step.transaction, space: index, name })?;
-    let rules = writer.space().rules(step.now, writer.own_key(), None, Deleted::Drop);
+    let rules = writer.space().retention.rules(
+        Context::of(writer.space()),
+        step.now,
+        writer.own_key(),
+        None,
+        Deleted::Drop,
+    );
     let history = writer.history(name)?;
     // The record of a replaced base names only one of its heads, so finding that head would not prove that it applies.
     let is_in_base = |record: &mut OverdueRecord| {

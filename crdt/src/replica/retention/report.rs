@@ -7,12 +7,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::Context;
 use super::work::Stage;
 use super::{Progress, Retention};
+use crate::charter::Charter;
 use crate::charter::RetentionPolicy;
 use crate::exchange::retention::OverdueSummary;
 use crate::id::{AuthorKey, StatementId};
-use crate::replica::state::space::Space;
+use crate::presence::Presence;
 use crate::replica::status::recovery::{Affected, Incident, IncidentKind};
 use crate::store::tables::DocumentRecord;
 use crate::time::{Moment, WallTime};
@@ -155,58 +157,59 @@ impl Retention {
             self.state.withdrawn.iter().map(|(id, keeper)| (half(id), IncidentKind::WithdrawnPrune(*keeper)));
         overdue.chain(refused).chain(withdrawn).map(|(id, kind)| Incident { id, kind }).collect()
     }
-}
 
-impl Space {
-    pub(crate) fn retention_status(&self, now: Moment) -> RetentionStatus {
-        let retention = &self.retention;
-        let policy = retention.terms.policy.as_ref().filter(|policy| policy.period().is_some());
+    pub(crate) fn status(&self, context: Context<'_>, now: Moment) -> RetentionStatus {
+        let policy = self.terms.policy.as_ref().filter(|policy| policy.period().is_some());
         // The changes that a removal hides are also part of their documents' sizes, so they are subtracted below.
-        let quarantined = self.review.findings.late_bytes();
+        let quarantined = context.review.findings.late_bytes();
         let mut status = RetentionStatus {
-            has_opted_in: retention.is_enabled(),
+            has_opted_in: self.is_enabled(),
             policy: policy.cloned(),
-            keepers: retention.terms.keepers.clone(),
-            written_off_keepers: retention
+            keepers: self.terms.keepers.clone(),
+            written_off_keepers: self
                 .terms
                 .keepers
                 .iter()
                 .copied()
-                .filter(|keeper| self.presence.write_off(*keeper).is_some())
+                .filter(|keeper| context.presence.write_off(*keeper).is_some())
                 .collect(),
-            last_prune: retention.last_prune(),
-            invalid_prune: retention
+            last_prune: self.last_prune(),
+            invalid_prune: self
                 .installed
                 .as_ref()
-                .filter(|header| !retention.stands(&self.charter, header))
+                .filter(|header| !self.stands(context.charter, header))
                 .map(|header| header.digest()),
-            awaits_merge: !retention.rivals.is_empty(),
-            is_busy: !matches!(retention.work.stage, Stage::Idle)
-                || retention.progress == Progress::Unfinished,
-            erasure: retention.terms.erasures.ids().next_back().map(|id| self.erasure_status(id)),
+            awaits_merge: !self.rivals.is_empty(),
+            is_busy: !matches!(self.work.stage, Stage::Idle) || self.progress == Progress::Unfinished,
+            erasure: self
+                .terms
+                .erasures
+                .ids()
+                .next_back()
+                .map(|id| self.erasure_status(context.charter, context.presence, id)),
             usage: Usage {
                 quarantined,
-                history: self.usage.history.saturating_sub(quarantined),
-                ..self.usage
+                history: context.usage.history.saturating_sub(quarantined),
+                ..context.usage
             },
             ..RetentionStatus::default()
         };
         // Only a keeper knows the time left. Other nodes use the keepers' receipts. In both cases, zero means absent.
-        let waiting: Vec<(AuthorKey, Option<Duration>)> = match retention.keeper.as_ref().zip(policy) {
+        let waiting: Vec<(AuthorKey, Option<Duration>)> = match self.keeper.as_ref().zip(policy) {
             Some((keeper, policy)) => {
                 status.next_prune_in = policy.period().and_then(|period| keeper.time_left(now, period));
                 keeper.waiting(now, policy.grace()).map(|(key, left)| (key, Some(left))).collect()
             }
             None => {
-                let receipts = &retention.receipts;
-                let absent = retention.absent();
+                let receipts = &self.receipts;
+                let absent = self.absent();
                 let marks =
                     Vec::from_iter(status.keepers.iter().filter_map(|keeper| receipts.of(*keeper)?.mark));
                 let is_behind = |key: &AuthorKey| {
                     !status.keepers.is_empty()
                         && (marks.is_empty() || !marks.iter().all(|mark| receipts.has_confirmed(*key, *mark)))
                 };
-                let members = self.presence.members().map(|(key, _)| key).filter(is_behind);
+                let members = context.presence.members().map(|(key, _)| key).filter(is_behind);
                 members.map(|key| (key, absent.contains(&key.into()).then_some(Duration::ZERO))).collect()
             }
         };
@@ -215,14 +218,19 @@ impl Space {
         RetentionStatus { waiting_for, absent: absent.into_iter().map(|(key, _)| key).collect(), ..status }
     }
 
-    fn erasure_status(&self, statement: StatementId) -> ErasureStatus {
+    fn erasure_status(
+        &self,
+        charter: &Charter,
+        presence: &Presence,
+        statement: StatementId,
+    ) -> ErasureStatus {
         let mut status =
             ErasureStatus { statement, erased: Vec::new(), needs_restart: Vec::new(), pending: Vec::new() };
-        for key in self.charter.nodes().map(|member| member.key) {
-            match self.retention.receipts.of(key).filter(|receipt| receipt.erased.contains(&statement)) {
+        for key in charter.nodes().map(|member| member.key) {
+            match self.receipts.of(key).filter(|receipt| receipt.erased.contains(&statement)) {
                 Some(receipt) if receipt.needs_restart => status.needs_restart.push(key),
                 Some(_) => status.erased.push(key),
-                None if self.presence.is_gone(key) => {}
+                None if presence.is_gone(key) => {}
                 None => status.pending.push(key),
             }
         }

@@ -14,15 +14,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use self::advance::advance_work;
+use super::Context;
 use super::expiry::{Expiry, expire};
 use super::keeper::{Keeper, KeeperRecord};
 use super::readmission::readmit_own;
 use super::work::{Cutting, Stage};
 use super::{Progress, Retention, decisions};
+use crate::charter::Charter;
 use crate::exchange::Signed;
 use crate::exchange::retention::{ABSENT_MAX, ERASED_MAX, Receipt, Summary};
 use crate::id::AuthorKey;
 use crate::identity::Identity;
+use crate::presence::Presence;
 use crate::presence::ShortKey;
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::effect::Note;
@@ -32,6 +35,7 @@ use crate::replica::state::step::Step;
 use crate::retention::{Baseline, Cut, Deleted, Header};
 use crate::store::retention::Kind;
 use crate::store::tables::REWRITE_KEY;
+use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, StoreRead, Table};
 use crate::time::{Moment, Now};
 
@@ -141,93 +145,84 @@ impl Retention {
             overdue: self.overdue.summary(),
         })
     }
-}
-
-impl Space {
-    fn other_nodes(&self) -> impl Iterator<Item = AuthorKey> {
-        self.presence.members().map(|(key, _)| key)
-    }
 
     /// Returns true if every member that is not absent has installed the baseline, and so no longer builds on the
     /// deletions in it.
-    fn all_have_installed(&self, own: AuthorKey, mark: u64) -> bool {
-        let retention = &self.retention;
-        let absent = self.retention.absent();
-        self.other_nodes().all(|key| {
+    fn all_have_installed(&self, presence: &Presence, own: AuthorKey, mark: u64) -> bool {
+        let absent = self.absent();
+        presence.members().all(|(key, _)| {
             key == own
                 || absent.contains(&key.into())
-                || retention.receipts.of(key).is_some_and(|receipt| receipt.installed == Some(mark))
+                || self.receipts.of(key).is_some_and(|receipt| receipt.installed == Some(mark))
         })
     }
 
     /// Chooses the next work, if any is due.
-    fn next_stage(&mut self, now: Now, own: AuthorKey, is_cut_due: bool) -> Stage {
-        let released = self.retention.released_erasures(&self.charter);
-        let retention = &self.retention;
-        if let Some(header) =
-            retention.installed.as_ref().filter(|_| retention.progress == Progress::Unfinished)
-        {
+    fn next_stage(&mut self, context: Context<'_>, now: Now, own: AuthorKey, is_cut_due: bool) -> Stage {
+        let released = self.released_erasures(context.charter);
+        if let Some(header) = self.installed.as_ref().filter(|_| self.progress == Progress::Unfinished) {
             return Stage::Open(header.clone());
         }
         if !released.is_empty() {
             return Stage::Erase(released);
         }
         // A cut would keep for good the changes that a removal has yet to hide.
-        let is_cut_due = is_cut_due && retention.delayed.is_empty() && !self.review.is_sweeping();
-        let may_cut = retention.pending_erasures().next().is_none() && !self.freshness.is_awaited();
-        if let Some(stage) = self.next_cut(now, own, may_cut, is_cut_due) {
+        let is_cut_due = is_cut_due && self.delayed.is_empty() && !context.review.is_sweeping();
+        let may_cut = self.pending_erasures().next().is_none() && !context.freshness.is_awaited();
+        if let Some(stage) = self.next_cut(context.charter, context.presence, now, own, may_cut, is_cut_due) {
             return stage;
         }
-        let retention = &self.retention;
-        if retention.state.dormant.is_some_and(|mark| self.all_have_installed(own, mark)) {
-            return Stage::Install(Arc::new(self.rules(now, own, None, Deleted::DropUnused)));
+        if self.state.dormant.is_some_and(|mark| self.all_have_installed(context.presence, own, mark)) {
+            return Stage::Install(Arc::new(self.rules(context, now, own, None, Deleted::DropUnused)));
         }
-        let is_offered =
-            |header: &&Signed<Header>| retention.links.values().any(|link| link.offers(header.id()));
-        if let Some(header) = retention
-            .installed
-            .as_ref()
-            .filter(|_| retention.progress == Progress::Damaged)
-            .filter(is_offered)
+        let is_offered = |header: &&Signed<Header>| self.links.values().any(|link| link.offers(header.id()));
+        if let Some(header) =
+            self.installed.as_ref().filter(|_| self.progress == Progress::Damaged).filter(is_offered)
         {
             return Stage::Open(header.clone());
         }
-        if retention.schedule.has_garbage { Stage::Collect(BTreeSet::new(), None) } else { Stage::Idle }
+        if self.schedule.has_garbage { Stage::Collect(BTreeSet::new(), None) } else { Stage::Idle }
     }
 
     /// Starts a periodic cut, or one that only merges a rival, repairs a document or renews the signature.
-    fn next_cut(&mut self, now: Now, own: AuthorKey, may_cut: bool, is_due: bool) -> Option<Stage> {
-        let retention = &mut self.retention;
+    fn next_cut(
+        &mut self,
+        charter: &Charter,
+        presence: &Presence,
+        now: Now,
+        own: AuthorKey,
+        may_cut: bool,
+        is_due: bool,
+    ) -> Option<Stage> {
         // The context is a digest of the keepers and the erasures.
-        let is_outdated =
-            retention.installed.as_ref().is_some_and(|header| header.context != retention.terms.context);
-        let must_sign = is_outdated || retention.schedule.needs_repair || !retention.rivals.is_empty();
-        let Some(rank) = retention.rank(own).filter(|_| may_cut && (must_sign || is_due)) else {
-            retention.schedule.sign_at = None;
+        let is_outdated = self.installed.as_ref().is_some_and(|header| header.context != self.terms.context);
+        let must_sign = is_outdated || self.schedule.needs_repair || !self.rivals.is_empty();
+        let Some(rank) = self.rank(own).filter(|_| may_cut && (must_sign || is_due)) else {
+            self.schedule.sign_at = None;
             return None;
         };
         if must_sign
-            && *retention.schedule.sign_at.get_or_insert(now.monotonic + RANK_DELAY * rank) > now.monotonic
+            && *self.schedule.sign_at.get_or_insert(now.monotonic + RANK_DELAY * rank) > now.monotonic
         {
             return None;
         }
-        retention.schedule.sign_at = None;
-        retention.schedule.needs_repair = false;
+        self.schedule.sign_at = None;
+        self.schedule.needs_repair = false;
         // Only a periodic cut uses the mark. Any other has the arrival number 0, and so prunes nothing new.
-        let mark = retention.keeper.as_ref().and_then(Keeper::mark).filter(|_| !must_sign);
-        let rival = retention.rivals.first();
-        let installed = retention.ledger.clone().unwrap_or_default();
+        let mark = self.keeper.as_ref().and_then(Keeper::mark).filter(|_| !must_sign);
+        let rival = self.rivals.first();
+        let installed = self.ledger.clone().unwrap_or_default();
         let mut ledger = (*installed).clone();
         rival.inspect(|rival| ledger.merge(&rival.baseline.ledger));
-        let last = retention.installed.as_deref().cloned().unwrap_or_default();
+        let last = self.installed.as_deref().cloned().unwrap_or_default();
         let height = last.height.max(rival.map_or(0, |rival| rival.header.height)).saturating_add(1);
         // The height increases with every baseline, and the generation only with a periodic cut.
         let header = Header {
             height,
             mark: mark.map_or(last.mark, |mark| mark.id),
             time: if mark.is_some() { now.wall } else { last.time },
-            tips: self.charter.tips_for(own),
-            context: retention.terms.context,
+            tips: charter.tips_for(own),
+            context: self.terms.context,
             generation: rival
                 .map_or(last.generation, |rival| rival.header.generation.max(last.generation))
                 .saturating_add(u64::from(mark.is_some())),
@@ -235,7 +230,7 @@ impl Space {
             ..Header::default()
         };
         let is_unconfirmed =
-            |key: &AuthorKey| mark.is_none_or(|mark| !retention.receipts.has_confirmed(*key, mark.id));
+            |key: &AuthorKey| mark.is_none_or(|mark| !self.receipts.has_confirmed(*key, mark.id));
         let cut = Cut {
             height: header.height,
             time: now.wall,
@@ -243,19 +238,18 @@ impl Space {
             required: if rival.is_some() { Arc::new(ledger.clone()) } else { installed.clone() },
             installed,
             rival: rival.map(|rival| rival.baseline.clone()),
-            signers: [retention.installed.as_ref(), rival.map(|rival| &rival.header)]
+            signers: [self.installed.as_ref(), rival.map(|rival| &rival.header)]
                 .map(|header| header.map_or(own, Signed::author)),
-            policy: retention.terms.policy.clone().unwrap_or_default(),
-            unconfirmed: self
-                .presence
+            policy: self.terms.policy.clone().unwrap_or_default(),
+            unconfirmed: presence
                 .all_members()
                 // A host that is gone may still return with edits, unless it has drained.
-                .filter(|(key, seen)| !(seen.has_left_for_good() && self.presence.is_gone(*key)))
+                .filter(|(key, seen)| !(seen.has_left_for_good() && presence.is_gone(*key)))
                 .map(|(key, _)| key)
                 .chain([own])
                 .filter(is_unconfirmed)
                 .collect(),
-            erasures: retention.terms.erasures.clone(),
+            erasures: self.terms.erasures.clone(),
         };
         let cutting = Cutting {
             cut: Arc::new(cut),
@@ -271,25 +265,25 @@ impl Space {
     /// The rules for installing a baseline. Without one, they have the installed ledger and no bases.
     pub(super) fn rules(
         &self,
+        context: Context<'_>,
         now: Now,
         own: AuthorKey,
         baseline: Option<Baseline>,
         deleted: Deleted,
     ) -> crate::retention::Rules {
-        let retention = &self.retention;
         let ledger_only =
-            || Baseline { ledger: retention.ledger.clone().unwrap_or_default(), ..Baseline::default() };
+            || Baseline { ledger: self.ledger.clone().unwrap_or_default(), ..Baseline::default() };
         // Heights below `ordered_from` may be a rival's and cannot be compared. Until a rival is merged, that is all of
         // them.
         crate::retention::Rules {
             saves_revoked: baseline.is_none()
-                || self.review.findings.has_open_exclusion(&self.charter.dismissed(own)),
+                || context.review.findings.has_open_exclusion(&context.charter.dismissed(own)),
             baseline: baseline.unwrap_or_else(ledger_only),
-            erasures: retention.terms.erasures.clone(),
-            pending: retention.pending_erasures().collect(),
-            expiring_keepers: self.charter.expiring_keepers(),
-            ordered_from: match retention.rivals.is_empty() {
-                true => retention.installed.as_ref().map_or(0, |header| header.last_merge),
+            erasures: self.terms.erasures.clone(),
+            pending: self.pending_erasures().collect(),
+            expiring_keepers: context.charter.expiring_keepers(),
+            ordered_from: match self.rivals.is_empty() {
+                true => self.installed.as_ref().map_or(0, |header| header.last_merge),
                 false => u64::MAX,
             },
             deleted,
@@ -297,52 +291,55 @@ impl Space {
         }
     }
 
-    /// Signs a new receipt if this node's progress differs from its last.
-    fn update_receipt(&mut self, step: &mut Step<'_>, identity: &Identity) -> Result<(), StoreError> {
+    /// Signs a new receipt if this node's progress differs from its last. Returns true if it confirms a new mark.
+    fn update_receipt(
+        &mut self,
+        index: SpaceIndex,
+        charter: &Charter,
+        step: &mut Step<'_>,
+        identity: &Identity,
+    ) -> Result<bool, StoreError> {
         let own = identity.key();
-        if !self.charter.is_member(own) {
-            return Ok(());
+        if !charter.is_member(own) {
+            return Ok(false);
         }
-        let last = self.retention.receipts.of(own).map(|last| (**last).clone()).unwrap_or_default();
-        let receipt = Receipt {
-            counter: last.counter,
-            ..self.retention.receipt(&step.transaction, step.now.monotonic, own)?
-        };
+        let last = self.receipts.of(own).map(|last| (**last).clone()).unwrap_or_default();
+        let receipt =
+            Receipt { counter: last.counter, ..self.receipt(&step.transaction, step.now.monotonic, own)? };
         if receipt == last {
-            return Ok(());
+            return Ok(false);
         }
-        if receipt.confirmed.iter().any(|mark| !last.confirmed.contains(mark)) {
-            // The keeper may now forget this node's earlier actors.
-            self.own = None;
-        }
+        let has_new_mark = receipt.confirmed.iter().any(|mark| !last.confirmed.contains(mark));
         let counter = last.counter.saturating_add(1).max(u64::try_from(step.now.wall.0).unwrap_or(0));
-        let receipt = Signed::sign(identity, self.id, Receipt { counter, ..receipt });
-        self.retention.receipts.accept(step, self.index, receipt);
+        let receipt = Signed::sign(identity, charter.space(), Receipt { counter, ..receipt });
+        self.receipts.accept(step, index, receipt);
         // Work can depend on it, as the sweep of dormant documents does on the absent members.
-        self.retention.schedule.wake();
-        Ok(())
+        self.schedule.wake();
+        Ok(has_new_mark)
     }
 
     /// Returns the peers to sync with soon: those that should learn of this node's state, or whose receipts it holds back.
-    pub(crate) fn announce_retention(
+    pub(crate) fn announce(
         &mut self,
+        charter: &Charter,
+        presence: &Presence,
         now: Moment,
         connected: impl Iterator<Item = AuthorKey>,
     ) -> BTreeSet<AuthorKey> {
-        let summary = self.retention.summary();
-        let Retention { schedule, links, work, .. } = &mut self.retention;
+        let summary = self.summary();
+        let Self { schedule, links, work, .. } = self;
         let mut peers = BTreeSet::from_iter(
             links.iter_mut().filter_map(|(peer, link)| link.take_retry(now).then_some(*peer)),
         );
         schedule.has_news =
             summary != schedule.announced || (schedule.missed_header && matches!(work.stage, Stage::Idle));
         if schedule.has_news && schedule.announce_at <= now {
-            let members = u32::try_from(self.presence.member_count()).unwrap_or(u32::MAX);
+            let members = u32::try_from(presence.member_count()).unwrap_or(u32::MAX);
             schedule.announced = summary;
             schedule.announce_at = now + ANNOUNCE_PAUSE * members;
             schedule.has_news = false;
             schedule.missed_header &= !matches!(work.stage, Stage::Idle);
-            peers.extend(connected.filter(|peer| self.charter.is_member(*peer)));
+            peers.extend(connected.filter(|peer| charter.is_member(*peer)));
         }
         peers
     }
@@ -377,7 +374,7 @@ fn tend(
     }
     let is_dirty = std::mem::take(&mut retention.schedule.is_dirty);
     let is_dirty = is_dirty | retention.schedule.retry.take_due(now);
-    if is_dirty && !writer.space().is_rewriting() {
+    if is_dirty && !writer.space().retention.is_rewriting(&writer.space().presence) {
         let Space { retention, index, charter, .. } = writer.space_mut();
         retention.overdue.discard_dismissed(step, *index, charter, own)?;
     }
@@ -392,14 +389,18 @@ fn tend(
     }
     let is_idle = matches!(retention.work.stage, Stage::Idle) && retention.schedule.retry.wakeup().is_none();
     if is_idle && (is_dirty || is_cut_due.is_some() || retention.schedule.sign_at.is_some()) {
-        space.retention.work = space.next_stage(step.now, own, is_cut_due == Some(true)).into();
+        let (retention, context) = Context::split(space);
+        retention.work = retention.next_stage(context, step.now, own, is_cut_due == Some(true)).into();
     }
     if space.retention.work.is_ready() {
         *blob_source = advance_work(writer, step)?;
     }
     if is_dirty || is_cut_due.is_some() {
         let (space, node) = writer.space_and_node();
-        space.update_receipt(step, node.identity)?;
+        if space.retention.update_receipt(space.index, &space.charter, step, node.identity)? {
+            // The keeper may now forget this node's earlier actors.
+            space.own = None;
+        }
     }
     Ok(())
 }

@@ -32,8 +32,8 @@ use crate::replica::freshness::kept_out::KeptOut;
 use crate::replica::members::earlier_charters::EarlierCharters;
 use crate::replica::members::leaves::LeafNeighbours;
 use crate::replica::members::views::schedule::ViewSchedule;
-use crate::replica::retention::Retention;
 use crate::replica::retention::report::Usage;
+use crate::replica::retention::{Retention, withdraw_dormant};
 use crate::replica::sync::confirm::routes::Routes;
 
 use crate::gossip::Screener;
@@ -279,7 +279,7 @@ impl Space {
         if space.retention.is_enabled() {
             // A *dormant* document is deleted and pruned, but keeps its rows until every member knows that.
             // `load_items` has read those rows too, and their pruned changes must stay out of anti-entropy.
-            space.withdraw_dormant(store)?;
+            withdraw_dormant(&mut space, store)?;
         }
         if space.charter.revision() > 0 || !space.forks.is_empty() {
             space.review.restart();
@@ -386,11 +386,6 @@ impl Space {
         if may_mark { Deletion::Mark } else { Deletion::Clear }
     }
 
-    /// Returns true if every member counts concurrent changes that repeat or undo the same edit once.
-    pub(crate) fn counts_repeats_once(&self) -> bool {
-        self.presence.lacking(Feature::RELEASE_0_4).next().is_none()
-    }
-
     /// The newest merge rules that every member has.
     pub(crate) fn merge_rules(&self) -> MergeRules {
         let releases = [(Feature::RELEASE_0_6, MergeRules::Marks), (Feature::RELEASE_0_5, MergeRules::Lines)];
@@ -407,7 +402,7 @@ impl Space {
             time_seconds,
             serial: None,
             deletion: self.deletion(),
-            counts_once: self.counts_repeats_once(),
+            counts_once: self.presence.counts_repeats_once(),
             rules: self.merge_rules(),
         }
     }

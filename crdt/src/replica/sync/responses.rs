@@ -433,7 +433,7 @@ impl Core {
                 else {
                     return true;
                 };
-                let follow_up = space.on_retention_status(step, peer, status, quota);
+                let follow_up = space.retention.on_status(&space.charter, step, peer, status, quota);
                 if follow_up.must_reconcile {
                     self.sessions().ensure_reconcile(peer, id);
                 }
@@ -442,10 +442,9 @@ impl Core {
                 }
                 follow_up.task
             }
-            (Task::Blobs { space }, Screened::Blobs(blobs)) => self
-                .spaces
-                .get_mut(space)
-                .and_then(|space| space.on_retention_blobs(step, peer, blobs, quota)),
+            (Task::Blobs { space }, Screened::Blobs(blobs)) => self.spaces.get_mut(space).and_then(|space| {
+                space.retention.on_blobs_response(space.id, space.index, step, peer, blobs, quota)
+            }),
             _ => return false,
         };
         if let Some(task) = next {

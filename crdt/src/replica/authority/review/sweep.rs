@@ -43,7 +43,7 @@ impl Space {
         let source = Source { store, space: self.index, name: document };
         let cutoff = self.retention.cutoff(&self.charter, &warrant, source, actor)?;
         let Some(mut cutoff) = cutoff else { return Ok(None) };
-        cutoff.seq = cutoff.seq.max(self.last_pruned(store, document, actor)?);
+        cutoff.seq = cutoff.seq.max(self.retention.last_pruned(self.index, store, document, actor)?);
         Ok(Some(cutoff))
     }
 

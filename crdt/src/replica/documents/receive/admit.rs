@@ -129,7 +129,14 @@ impl Core {
             && self.loaded_history(space, &document).is_ok_and(|history| history.fits_on_base(chunk))
             && from != self.identity.key()
             && let Some(held) = self.spaces.get(&space)
-            && !held.admits_on_base(&step.transaction, &document, first, from, arrival)?
+            && !held.retention.admits_on_base(
+                held.index,
+                &step.transaction,
+                &document,
+                first,
+                from,
+                arrival,
+            )?
         {
             return Ok(DeltaOutcome::Waiting);
         }
@@ -143,7 +150,7 @@ impl Core {
                 .entry(space)
                 .and_modify(|space| space.presence.on_delivered(delta.author(), from, admitted.len() as u64));
             woken.extend(admitted.iter().map(|(_, hash)| *hash));
-            self.spaces.require_mut(space).map_err(store_error)?.note_reissues(step, &delta)?;
+            retention::note_reissues(self.spaces.require_mut(space).map_err(store_error)?, step, &delta)?;
         }
         forks::note_forked_delta(&mut self.document_writer(space).map_err(store_error)?, step, from, &delta);
         match stopped_by {

@@ -145,8 +145,8 @@ impl Core {
             return Ok(());
         }
         if let Some(space) = self.spaces.get(&id)
-            && (space.predates_erasure(&document, &incarnation)
-                || seq <= space.last_pruned(&step.transaction, &document, actor)?)
+            && (space.retention.predates_erasure(&space.charter, &document, &incarnation)
+                || seq <= space.retention.last_pruned(space.index, &step.transaction, &document, actor)?)
         {
             return Ok(());
         }

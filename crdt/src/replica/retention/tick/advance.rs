@@ -10,12 +10,15 @@
 
 use std::sync::Arc;
 
+use super::super::Context;
 use super::super::Progress;
+use super::super::Retention;
 use super::super::apply::install_document;
 use super::super::erase::erase_page;
 use super::super::job::Output;
 use super::super::work::{Candidate, Cutting, Stage, Work};
 use crate::exchange::Signed;
+use crate::id::SpaceId;
 use crate::id::{AuthorKey, StatementId};
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::effect::store_error;
@@ -26,154 +29,214 @@ use crate::replica::state::step::Step;
 use crate::retention::{Baseline, Checked, Cut, CutPage, Deleted, Garbage, Header, Page, Rules};
 use crate::store::retention::{BlobId, Kind};
 use crate::store::tables::REWRITE_KEY;
+use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, Table};
 use std::collections::BTreeMap;
 
 /// Most unused blobs removed in one step.
 const BLOBS_REMOVED_MAX: usize = 512;
 
-impl Space {
+impl Retention {
     fn on_missing(&mut self, header: Signed<Header>, missing: Vec<BlobId>) -> Work {
         // The check for a peer that offers the baseline runs in the next step.
-        self.retention.schedule.wake();
-        if self.retention.is_installed(&header) && self.retention.ledger.is_some() {
-            self.retention.progress = Progress::Damaged;
+        self.schedule.wake();
+        if self.is_installed(&header) && self.ledger.is_some() {
+            self.progress = Progress::Damaged;
         }
         Stage::Fetch(header, missing.into_iter().collect()).into()
     }
 
     /// Adds one page to a cut.
-    fn on_cut(&mut self, step: &mut Step<'_>, cutting: &mut Cutting, page: CutPage, is_last: bool) {
+    fn on_cut(
+        &mut self,
+        index: SpaceIndex,
+        step: &mut Step<'_>,
+        cutting: &mut Cutting,
+        page: CutPage,
+        is_last: bool,
+    ) {
         cutting.ledger.merge(&page.ledger);
         cutting.manifest.extend(page.manifest);
         cutting.unwritten.add(page.blobs, is_last);
-        page.overdue
-            .into_iter()
-            .for_each(|(name, edit)| self.retention.overdue.add(step, self.index, &name, &[edit]));
+        page.overdue.into_iter().for_each(|(name, edit)| self.overdue.add(step, index, &name, &[edit]));
     }
 
     /// Stores the header of a baseline, so that its ledger applies, and returns the work of installing it.
     fn begin_install(
         &mut self,
+        context: Context<'_>,
         step: &mut Step<'_>,
         own: AuthorKey,
         Candidate { header, baseline }: Candidate,
     ) -> Work {
-        let retention = &mut self.retention;
-        if !retention.is_installed(&header) {
-            if let Some((old, ledger)) = retention.installed.as_ref().zip(retention.ledger.as_ref()) {
+        if !self.is_installed(&header) {
+            if let Some((old, ledger)) = self.installed.as_ref().zip(self.ledger.as_ref()) {
                 let id = old.id();
                 if !baseline.ledger.includes(ledger) {
-                    retention.state.withdrawn = Some((id, old.author()));
+                    self.state.withdrawn = Some((id, old.author()));
                 }
-                retention.ignore(id);
+                self.ignore(id);
             }
             // Only a node that the keeper waited for can be sure that the keeper still has the dormant documents.
-            let is_sibling =
-                retention.installed.as_ref().is_some_and(|old| old.generation == header.generation);
-            let keeps = (is_sibling && retention.state.dormant.is_some())
-                || retention.receipts.has_confirmed(own, header.mark);
-            retention.state.dormant = keeps.then_some(header.mark);
-            retention.save(step, self.index);
-            if retention.installed.as_ref().is_none_or(|old| old.mark != header.mark)
-                && let Some(keeper) = &mut retention.keeper
+            let is_sibling = self.installed.as_ref().is_some_and(|old| old.generation == header.generation);
+            let keeps =
+                (is_sibling && self.state.dormant.is_some()) || self.receipts.has_confirmed(own, header.mark);
+            self.state.dormant = keeps.then_some(header.mark);
+            self.save(step, context.index);
+            if self.installed.as_ref().is_none_or(|old| old.mark != header.mark)
+                && let Some(keeper) = &mut self.keeper
             {
                 // After a kill, a stored mark would be cut again and again.
                 keeper.clear_mark(step.now.monotonic);
-                step.transaction.put(Table::Meta, Kind::Keeper.key(self.index, &[]), keeper.record());
+                step.transaction.put(Table::Meta, Kind::Keeper.key(context.index, &[]), keeper.record());
             }
-            step.transaction.put(Table::Meta, Kind::Header.key(self.index, &[]), header.envelope());
-            retention.rivals = Vec::new();
-            retention.refused = None;
+            step.transaction.put(Table::Meta, Kind::Header.key(context.index, &[]), header.envelope());
+            self.rivals = Vec::new();
+            self.refused = None;
         }
-        step.transaction.put_bytes(Table::Meta, Kind::Unfinished.key(self.index, &[]), Vec::new());
+        step.transaction.put_bytes(Table::Meta, Kind::Unfinished.key(context.index, &[]), Vec::new());
         let generation = header.generation;
-        retention.previous = retention.installed.replace(header).map(|previous| previous.id());
-        retention.ledger = Some(baseline.ledger.clone());
-        retention.progress = Progress::Unfinished;
-        let deleted = retention.state.dormant.map_or(Deleted::Drop, |_| Deleted::Keep { generation });
-        Stage::Install(Arc::new(self.rules(step.now, own, Some(baseline), deleted))).into()
+        self.previous = self.installed.replace(header).map(|previous| previous.id());
+        self.ledger = Some(baseline.ledger.clone());
+        self.progress = Progress::Unfinished;
+        let deleted = self.state.dormant.map_or(Deleted::Drop, |_| Deleted::Keep { generation });
+        Stage::Install(Arc::new(self.rules(context, step.now, own, Some(baseline), deleted))).into()
     }
 
     fn finish_install(
         &mut self,
+        id: SpaceId,
+        index: SpaceIndex,
         step: &mut Step<'_>,
         rules: &Rules,
         last: &Page,
     ) -> Result<Work, StoreError> {
-        let retention = &mut self.retention;
-        retention.schedule.has_garbage = true;
+        self.schedule.has_garbage = true;
         // This pass only dropped the dormant documents, and installed no baseline.
         if rules.deleted == Deleted::DropUnused {
-            retention.state.dormant = None;
-            retention.save(step, self.index);
+            self.state.dormant = None;
+            self.save(step, index);
             return Ok(Work::default());
         }
         if last.has_skipped {
-            retention.progress = Progress::Damaged;
-            retention.schedule.retry.fail(step.now.monotonic);
+            self.progress = Progress::Damaged;
+            self.schedule.retry.fail(step.now.monotonic);
         } else {
-            retention.progress = Progress::Complete;
-            retention.schedule.retry = RetryTimer::default();
-            step.transaction.remove(Table::Meta, Kind::Unfinished.key(self.index, &[]));
+            self.progress = Progress::Complete;
+            self.schedule.retry = RetryTimer::default();
+            step.transaction.remove(Table::Meta, Kind::Unfinished.key(index, &[]));
         }
-        retention.delayed.check_at = step.now.monotonic;
-        retention.overdue.on_installed(step, self.index, rules, retention.height())?;
-        step.actions.extend(retention.last_prune().map(|prune| Action::Pruned(self.id, prune)));
+        self.delayed.check_at = step.now.monotonic;
+        self.overdue.on_installed(step, index, rules, self.height())?;
+        step.actions.extend(self.last_prune().map(|prune| Action::Pruned(id, prune)));
         Ok(Stage::Collect(Default::default(), None).into())
-    }
-
-    /// Removes the incarnations that are still unused.
-    fn remove_incarnations(&mut self, step: &mut Step<'_>, garbage: &mut Garbage) {
-        if garbage.actors.is_empty() {
-            return;
-        }
-        let writing = step
-            .unsigned
-            .values()
-            .map(|unsigned| unsigned.actor)
-            .chain(self.own.iter().map(|own| own.incarnation.actor()));
-        for actor in
-            self.items.range(crate::history::ItemKey::LOWEST, None).map(|(_, item)| item.actor).chain(writing)
-        {
-            garbage.actors.remove(&actor);
-        }
-        for actor in std::mem::take(&mut garbage.actors) {
-            step.transaction.remove(Table::Incarnations, self.index.incarnation(actor));
-            self.forget_writer(actor);
-            self.review.forget(actor);
-        }
     }
 
     fn collect(
         &mut self,
+        index: SpaceIndex,
         step: &mut Step<'_>,
         erasures: std::collections::BTreeSet<StatementId>,
         mut garbage: Garbage,
     ) -> Work {
-        step.transaction.make_room();
-        self.remove_incarnations(step, &mut garbage);
         for id in garbage.blobs.split_off(garbage.blobs.len().saturating_sub(BLOBS_REMOVED_MAX)) {
-            step.transaction.remove(Table::Meta, id.key(self.index));
+            step.transaction.remove(Table::Meta, id.key(index));
         }
         if !garbage.blobs.is_empty() {
             return Stage::Collect(erasures, Some(garbage)).into();
         }
-        let retention = &mut self.retention;
-        retention.schedule.has_garbage = false;
-        retention.fetched = 0;
+        self.schedule.has_garbage = false;
+        self.fetched = 0;
         if !erasures.is_empty() {
-            retention.state.own.retain(|id| !erasures.contains(id));
-            retention.pending.retain(|id| !erasures.contains(id));
-            retention.state.applied.extend(erasures);
-            if retention.state.must_rewrite {
+            self.state.own.retain(|id| !erasures.contains(id));
+            self.pending.retain(|id| !erasures.contains(id));
+            self.state.applied.extend(erasures);
+            if self.state.must_rewrite {
                 step.transaction.put_bytes(Table::Meta, REWRITE_KEY.to_vec(), Vec::new());
             }
-            let has_more = retention.pending_erasures().next().is_some();
-            retention.state.must_rewrite &= has_more;
-            retention.save(step, self.index);
+            let has_more = self.pending_erasures().next().is_some();
+            self.state.must_rewrite &= has_more;
+            self.save(step, index);
         }
         Work::default()
+    }
+
+    /// Installs a baseline that passed its check, and refuses any other.
+    ///
+    /// `cut` is present if this node made the baseline, and its flag is true on the second attempt.
+    fn finish_check(
+        &mut self,
+        context: Context<'_>,
+        step: &mut Step<'_>,
+        own: AuthorKey,
+        candidate: Candidate,
+        mut checked: Checked,
+        cut: Option<(Arc<Cut>, bool)>,
+    ) -> Result<Work, StoreError> {
+        let header = &candidate.header;
+        self.ledger.iter().for_each(|ledger| checked.held.merge(ledger));
+        // A merge can change documents, and so can any baseline for a node that lacks some of the pruned changes.
+        let is_periodic = self.installed.as_ref().is_none_or(|old| {
+            old.generation < header.generation
+                && old.height + 1 == header.height
+                && header.last_merge < header.height
+        });
+        let changed =
+            checked.changed.filter(|_| is_periodic && checked.held.includes(&candidate.baseline.ledger));
+        let is_accepted =
+            || context.charter.dismissed(own).contains(&std::array::from_fn(|at| header.id().0[at]));
+        // A `wrong` base is malformed or differs from its history, and is always refused. An operator can accept a
+        // `changed` document by dismissing the warning.
+        let Some(name) = checked.wrong.or(changed.filter(|_| !is_accepted())) else {
+            return Ok(self.begin_install(context, step, own, candidate));
+        };
+        self.schedule.has_garbage = true;
+        match cut {
+            // An author that used a serial number twice makes the ledger list a change that the cut kept.
+            Some((cut, false)) => {
+                let ledger = (*candidate.baseline.ledger).clone();
+                let cut = Arc::new(Cut { required: candidate.baseline.ledger, ..(*cut).clone() });
+                let cutting = Cutting {
+                    cut,
+                    header: (**header).clone(),
+                    ledger,
+                    manifest: Default::default(),
+                    is_retry: true,
+                    unwritten: Default::default(),
+                };
+                Ok(Stage::Cut(Box::new(cutting)).into())
+            }
+            Some(_) => Err(StoreError::Corrupt(format!(
+                "pruning would change document {name:?}; please report this bug"
+            ))),
+            None => {
+                self.refused = Some((header.id(), header.author(), name));
+                self.ignore(header.id());
+                Ok(Work::default())
+            }
+        }
+    }
+}
+
+/// Removes the incarnations that are still unused.
+fn remove_incarnations(space: &mut Space, step: &mut Step<'_>, garbage: &mut Garbage) {
+    if garbage.actors.is_empty() {
+        return;
+    }
+    let writing = step
+        .unsigned
+        .values()
+        .map(|unsigned| unsigned.actor)
+        .chain(space.own.iter().map(|own| own.incarnation.actor()));
+    for actor in
+        space.items.range(crate::history::ItemKey::LOWEST, None).map(|(_, item)| item.actor).chain(writing)
+    {
+        garbage.actors.remove(&actor);
+    }
+    for actor in std::mem::take(&mut garbage.actors) {
+        step.transaction.remove(Table::Incarnations, space.index.incarnation(actor));
+        space.forget_writer(actor);
+        space.review.forget(actor);
     }
 }
 
@@ -212,56 +275,56 @@ fn transition(
     output: Option<Output>,
 ) -> Result<Work, StoreError> {
     let own = writer.own_key();
-    let space = writer.space_mut();
+    let (retention, context) = Context::split(writer.space_mut());
     let at = |stage, page| Work { stage, page, ..Work::default() };
     Ok(match (stage, output) {
-        (Stage::Open(header), Some(Output::Missing(missing))) => space.on_missing(header, missing),
+        (Stage::Open(header), Some(Output::Missing(missing))) => retention.on_missing(header, missing),
         // `includes` is true if the new ledger includes the installed one.
         (Stage::Open(header), Some(Output::Opened(baseline, includes))) => {
             let candidate = Candidate { header, baseline };
-            if space.retention.is_installed(&candidate.header) {
-                space.begin_install(step, own, candidate)
+            if retention.is_installed(&candidate.header) {
+                retention.begin_install(context, step, own, candidate)
             } else if includes {
                 Stage::Check(candidate, Checked::default(), None).into()
             } else {
-                space.retention.add_rival(candidate);
+                retention.add_rival(candidate);
                 Work::default()
             }
         }
         (Stage::Open(header), Some(Output::Damaged(baseline))) => {
-            let mut work = space.begin_install(step, own, Candidate { header, baseline });
+            let mut work = retention.begin_install(context, step, own, Candidate { header, baseline });
             work.page.has_skipped = true;
             work
         }
-        (Stage::Open(header), _) if space.retention.is_installed(&header) => {
+        (Stage::Open(header), _) if retention.is_installed(&header) => {
             return Err(StoreError::Corrupt("the installed baseline is malformed".into()));
         }
         (Stage::Open(header), _) => {
-            space.retention.ignore(header.id());
-            space.retention.schedule.has_garbage = true;
+            retention.ignore(header.id());
+            retention.schedule.has_garbage = true;
             Work::default()
         }
         (Stage::Check(candidate, mut checked, cut), Some(Output::Checked(found, next))) => {
             checked.merge(found);
             match next.is_last || checked.wrong.is_some() {
-                true => space.on_checked(step, own, candidate, checked, cut)?,
+                true => retention.finish_check(context, step, own, candidate, checked, cut)?,
                 false => at(Stage::Check(candidate, checked, cut), next),
             }
         }
         (Stage::Cut(mut cutting), output) => {
             let mut next = page;
             if let Some(Output::Cut(results, after)) = output {
-                space.on_cut(step, &mut cutting, results, after.is_last);
+                retention.on_cut(context.index, step, &mut cutting, results, after.is_last);
                 next = after;
             }
-            cutting.unwritten.write(step, space.index);
+            cutting.unwritten.write(step, context.index);
             match next.is_last && !cutting.unwritten.is_flushing {
                 true => sign_cut(writer, step, *cutting)?,
                 false => at(Stage::Cut(cutting), next),
             }
         }
         (Stage::Install(rules), Some(Output::Planned(_, next))) if next.is_last => {
-            space.finish_install(step, &rules, &next)?
+            retention.finish_install(context.charter.space(), context.index, step, &rules, &next)?
         }
         (Stage::Install(rules), Some(Output::Planned(plans, mut next))) => {
             let mut plans = BTreeMap::from_iter(plans);
@@ -280,8 +343,13 @@ fn transition(
             next if next.is_last => Stage::Collect(erasures, None).into(),
             next => at(Stage::Erase(erasures), next),
         },
-        (Stage::Collect(erasures, _), Some(Output::Garbage(garbage)))
-        | (Stage::Collect(erasures, Some(garbage)), _) => space.collect(step, erasures, garbage),
+        (Stage::Collect(erasures, _), Some(Output::Garbage(mut garbage)))
+        | (Stage::Collect(erasures, Some(mut garbage)), _) => {
+            let space = writer.space_mut();
+            step.transaction.make_room();
+            remove_incarnations(space, step, &mut garbage);
+            space.retention.collect(space.index, step, erasures, garbage)
+        }
         _ => Work::default(),
     })
 }
@@ -319,62 +387,4 @@ fn sign_cut(
         .for_each(|(id, bytes)| step.transaction.put_bytes(Table::Meta, id.key(space.index), bytes));
     let candidate = Candidate { header: Signed::sign(node.identity, space.id, header), baseline };
     Ok(Stage::Check(candidate, Checked::default(), Some((cut, is_retry))).into())
-}
-
-impl Space {
-    /// Installs a baseline that passed its check, and refuses any other.
-    ///
-    /// `cut` is present if this node made the baseline, and its flag is true on the second attempt.
-    fn on_checked(
-        &mut self,
-        step: &mut Step<'_>,
-        own: AuthorKey,
-        candidate: Candidate,
-        mut checked: Checked,
-        cut: Option<(Arc<Cut>, bool)>,
-    ) -> Result<Work, StoreError> {
-        let retention = &mut self.retention;
-        let header = &candidate.header;
-        retention.ledger.iter().for_each(|ledger| checked.held.merge(ledger));
-        // A merge can change documents, and so can any baseline for a node that lacks some of the pruned changes.
-        let is_periodic = retention.installed.as_ref().is_none_or(|old| {
-            old.generation < header.generation
-                && old.height + 1 == header.height
-                && header.last_merge < header.height
-        });
-        let changed =
-            checked.changed.filter(|_| is_periodic && checked.held.includes(&candidate.baseline.ledger));
-        let is_accepted =
-            || self.charter.dismissed(own).contains(&std::array::from_fn(|at| header.id().0[at]));
-        // A `wrong` base is malformed or differs from its history, and is always refused. An operator can accept a
-        // `changed` document by dismissing the warning.
-        let Some(name) = checked.wrong.or(changed.filter(|_| !is_accepted())) else {
-            return Ok(self.begin_install(step, own, candidate));
-        };
-        retention.schedule.has_garbage = true;
-        match cut {
-            // An author that used a serial number twice makes the ledger list a change that the cut kept.
-            Some((cut, false)) => {
-                let ledger = (*candidate.baseline.ledger).clone();
-                let cut = Arc::new(Cut { required: candidate.baseline.ledger, ..(*cut).clone() });
-                let cutting = Cutting {
-                    cut,
-                    header: (**header).clone(),
-                    ledger,
-                    manifest: Default::default(),
-                    is_retry: true,
-                    unwritten: Default::default(),
-                };
-                Ok(Stage::Cut(Box::new(cutting)).into())
-            }
-            Some(_) => Err(StoreError::Corrupt(format!(
-                "pruning would change document {name:?}; please report this bug"
-            ))),
-            None => {
-                retention.refused = Some((header.id(), header.author(), name));
-                retention.ignore(header.id());
-                Ok(Work::default())
-            }
-        }
-    }
 }

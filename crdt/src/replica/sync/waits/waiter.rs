@@ -124,16 +124,23 @@ impl Waiter {
             && !heads.contains(&change)
             && history.is_none_or(|history| !history.shows(&change))
         {
-            if space.is_discarded(&step.transaction, node.own, &document, change)? {
+            if space.retention.is_discarded(
+                space.index,
+                &space.charter,
+                &step.transaction,
+                node.own,
+                &document,
+                change,
+            )? {
                 return Err(RefusalCause::OverdueGivenUp.into());
-            } else if space.is_rewritten(&step.transaction, &document, change)? {
+            } else if space.retention.is_rewritten(space.index, &step.transaction, &document, change)? {
                 waiter.scope = Scope::Own(OwnWrites { since: step.commit, change: None });
             }
         }
-        if heads.is_empty() && space.overdue_edits(Some(&document)).next().is_none() {
+        if heads.is_empty() && space.retention.overdue_edits(Some(&document)).next().is_none() {
             return Err(Refusal::UnknownDocument(document));
         }
-        for edit in space.overdue_edits(Some(&document)) {
+        for edit in space.retention.overdue_edits(Some(&document)) {
             waiter.scope.follow(edit, Fate::Saved, step.commit);
         }
         waiter.document = Some(DocumentHeads { document, heads });
@@ -145,7 +152,7 @@ impl Waiter {
     }
 
     pub(super) fn for_drain(now: Moment, ticket: RequestTicket, space: &Space, timeout: Duration) -> Self {
-        let has_overdue = space.overdue_edits(None).next().is_some();
+        let has_overdue = space.retention.overdue_edits(None).next().is_some();
         let is_equal =
             |seen: &Sighting| !has_overdue && progress_of(space, now, seen).is_some_and(|last| last.in_sync);
         let members = || space.presence.members().map(|(_, seen)| seen);
@@ -303,7 +310,7 @@ impl Waiter {
             || (self.holders().next().is_none() && self.is_cut_off(space, node, is_alone));
         let undelivered = match self.scope {
             Scope::GivenUp => Some(RefusalCause::OverdueGivenUp),
-            scope => space.undelivered(self.name(), |edit| scope.includes(edit)),
+            scope => space.retention.undelivered(&space.presence, self.name(), |edit| scope.includes(edit)),
         };
         if let Some(cause) = undelivered {
             // A member's decision could still arrive, until the members have what this node has.
