@@ -3,36 +3,36 @@
 //! store, so it can run beside the replica. `replica::retention` schedules it and writes the results.
 //!
 //! - A *keeper* is a member that the policy allows to prune. It sets a *mark* on the changes that it holds, and one
-//!   retention later it *cuts* there.
-//! - A *base* is a snapshot of a document at a cut. It replaces the changes before it. A deleted document gets none.
+//!   retention later it prunes there.
+//! - A *base* is a snapshot of a document at a prune. It replaces the changes before it. A deleted document gets none.
 //! - The *ledger* lists every pruned change, so that none is admitted again. It replaces tombstones.
 //! - A *baseline* is a ledger and a *manifest* of all bases, signed by a keeper. Each baseline is complete, and one
 //!   whose ledger includes another's supersedes it. Two that do not are *rivals*, which a keeper merges.
 //! - To *install* a baseline is to drop what its ledger lists. A remaining change that needs dropped history is
 //!   *overdue*: it is saved as an edit, which `readmit` can apply again.
 //!
-//! `cut` makes a baseline, `check` compares one with this node's history, and `plan` installs it or applies an erasure.
+//! `prune` makes a baseline, `check` compares one with this node's history, and `plan` installs it or applies an erasure.
 //! See `docs/internals/decisions/0078-retention.md`.
 
 mod baseline;
 mod check;
-mod cut;
 mod erasures;
 mod garbage;
 mod ledger;
 mod overdue;
 mod plan;
 mod prefix;
+mod prune;
 mod walk;
 
 pub(crate) use baseline::{BLOB_BYTES_MAX, Baseline, Blobs, Header, Manifest};
 pub(crate) use check::{Check, Checked};
-pub(crate) use cut::{Cut, CutPage};
 pub(crate) use erasures::{Coverage, Erasures, check_rewrite, original_entry};
 pub(crate) use garbage::Garbage;
 pub(crate) use ledger::Ledger;
 pub(crate) use overdue::of_missed;
-pub(crate) use plan::{Deleted, Plan, Prune, Rules};
+pub(crate) use plan::{Deleted, DocumentPrune, Plan, Rules};
+pub(crate) use prune::{Prune, PrunePage};
 pub(crate) use walk::{Names, Page};
 
 /// The message of a deletion by an expiry rule.

@@ -1,10 +1,10 @@
 //! Schedules pruning, expiry and erasure in one space. `crate::retention` has the formats and algorithms.
 //!
-//! A *keeper*, a member that may prune, *cuts* off old history and signs the result as a *baseline*, which every node
+//! A *keeper*, a member with that role, prunes old history and signs the result as a *baseline*, which every node
 //! then installs. An edit that needs the dropped history is *overdue*.
 //!
-//! - `work` is the state machine that fetches, checks, cuts and installs baselines, one page per step.
-//! - `keeper` decides when to cut, and `expiry` deletes the documents that have stopped changing.
+//! - `work` is the state machine that fetches, checks, makes and installs baselines, one page per step.
+//! - `keeper` decides when to prune, and `expiry` deletes the documents that have stopped changing.
 //! - `receipts` holds each member's signed progress, and `links` exchanges receipts and baselines with peers.
 //! - `apply` writes the plan for one document. `admission` keeps pruned and erased changes out.
 //! - `erase` applies erasures. `overdue` lists the edits that no longer apply, and `readmission` writes them again.

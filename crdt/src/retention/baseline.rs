@@ -40,10 +40,10 @@ pub struct Header {
     /// One more than that of the baselines which it supersedes.
     #[n(0)]
     pub(crate) height: u64,
-    /// The mark of the last periodic cut.
+    /// The mark of the last periodic prune.
     #[n(1)]
     pub(crate) mark: u64,
-    /// The time of that cut, by the keeper's clock.
+    /// The time of that prune, by the keeper's clock.
     #[n(2)]
     pub(crate) time: WallTime,
     /// The keeper's charter. It had applied the erasures in it.
@@ -56,7 +56,7 @@ pub struct Header {
     pub(crate) ledger: Vec<BlobId>,
     #[cbor(n(6), decode_with = "decode_pages")]
     pub(crate) manifest: Vec<BlobId>,
-    /// The number of periodic cuts in its ancestry. Two keepers that cut at once make baselines of one generation.
+    /// The number of periodic prunes in its ancestry. Two keepers that prune at once make baselines of one generation.
     #[cbor(n(7), default)]
     pub(crate) generation: u64,
     /// The height of the last merge in its ancestry; 0 if there is none.

@@ -67,12 +67,12 @@ pub(crate) enum Plan {
         record: DormantRecord,
         is_revived: bool,
     },
-    Prune(Box<Prune>),
+    Prune(Box<DocumentPrune>),
 }
 
 /// Replaces the start of a history, and removes the changes that then no longer apply.
 #[derive(Debug)]
-pub(crate) struct Prune {
+pub(crate) struct DocumentPrune {
     /// The frontier and the base that the plan was made for.
     frontier: Frontier,
     old_parts: Vec<BlobId>,
@@ -143,7 +143,7 @@ impl Rules {
     }
 
     /// Plans the removal of a document's whole history.
-    pub(crate) fn erase(&self, source: Source<'_>) -> Result<Prune, StoreError> {
+    pub(crate) fn erase(&self, source: Source<'_>) -> Result<DocumentPrune, StoreError> {
         let old = source.base()?;
         let frontier = source.frontier()?;
         let prefix = self.select(source, source.outline()?.as_ref(), &frontier)?;
@@ -196,7 +196,7 @@ impl Rules {
         (old, frontier): (Option<&Base>, Frontier),
         prefix: &Prefix,
         rest: Rest,
-    ) -> Result<Prune, StoreError> {
+    ) -> Result<DocumentPrune, StoreError> {
         // `invalid` holds the remaining changes that no longer apply. `None` stands for all of them.
         let (invalid, base) = match rest {
             Rest::On(base) if frontier == prefix.tips => (Some(BTreeSet::new()), base),
@@ -240,7 +240,7 @@ impl Rules {
             && base.as_ref().is_some_and(|base| base.heads == prefix.heads());
         // A base counts as one change.
         let (old_changes, old_bytes) = old.map_or((0, 0), |old| (1, old.snapshot.held.bytes));
-        Ok(Prune {
+        Ok(DocumentPrune {
             old_parts: source.base_parts()?,
             dropped: prefix.tips.clone(),
             removed: keeps_heads.then_some((prefix.changes + old_changes, prefix.bytes + old_bytes)),

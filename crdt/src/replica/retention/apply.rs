@@ -16,7 +16,7 @@ use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::effect::Refusal;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::{Step, Touch};
-use crate::retention::{Plan, Prune, Rules};
+use crate::retention::{DocumentPrune, Plan, Rules};
 use crate::store::cache::Cache;
 use crate::store::retention::{DormantRecord, Kind, name_in};
 use crate::store::tables::{DeltaRecord, DocumentRecord, delta_key, evicted_key, record, walk_prefix};
@@ -52,7 +52,7 @@ fn rewrite(
     space: &mut Space,
     step: &mut Step<'_>,
     name: &DocumentName,
-    prune: &Prune,
+    prune: &DocumentPrune,
 ) -> Result<Frontier, StoreError> {
     let index = space.index;
     let rows = space.index.document_rows(name);
@@ -194,7 +194,7 @@ pub(super) fn apply_prune(
     writer: &mut DocumentWriter<'_>,
     step: &mut Step<'_>,
     name: &DocumentName,
-    prune: &Prune,
+    prune: &DocumentPrune,
     if_empty: IfEmpty,
 ) -> Result<(), Refusal> {
     let space = writer.space_mut();
@@ -239,7 +239,7 @@ fn record_pruned(
     step: &mut Step<'_>,
     name: &DocumentName,
     old: Option<DocumentRecord>,
-    prune: &Prune,
+    prune: &DocumentPrune,
 ) -> Result<(), Refusal> {
     // The old record describes a history that is gone, and would mislead the load.
     if let Some(old) = &old {

@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, RefUnwindSafe, UnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use crate::id::{DocumentName, SpaceId};
-use crate::retention::{Baseline, Checked, CutPage, Garbage, Page, Plan};
+use crate::retention::{Baseline, Checked, Garbage, Page, Plan, PrunePage};
 use crate::store::retention::BlobId;
 use crate::store::{StoreError, StoreRead};
 
@@ -19,7 +19,7 @@ pub(crate) enum Output {
     /// The installed baseline lacks some bases.
     Damaged(Baseline),
     Checked(Checked, Page),
-    Cut(CutPage, Page),
+    Prune(PrunePage, Page),
     Planned(Vec<(DocumentName, Result<Plan, StoreError>)>, Page),
     Garbage(Garbage),
 }

@@ -1,6 +1,6 @@
 //! Decides when a *keeper*, a member that may prune history, does so.
 //!
-//! The keeper sets a *mark* on the changes that it holds. It prunes (*cuts*) there one retention period later, once
+//! The keeper sets a *mark* on the changes that it holds. It prunes there one retention period later, once
 //! every member has confirmed the mark or used up its grace period. Its clock also dates documents for expiry.
 //!
 //! A keeper measures every period in its own running time, never by a wall clock. A wrong clock therefore prunes and
@@ -53,7 +53,7 @@ pub(super) struct Keeper {
     /// The moment at which the clock was last advanced.
     read_at: Moment,
     pub(super) check_at: Moment,
-    /// The moment since which only this keeper's rank has delayed a cut.
+    /// The moment since which only this keeper's rank has delayed a prune.
     ready_since: Option<Moment>,
 }
 
@@ -142,7 +142,7 @@ impl Keeper {
         )
     }
 
-    /// Returns true if the keeper should cut. Each waits longer than those before it in the policy, so that normally
+    /// Returns true if the keeper should prune. Each waits longer than those before it in the policy, so that normally
     /// only the first does.
     pub(super) fn is_due(&mut self, now: Moment, policy: &RetentionPolicy, rank: u32) -> bool {
         let period = policy.period().unwrap_or(Duration::MAX);

@@ -65,13 +65,13 @@ impl Retention {
         }
         self.delayed.add(charter, added, step.now.monotonic);
         self.release_removals(step, index, charter, own);
-        let cut = match &self.work.stage {
-            Stage::Cut(cutting) => &cutting.cut,
-            Stage::Check(_, _, Some((cut, _))) => cut,
+        let prune = match &self.work.stage {
+            Stage::Prune(pruning) => &pruning.prune,
+            Stage::Check(_, _, Some((prune, _))) => prune,
             _ => return,
         };
         // This keeper would prune the changes that the removal has yet to hide.
-        if cut.arrival > 0 && !self.delayed.is_empty() {
+        if prune.arrival > 0 && !self.delayed.is_empty() {
             self.work = Stage::Idle.into();
         }
     }

@@ -1,7 +1,7 @@
 //! Status reports on a space's pruning and erasure: the last and next prune, the members that delay it, erasure
 //! progress, storage use, and the incidents that need an operator.
 //!
-//! A *cut* is a keeper's making of a baseline. Before it, the keeper waits for each member's *receipt*, a signed
+//! Before a prune, the keeper waits for each member's *receipt*, a signed
 //! progress report, to confirm its mark, for at most the policy's *grace period*.
 
 use std::collections::BTreeMap;
@@ -39,7 +39,7 @@ pub struct RetentionStatus {
     pub awaits_merge: bool,
     /// True while this node fetches, makes or installs a baseline, or applies an erasure.
     pub is_busy: bool,
-    /// On a keeper, the running time until its next cut, unless a member holds that up.
+    /// On a keeper, the running time until its next prune, unless a member holds that up.
     pub next_prune_in: Option<Duration>,
     /// The members that hold up the next prune. A keeper also knows the rest of each one's grace period.
     pub waiting_for: Vec<(AuthorKey, Option<Duration>)>,
@@ -59,7 +59,7 @@ pub struct Prune {
     pub height: u64,
     /// The keeper that signed it.
     pub keeper: AuthorKey,
-    /// The time of the cut, by the keeper's clock.
+    /// The time of the prune, by the keeper's clock.
     pub time: WallTime,
 }
 

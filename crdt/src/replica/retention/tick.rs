@@ -1,6 +1,6 @@
 //! The retention scheduler: each step starts the pruning, expiry or erasure that is due, or continues it.
 //!
-//! It also signs this node's *receipt*, the progress report that keepers wait for before they prune (*cut*), and
+//! It also signs this node's *receipt*, the progress report that keepers wait for before they prune, and
 //! selects the peers to tell of it.
 //!
 //! A *rival* is a baseline that is concurrent with the installed one, and that a keeper must merge. A *dormant*
@@ -18,7 +18,7 @@ use super::Context;
 use super::expiry::{Expiry, expire};
 use super::keeper::{Keeper, KeeperRecord};
 use super::readmission::readmit_own;
-use super::work::{Cutting, Stage};
+use super::work::{Pruning, Stage};
 use super::{Progress, Retention, decisions};
 use crate::charter::Charter;
 use crate::exchange::Signed;
@@ -32,7 +32,7 @@ use crate::replica::interface::effect::Note;
 use crate::replica::maintenance::background::RetryTimer;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
-use crate::retention::{Baseline, Cut, Deleted, Header};
+use crate::retention::{Baseline, Deleted, Header, Prune};
 use crate::store::retention::Kind;
 use crate::store::tables::REWRITE_KEY;
 use crate::store::tables::SpaceIndex;
@@ -158,7 +158,7 @@ impl Retention {
     }
 
     /// Chooses the next work, if any is due.
-    fn next_stage(&mut self, context: Context<'_>, now: Now, own: AuthorKey, is_cut_due: bool) -> Stage {
+    fn next_stage(&mut self, context: Context<'_>, now: Now, own: AuthorKey, is_prune_due: bool) -> Stage {
         let released = self.released_erasures(context.charter);
         if let Some(header) = self.installed.as_ref().filter(|_| self.progress == Progress::Unfinished) {
             return Stage::Open(header.clone());
@@ -166,10 +166,12 @@ impl Retention {
         if !released.is_empty() {
             return Stage::Erase(released);
         }
-        // A cut would keep for good the changes that a removal has yet to hide.
-        let is_cut_due = is_cut_due && self.delayed.is_empty() && !context.review.is_sweeping();
-        let may_cut = self.pending_erasures().next().is_none() && !context.freshness.is_awaited();
-        if let Some(stage) = self.next_cut(context.charter, context.presence, now, own, may_cut, is_cut_due) {
+        // A prune would keep for good the changes that a removal has yet to hide.
+        let is_prune_due = is_prune_due && self.delayed.is_empty() && !context.review.is_sweeping();
+        let may_prune = self.pending_erasures().next().is_none() && !context.freshness.is_awaited();
+        if let Some(stage) =
+            self.next_prune(context.charter, context.presence, now, own, may_prune, is_prune_due)
+        {
             return stage;
         }
         if self.state.dormant.is_some_and(|mark| self.all_have_installed(context.presence, own, mark)) {
@@ -184,20 +186,20 @@ impl Retention {
         if self.schedule.has_garbage { Stage::Collect(BTreeSet::new(), None) } else { Stage::Idle }
     }
 
-    /// Starts a periodic cut, or one that only merges a rival, repairs a document or renews the signature.
-    fn next_cut(
+    /// Starts a periodic prune, or one that only merges a rival, repairs a document or renews the signature.
+    fn next_prune(
         &mut self,
         charter: &Charter,
         presence: &Presence,
         now: Now,
         own: AuthorKey,
-        may_cut: bool,
+        may_prune: bool,
         is_due: bool,
     ) -> Option<Stage> {
         // The context is a digest of the keepers and the erasures.
         let is_outdated = self.installed.as_ref().is_some_and(|header| header.context != self.terms.context);
         let must_sign = is_outdated || self.schedule.needs_repair || !self.rivals.is_empty();
-        let Some(rank) = self.rank(own).filter(|_| may_cut && (must_sign || is_due)) else {
+        let Some(rank) = self.rank(own).filter(|_| may_prune && (must_sign || is_due)) else {
             self.schedule.sign_at = None;
             return None;
         };
@@ -208,7 +210,7 @@ impl Retention {
         }
         self.schedule.sign_at = None;
         self.schedule.needs_repair = false;
-        // Only a periodic cut uses the mark. Any other has the arrival number 0, and so prunes nothing new.
+        // Only a periodic prune uses the mark. Any other has the arrival number 0, and so prunes nothing new.
         let mark = self.keeper.as_ref().and_then(Keeper::mark).filter(|_| !must_sign);
         let rival = self.rivals.first();
         let installed = self.ledger.clone().unwrap_or_default();
@@ -216,7 +218,7 @@ impl Retention {
         rival.inspect(|rival| ledger.merge(&rival.baseline.ledger));
         let last = self.installed.as_deref().cloned().unwrap_or_default();
         let height = last.height.max(rival.map_or(0, |rival| rival.header.height)).saturating_add(1);
-        // The height increases with every baseline, and the generation only with a periodic cut.
+        // The height increases with every baseline, and the generation only with a periodic prune.
         let header = Header {
             height,
             mark: mark.map_or(last.mark, |mark| mark.id),
@@ -231,7 +233,7 @@ impl Retention {
         };
         let is_unconfirmed =
             |key: &AuthorKey| mark.is_none_or(|mark| !self.receipts.has_confirmed(*key, mark.id));
-        let cut = Cut {
+        let prune = Prune {
             height: header.height,
             time: now.wall,
             arrival: mark.map_or(0, |mark| mark.arrival),
@@ -251,15 +253,15 @@ impl Retention {
                 .collect(),
             erasures: self.terms.erasures.clone(),
         };
-        let cutting = Cutting {
-            cut: Arc::new(cut),
+        let pruning = Pruning {
+            prune: Arc::new(prune),
             header,
             ledger,
             manifest: Default::default(),
             is_retry: false,
             unwritten: Default::default(),
         };
-        Some(Stage::Cut(Box::new(cutting)))
+        Some(Stage::Prune(Box::new(pruning)))
     }
 
     /// The rules for installing a baseline. Without one, they have the installed ledger and no bases.
@@ -378,7 +380,7 @@ fn tend(
         let Space { retention, index, charter, .. } = writer.space_mut();
         retention.overdue.discard_dismissed(step, *index, charter, own)?;
     }
-    let is_cut_due = keep(writer, step);
+    let is_prune_due = keep(writer, step);
     step.attempt(|step| expire(writer, step));
 
     let space = writer.space_mut();
@@ -388,14 +390,14 @@ fn tend(
         retention.schedule.retry.fail(now);
     }
     let is_idle = matches!(retention.work.stage, Stage::Idle) && retention.schedule.retry.wakeup().is_none();
-    if is_idle && (is_dirty || is_cut_due.is_some() || retention.schedule.sign_at.is_some()) {
+    if is_idle && (is_dirty || is_prune_due.is_some() || retention.schedule.sign_at.is_some()) {
         let (retention, context) = Context::split(space);
-        retention.work = retention.next_stage(context, step.now, own, is_cut_due == Some(true)).into();
+        retention.work = retention.next_stage(context, step.now, own, is_prune_due == Some(true)).into();
     }
     if space.retention.work.is_ready() {
         *blob_source = advance_work(writer, step)?;
     }
-    if is_dirty || is_cut_due.is_some() {
+    if is_dirty || is_prune_due.is_some() {
         let (space, node) = writer.space_and_node();
         if space.retention.update_receipt(space.index, &space.charter, step, node.identity)? {
             // The keeper may now forget this node's earlier actors.
@@ -405,7 +407,7 @@ fn tend(
     Ok(())
 }
 
-/// Runs a keeper's periodic check if it is due. The result is true if it is time to cut.
+/// Runs a keeper's periodic check if it is due. The result is true if it is time to prune.
 fn keep(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) -> Option<bool> {
     let now = step.now.monotonic;
     let own = writer.own_key();

@@ -1,4 +1,4 @@
-//! The state machine for pruning: it fetches or makes (*cuts*) a baseline, checks it, installs it and collects the
+//! The state machine for pruning: it fetches or makes a baseline, checks it, installs it and collects the
 //! garbage. A space does one kind of work at a time, and one page of it per step.
 //!
 //! A *baseline* is a keeper's signed header, a *ledger* of the pruned changes, and the snapshots that replace them. A
@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! a peer's header ──► Open ◄──► Fetch
-//!                      │ ╰─► a rival ──► Cut (a keeper)
+//!                      │ ╰─► a rival ──► Prune (a keeper)
 //!                      ▼                  │
 //!                    Check ◄──────────────╯
 //!                      ▼
@@ -31,7 +31,7 @@ use crate::exchange::retention::{BaselineId, LISTED_MAX, OFFERED_MAX, PROCESSED_
 use crate::id::{AuthorKey, StatementId};
 use crate::replica::state::step::Step;
 use crate::retention::{
-    Baseline, Blobs, Check, Checked, Cut, Deleted, Garbage, Header, Ledger, Manifest, Names, Page, Rules,
+    Baseline, Blobs, Check, Checked, Deleted, Garbage, Header, Ledger, Manifest, Names, Page, Prune, Rules,
 };
 use crate::store::retention::BlobId;
 use crate::store::tables::SpaceIndex;
@@ -44,9 +44,9 @@ pub(super) struct Candidate {
     pub(super) baseline: Baseline,
 }
 
-/// A cut in progress.
-pub(super) struct Cutting {
-    pub(super) cut: Arc<Cut>,
+/// A prune in progress.
+pub(super) struct Pruning {
+    pub(super) prune: Arc<Prune>,
     pub(super) header: Header,
     pub(super) ledger: Ledger,
     pub(super) manifest: Manifest,
@@ -54,13 +54,13 @@ pub(super) struct Cutting {
     pub(super) unwritten: Unwritten,
 }
 
-/// The new blobs of a cut that are not stored yet. Their keys are hashes: written as they come, they would leave the
+/// The new blobs of a prune that are not stored yet. Their keys are hashes: written as they come, they would leave the
 /// store's pages a third empty, and each checkpoint would copy nearly all of those pages.
 #[derive(Default)]
 pub(super) struct Unwritten {
     blobs: Blobs,
     bytes: usize,
-    /// The cut waits until all are written.
+    /// The prune waits until all are written.
     pub(super) is_flushing: bool,
 }
 
@@ -92,9 +92,9 @@ pub(super) enum Stage {
     Idle,
     Open(Signed<Header>),
     Fetch(Signed<Header>, BTreeSet<BlobId>),
-    /// If this node made the baseline, the cut is kept for one more attempt. The flag is true during that attempt.
-    Check(Candidate, Checked, Option<(Arc<Cut>, bool)>),
-    Cut(Box<Cutting>),
+    /// If this node made the baseline, the prune is kept for one more attempt. The flag is true during that attempt.
+    Check(Candidate, Checked, Option<(Arc<Prune>, bool)>),
+    Prune(Box<Pruning>),
     /// Installs the baseline, or only drops the dormant documents if the rules say [`Deleted::DropUnused`].
     Install(Arc<Rules>),
     Erase(BTreeSet<StatementId>),
@@ -167,7 +167,7 @@ impl Retention {
             Stage::Idle => true,
             Stage::Fetch(other, _) => other.height < header.height,
             // Finishing would only make a rival.
-            Stage::Cut(cutting) => cutting.header.height <= header.height && cutting.cut.rival.is_none(),
+            Stage::Prune(pruning) => pruning.header.height <= header.height && pruning.prune.rival.is_none(),
             _ => false,
         };
         if may_interrupt && self.is_over(quota) {
@@ -251,11 +251,11 @@ impl Retention {
                     check.page(store, index, &page).map(|(checked, next)| Output::Checked(checked, next))
                 })
             }
-            Stage::Cut(cutting) if cutting.unwritten.is_flushing => return None,
-            Stage::Cut(cutting) => {
-                let cut = cutting.cut.clone();
+            Stage::Prune(pruning) if pruning.unwritten.is_flushing => return None,
+            Stage::Prune(pruning) => {
+                let prune = pruning.prune.clone();
                 Arc::new(move |store| {
-                    cut.page(store, index, &page).map(|(results, next)| Output::Cut(results, next))
+                    prune.page(store, index, &page).map(|(results, next)| Output::Prune(results, next))
                 })
             }
             Stage::Install(rules) => {

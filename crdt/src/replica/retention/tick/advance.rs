@@ -1,11 +1,11 @@
 //! The transitions of the pruning state machine, whose stages `work` defines.
 //!
 //! Each call starts the background read for one page of documents, or writes its result and selects the next stage. The
-//! stages make (*cut*), verify and install a *baseline*, a keeper's signed record of what is pruned. They also apply
+//! stages make, verify and install a *baseline*, a keeper's signed record of what is pruned. They also apply
 //! erasures and collect garbage.
 //!
 //! A baseline's *blobs* are the pieces of its ledger and bases. Its *height* increases with every baseline, and its
-//! *generation* only with a periodic cut. Two baselines are *rivals* if neither ledger includes the other. A *dormant*
+//! *generation* only with a periodic prune. Two baselines are *rivals* if neither ledger includes the other. A *dormant*
 //! document is deleted and pruned, but keeps its rows until every member knows that.
 
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::super::Retention;
 use super::super::apply::install_document;
 use super::super::erase::erase_page;
 use super::super::job::Output;
-use super::super::work::{Candidate, Cutting, Stage, Work};
+use super::super::work::{Candidate, Pruning, Stage, Work};
 use crate::exchange::Signed;
 use crate::id::SpaceId;
 use crate::id::{AuthorKey, StatementId};
@@ -26,7 +26,7 @@ use crate::replica::interface::event::Action;
 use crate::replica::maintenance::background::{RetryTimer, run_page};
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
-use crate::retention::{Baseline, Checked, Cut, CutPage, Deleted, Garbage, Header, Page, Rules};
+use crate::retention::{Baseline, Checked, Deleted, Garbage, Header, Page, Prune, PrunePage, Rules};
 use crate::store::retention::{BlobId, Kind};
 use crate::store::tables::REWRITE_KEY;
 use crate::store::tables::SpaceIndex;
@@ -46,18 +46,18 @@ impl Retention {
         Stage::Fetch(header, missing.into_iter().collect()).into()
     }
 
-    /// Adds one page to a cut.
-    fn on_cut(
+    /// Adds one page to a prune.
+    fn on_prune(
         &mut self,
         index: SpaceIndex,
         step: &mut Step<'_>,
-        cutting: &mut Cutting,
-        page: CutPage,
+        pruning: &mut Pruning,
+        page: PrunePage,
         is_last: bool,
     ) {
-        cutting.ledger.merge(&page.ledger);
-        cutting.manifest.extend(page.manifest);
-        cutting.unwritten.add(page.blobs, is_last);
+        pruning.ledger.merge(&page.ledger);
+        pruning.manifest.extend(page.manifest);
+        pruning.unwritten.add(page.blobs, is_last);
         page.overdue.into_iter().for_each(|(name, edit)| self.overdue.add(step, index, &name, &[edit]));
     }
 
@@ -86,7 +86,7 @@ impl Retention {
             if self.installed.as_ref().is_none_or(|old| old.mark != header.mark)
                 && let Some(keeper) = &mut self.keeper
             {
-                // After a kill, a stored mark would be cut again and again.
+                // After a kill, a stored mark would start a prune again and again.
                 keeper.clear_mark(step.now.monotonic);
                 step.transaction.put(Table::Meta, Kind::Keeper.key(context.index, &[]), keeper.record());
             }
@@ -163,7 +163,7 @@ impl Retention {
 
     /// Installs a baseline that passed its check, and refuses any other.
     ///
-    /// `cut` is present if this node made the baseline, and its flag is true on the second attempt.
+    /// `prune` is present if this node made the baseline, and its flag is true on the second attempt.
     fn finish_check(
         &mut self,
         context: Context<'_>,
@@ -171,7 +171,7 @@ impl Retention {
         own: AuthorKey,
         candidate: Candidate,
         mut checked: Checked,
-        cut: Option<(Arc<Cut>, bool)>,
+        prune: Option<(Arc<Prune>, bool)>,
     ) -> Result<Work, StoreError> {
         let header = &candidate.header;
         self.ledger.iter().for_each(|ledger| checked.held.merge(ledger));
@@ -191,20 +191,20 @@ impl Retention {
             return Ok(self.begin_install(context, step, own, candidate));
         };
         self.schedule.has_garbage = true;
-        match cut {
-            // An author that used a serial number twice makes the ledger list a change that the cut kept.
-            Some((cut, false)) => {
+        match prune {
+            // An author that used a serial number twice makes the ledger list a change that the prune kept.
+            Some((prune, false)) => {
                 let ledger = (*candidate.baseline.ledger).clone();
-                let cut = Arc::new(Cut { required: candidate.baseline.ledger, ..(*cut).clone() });
-                let cutting = Cutting {
-                    cut,
+                let prune = Arc::new(Prune { required: candidate.baseline.ledger, ..(*prune).clone() });
+                let pruning = Pruning {
+                    prune,
                     header: (**header).clone(),
                     ledger,
                     manifest: Default::default(),
                     is_retry: true,
                     unwritten: Default::default(),
                 };
-                Ok(Stage::Cut(Box::new(cutting)).into())
+                Ok(Stage::Prune(Box::new(pruning)).into())
             }
             Some(_) => Err(StoreError::Corrupt(format!(
                 "pruning would change document {name:?}; please report this bug"
@@ -304,23 +304,23 @@ fn transition(
             retention.schedule.has_garbage = true;
             Work::default()
         }
-        (Stage::Check(candidate, mut checked, cut), Some(Output::Checked(found, next))) => {
+        (Stage::Check(candidate, mut checked, prune), Some(Output::Checked(found, next))) => {
             checked.merge(found);
             match next.is_last || checked.wrong.is_some() {
-                true => retention.finish_check(context, step, own, candidate, checked, cut)?,
-                false => at(Stage::Check(candidate, checked, cut), next),
+                true => retention.finish_check(context, step, own, candidate, checked, prune)?,
+                false => at(Stage::Check(candidate, checked, prune), next),
             }
         }
-        (Stage::Cut(mut cutting), output) => {
+        (Stage::Prune(mut pruning), output) => {
             let mut next = page;
-            if let Some(Output::Cut(results, after)) = output {
-                retention.on_cut(context.index, step, &mut cutting, results, after.is_last);
+            if let Some(Output::Prune(results, after)) = output {
+                retention.on_prune(context.index, step, &mut pruning, results, after.is_last);
                 next = after;
             }
-            cutting.unwritten.write(step, context.index);
-            match next.is_last && !cutting.unwritten.is_flushing {
-                true => sign_cut(writer, step, *cutting)?,
-                false => at(Stage::Cut(cutting), next),
+            pruning.unwritten.write(step, context.index);
+            match next.is_last && !pruning.unwritten.is_flushing {
+                true => sign_prune(writer, step, *pruning)?,
+                false => at(Stage::Prune(pruning), next),
             }
         }
         (Stage::Install(rules), Some(Output::Planned(_, next))) if next.is_last => {
@@ -354,13 +354,13 @@ fn transition(
     })
 }
 
-/// Signs a finished cut, unless it would change nothing. The header is published only after it passes the check.
-fn sign_cut(
+/// Signs a finished prune, unless it would change nothing. The header is published only after it passes the check.
+fn sign_prune(
     writer: &mut DocumentWriter<'_>,
     step: &mut Step<'_>,
-    cutting: Cutting,
+    pruning: Pruning,
 ) -> Result<Work, StoreError> {
-    let Cutting { cut, header, ledger, manifest, is_retry, .. } = cutting;
+    let Pruning { prune, header, ledger, manifest, is_retry, .. } = pruning;
     let (space, node) = writer.space_and_node();
     let baseline = Baseline { ledger: Arc::new(ledger), manifest: Arc::new(manifest) };
     let too_large = || StoreError::Corrupt("the baseline would exceed the limits of the protocol".into());
@@ -369,9 +369,9 @@ fn sign_cut(
     let is_unchanged = retention.installed.as_ref().map_or(baseline.ledger.is_empty(), |old| {
         old.context == header.context && old.pages().eq(header.pages())
     });
-    // An arrival number of 0 means that the cut prunes nothing new. Any other cut is signed while documents may be
+    // An arrival number of 0 means that the prune prunes nothing new. Any other prune is signed while documents may be
     // dormant, because the next generation drops them.
-    if is_unchanged && cut.rival.is_none() && (cut.arrival == 0 || retention.state.dormant.is_none()) {
+    if is_unchanged && prune.rival.is_none() && (prune.arrival == 0 || retention.state.dormant.is_none()) {
         if retention
             .keeper
             .as_ref()
@@ -386,5 +386,5 @@ fn sign_cut(
         .into_iter()
         .for_each(|(id, bytes)| step.transaction.put_bytes(Table::Meta, id.key(space.index), bytes));
     let candidate = Candidate { header: Signed::sign(node.identity, space.id, header), baseline };
-    Ok(Stage::Check(candidate, Checked::default(), Some((cut, is_retry))).into())
+    Ok(Stage::Check(candidate, Checked::default(), Some((prune, is_retry))).into())
 }

@@ -1,7 +1,7 @@
 //! Computes what a keeper prunes. Each document stays whole, is dropped, or has its old changes replaced by a snapshot,
 //! its *base*.
 //!
-//! One such pass is a *cut*. It covers the changes that arrived before the keeper's *mark*, and adds them to the
+//! One such pass is a *prune*. It covers the changes that arrived before the keeper's *mark*, and adds them to the
 //! *ledger* of pruned changes. It can also merge a *rival*: another keeper's concurrent result.
 //!
 //! A base can be larger than the history that it replaces, as for a small document that was rewritten only once.
@@ -28,9 +28,9 @@ use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, StoreRead, Table};
 use crate::time::WallTime;
 
-/// The inputs of one cut.
+/// The inputs of one prune.
 #[derive(Clone, Debug)]
-pub(crate) struct Cut {
+pub(crate) struct Prune {
     /// The new baseline's height: one more than that of the installed baseline or the rival, whichever is higher.
     pub(crate) height: u64,
     pub(crate) time: WallTime,
@@ -51,7 +51,7 @@ pub(crate) struct Cut {
 
 /// The results for one page of documents.
 #[derive(Debug, Default)]
-pub(crate) struct CutPage {
+pub(crate) struct PrunePage {
     pub(crate) ledger: Ledger,
     pub(crate) manifest: Manifest,
     pub(crate) blobs: Blobs,
@@ -69,14 +69,14 @@ enum Outcome {
     Folded(Ledger, Vec<u8>),
 }
 
-impl Cut {
+impl Prune {
     pub(crate) fn page(
         &self,
         store: &dyn StoreRead,
         space: SpaceIndex,
         page: &Page,
-    ) -> Result<(CutPage, Page), StoreError> {
-        let mut out = CutPage::default();
+    ) -> Result<(PrunePage, Page), StoreError> {
+        let mut out = PrunePage::default();
         let rival = self.rival.clone().unwrap_or_default();
         let next = page.next((store, space), Names::All(&rival.manifest), |source| {
             let outline = source.outline()?;
@@ -133,7 +133,7 @@ impl Cut {
             // The other keeper pruned a deletion that this one has not seen.
             return Ok(Outcome::Dropped(prefix.ledger));
         }
-        // A single change has no history. A document that was deleted after the mark is dropped by the next cut.
+        // A single change has no history. A document that was deleted after the mark is dropped by the next prune.
         let is_worthwhile = prefix.changes > u64::from(outline.is_none())
             && source.record()?.is_some_and(|record| !record.deleted);
         let mut base = if is_required || is_worthwhile {
