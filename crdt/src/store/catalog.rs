@@ -119,18 +119,43 @@ impl Catalog {
         seal(self.key(Cache::Run, &first), &ByteVec::from(last))
     }
 
-    /// Updates the runs after a document's record was written or removed.
+    /// Updates its run after a deleted document's record was removed.
+    ///
+    /// A run may begin with names that are gone, so only the removal of its last needs a search. That search passes the
+    /// store's tombstones for the others, and would make the removal of many quadratic.
+    pub(crate) fn shorten_run(
+        self,
+        transaction: &mut Transaction<'_>,
+        name: &DocumentName,
+    ) -> Result<(), StoreError> {
+        let own = name.as_str().as_bytes();
+        let Some((first, _)) = self.run_at(transaction, own)?.filter(|(_, last)| last == own) else {
+            return Ok(());
+        };
+        let all = self.0.all();
+        let [start, end] = [first.as_slice(), own].map(|name| [all.as_slice(), name].concat());
+        match transaction.last_row(Table::Documents, KeyRange::between(&start, &end))? {
+            Some((previous, _)) => {
+                let (key, value) = self.run_row((first, previous[all.len()..].to_vec()));
+                transaction.put_bytes(Table::Meta, key, value);
+            }
+            None => transaction.remove(Table::Meta, self.key(Cache::Run, &first)),
+        }
+        Ok(())
+    }
+
+    /// Updates the runs after a document's record was written.
     pub(crate) fn update_runs(
         self,
         transaction: &mut Transaction<'_>,
         name: &DocumentName,
-        new: Option<&DocumentRecord>,
+        new: &DocumentRecord,
     ) -> Result<(), StoreError> {
         let own = name.as_str().as_bytes();
         let key = self.0.document(name.as_str());
         let covering = self.run_at(transaction, own)?;
         // The runs are already right if a deleted document is inside one, or an existing document is outside all.
-        if new.is_some_and(|new| new.deleted == covering.is_some()) {
+        if new.deleted == covering.is_some() {
             return Ok(());
         }
         let all = self.0.all();
@@ -150,9 +175,9 @@ impl Catalog {
             transaction.remove(Table::Meta, self.key(Cache::Run, first));
         }
         let mut runs = Vec::from_iter(before.map(|(name, (first, _))| (first, name)));
-        runs.extend(new.filter(|new| new.deleted).map(|_| (own.to_vec(), own.to_vec())));
+        runs.extend(new.deleted.then(|| (own.to_vec(), own.to_vec())));
         runs.extend(after.map(|(name, (_, last))| (name, last)));
-        if new.is_none_or(|new| new.deleted) {
+        if new.deleted {
             runs = Vec::from_iter(runs.into_iter().reduce(|(first, _), (_, last)| (first, last)));
         }
         for (key, value) in runs.into_iter().map(|run| self.run_row(run)) {

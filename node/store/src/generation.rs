@@ -23,7 +23,7 @@ use crate::layout::{Layout, lock};
 use crate::medium::{Access, Handle, Medium};
 use crate::open::WhenMissing;
 use crate::pace::{Load, Throttle};
-use crate::seen::{first_rows, last_row, stored_value};
+use crate::seen::{Scan, stored_value};
 use crate::tables::{IDENTITY_NAME, Identity, Tables};
 use crate::wal::{Destination, OnDamage, Wal};
 pub(crate) use snapshot::Snapshot;
@@ -367,13 +367,15 @@ impl Generation {
         range: KeyRange<'_>,
         limit: usize,
     ) -> Result<Vec<Row>, StoreError> {
-        let (pages, written) = self.tables().inspect(|seen| seen.first_wal_entries(table, range, limit))?;
-        first_rows(&pages, table, range, limit, written)
+        self.scan(Scan::first(table, range, limit))
     }
 
     pub(crate) fn last_row(&self, table: Table, range: KeyRange<'_>) -> Result<Option<Row>, StoreError> {
-        let (pages, written) = self.tables().inspect(|seen| seen.last_wal_entries(table, range))?;
-        last_row(&pages, table, range, written)
+        Ok(self.scan(Scan::last(table, range))?.pop())
+    }
+
+    fn scan(&self, scan: Scan<'_>) -> Result<Vec<Row>, StoreError> {
+        scan.run(|scan| self.tables().inspect(|seen| seen.wal_entries(scan)))
     }
 
     /// Moves pages to the front of the file and truncates it. Needs exclusive access to the handle.

@@ -6,6 +6,7 @@
 
 use std::cmp::Ordering;
 use std::iter::Peekable;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use redb::{ReadTransaction, TableDefinition, TableError};
@@ -35,18 +36,74 @@ impl ReadView {
         written.map(|value| value.map(<[u8]>::to_vec))
     }
 
-    /// Returns the WAL entries in the range that can affect its first `limit` rows.
-    pub(crate) fn first_wal_entries(&self, table: Table, range: KeyRange<'_>, limit: usize) -> Vec<Write> {
-        let current = self.current.written_in(table, range);
-        let written = merge_layers(current, self.frozen.written_in(table, range), <[u8]>::cmp);
-        take_until_values(written, limit)
+    /// Returns the first WAL entries that can affect a scan.
+    pub(crate) fn wal_entries(&self, scan: &Scan<'_>) -> Vec<Write> {
+        let [current, frozen] =
+            [&self.current, &self.frozen].map(|layer| layer.written_in(scan.table, scan.range));
+        match scan.is_reversed {
+            false => take_until_values(
+                merge_layers(current, frozen, <[u8]>::cmp).take(scan.entries_max),
+                scan.limit,
+            ),
+            true => take_until_values(
+                merge_layers(current.rev(), frozen.rev(), |one, other| other.cmp(one)).take(scan.entries_max),
+                scan.limit,
+            ),
+        }
+    }
+}
+
+/// A read of the first rows of a range, or of its last row.
+pub(crate) struct Scan<'a> {
+    table: Table,
+    range: KeyRange<'a>,
+    limit: usize,
+    is_reversed: bool,
+    /// Most WAL entries to copy. Without it, every read would pay for all the tombstones beyond its result.
+    entries_max: usize,
+}
+
+impl<'a> Scan<'a> {
+    pub(crate) fn first(table: Table, range: KeyRange<'a>, limit: usize) -> Self {
+        Self { table, range, limit, is_reversed: false, entries_max: limit.saturating_add(8) }
     }
 
-    /// Returns the WAL entries in the range that can affect its last row, in descending order.
-    pub(crate) fn last_wal_entries(&self, table: Table, range: KeyRange<'_>) -> Vec<Write> {
-        let current = self.current.written_in(table, range).rev();
-        let frozen = self.frozen.written_in(table, range).rev();
-        take_until_values(merge_layers(current, frozen, |one, other| other.cmp(one)), 1)
+    pub(crate) fn last(table: Table, range: KeyRange<'a>) -> Self {
+        Self { is_reversed: true, ..Self::first(table, range, 1) }
+    }
+
+    /// `view` returns redb's tables and the [WAL entries](ReadView::wal_entries) of one commit.
+    pub(crate) fn run(
+        mut self,
+        view: impl Fn(&Self) -> Result<(Arc<ReadTransaction>, Vec<Write>), StoreError>,
+    ) -> Result<Vec<Row>, StoreError> {
+        loop {
+            let (pages, written) = view(&self)?;
+            // If entries were left out, the rows are known only up to the last one that was copied.
+            let edge =
+                written.last().filter(|_| written.len() == self.entries_max).map(|(key, _)| key.clone());
+            let known = edge.as_deref().map(Bound::Included);
+            let KeyRange { start, end } = self.range;
+            let rows = match self.is_reversed {
+                false => first_rows(
+                    &pages,
+                    self.table,
+                    KeyRange { start, end: known.unwrap_or(end) },
+                    self.limit,
+                    written,
+                )?,
+                true => Vec::from_iter(last_row(
+                    &pages,
+                    self.table,
+                    KeyRange { start: known.unwrap_or(start), end },
+                    written,
+                )?),
+            };
+            if edge.is_none() || rows.len() == self.limit {
+                return Ok(rows);
+            }
+            self.entries_max = self.entries_max.saturating_mul(8);
+        }
     }
 }
 
@@ -113,8 +170,8 @@ pub(crate) fn stored_value(
     Ok(rows.get(key).map_err(store_error)?.map(|value| value.value().to_vec()))
 }
 
-/// Returns the first rows of the range, merged with the [WAL entries](ReadView::first_wal_entries).
-pub(crate) fn first_rows(
+/// Returns the first rows of the range, merged with the WAL entries.
+fn first_rows(
     pages: &ReadTransaction,
     table: Table,
     range: KeyRange<'_>,
@@ -130,8 +187,8 @@ pub(crate) fn first_rows(
     merged(stored.map(owned), written, limit)
 }
 
-/// Returns the last row of the range, merged with the [WAL entries](ReadView::last_wal_entries).
-pub(crate) fn last_row(
+/// Returns the last row of the range, merged with the WAL entries, which are in descending order.
+fn last_row(
     pages: &ReadTransaction,
     table: Table,
     range: KeyRange<'_>,

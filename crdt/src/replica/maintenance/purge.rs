@@ -4,7 +4,7 @@
 //! per step, so that a large space does not stall the replica. A marker in the store resumes the removal after a
 //! restart.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use crate::replica::maintenance::background::RetryTimer;
@@ -19,16 +19,25 @@ use crate::time::Moment;
 /// Maximum number of rows removed in one step. Each holds up to 1 MiB and is read before its removal.
 const ROWS_REMOVED_MAX: usize = 64;
 
+/// The progress in one space. Starting each page from the beginning would pass the tombstones of all earlier ones.
+#[derive(Default)]
+struct Cursor {
+    /// Number of key ranges that are empty.
+    ranges: usize,
+    /// The last key that was removed from the next.
+    after: Option<Vec<u8>>,
+}
+
 /// The spaces that this node has left and whose rows are still in the store.
 pub(crate) struct Purge {
-    spaces: BTreeSet<SpaceIndex>,
+    spaces: BTreeMap<SpaceIndex, Cursor>,
     due: Moment,
     retry: RetryTimer,
 }
 
 impl Purge {
     pub(crate) fn new(now: Moment) -> Self {
-        Self { spaces: BTreeSet::new(), due: now, retry: RetryTimer::default() }
+        Self { spaces: BTreeMap::new(), due: now, retry: RetryTimer::default() }
     }
 
     pub(crate) fn reload(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {
@@ -37,14 +46,14 @@ impl Purge {
     }
 
     pub(crate) fn indexes(&self) -> impl Iterator<Item = SpaceIndex> {
-        self.spaces.iter().copied()
+        self.spaces.keys().copied()
     }
 
     /// Marks a space for removal, in memory and in the store, and marks the store's file for a rewrite.
     pub(crate) fn start(&mut self, step: &mut Step<'_>, index: SpaceIndex) {
         step.transaction.put_bytes(Table::Meta, leaving_key(index), Vec::new());
         step.transaction.put_bytes(Table::Meta, REWRITE_KEY.to_vec(), Vec::new());
-        self.spaces.insert(index);
+        self.spaces.insert(index, Cursor::default());
     }
 
     /// Time of the next page, which waits out the backoff after a failed commit.
@@ -60,8 +69,8 @@ impl Purge {
         }
         self.retry.take_due(now);
         let mut outcome = Ok(());
-        for index in self.spaces.clone() {
-            match remove_some(&mut step.transaction, index) {
+        for (&index, cursor) in &mut self.spaces {
+            match remove_some(&mut step.transaction, index, cursor) {
                 Ok(is_done) => {
                     if is_done {
                         self.spaces.remove(&index);
@@ -84,55 +93,57 @@ impl Purge {
 /// [`StoreError`] of the store. The removal can be resumed.
 #[doc(alias = "purge")]
 pub fn finish_leaving(store: &mut impl Store) -> Result<(), StoreError> {
-    while let Some(index) = still_leaving(store)?.pop_first() {
-        let mut transaction = Transaction::new(store);
-        remove_some(&mut transaction, index)?;
-        let batch = transaction.into_batch();
-        store.commit(&batch)?;
+    for (index, mut cursor) in still_leaving(store)? {
+        let mut is_done = false;
+        while !is_done {
+            let mut transaction = Transaction::new(store);
+            is_done = remove_some(&mut transaction, index, &mut cursor)?;
+            let batch = transaction.into_batch();
+            store.commit(&batch)?;
+        }
     }
     Ok(())
 }
 
 /// Removes one page of a space's rows. Returns true after the last, when it also removes the space's mark.
-fn remove_some(transaction: &mut Transaction<'_>, index: SpaceIndex) -> Result<bool, StoreError> {
+fn remove_some(
+    transaction: &mut Transaction<'_>,
+    index: SpaceIndex,
+    cursor: &mut Cursor,
+) -> Result<bool, StoreError> {
     transaction.make_room();
     let mut remaining = ROWS_REMOVED_MAX;
     let own = Table::OF_SPACES.into_iter().map(|table| (table, index.all()));
-    for (table, prefix) in own.chain(meta_prefixes(index).map(|prefix| (Table::Meta, prefix))) {
-        remaining -= remove_page(transaction, table, &prefix, remaining)?;
+    for (table, prefix) in
+        own.chain(meta_prefixes(index).map(|prefix| (Table::Meta, prefix))).skip(cursor.ranges)
+    {
+        let start = cursor.after.as_deref().map_or(Bound::Included(prefix.as_slice()), Bound::Excluded);
+        let end_key = after_prefix(&prefix);
+        let end = end_key.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+        let rows = transaction.rows(table, KeyRange { start, end }, remaining)?;
+        remaining -= rows.len();
+        cursor.after = rows.last().filter(|_| remaining == 0).map(|(key, _)| key.clone());
+        rows.into_iter().for_each(|(key, _)| transaction.remove(table, key));
         if remaining == 0 {
             return Ok(false);
         }
+        cursor.ranges += 1;
     }
     transaction.remove(Table::Meta, leaving_key(index));
     Ok(true)
-}
-
-fn remove_page(
-    transaction: &mut Transaction<'_>,
-    table: Table,
-    first: &[u8],
-    remaining: usize,
-) -> Result<usize, StoreError> {
-    let end_key = after_prefix(first);
-    let end = end_key.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-    let rows = transaction.rows(table, KeyRange { start: Bound::Included(first), end }, remaining)?;
-    let count = rows.len();
-    rows.into_iter().for_each(|(key, _)| transaction.remove(table, key));
-    Ok(count)
 }
 
 /// Returns the spaces that this node has left and that still have rows.
 ///
 /// # Errors
 /// [`StoreError`] of the store.
-fn still_leaving(store: &dyn StoreRead) -> Result<BTreeSet<SpaceIndex>, StoreError> {
-    let mut leaving = BTreeSet::new();
+fn still_leaving(store: &dyn StoreRead) -> Result<BTreeMap<SpaceIndex, Cursor>, StoreError> {
+    let mut leaving = BTreeMap::new();
     walk_prefix(store, Table::Meta, LEAVING_PREFIX, |key, _| {
         let number = key.get(LEAVING_PREFIX.len()..).and_then(|number| number.try_into().ok());
         let number = number
             .ok_or_else(|| StoreError::Corrupt("the mark of a space that was left is malformed".into()))?;
-        leaving.insert(SpaceIndex(u32::from_be_bytes(number)));
+        leaving.insert(SpaceIndex(u32::from_be_bytes(number)), Cursor::default());
         Ok(())
     })?;
     Ok(leaving)

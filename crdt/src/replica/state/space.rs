@@ -335,10 +335,14 @@ impl Space {
         // The catalog lists *runs* of consecutive deleted documents. Writing a live document changes none of them if it
         // already existed, or if the space has no deleted documents.
         let exists = |record: Option<&DocumentRecord>| record.is_some_and(|record| !record.deleted);
-        if self.has_catalog
-            && !(exists(new) && (exists(old) || self.usage.deleted_documents == 0))
-            && let Err(error) = catalog.update_runs(&mut step.transaction, name, new)
-        {
+        let updated = match new {
+            _ if !self.has_catalog => Ok(()),
+            Some(new) if !new.deleted && (exists(old) || self.usage.deleted_documents == 0) => Ok(()),
+            Some(new) => catalog.update_runs(&mut step.transaction, name, new),
+            None if exists(old) => Ok(()),
+            None => catalog.shorten_run(&mut step.transaction, name),
+        };
+        if let Err(error) = updated {
             self.has_catalog = false;
             step.note(Note::StoreFault { error });
         }

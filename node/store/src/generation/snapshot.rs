@@ -7,7 +7,7 @@ use starling_crdt::store::{KeyRange, Row, StoreError, StoreRead, Table};
 
 use super::Generation;
 use crate::fault::catch_panic;
-use crate::seen::{ReadView, first_rows, last_row, stored_value};
+use crate::seen::{ReadView, Scan, stored_value};
 
 /// A reader's snapshot of one commit. Reads fail once its handle has been replaced after a disk error, because its
 /// pages may have been overwritten.
@@ -15,6 +15,12 @@ pub(crate) struct Snapshot {
     // Must be dropped before the handle.
     pub(super) seen: ReadView,
     pub(super) generation: Arc<Generation>,
+}
+
+impl Snapshot {
+    fn scan(&self, scan: Scan<'_>) -> Result<Vec<Row>, StoreError> {
+        catch_panic(|| scan.run(|scan| Ok((Arc::clone(&self.seen.pages), self.seen.wal_entries(scan)))))
+    }
 }
 
 impl StoreRead for Snapshot {
@@ -30,13 +36,11 @@ impl StoreRead for Snapshot {
     }
 
     fn rows(&self, table: Table, range: KeyRange<'_>, limit: usize) -> Result<Vec<Row>, StoreError> {
-        let written = self.seen.first_wal_entries(table, range, limit);
-        catch_panic(|| first_rows(&self.seen.pages, table, range, limit, written))
+        self.scan(Scan::first(table, range, limit))
     }
 
     fn last_row(&self, table: Table, range: KeyRange<'_>) -> Result<Option<Row>, StoreError> {
-        let written = self.seen.last_wal_entries(table, range);
-        catch_panic(|| last_row(&self.seen.pages, table, range, written))
+        Ok(self.scan(Scan::last(table, range))?.pop())
     }
 
     /// Returns a new snapshot of the latest commit.
