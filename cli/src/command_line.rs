@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use clap::builder::FalseyValueParser;
+use clap::builder::{BoolishValueParser, FalseyValueParser, TypedValueParser};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command as ClapCommand, CommandFactory, FromArgMatches, Parser};
@@ -46,7 +46,10 @@ pub(crate) fn command() -> ClapCommand {
 
 /// Parses the process's arguments. Help and version requests are returned as errors, like usage errors.
 pub(crate) fn parse() -> Result<Cli, clap::Error> {
-    let matches = command().try_get_matches().map_err(with_layout).map_err(with_overview)?;
+    let mut command = command();
+    let matches =
+        command.try_get_matches_from_mut(std::env::args_os()).map_err(with_layout).map_err(with_overview)?;
+    unclear_switches(&command, &matches).iter().for_each(|warning| crate::output::note(warning));
     let mut cli = Cli::from_arg_matches(&matches)?;
     given(&matches, &mut cli.global.given);
     // An explicit `--data-dir` selects that directory's node, even if `STARLING_NODE` is set.
@@ -55,6 +58,30 @@ pub(crate) fn parse() -> Result<Cli, clap::Error> {
         cli.global.node = None;
     }
     Ok(cli)
+}
+
+/// A warning for each variable that turns a switch on with a value that means neither yes nor no.
+fn unclear_switches(command: &ClapCommand, matches: &ArgMatches) -> BTreeSet<String> {
+    let switches = command.get_arguments().filter(|arg| {
+        matches!(arg.get_action(), ArgAction::SetTrue)
+            && matches.value_source(arg.get_id().as_str()) == Some(ValueSource::EnvVariable)
+    });
+    let mut warnings = BTreeSet::from_iter(switches.filter_map(|arg| {
+        let variable = arg.get_env()?;
+        let value = std::env::var_os(variable)?;
+        BoolishValueParser::new().parse_ref(command, Some(arg), &value).err()?;
+        Some(format!(
+            "warning: {} is {value:?}, which turns --{} on; use true or false",
+            variable.display(),
+            arg.get_long()?
+        ))
+    }));
+    if let Some((name, below)) = matches.subcommand()
+        && let Some(subcommand) = command.find_subcommand(name)
+    {
+        warnings.extend(unclear_switches(subcommand, below));
+    }
+    warnings
 }
 
 /// Renders a requested help text again, in the program's layout.
