@@ -99,3 +99,8 @@ pub fn changed_lines(old: &[&str], new: &[&str]) -> Vec<[std::ops::Range<usize>;
     let [old, new] = texts.each_ref().map(|lines| Vec::from_iter(lines.iter().map(Vec::as_slice)));
     crate::document::diff::lines(&old, &new).into_iter().map(|hunk| [hunk.old, hunk.new]).collect()
 }
+
+/// Makes a simulated keeper prune without asking the others, as releases before 0.6.0 do.
+pub fn prune_without_other_keepers<S: crate::store::Store>(replica: &mut crate::replica::Replica<S>) {
+    replica.prune_without_other_keepers();
+}

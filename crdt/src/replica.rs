@@ -369,6 +369,10 @@ impl<S: Store> Replica<S> {
         self.core.anti_entropy.set_leaf();
     }
 
+    pub(crate) fn prune_without_other_keepers(&mut self) {
+        self.core.waits.skip_keepers();
+    }
+
     pub(crate) fn report_single_members(&mut self) {
         self.core.peers.report_single_members();
     }

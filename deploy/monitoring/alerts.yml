@@ -92,14 +92,14 @@ groups:
           summary: "{{ $labels.instance }} is not a member of its space"
           runbook: docs/operate/monitoring.md#starlingnotjoined
       - alert: StarlingRecoveryNeeded
-        expr: starling_warnings{code=~"hidden-changes|late-changes|struck|prune-refused|partly-rotated|prune-invalid|prune-withdrawn"} > 0
+        expr: starling_warnings{code=~"hidden-changes|late-changes|struck|prune-refused|partly-rotated|prune-invalid|prune-differs|prune-withdrawn"} > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} reports {{ $labels.code }} after a removal, a fork or a prune"
           runbook: docs/operate/monitoring.md#starlingrecoveryneeded
       - alert: StarlingNotForgetting
-        expr: starling_warnings{code=~"no-keeper|erase-pending|expiry-waits"} > 0
+        expr: starling_warnings{code=~"no-keeper|keeper-not-joined|keeper-away|erase-pending|expiry-waits"} > 0
         for: 1h
         labels: {severity: warning}
         annotations:

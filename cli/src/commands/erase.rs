@@ -11,7 +11,7 @@ use starling_api::retention::{Erase, Erasure, ErasureProgress};
 use crate::args::{Global, duration};
 use crate::commands::offline::admin_key::Intent;
 use crate::commands::retention::{OPT_IN, outdated_line, progress_fields};
-use crate::commands::revoke::{RemovalArgs, confirm};
+use crate::commands::revoke::{RemovalArgs, confirm, names};
 use crate::commands::{bulk, counted};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
@@ -70,26 +70,25 @@ struct Report {
 pub(crate) async fn run(global: &Global, args: EraseArgs, out: &mut Output) -> Outcome {
     bulk::check_prefix(args.prefix.as_deref())?;
     let session = Session::open(global)?;
-    if args.prefix.is_some() {
-        note(
-            "--prefix cannot cover names that were deleted and pruned; erase each of those by name, with --force",
-        );
-    }
     let space = session.space().await?;
     let timeout = args.timeout;
     let earlier = session.client.retention(&space).await?.erasure.map(|progress| progress.statement);
-    let erasure = submit((&session, &space), args).await?;
+    let has_prefix = args.prefix.is_some();
+    let erasure = submit((&session, &space), args).await.inspect_err(|_| note_prefix(has_prefix))?;
     let progress = match erasure.applied {
         true => Some(wait((&session, &space), earlier.as_deref(), timeout).await?),
         false => None,
     };
     if out.is_json() {
+        unasked_line(&erasure).inspect(|line| note(line));
+        note_prefix(has_prefix);
         out.json(&Report { erasure, progress })?;
         return Ok(Exit::Done);
     }
     lines(&erasure).iter().try_for_each(|line| out.sentence(line))?;
     out.fields(progress.iter().flat_map(progress_fields))?;
     out.flush()?;
+    note_prefix(has_prefix);
     if erasure.applied {
         hint(
             "next: restart the members, and replace old backups; `starling space retention` shows the progress",
@@ -167,11 +166,26 @@ async fn wait(
     }
 }
 
+fn note_prefix(has_prefix: bool) {
+    if has_prefix {
+        note(
+            "--prefix cannot cover names that were deleted and pruned; erase each of those by name, with --force",
+        );
+    }
+}
+
+fn unasked_line(erasure: &Erasure) -> Option<String> {
+    (!erasure.unasked.is_empty()).then(|| format!(
+"warning: could not ask {}: if a value was changed there, such as a leaked password, every member goes back to \
+             this node's older one until `starling readmit` runs there", names(&erasure.unasked)))
+}
+
 fn lines(erasure: &Erasure) -> Vec<String> {
     let verb = if erasure.applied { "erased" } else { "would erase" };
     let changes = counted(erasure.changes, "change");
     let documents = counted(erasure.documents, "document");
-    let mut lines = vec![format!("{verb} {changes} of {documents}")];
+    let mut lines = Vec::from_iter(unasked_line(erasure));
+    lines.push(format!("{verb} {changes} of {documents}"));
     lines.extend(CONSEQUENCES.map(str::to_owned));
     lines.extend(erasure.opts_in.then(|| OPT_IN.to_owned()));
     lines.extend(outdated_line(&erasure.outdated));

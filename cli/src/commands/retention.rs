@@ -29,8 +29,9 @@ const PERIOD_ADVISED_MIN_S: u64 = 24 * 60 * 60;
 /// Show or set how long history is kept.
 ///
 /// With a retention, a keeper prunes older changes and deleted documents, and every member follows. Values, open
-/// conflicts and ETags do not change. Pruning waits for an absent member until its grace period ends. Settings that
-/// you omit keep their values. The first policy or erasure ends the way back to release 0.2.0.
+/// conflicts and ETags do not change. Pruning waits for an absent member until its grace period ends, and for
+/// an absent keeper until it is written off. Settings that you omit keep their values. The first policy or erasure
+/// ends the way back to release 0.2.0.
 ///
 /// Without PERIOD, shows the policy, the last prune, the members that hold up the next, and the last erasure.
 #[derive(Debug, Clone, Args)]
@@ -259,7 +260,8 @@ fn print_status(status: &Retention, out: &mut Output) -> io::Result<()> {
         return out.json(status);
     }
     let policy = status.policy.as_ref();
-    let keepers = listed(&status.keepers).unwrap_or_else(|| "none is left, so nothing is pruned".to_owned());
+    let none = if status.unjoined_keepers.is_empty() { "is left" } else { "has joined" };
+    let keepers = listed(&status.keepers).unwrap_or_else(|| format!("none {none}, so nothing is pruned"));
     let last = status.last_prune.as_ref().map(|prune| {
         format!("{} by {}", prune.claimed_time.as_deref().unwrap_or("invalid time"), prune.keeper_name)
     });
@@ -277,6 +279,7 @@ fn print_status(status: &Retention, out: &mut Output) -> io::Result<()> {
         ("retention", Some(policy.map_or_else(|| "off".to_owned(), |policy| span(policy.period_s)))),
         ("grace", policy.map(|policy| span(policy.grace_s))),
         ("keepers", policy.map(|_| keepers)),
+        ("not joined", listed(&status.unjoined_keepers)),
     ];
     let rules = policy.into_iter().flat_map(|policy| &policy.expire);
     fields.extend(rules.map(|rule| ("expire", Some(format!("{}={}", rule.prefix, span(rule.age_s))))));

@@ -336,3 +336,38 @@ fn of_two_holders_of_an_overdue_edit_only_one_readmits_it_while_a_member_may_be_
     assert_eq!(text(&other, "get stock /n"), text(&till, "get stock /n"));
     assert!(text(&other, "get stock /n").contains("11"));
 }
+
+#[test]
+fn the_check_fails_once_the_last_keeper_has_left() {
+    let (fleet, hub, till) = Fleet::new();
+    until("both are synced", TIMEOUT, || {
+        [&hub, &till].iter().all(|node| ask(node, "status --check").code == Some(0))
+    });
+    fleet.admin(&hub, "space retention 1h --keeper till --yes").expect(0);
+    text(&hub, "wait");
+    text(&till, "space leave shop --yes");
+    until("the hub warns", TIMEOUT, || warning(&hub, "no-keeper").is_some());
+    assert!(ask(&hub, "status --check").expect(8).stdout.contains("no-keeper"));
+}
+
+#[test]
+fn an_erasure_begins_with_the_members_that_it_could_not_ask() {
+    let (fleet, hub, till) = Fleet::new();
+    text(&hub, "put db {} --confirm 1");
+    stop(till);
+    for flags in ["--dry-run", "--yes --allow-stale"] {
+        let printed = fleet.admin(&hub, &format!("erase db {flags}")).expect(0).stdout;
+        assert!(printed.starts_with("warning: could not ask till: "), "{printed}");
+    }
+    let erasure = fleet.admin(&hub, "erase db --dry-run --output json").expect(0).json();
+    fits("erasure", &erasure);
+    assert_eq!(erasure["unasked"][0]["name"], "till");
+
+    for (value, warns) in [("flase", true), ("YES", false)] {
+        let mut command = hub.command(&["erase", "db", "--admin-key", &fleet.path("admin.pem")]);
+        command.env("STARLING_ERASE_DRY_RUN", value);
+        let ran = crate::support::run_with_input(command, "").expect(0);
+        assert!(ran.stdout.contains("would erase"));
+        assert_eq!(ran.stderr.contains("which turns --dry-run on"), warns, "{}", ran.stderr);
+    }
+}

@@ -210,6 +210,14 @@ impl Charter {
             .collect()
     }
 
+    /// The named keepers that have neither joined nor been removed.
+    pub(crate) fn unjoined_keepers(&self) -> Vec<AuthorKey> {
+        let named = self.retention_policy().into_iter().flat_map(RetentionPolicy::keepers).copied();
+        named
+            .filter(|key| !self.is_member(*key) && !self.is_removed(*key) && !self.has_rotated(*key))
+            .collect()
+    }
+
     /// The keys that have been keepers under an expiry rule.
     pub(crate) fn expiring_keepers(&self) -> BTreeSet<AuthorKey> {
         let expiring = self.standing_policies().filter(|policy| !policy.expiry.is_empty());

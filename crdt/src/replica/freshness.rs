@@ -82,6 +82,8 @@ pub(crate) struct Freshness {
     search_wakeup: Option<Moment>,
     /// The claim and the withholding for which the peers were last greeted, unless the copy was current.
     greeted: Option<(Claimed, bool)>,
+    /// The first step of this run in which the node awaited no sync.
+    synced_at: Option<Moment>,
     pub(crate) guard: Guard,
 }
 
@@ -130,6 +132,10 @@ impl Freshness {
 
     pub(crate) fn is_awaited(&self) -> bool {
         self.copy.state.wait_reason().is_some()
+    }
+
+    pub(crate) fn synced_for(&self, now: Moment) -> Duration {
+        now.since(self.synced_at.unwrap_or(now))
     }
 
     /// Returns true unless the fleet may have members that this node has not heard of.
@@ -252,6 +258,7 @@ impl Freshness {
     /// Reports a change of state. Returns true if the peers must be greeted again.
     fn report(&mut self, step: &mut Step<'_>, space: SpaceId) -> bool {
         self.copy.is_only_seed = self.copy.state == CopyState::Assumed && !self.seeds.has_other;
+        self.synced_at = (!self.is_awaited()).then(|| self.synced_at.unwrap_or(step.now.monotonic));
         let before = self.reported.replace(self.copy);
         if self.copy.has_synced && before.is_none_or(|before| !before.has_synced) {
             step.actions.push(Action::Synced(space));
@@ -276,12 +283,16 @@ impl Space {
     }
 
     /// Applies a finished session with a member. Changes that a partial session left unfetched are recorded as *kept
-    /// out*, so that checks know that their documents are stale.
+    /// out*, so that checks know that their documents are stale. Neither that nor one that another baseline blocked confirms the copy.
     fn on_answer(&mut self, step: &mut Step<'_>, peer: AuthorKey, answer: &Answer) {
         let wanted = answer.wanted.iter().flatten().copied();
         let unfetched = Vec::from_iter(wanted.filter(|change| kept_out::lacks(&self.items, *change)));
         let ahead = BTreeSet::from_iter(unfetched.iter().map(|(item, _)| item.document()));
-        self.freshness.guard.checks().for_each(|check| check.on_answer(peer, answer, &ahead));
+        // A stalled session compares nothing, so its difference remains too.
+        let is_blocked = !answer.is_partial
+            && (answer.wanted.is_none() || !unfetched.is_empty())
+            && !self.retention.shares_baseline_with(peer);
+        self.freshness.guard.checks().for_each(|check| check.on_answer(peer, answer, &ahead, is_blocked));
         if answer.wanted.is_some() {
             self.review_kept_out(step, peer, answer.began, &ahead);
         }
@@ -302,6 +313,8 @@ impl Space {
         freshness.apply(Event::Heard(theirs.claim));
         if answer.is_partial || freshness.withholds_from(peer) {
             unfetched.into_iter().for_each(|change| self.keep_out(step, peer, change));
+        } else if is_blocked {
+            self.retention.on_unstored(step, peer, unfetched.into_iter().map(|(item, _)| item));
         } else {
             freshness.apply(Event::Synced {
                 theirs: theirs.claim,
@@ -350,6 +363,11 @@ impl Space {
             uncompared: freshness.awaited_members(presence).filter(|_| has_seeds).collect(),
             is_everyone_connected: presence.members().all(|(key, _)| peers.contains_key(&key)),
             first_connected: connected.clone().map(|(_, peer)| peer.since).min(),
+            differing: peers
+                .keys()
+                .copied()
+                .filter(|key| self.retention.differing_baselines(*key).is_some())
+                .collect(),
             connected: connected.map(|(key, _)| *key).collect(),
         }
     }

@@ -4,7 +4,7 @@
 //! then installs. An edit that needs the dropped history is *overdue*.
 //!
 //! - `work` is the state machine that fetches, checks, makes and installs baselines, one page per step.
-//! - `keeper` decides when to prune, and `expiry` deletes the documents that have stopped changing.
+//! - `keeper` and `other_keepers` decide when to prune, and `expiry` deletes the documents that have stopped changing.
 //! - `receipts` holds each member's signed progress, and `links` exchanges receipts and baselines with peers.
 //! - `apply` writes the plan for one document. `admission` keeps pruned and erased changes out.
 //! - `erase` applies erasures. `overdue` lists the edits that no longer apply, and `readmission` writes them again.
@@ -28,6 +28,7 @@ mod expiry;
 pub(super) mod job;
 mod keeper;
 mod links;
+mod other_keepers;
 mod overdue;
 mod readmission;
 mod receipts;
@@ -47,6 +48,7 @@ pub(super) use self::apply::withdraw_dormant;
 pub(super) use self::context::Context;
 use self::keeper::Keeper;
 use self::links::Link;
+pub(super) use self::other_keepers::KeeperAnswers;
 use self::overdue::OverdueIndex;
 pub(super) use self::overdue::{Fate, Overdue, OverdueEvents};
 pub(super) use self::readmission::readmit_overdue;
@@ -99,6 +101,8 @@ struct Terms {
     is_enabled: bool,
     policy: Option<RetentionPolicy>,
     keepers: Vec<AuthorKey>,
+    /// The named keepers that are not members yet.
+    unjoined: Vec<AuthorKey>,
     erasures: Arc<Erasures>,
     /// A digest of the keepers and the erasures. When it changes, a keeper signs the baseline again.
     context: u64,
@@ -202,6 +206,7 @@ impl Retention {
         let has_new_context = has_new_erasures || !terms.is_enabled || terms.keepers != keepers;
         terms.is_enabled = true;
         terms.keepers = keepers;
+        terms.unjoined = charter.unjoined_keepers();
         if terms.policy.as_ref() != charter.retention_policy() {
             self.expiry = expiry::Expiry::default();
         }

@@ -4,6 +4,7 @@ mod erasure;
 mod expiry;
 mod keepers;
 mod late_gossip;
+mod other_keepers;
 mod removals;
 
 use std::time::Duration;

@@ -144,6 +144,9 @@ pub struct Erasure {
     /// With `issuer`: the names of the documents, against which the signer checks the drafts.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub names: Option<Vec<String>>,
+    /// The members that did not answer beforehand. Their newer edits become overdue.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub unasked: Vec<Holder>,
 }
 
 /// The members' progress with an erasure and the erasures before it.
@@ -225,6 +228,9 @@ pub struct Retention {
     pub policy: Option<Policy>,
     /// The keepers that can still prune, under their current keys.
     pub keepers: Vec<Holder>,
+    /// The named keepers that have not joined. Pruning waits for them.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub unjoined_keepers: Vec<Holder>,
     /// The last prune on this node.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub last_prune: Option<Prune>,

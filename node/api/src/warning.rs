@@ -135,6 +135,11 @@ warnings! {
         "New hosts lack the pruned documents, and the next keeper takes them back to older values. Unless that \
          keeper was stolen, an admin should accept the prune before naming another.",
         "starling space retention --accept-prune ID";
+    PRUNE_DIFFERS "prune-differs"
+        "This node and a connected member do not accept each other's last prune.",
+        "They cannot store each other's changes to the pruned documents, and their syncs confirm nothing. Unless a \
+         keeper merges the prunes soon, `starling status` on one of the two names the cause and the repair.",
+        "starling space retention";
     PRUNE_WITHDRAWN "prune-withdrawn"
         "This node gave up a prune by a member that is no longer a keeper.",
         "Documents whose deletion only that prune recorded may be back. Delete them again, then run \
@@ -251,10 +256,20 @@ warnings! {
         "That member may have newer changes. Repair its link, stop it or revoke it.",
         "starling members";
     NO_KEEPER "no-keeper"
-        "A space has a retention policy or unmerged prunes, but every keeper is removed or written off.",
+        "A space has a retention policy or unmerged prunes, but every keeper is removed or written off, or has left.",
         "Nothing is pruned and no document expires, so the store grows. No data is lost. An admin can name a \
          writer of the whole space with `starling space retention PERIOD --keeper MEMBER`.",
         "starling space retention";
+    KEEPER_NOT_JOINED "keeper-not-joined"
+        "A named keeper has not joined its space.",
+        "It has no copy of the space, and nothing is pruned. Give that host the space's secret. Only if it will never \
+         join, name the other keepers alone.",
+        "starling space retention";
+    KEEPER_AWAY "keeper-away"
+        "A prune is due, but another keeper does not answer.",
+        "History grows until it does. No data is lost. Write it off only if it is down for good: if both sides of a \
+         partition prune, one side's changes can end up in quarantine.",
+        "starling dismiss members-away --member MEMBER";
     MEMBERS_AWAY "members-away"
         "Some members have stopped sending heartbeats.",
         "Members that are away cannot exchange changes with this node. They catch up automatically when \

@@ -102,7 +102,7 @@ impl Service {
                     _ => (Need::of_keepers(&keepers, node.key()), retention::UNDOES_PRUNES),
                 };
                 if !preview.statements.is_empty() {
-                    let check = CheckRequest { need, revoked, is_instant: need == Need::Current };
+                    let check = CheckRequest { revoked, is_instant: need == Need::Current, ..need.into() };
                     freshness.require(space, check, effect, ALLOW_STALE).await?;
                 }
             }

@@ -140,7 +140,13 @@ fn read_documents(space: &mut SpaceSnapshot, reader: &Reader, now: WallTime) -> 
 async fn recovery_snapshot(node: &Backend, space: SpaceId) -> RecoverySnapshot {
     let (report, retention) = tokio::join!(node.recovery(space), node.retention(space));
     let mut names = BTreeMap::new();
-    if !report.incidents.is_empty() || retention.as_ref().is_ok_and(|status| status.invalid_prune.is_some()) {
+    if !report.incidents.is_empty()
+        || retention.as_ref().is_ok_and(|status| {
+            status.invalid_prune.is_some()
+                || !status.awaited_keepers.is_empty()
+                || !status.differing_members.is_empty()
+        })
+    {
         names = Roster::load(node, space).await.map(|roster| roster.names()).unwrap_or_default();
     }
     // If the replica cannot answer, use its previous answer.

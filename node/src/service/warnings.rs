@@ -5,6 +5,7 @@
 
 mod command;
 mod hosts;
+mod keepers;
 mod network;
 pub(crate) mod recovery;
 
@@ -171,6 +172,7 @@ impl NodeSnapshot {
         let current = self.spaces.iter().filter(|space| revoked(&space.report).is_none());
         warnings.extend(hosts::partly_revoked(current.clone(), self.time));
         warnings.extend(hosts::partly_rotated(current.clone()));
+        warnings.extend(keepers::warnings(current.clone(), |scope| self.scope(scope)));
         let scope = self.scope(Scope::All);
         warnings
             .extend(hosts::warnings(current, self.version).into_iter().map(|warning| scope.select(warning)));

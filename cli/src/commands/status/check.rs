@@ -21,6 +21,16 @@ use crate::output::Output;
 /// A suspicion is usually refuted or confirmed within ten seconds. One that lasts this long is an outage.
 const SUSPICION_MS_MAX: u64 = 30_000;
 
+/// The warnings that fail the check in the spaces that they name.
+const RETENTION_FAULTS: [warning::WarningKind; 6] = [
+    warning::PRUNE_REFUSED,
+    warning::PRUNE_INVALID,
+    warning::PRUNE_DIFFERS,
+    warning::NO_KEEPER,
+    warning::KEEPER_NOT_JOINED,
+    warning::KEEPER_AWAY,
+];
+
 #[derive(Serialize)]
 struct Cause {
     code: &'static str,
@@ -84,6 +94,14 @@ async fn own_causes(client: &Client, full: &FullStatus) -> Result<Vec<Cause>, Cl
     }
     for code in [warning::NO_ROOM.code, warning::SPACE_FULL.code] {
         let raised = full.status.warnings.iter().filter(|it| it.code == code);
+        causes.extend(raised.map(|it| Cause { code, message: it.message.clone() }));
+    }
+    // A shortened list may hide a selected space.
+    let is_selected = |message: &str| {
+        message.contains(" more") || spaces.iter().any(|space| message.contains(&format!("{:?}", space.name)))
+    };
+    for warning::WarningKind { code, .. } in RETENTION_FAULTS {
+        let raised = full.status.warnings.iter().filter(|it| it.code == code && is_selected(&it.message));
         causes.extend(raised.map(|it| Cause { code, message: it.message.clone() }));
     }
     Ok(causes)

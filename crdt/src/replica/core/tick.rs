@@ -102,14 +102,18 @@ impl Core {
         if self.retention_wakeup().is_none_or(|due| due > now) {
             return;
         }
+        let asks_keepers = self.waits.asks_keepers();
         let is_due = |space: &&Space| space.retention.wakeup(now).is_some_and(|due| due <= now);
         for id in Vec::from_iter(self.spaces.awake().filter(is_due).map(|space| space.id)) {
             if let Ok(mut writer) = self.document_writer(id)
-                && let Some(peer) = retention::tick(&mut writer, step)
+                && let Some(peer) = retention::tick(&mut writer, step, asks_keepers)
             {
                 self.sessions().sync_now(now, peer);
             }
             let Some(space) = self.spaces.get_mut(&id) else { continue };
+            if let Some(keepers) = space.retention.take_keeper_request() {
+                self.waits.ask_keepers(now, id, keepers, self.peers.policy());
+            }
             for peer in space.retention.announce(
                 &space.charter,
                 &space.presence,

@@ -78,10 +78,16 @@ impl Core {
             }
             (Some(_), ScreenedFrame::Refused(refused)) => self.peers.refuse_frame(step, from, &refused),
             (Some(space), ScreenedFrame::Delta(delta)) => {
+                let is_unstored = self
+                    .spaces
+                    .get(&space)
+                    .zip(delta.item())
+                    .is_some_and(|(held, item)| held.retention.unstored(step.now.monotonic, from)(item));
                 match self.receive_delta(step, space, from, Arrival::Other, delta) {
                     Ok(DeltaOutcome::Whole) => Verdict::Accept,
                     Ok(DeltaOutcome::Refused(_)) => Verdict::Reject,
                     Ok(DeltaOutcome::AuthorsFault | DeltaOutcome::Deferred) => Verdict::Ignore,
+                    Ok(DeltaOutcome::Waiting) if is_unstored => Verdict::Ignore,
                     Ok(DeltaOutcome::Waiting | DeltaOutcome::Unknown) if is_planted("blame-the-relay") => {
                         self.peers.offend(step, from, Offence::StructureViolation, "missing_dependency");
                         Verdict::Reject

@@ -56,6 +56,8 @@ pub struct CheckRequest {
     pub revoked: BTreeSet<AuthorKey>,
     /// Replies at once, and asks no member.
     pub is_instant: bool,
+    /// The step names keepers, which is a repair for differing baselines, so those do not fail the check.
+    pub names_keepers: bool,
 }
 
 impl From<Need> for CheckRequest {
@@ -73,6 +75,8 @@ pub enum Shortfall {
     Assumed,
     /// These members were connected, and did not finish a sync.
     Unanswered(Vec<AuthorKey>),
+    /// These members have another baseline, and changes that this node therefore cannot store.
+    OtherBaseline(Vec<AuthorKey>),
     /// The quota has kept out changes.
     KeptOut,
     /// No confirmation is recent enough.
@@ -90,6 +94,8 @@ pub(super) struct Situation {
     /// The members for which the copy stays assumed; empty while a seed is missing.
     pub(super) uncompared: BTreeSet<AuthorKey>,
     pub(super) connected: BTreeSet<AuthorKey>,
+    /// The connected members that keep another baseline.
+    pub(super) differing: BTreeSet<AuthorKey>,
     pub(super) first_connected: Option<Moment>,
     pub(super) is_everyone_connected: bool,
 }
@@ -100,6 +106,8 @@ pub(crate) struct Check {
     pub(super) began: Moment,
     unanswered: BTreeSet<AuthorKey>,
     answered: BTreeSet<AuthorKey>,
+    /// The members whose last sync another baseline blocked.
+    blocked: BTreeSet<AuthorKey>,
     is_confirmed: bool,
     is_partial: bool,
     /// The documents of which a member has changes that this node could not store, by [`ItemKey::document`].
@@ -118,10 +126,21 @@ impl Check {
         !self.unfetched.contains(&ItemKey::range_of(name).0.document())
     }
 
-    pub(super) fn on_answer(&mut self, peer: AuthorKey, answer: &Answer, ahead: &BTreeSet<[u8; 8]>) {
+    pub(super) fn on_answer(
+        &mut self,
+        peer: AuthorKey,
+        answer: &Answer,
+        ahead: &BTreeSet<[u8; 8]>,
+        is_blocked: bool,
+    ) {
         if answer.began >= self.began {
             self.unanswered.remove(&peer);
             self.answered.insert(peer);
+            self.blocked.remove(&peer);
+            self.blocked.extend(
+                (is_blocked && !self.request.names_keepers && !self.request.revoked.contains(&peer))
+                    .then_some(peer),
+            );
             self.is_confirmed |= answer.is_current();
             self.is_partial |= answer.is_partial;
             self.unfetched.extend(ahead);
@@ -137,9 +156,9 @@ impl Check {
         let mut asked = Vec::new();
         if self.request.need >= Need::Recent && !self.request.is_instant {
             self.unanswered.extend(situation.connected.difference(&self.answered));
-            asked.extend(
-                situation.connected.iter().filter(|key| !self.is_confirmed || self.unanswered.contains(key)),
-            );
+            asked.extend(situation.connected.iter().filter(|key| {
+                !self.is_confirmed || self.unanswered.contains(key) || self.blocked.contains(key)
+            }));
         }
         // The first request goes out at once. Each one counts as a failure, so that the next waits longer.
         if asked.is_empty() {
@@ -168,6 +187,12 @@ impl Check {
             Err(Shortfall::Unanswered(keys)) if keys.iter().any(|key| situation.connected.contains(key)) => {
                 self.began + ANSWER_TIME
             }
+            // A prune may only have overtaken the sync.
+            Err(Shortfall::OtherBaseline(keys))
+                if situation.differing.iter().all(|key| !keys.contains(key)) =>
+            {
+                self.began + ANSWER_TIME
+            }
             _ => self.began + WAIT_TIME,
         };
         (now >= due).then_some(result)
@@ -188,6 +213,9 @@ impl Check {
             }
             (_, Need::Current) => Ok(()),
             _ if !(self.is_confirmed || (*need == Need::Recent && is_recent)) => Err(Shortfall::Unconfirmed),
+            _ if !self.blocked.is_empty() => {
+                Err(Shortfall::OtherBaseline(self.blocked.iter().copied().collect()))
+            }
             _ if self.is_partial || situation.has_kept_out => Err(Shortfall::KeptOut),
             _ => Ok(()),
         }

@@ -78,8 +78,8 @@ impl Guard {
                     step.reply(ticket, Ok(Reply::Done));
                     return false;
                 }
-                // Expiry skips the documents that were kept out.
-                (None, Some(Ok(()) | Err(Shortfall::KeptOut))) => {
+                // Expiry skips the documents whose changes could not be stored.
+                (None, Some(Ok(()) | Err(Shortfall::KeptOut | Shortfall::OtherBaseline(_)))) => {
                     self.passed = Some(std::mem::take(check));
                     self.silent.clear();
                     may_expire = true;

@@ -12,6 +12,7 @@ use std::time::Duration;
 use minicbor::{Decode, Encode};
 
 use super::expiry::ages::{Ages, Sample};
+use super::other_keepers::{DuePrune, KeeperAnswers};
 use crate::charter::RetentionPolicy;
 use crate::id::AuthorKey;
 use crate::time::Moment;
@@ -53,8 +54,9 @@ pub(super) struct Keeper {
     /// The moment at which the clock was last advanced.
     read_at: Moment,
     pub(super) check_at: Moment,
-    /// The moment since which only this keeper's rank has delayed a prune.
-    ready_since: Option<Moment>,
+    /// The other keepers that must answer before a prune. They get no grace period.
+    others: BTreeSet<AuthorKey>,
+    pub(super) due: Option<DuePrune>,
 }
 
 fn millis(duration: Duration) -> u64 {
@@ -63,7 +65,7 @@ fn millis(duration: Duration) -> u64 {
 
 impl Keeper {
     pub(super) fn resume(record: KeeperRecord, now: Moment) -> Self {
-        Self { record, read_at: now, check_at: now, ready_since: None }
+        Self { record, read_at: now, check_at: now, others: BTreeSet::new(), due: None }
     }
 
     pub(super) fn record(&self) -> &KeeperRecord {
@@ -101,7 +103,7 @@ impl Keeper {
 
     pub(super) fn set_mark(&mut self, now: Moment, id: u64, arrival: u64) {
         self.record.mark = Some(Mark { id, arrival, at: self.clock(now) });
-        self.ready_since = None;
+        self.due = None;
     }
 
     pub(super) fn clear_mark(&mut self, now: Moment) {
@@ -109,8 +111,21 @@ impl Keeper {
         self.check_at = now;
     }
 
-    /// Records the members that have not confirmed the mark.
-    pub(super) fn wait_for(&mut self, now: Moment, members: BTreeSet<AuthorKey>) {
+    pub(super) fn on_answers(&mut self, now: Moment, answers: KeeperAnswers) {
+        if let Some(due) = &mut self.due {
+            due.on_answers(answers);
+            self.check_at = now;
+        }
+    }
+
+    /// Records the members that have not confirmed the mark, and the other keepers that count.
+    pub(super) fn wait_for(
+        &mut self,
+        now: Moment,
+        members: BTreeSet<AuthorKey>,
+        others: BTreeSet<AuthorKey>,
+    ) {
+        self.others = others;
         let clock = self.clock(now);
         let since = &self.record.waiting;
         self.record.waiting =
@@ -122,12 +137,15 @@ impl Keeper {
         self.record.waiting.remove(&member);
     }
 
-    /// The members that have not confirmed the mark, each with the rest of its grace period.
-    pub(super) fn waiting(
-        &self,
-        now: Moment,
-        grace: Duration,
-    ) -> impl Iterator<Item = (AuthorKey, Duration)> {
+    /// The members that have not confirmed the mark or answered. Each that is no keeper has the rest of its grace period.
+    pub(super) fn waiting(&self, now: Moment, grace: Duration) -> BTreeMap<AuthorKey, Option<Duration>> {
+        let unconfirmed = self
+            .grace_left(now, grace)
+            .map(|(key, left)| (key, (!self.others.contains(&key)).then_some(left)));
+        unconfirmed.chain(self.due.iter().flat_map(|due| &due.missing).map(|key| (*key, None))).collect()
+    }
+
+    fn grace_left(&self, now: Moment, grace: Duration) -> impl Iterator<Item = (AuthorKey, Duration)> {
         let left = move |since: u64| {
             grace.saturating_sub(Duration::from_millis(self.clock(now).saturating_sub(since)))
         };
@@ -144,15 +162,27 @@ impl Keeper {
 
     /// Returns true if the keeper should prune. Each waits longer than those before it in the policy, so that normally
     /// only the first does.
-    pub(super) fn is_due(&mut self, now: Moment, policy: &RetentionPolicy, rank: u32) -> bool {
+    pub(super) fn is_due(
+        &mut self,
+        now: Moment,
+        policy: &RetentionPolicy,
+        rank: u32,
+        has_confirmed: impl Fn(AuthorKey) -> bool,
+    ) -> bool {
         let period = policy.period().unwrap_or(Duration::MAX);
         let waits = !crate::planted::is_planted("prune-without-waiting")
-            && self.waiting(now, policy.grace()).any(|(_, left)| !left.is_zero());
+            && self.grace_left(now, policy.grace()).any(|(_, left)| !left.is_zero());
         if waits || self.time_left(now, period) != Some(Duration::ZERO) {
-            self.ready_since = None;
+            self.due = None;
             return false;
         }
-        now.since(*self.ready_since.get_or_insert(now)) >= (period / 2).min(6 * CHECK_INTERVAL.1) * rank
+        let due = self.due.get_or_insert_with(|| DuePrune::new(now));
+        let unconfirmed = BTreeSet::from_iter(self.others.iter().copied().filter(|key| !has_confirmed(*key)));
+        if !unconfirmed.is_empty() {
+            due.hold_for(unconfirmed);
+            return false;
+        }
+        due.may_start(now, &self.others, (period / 2).min(6 * CHECK_INTERVAL.1) * rank)
     }
 }
 

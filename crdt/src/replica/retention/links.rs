@@ -7,7 +7,7 @@
 //! A node *offers* the baselines whose *blobs*, the pieces of the ledger and the bases, it can serve: the installed one
 //! and its concurrent *rivals*. It has *processed* one that it has installed completely, keeps as a rival or ignores.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use minicbor::bytes::ByteVec;
@@ -17,7 +17,9 @@ use super::{Progress, Retention};
 use crate::charter::Charter;
 use crate::exchange::Signed;
 use crate::exchange::retention::{BaselineId, Receipt, RetentionRequest, RetentionResponse, Status, Summary};
+use crate::history::ItemKey;
 use crate::id::{AuthorKey, SpaceId};
+use crate::replica::interface::effect::Counted;
 use crate::replica::state::step::Step;
 use crate::replica::sync::server::chunk::CHUNK_BYTES;
 use crate::replica::sync::sessions::Task;
@@ -28,6 +30,18 @@ use crate::time::Moment;
 
 /// Bounds on the delay before another session, while receipts wait for a complete one.
 const RETRY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(60));
+
+/// Time after which items that did not fit the baseline are fetched again.
+const UNSTORED_TIME: Duration = Duration::from_secs(10 * 60);
+/// Most such items for each peer. With as many, nothing more is fetched from it for that time.
+const UNSTORED_MAX: usize = 16_384;
+
+/// The items of a peer that this node could not store, because their baselines differ.
+struct Unstored {
+    baselines: [Option<BaselineId>; 2],
+    items: BTreeSet<ItemKey>,
+    until: Moment,
+}
 
 /// The state of this exchange with one connected peer.
 #[derive(Default)]
@@ -44,6 +58,7 @@ pub(super) struct Link {
     held_back: BTreeMap<AuthorKey, Signed<Receipt>>,
     retry_at: Option<Moment>,
     retry_delay: Duration,
+    unstored: Option<Unstored>,
 }
 
 impl Link {
@@ -103,6 +118,44 @@ impl Retention {
     /// Returns true if both nodes have installed the same baseline.
     pub(crate) fn shares_baseline_with(&self, peer: AuthorKey) -> bool {
         self.links.get(&peer).and_then(|link| link.installed) == self.installed.as_ref().map(Signed::id)
+    }
+
+    /// This node's and a peer's installed baselines, if each keeps its own after seeing the other's.
+    pub(crate) fn differing_baselines(&self, peer: AuthorKey) -> Option<[Option<BaselineId>; 2]> {
+        let theirs = self.links.get(&peer)?.summary.as_ref()?.offered.first().copied();
+        let own = self.installed.as_ref().map(Signed::id);
+        (own != theirs && self.agrees_with(peer)).then_some([own, theirs])
+    }
+
+    /// Records the items that a sync with a peer on another baseline left behind.
+    pub(crate) fn on_unstored(
+        &mut self,
+        step: &mut Step<'_>,
+        peer: AuthorKey,
+        items: impl Iterator<Item = ItemKey>,
+    ) {
+        let now = step.now.monotonic;
+        let Some((baselines, link)) = self.differing_baselines(peer).zip(self.links.get_mut(&peer)) else {
+            return;
+        };
+        link.unstored.take_if(|known| known.baselines != baselines || known.until <= now);
+        let new = || Unstored { baselines, items: BTreeSet::new(), until: now + UNSTORED_TIME };
+        let known = &mut link.unstored.get_or_insert_with(new).items;
+        let room = UNSTORED_MAX - known.len();
+        step.count(
+            Counted::Refused("other_baseline"),
+            items.filter(|item| known.insert(*item)).take(room).count() as u64,
+        );
+    }
+
+    /// Returns a test for the items that would be fetched from a peer in vain.
+    pub(crate) fn unstored(&self, now: Moment, peer: AuthorKey) -> impl Fn(ItemKey) -> bool {
+        let known = self.links.get(&peer).and_then(|link| link.unstored.as_ref());
+        let known = known
+            .filter(|known| now < known.until && Some(known.baselines) == self.differing_baselines(peer));
+        move |item| {
+            known.is_some_and(|known| known.items.len() == UNSTORED_MAX || known.items.contains(&item))
+        }
     }
 
     /// Returns true if a peer offers a baseline that this node has not looked at.

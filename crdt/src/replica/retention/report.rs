@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Context;
+use super::other_keepers::has_departed;
 use super::work::Stage;
 use super::{Progress, Retention};
 use crate::charter::Charter;
@@ -29,8 +30,17 @@ pub struct RetentionStatus {
     pub policy: Option<RetentionPolicy>,
     /// The named keepers that can still prune, in order.
     pub keepers: Vec<AuthorKey>,
-    /// The keepers that are written off: an admin has declared that they are not expected back.
+    /// The keepers that are not expected back: they are written off or gone, or have left the space.
     pub written_off_keepers: Vec<AuthorKey>,
+    /// The named keepers that have not joined.
+    pub unjoined_keepers: Vec<AuthorKey>,
+    /// On a keeper, the others that hold up a prune, each with the time since that fell due.
+    pub awaited_keepers: Vec<(AuthorKey, Duration)>,
+    /// The connected members that keep another baseline, although each has seen the other's.
+    pub differing_members: Vec<AuthorKey>,
+    /// The time for which this node has not awaited a sync.
+    #[doc(hidden)]
+    pub synced_for: Duration,
     /// The last prune that this node has installed.
     pub last_prune: Option<Prune>,
     /// The digest of that prune's baseline if other nodes ignore it, because its keeper lost the role and no admin accepted it.
@@ -171,8 +181,16 @@ impl Retention {
                 .keepers
                 .iter()
                 .copied()
-                .filter(|keeper| context.presence.write_off(*keeper).is_some())
+                .filter(|keeper| has_departed(context.presence, *keeper))
                 .collect(),
+            unjoined_keepers: self.terms.unjoined.clone(),
+            differing_members: self
+                .links
+                .keys()
+                .copied()
+                .filter(|peer| context.charter.is_member(*peer) && self.differing_baselines(*peer).is_some())
+                .collect(),
+            synced_for: context.freshness.synced_for(now),
             last_prune: self.last_prune(),
             invalid_prune: self
                 .installed
@@ -198,7 +216,11 @@ impl Retention {
         let waiting: Vec<(AuthorKey, Option<Duration>)> = match self.keeper.as_ref().zip(policy) {
             Some((keeper, policy)) => {
                 status.next_prune_in = policy.period().and_then(|period| keeper.time_left(now, period));
-                keeper.waiting(now, policy.grace()).map(|(key, left)| (key, Some(left))).collect()
+                if let Some(due) = &keeper.due {
+                    status.awaited_keepers =
+                        due.missing.iter().map(|key| (*key, now.since(due.since))).collect();
+                }
+                keeper.waiting(now, policy.grace()).into_iter().collect()
             }
             None => {
                 let receipts = &self.receipts;

@@ -17,6 +17,7 @@ use self::advance::advance_work;
 use super::Context;
 use super::expiry::{Expiry, expire};
 use super::keeper::{Keeper, KeeperRecord};
+use super::other_keepers::{KeeperAnswers, has_departed};
 use super::readmission::readmit_own;
 use super::work::{Pruning, Stage};
 use super::{Progress, Retention, decisions};
@@ -101,6 +102,17 @@ impl Retention {
         Some(self.keeper.as_ref()?.mark()?.arrival)
     }
 
+    /// Returns the other keepers, once for each time that this one must ask them.
+    pub(crate) fn take_keeper_request(&mut self) -> Option<BTreeSet<AuthorKey>> {
+        self.keeper.as_mut()?.due.as_mut()?.take_request()
+    }
+
+    pub(crate) fn on_keeper_answers(&mut self, now: Moment, answers: KeeperAnswers) {
+        if let Some(keeper) = &mut self.keeper {
+            keeper.on_answers(now, answers);
+        }
+    }
+
     /// The members that a keeper no longer waits for.
     pub(super) fn absent(&self) -> BTreeSet<ShortKey> {
         let receipts = self.terms.keepers.iter().filter_map(|keeper| self.receipts.of(*keeper));
@@ -130,7 +142,7 @@ impl Retention {
             counter: 0,
             mark,
             absent: waiting
-                .filter(|(_, left)| left.is_zero())
+                .filter(|(_, left)| *left == Some(Duration::ZERO))
                 .map(|(key, _)| key.into())
                 .take(ABSENT_MAX)
                 .collect(),
@@ -349,9 +361,13 @@ impl Retention {
 
 /// Does the work that is due in a space, and backs off if it fails. Returns a peer to sync with at once, because it
 /// offers blobs that the work needs.
-pub(crate) fn tick(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) -> Option<AuthorKey> {
+pub(crate) fn tick(
+    writer: &mut DocumentWriter<'_>,
+    step: &mut Step<'_>,
+    asks_keepers: bool,
+) -> Option<AuthorKey> {
     let mut blob_source = None;
-    if let Err(error) = tend(writer, step, &mut blob_source) {
+    if let Err(error) = tend(writer, step, asks_keepers, &mut blob_source) {
         step.note(Note::StoreFault { error });
         let retention = &mut writer.space_mut().retention;
         retention.work = Stage::Idle.into();
@@ -366,6 +382,7 @@ pub(crate) fn tick(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) -> Opti
 fn tend(
     writer: &mut DocumentWriter<'_>,
     step: &mut Step<'_>,
+    asks_keepers: bool,
     blob_source: &mut Option<AuthorKey>,
 ) -> Result<(), StoreError> {
     let now = step.now.monotonic;
@@ -380,7 +397,7 @@ fn tend(
         let Space { retention, index, charter, .. } = writer.space_mut();
         retention.overdue.discard_dismissed(step, *index, charter, own)?;
     }
-    let is_prune_due = keep(writer, step);
+    let is_prune_due = keep(writer, step, asks_keepers);
     step.attempt(|step| expire(writer, step));
 
     let space = writer.space_mut();
@@ -408,7 +425,7 @@ fn tend(
 }
 
 /// Runs a keeper's periodic check if it is due. The result is true if it is time to prune.
-fn keep(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) -> Option<bool> {
+fn keep(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>, asks_keepers: bool) -> Option<bool> {
     let now = step.now.monotonic;
     let own = writer.own_key();
     let (space, mut node) = writer.space_and_node();
@@ -438,7 +455,10 @@ fn keep(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) -> Option<bool> {
         keeper.set_mark(now, mark, node.arrival);
     }
     let others = space.presence.members().map(|(key, _)| key).filter(|key| *key != own);
-    keeper.wait_for(now, others.filter(|key| !receipts.has_confirmed(*key, mark)).collect());
+    let has_confirmed = |key| receipts.has_confirmed(key, mark);
+    let named = terms.keepers.iter().chain(&terms.unjoined).copied();
+    let keepers = named.filter(|key| asks_keepers && *key != own && !has_departed(&space.presence, *key));
+    keeper.wait_for(now, others.filter(|key| !has_confirmed(*key)).collect(), keepers.collect());
     step.transaction.put(Table::Meta, key, keeper.record());
-    Some(keeper.is_due(now, policy, rank))
+    Some(keeper.is_due(now, policy, rank, has_confirmed))
 }

@@ -7,7 +7,8 @@
 //! | The whole space | [`inclusion`] | [`polls`], which they answer in [`questions`] |
 //!
 //! The same wait precedes leaving a space, and a stop, where it is called a *drain*. Such a node confirms nothing, so
-//! nodes that go at the same time cannot rely on each other's copies.
+//! nodes that go at the same time cannot rely on each other's copies. Before a prune, a keeper uses it to compare
+//! statements with the other keepers.
 //!
 //! No wait succeeds while its [`scope`] has an *overdue* edit, one that pruning or erasure took out of its document.
 
@@ -36,6 +37,7 @@ use self::questions::Questions;
 pub(crate) use self::waiter::Surroundings;
 use self::waiter::{Outcome, Waiter};
 use super::sessions::{AntiEntropy, Connected, InFlight, Sessions};
+use crate::connect::ConnectPolicy;
 use crate::exchange::confirm::{Ack, Signed};
 use crate::gossip::ScreenedAnswer;
 use crate::id::{AuthorKey, SpaceId};
@@ -69,6 +71,8 @@ pub(crate) struct Waits {
     questions: Questions,
     /// True once this node has begun to stop.
     is_draining: bool,
+    /// True if a simulated keeper prunes without asking the others, as before release 0.6.0.
+    skips_keepers: bool,
 }
 
 /// A space that another node has confirmed in full. The caller leaves it and replies.
@@ -117,8 +121,29 @@ impl Waits {
         self.add(waiter).map(|()| must_dial)
     }
 
+    /// Starts the wait that precedes a prune, unless it is running. There is one for each space, outside the clients' limit.
+    pub(crate) fn ask_keepers(
+        &mut self,
+        now: Moment,
+        space: SpaceId,
+        keepers: BTreeSet<AuthorKey>,
+        policy: &ConnectPolicy,
+    ) {
+        if self.of(space).all(|waiter| waiter.ticket().is_some()) {
+            self.waiters.push(Waiter::for_prune(now, space, keepers, policy));
+        }
+    }
+
+    pub(crate) fn asks_keepers(&self) -> bool {
+        !self.skips_keepers
+    }
+
+    pub(crate) fn skip_keepers(&mut self) {
+        self.skips_keepers = true;
+    }
+
     fn add(&mut self, waiter: Waiter) -> Result<(), Refusal> {
-        if self.waiters.len() >= WAITERS_MAX {
+        if self.waiters.iter().filter_map(Waiter::ticket).count() >= WAITERS_MAX {
             return Err(Refusal::TooMany { what: "requests that wait for other nodes" });
         }
         self.waiters.push(waiter);
@@ -127,7 +152,7 @@ impl Waits {
 
     /// Cancels the wait of a client that has gone away.
     pub(crate) fn cancel(&mut self, ticket: RequestTicket) {
-        self.waiters.retain(|waiter| waiter.ticket() != ticket);
+        self.waiters.retain(|waiter| waiter.ticket() != Some(ticket));
     }
 
     fn of(&self, space: SpaceId) -> impl Iterator<Item = &Waiter> {
@@ -227,9 +252,9 @@ impl Waits {
     pub(crate) fn follow_overdue(&mut self, step: &mut Step<'_>, spaces: &Spaces, documents: &mut Documents) {
         let events = std::mem::take(&mut step.overdue);
         self.waiters.retain_mut(|waiter| {
-            let Some(space) = spaces.get(&waiter.space()) else { return true };
+            let Some((space, ticket)) = spaces.get(&waiter.space()).zip(waiter.ticket()) else { return true };
             let followed = waiter.follow_overdue(step, space, documents, &events);
-            followed.map_err(|error| step.reply(waiter.ticket(), Err(error.into()))).is_ok()
+            followed.map_err(|error| step.reply(ticket, Err(error.into()))).is_ok()
         });
     }
 
@@ -243,8 +268,15 @@ impl Waits {
     ) -> Option<Departure> {
         let mut departure = None;
         self.waiters.retain_mut(|waiter| {
-            let ticket = waiter.ticket();
             let space = waiter.space();
+            let Some(ticket) = waiter.ticket() else {
+                let Some(space) = spaces.get_mut(&space) else { return false };
+                let Some(answers) = waiter.keeper_answers(step.now.monotonic, space, node.peers) else {
+                    return true;
+                };
+                space.retention.on_keeper_answers(step.now.monotonic, answers);
+                return false;
+            };
             let outcome = match spaces.get_mut(&space) {
                 _ if departure.is_some() => None,
                 Some(held) => waiter.check(step, held, node),

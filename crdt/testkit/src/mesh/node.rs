@@ -189,6 +189,13 @@ impl Mesh {
         self.restart_with_quota(index, None);
     }
 
+    /// Makes the keepers prune without asking each other, as before release 0.6.0, until they restart.
+    pub fn use_old_keepers(&mut self) {
+        self.nodes
+            .iter_mut()
+            .for_each(|node| starling_crdt::internal::prune_without_other_keepers(&mut node.replica));
+    }
+
     /// Restarts a node on a backup of its store.
     pub fn restore(&mut self, index: usize, space: SpaceId, backup: &WriteBatch) {
         self.nodes[index].forget();

@@ -126,6 +126,7 @@ fn a_signer_can_tell_that_an_erasure_covers_more_than_it_asked_for() {
 #[test]
 fn an_edit_that_a_rival_keeper_pruned_during_an_erasure_is_listed() {
     let (mut mesh, space) = fleet(3, 3, &[0, 2]);
+    mesh.use_old_keepers();
     leak(&mut mesh, space);
     isolate(&mut mesh, 2);
     mesh.set(2, space, "config", "/late", r#""unseen secret""#);
@@ -143,6 +144,7 @@ fn an_edit_that_a_rival_keeper_pruned_during_an_erasure_is_listed() {
 #[test]
 fn a_watcher_sees_no_deletion_while_the_new_value_is_in_a_rival_baseline() {
     let (mut mesh, space) = fleet(3, 3, &[0, 2]);
+    mesh.use_old_keepers();
     leak(&mut mesh, space);
     isolate(&mut mesh, 2);
     mesh.set(2, space, "config", "/late", "1");
@@ -161,6 +163,7 @@ fn a_watcher_sees_no_deletion_while_the_new_value_is_in_a_rival_baseline() {
 #[test]
 fn an_edit_is_listed_although_the_erasing_side_pruned_more_often() {
     let (mut mesh, space) = fleet(3, 3, &[0, 2]);
+    mesh.use_old_keepers();
     leak(&mut mesh, space);
     isolate(&mut mesh, 2);
     mesh.set(2, space, "config", "/late", "1");

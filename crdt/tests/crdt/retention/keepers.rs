@@ -9,21 +9,9 @@ use starling_testkit::mesh::rogue::{Rogue, altered, put};
 use super::*;
 
 #[test]
-fn the_second_keeper_prunes_only_when_the_first_does_not() {
-    let (mut mesh, space) = fleet(3, 3, &[1, 2]);
-    let mut signers = Vec::new();
-    for away in [0, GRACE] {
-        (0..2).for_each(|_| increment(&mut mesh, 0, space, "stock", 1));
-        wait(&mut mesh, away + 4 * PERIOD);
-        signers.push(mesh.retention(0, space).last_prune.map(|prune| (prune.height, prune.keeper)));
-        isolate(&mut mesh, 1);
-    }
-    assert_eq!(signers, [Some((1, mesh.nodes[1].key)), Some((2, mesh.nodes[2].key))]);
-}
-
-#[test]
 fn keepers_merge_rival_baselines_and_list_a_document_that_both_sides_pruned() {
     let (mut mesh, space) = fleet(4, 4, &[0, 2]);
+    mesh.use_old_keepers();
     for name in ["both", "left", "right", "deleted-left", "deleted-right"] {
         mesh.put(0, space, name, r#"{"a":0}"#);
     }
@@ -105,6 +93,7 @@ fn a_decision_about_a_lone_keepers_prune_lasts_through_its_restore() {
         increment(&mut mesh, 1, space, "stock", 2);
         wait(&mut mesh, GRACE + 5 * PERIOD);
         mesh.set_retention(space, [PERIOD, GRACE], keepers);
+        mesh.use_old_keepers();
         wait(&mut mesh, GRACE + 5 * PERIOD);
         mesh.heal();
         mesh.connect_all();
@@ -271,6 +260,7 @@ fn a_deleted_name_can_be_reused_while_two_keepers_cut_at_once() {
     remove(&mut mesh, 2, space, "reused");
     wait(&mut mesh, 1);
     mesh.set_retention(space, [PERIOD, GRACE], &[0, 1]);
+    mesh.use_old_keepers();
     wait(&mut mesh, PERIOD / 2);
     (0..3).for_each(|index| isolate(&mut mesh, index));
     mesh.put(2, space, "reused", r#"{"new":1}"#);
@@ -316,6 +306,7 @@ fn the_download_of_a_baseline_stops_at_the_quota() {
 #[test]
 fn a_losing_base_stays_listed_after_only_its_last_change_is_written_again() {
     let (mut mesh, space) = fleet(3, 3, &[0, 1]);
+    mesh.use_old_keepers();
     mesh.put(0, space, "doc", "{}");
     wait(&mut mesh, 3 * PERIOD);
     isolate(&mut mesh, 0);
@@ -403,6 +394,7 @@ fn accept_a_prune_late(seconds: u64, meanwhile: impl FnOnce(&mut Mesh, &[(Topic,
 #[test]
 fn prunes_that_no_keeper_can_merge_are_reported_until_one_is_named() {
     let (mut mesh, space) = fleet(3, 3, &[0, 2]);
+    mesh.use_old_keepers();
     isolate(&mut mesh, 2);
     for _ in 0..2 {
         increment(&mut mesh, 1, space, "a", 10);
@@ -428,6 +420,7 @@ fn prunes_that_no_keeper_can_merge_are_reported_until_one_is_named() {
 #[test]
 fn nodes_that_cannot_store_each_others_changes_do_not_sync_in_a_loop() {
     let (mut mesh, space) = fleet(2, 2, &[0, 1]);
+    mesh.use_old_keepers();
     isolate(&mut mesh, 1);
     let write = |mesh: &mut Mesh| (0..2).for_each(|node| increment(mesh, node, space, "counter", 1));
     (0..2).for_each(|_| write(&mut mesh));

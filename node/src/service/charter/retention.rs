@@ -19,9 +19,8 @@ use starling_crdt::{
     charter::{Charter, Prefix, RetentionPolicy},
     feature::Feature,
     id::{AuthorKey, SpaceId},
-    internal::Need,
-    internal::{Backoff, OUTDATED_ERASURE},
-    replica::{Command, RetentionStatus},
+    internal::{Backoff, CheckRequest, Need, OUTDATED_ERASURE, WaitRequest},
+    replica::{Command, Nodes, RetentionStatus},
 };
 use tokio::time::sleep;
 
@@ -36,6 +35,8 @@ pub(super) const UNDOES_PRUNES: &str =
     "it may lack a keeper's latest prunes, which would stop counting on every member";
 const ERASE_RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
 const ERASE_RETRIES: u32 = 8;
+/// Time for the members to answer before an erasure.
+const ERASE_ASK_TIME: Duration = Duration::from_secs(3);
 /// Documents that one read lists for a count.
 const COUNT_PAGE: usize = 1_000;
 
@@ -74,7 +75,8 @@ impl Service {
                 && (keepers != policy.keepers() || policy.period().is_none())
             {
                 keepers.retain(|keeper| !policy.keepers().contains(keeper));
-                freshness.require(space, Need::of_keepers(&keepers, own), UNDOES_PRUNES, ALLOW_STALE).await?;
+                let check = CheckRequest { names_keepers: true, ..Need::of_keepers(&keepers, own).into() };
+                freshness.require(space, check, UNDOES_PRUNES, ALLOW_STALE).await?;
             }
         }
         let ((mut change, policy), Signed { applied, drafts }) = signing.run(node, space, plan).await?;
@@ -110,7 +112,9 @@ impl Service {
         };
         let signing =
             Signing { issuer: request.issuer.as_deref().map(key).transpose()?, dry_run: request.dry_run };
-        if !request.allow_stale && !request.dry_run {
+        let syncs = !request.allow_stale && !request.dry_run;
+        let unasked = unasked_members(node, space, syncs).await?;
+        if syncs {
             let need = Need::of_keepers(&node.charter(space).await?.keepers(), node.key());
             node.freshness()
                 .require(space, need, "it could keep an old value and erase newer ones", ALLOW_STALE)
@@ -141,6 +145,7 @@ impl Service {
         });
         let (mut erasure, Signed { applied, drafts }) = planned.await?;
         erasure.applied = applied;
+        erasure.unasked = unasked;
         erasure.drafts = drafts;
         Ok(erasure)
     }
@@ -154,6 +159,23 @@ impl Backend {
         self.command(space, Command::Retention).await?;
         Ok(self.handle.recovery().retention(space))
     }
+}
+
+/// The members that may have newer values than this node. `syncs` if every connected one must finish a sync anyway.
+async fn unasked_members(node: &Backend, space: SpaceId, syncs: bool) -> Result<Vec<Holder>, ServiceError> {
+    let (members, charter) = tokio::try_join!(node.members(space), node.charter(space))?;
+    let others = members.iter().filter(|it| !it.this_node && !charter.is_offline_key(it.member.key));
+    let mut unasked = Vec::from_iter(others.filter(|it| !(syncs && it.connected)));
+    if !unasked.is_empty() && members.iter().any(|it| it.connected && !it.this_node) {
+        let wait =
+            WaitRequest { document: None, own_writes: None, nodes: Nodes::All, timeout: ERASE_ASK_TIME };
+        // The wait fails while this node has overdue edits.
+        let waited = node.wait(space, wait).await;
+        unasked.retain(|it| {
+            !waited.as_ref().map_or(it.connected, |waited| waited.holders.contains(&it.member.key))
+        });
+    }
+    Ok(unasked.into_iter().map(|it| report::holder(it.member.key, std::slice::from_ref(it))).collect())
 }
 
 fn plan_retention(
@@ -281,6 +303,7 @@ fn describe(space: SpaceId, status: RetentionStatus, roster: &Roster) -> Retenti
     retention.usage = usage(space, &status);
     retention.policy = status.policy.and_then(|policy| describe_policy(&policy, roster));
     retention.keepers = roster.holders(status.keepers);
+    retention.unjoined_keepers = roster.holders(status.unjoined_keepers);
     retention.absent = roster.holders(status.absent);
     retention.next_prune_ms = status.next_prune_in.map(report::millis);
     retention.last_prune = status.last_prune.map(|last| {

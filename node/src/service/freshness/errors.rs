@@ -2,7 +2,7 @@
 
 use starling_api::{Code, Problem};
 use starling_crdt::{
-    id::SpaceId,
+    id::{AuthorKey, SpaceId},
     internal::{CheckRequest, Ready, Shortfall},
     replica::SpaceReport,
 };
@@ -37,14 +37,25 @@ impl Freshness<'_> {
             }
             Shortfall::Unconfirmed => "cannot sync with a current member now",
             Shortfall::Unanswered(keys) => {
-                let names = Roster::load(self.node, space).await?.names();
-                let names = keys.iter().map(|key| names.get(key).cloned().unwrap_or_else(|| key.to_string()));
                 advice = "try again once `starling members` shows it in sync";
-                &format!("could not finish a sync with {}", join_names(names).unwrap_or_default())
+                &format!("could not finish a sync with {}", self.names(space, &keys).await?)
+            }
+            Shortfall::OtherBaseline(keys) => {
+                advice = "follow the warnings of `starling status` on both nodes";
+                &format!(
+                    "has another prune than {}, and cannot store its changes",
+                    self.names(space, &keys).await?
+                )
             }
         };
         let problem = Problem::new(Code::PreconditionFailed, format!("this node {why}, so {effect}"));
         Err(problem.with_hint(format!("{advice}, use another node, or {way_out}")).into())
+    }
+
+    async fn names(self, space: SpaceId, keys: &[AuthorKey]) -> Result<String, ServiceError> {
+        let names = Roster::load(self.node, space).await?.names();
+        Ok(join_names(keys.iter().map(|key| names.get(key).cloned().unwrap_or_else(|| key.to_string())))
+            .unwrap_or_default())
     }
 
     /// Runs a readiness check. The error names no space, because the monitoring listener is unauthenticated.

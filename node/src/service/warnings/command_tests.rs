@@ -23,7 +23,7 @@ const AWKWARD: &str = "-a b'$c*";
 const NODE_COMMANDS: [&str; 7] = ["compact", "config", "doctor", "id", "peers", "top", "verify"];
 
 /// The suggested subcommands that take a space pattern.
-const PATTERN_COMMANDS: [&str; 2] = ["charter", "members"];
+const PATTERN_COMMANDS: [&str; 3] = ["charter", "dismiss", "members"];
 
 const OWN: AuthorKey = AuthorKey([1; 32]);
 const SHIP: AuthorKey = AuthorKey([2; 32]);
@@ -94,7 +94,14 @@ fn troubled_spaces() -> Vec<SpaceSnapshot> {
         retention.clone_from(&recovery.retention);
         retention.keepers.clear();
         retention.invalid_prune = Some([4; 32]);
-        *awaits_sync = Some(WaitReason::Restored);
+        retention.differing_members.push(SHIP);
+        if index >= 3 {
+            retention.keepers.push(SHIP);
+            retention.awaited_keepers.push((SHIP, Duration::MAX));
+            retention.unjoined_keepers.push(AuthorKey([9; 32]));
+            retention.synced_for = Duration::MAX;
+        }
+        *awaits_sync = (index == 2).then_some(WaitReason::Restored);
         space
     };
     let mut spaces = Vec::from_iter(incidents.into_iter().enumerate().map(troubled));
@@ -187,11 +194,19 @@ fn the_command_of_every_warning_can_be_pasted() {
         Vec::from_iter(warnings.map(|warning| warning.command))
     };
     assert_eq!(
-        commands(&node, "no-keeper")[..2],
+        commands(&node, "no-keeper"),
         [
             format!("starling --space 010101010101 space retention 10s --keeper {OWN}"),
             "starling --space 020202020202 space retention".to_owned()
         ]
+    );
+    assert_eq!(
+        commands(&node, "keeper-away"),
+        [format!("starling --space '*' dismiss members-away --member {SHIP}")]
+    );
+    assert_eq!(
+        commands(&node, "keeper-not-joined"),
+        [format!("starling --space 040404040404 space retention 10s --keeper {SHIP}")]
     );
     node.spaces.truncate(1);
     let retention = &mut node.spaces[0].recovery.retention;

@@ -14,8 +14,8 @@ use starling_api::{
     duration,
     status::Warning,
     warning::{
-        EXPIRY_WAITS, HIDDEN_CHANGES, LATE_CHANGES, LOG_FILLING, NO_KEEPER, NOT_SYNCED, PRUNE_INVALID,
-        PRUNE_REFUSED, PRUNE_WITHDRAWN, STRUCK, WarningKind,
+        EXPIRY_WAITS, HIDDEN_CHANGES, LATE_CHANGES, LOG_FILLING, NO_KEEPER, NOT_SYNCED, PRUNE_DIFFERS,
+        PRUNE_INVALID, PRUNE_REFUSED, PRUNE_WITHDRAWN, STRUCK, WarningKind,
     },
 };
 use starling_crdt::{
@@ -105,6 +105,7 @@ impl RecoverySnapshot {
             .into_iter()
             .filter_map(of_kind)
             .chain(self.invalid_prune(space))
+            .chain(self.differing_prunes(space))
             .chain(self.no_keeper(space))
             .chain(self.expiry_waits(space))
             .chain(self.log_filling(space))
@@ -123,6 +124,11 @@ impl RecoverySnapshot {
         ))
     }
 
+    fn differing_prunes(&self, space: &SpaceReport) -> Option<Warning> {
+        let members = join_names(self.retention.differing_members.iter().map(|key| self.name(*key)))?;
+        Some(PRUNE_DIFFERS.warn(format!("this node has another prune of {:?} than {members}, and rejects the changes that depend on theirs", space.name)))
+    }
+
     fn expiry_waits(&self, space: &SpaceReport) -> Option<Warning> {
         let members = join_names(self.report.silent_members.iter().map(|key| self.name(*key)))?;
         Some(EXPIRY_WAITS.warn(format!("expiry in {:?} waits for a sync with {members}", space.name)))
@@ -135,7 +141,8 @@ impl RecoverySnapshot {
 
     fn no_keeper(&self, space: &SpaceReport) -> Option<Warning> {
         let keepers = &self.retention.keepers;
-        if *keepers != self.retention.written_off_keepers {
+        let may_have_more = self.awaits_sync.is_some() || !self.retention.unjoined_keepers.is_empty();
+        if may_have_more || *keepers != self.retention.written_off_keepers {
             return None;
         }
         let (period, need) = match self.retention.policy.as_ref().and_then(RetentionPolicy::period) {
@@ -146,7 +153,8 @@ impl RecoverySnapshot {
             }
             None => return None,
         };
-        let cause = if keepers.is_empty() { "no keeper is left" } else { "every keeper is written off" };
+        let cause =
+            if keepers.is_empty() { "no keeper is left" } else { "every keeper is written off or has left" };
         let mut warning = NO_KEEPER.warn(format!("{:?} {need}, but {cause}", space.name));
         let own = space.membership.as_ref();
         if let Some(own) = own.filter(|own| own.rights.iter().any(|right| right.covers(Role::Writer, None))) {

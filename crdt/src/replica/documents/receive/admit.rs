@@ -138,6 +138,7 @@ impl Core {
                 arrival,
             )?
         {
+            step.count(Counted::Refused("other_baseline"), 1);
             return Ok(DeltaOutcome::Waiting);
         }
         let Admission { admitted, out_of_view, has_admitted_prefix, stopped_by } =

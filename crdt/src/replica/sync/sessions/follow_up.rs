@@ -70,8 +70,12 @@ impl Sessions<'_> {
             coverage.wanted.get_or_insert_default().extend(wants.clone());
         }
         let Some(peer) = self.state.peers.get(&key) else { return };
-        let wants =
-            wants.into_iter().filter(|(item, seq)| has_quota && !peer.is_refused(now, (space, *item), *seq));
+        let is_unstored = self.context.spaces.get(&space).map(|held| held.retention.unstored(now, key));
+        let wants = wants.into_iter().filter(move |(item, seq)| {
+            has_quota
+                && !peer.is_refused(now, (space, *item), *seq)
+                && !is_unstored.as_ref().is_some_and(|test| test(*item))
+        });
         let mut goals: Goals = wants.map(|(item, seq)| (item, Goal::Reach(seq))).collect();
         for (item, seq) in forked {
             if !peer.is_refused(now, (space, item), seq) {

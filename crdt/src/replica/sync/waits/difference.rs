@@ -25,6 +25,8 @@ pub(super) enum Direction {
     /// This node must have the peer's.
     Fetch,
     Both,
+    /// Each must have the other's statements. Their items may differ.
+    Statements,
 }
 
 pub(super) struct Difference {

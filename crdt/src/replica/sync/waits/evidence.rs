@@ -92,6 +92,11 @@ impl Evidence {
         self.holders.keys().copied()
     }
 
+    /// Returns true if every member that was asked has confirmed or is absent.
+    pub(super) fn is_complete(&self) -> bool {
+        self.missing.is_empty()
+    }
+
     pub(super) fn has_responses(&self) -> bool {
         !self.responded.is_empty()
     }
@@ -101,10 +106,19 @@ impl Evidence {
     }
 
     /// Applies the members' states, their heartbeats and the inclusion checks that have ended, and starts new checks.
-    pub(super) fn update(&mut self, now: Moment, space: &Space, peers: &Connected) {
+    pub(super) fn update(
+        &mut self,
+        now: Moment,
+        space: &Space,
+        peers: &Connected,
+        asked: Option<&BTreeSet<AuthorKey>>,
+    ) {
         self.holders.retain(|holder, _| space.presence.member(*holder).is_some());
         self.missing.clear();
-        for (member, seen) in space.presence.members().filter(|(_, seen)| is_present(seen)) {
+        let is_asked = |member: &AuthorKey| asked.is_none_or(|asked| asked.contains(member));
+        for (member, seen) in
+            space.presence.members().filter(|(member, seen)| is_present(seen) && is_asked(member))
+        {
             let is_confirmed = self.checks.get(&member).is_some_and(Inclusion::is_done)
                 || (!peers.contains_key(&member) && self.heartbeat_confirms(now, space, member, seen));
             if is_confirmed {
@@ -256,7 +270,15 @@ impl Evidence {
         let member = ack.author();
         let is_equal = ack.held.first() == Some(&true);
         let named = self.responded.entry(member).or_default();
-        let Some(answer) = &ack.answer else { return self.equal_items.extend(is_equal.then_some(member)) };
+        let ignores_items = self.direction == Some(Direction::Statements);
+        let Some(answer) = &ack.answer else {
+            return self.equal_items.extend((is_equal || ignores_items).then_some(member));
+        };
+        if ignores_items {
+            let agrees = self.target.has_statements(space, answer.statements)
+                && !space.retention.awaits_installation();
+            return self.holders.extend(agrees.then_some((member, now)));
+        }
         if !answer.neighbours.is_empty() {
             *named = answer.neighbours.iter().copied().take(NEIGHBOURS_MAX).collect();
         }

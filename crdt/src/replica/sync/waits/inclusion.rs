@@ -273,7 +273,10 @@ impl Inclusion {
     }
 
     fn after_statements(&self) -> Stage {
-        self.equal_items.map_or(Stage::Reconcile(None), Stage::Confirm)
+        match self.direction {
+            Direction::Statements => Stage::Confirm(self.target.items),
+            _ => self.equal_items.map_or(Stage::Reconcile(None), Stage::Confirm),
+        }
     }
 
     fn on_ranges(
@@ -339,7 +342,7 @@ impl Inclusion {
         let may_be_leaving = !is_equal
             && self.equal_items == Some(self.target.items)
             && space.presence.lacking(Feature::RELEASE_0_6).any(|member| member == self.peer);
-        if self.direction == Direction::Fetch {
+        if matches!(self.direction, Direction::Fetch | Direction::Statements) {
             return Stage::Done;
         } else if !stays || may_be_leaving {
             return self.start_again(context);

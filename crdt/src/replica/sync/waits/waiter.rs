@@ -3,6 +3,7 @@
 //! Its [`Evidence`] belongs to one state of this node. If an overdue edit, a fork or a late write changes what must be
 //! confirmed, the evidence is dropped and the next step starts anew.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::difference::Direction;
@@ -20,7 +21,7 @@ use crate::replica::interface::cause::RefusalCause;
 use crate::replica::interface::command::{OwnWrites, WaitRequest};
 use crate::replica::interface::effect::{Refusal, Reply, Waited};
 use crate::replica::interface::input::{Nodes, RequestTicket};
-use crate::replica::retention::{Fate, OverdueEvents};
+use crate::replica::retention::{Fate, KeeperAnswers, OverdueEvents};
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::replica::status::report::progress_of;
@@ -30,10 +31,15 @@ use crate::time::Moment;
 
 /// Time for which a [`Drain::Idle`] waits for a first response.
 const IDLE_DRAIN_TIME: Duration = Duration::from_millis(750);
+/// Time for the other keepers to answer.
+const KEEPERS_TIME: Duration = Duration::from_secs(15);
 
 /// A local request that is waiting for confirmation from other nodes.
 pub(super) struct Waiter {
-    ticket: RequestTicket,
+    /// `None` in a keeper's wait.
+    ticket: Option<RequestTicket>,
+    /// The members to ask; `None` for all.
+    asked: Option<BTreeSet<AuthorKey>>,
     space: SpaceId,
     /// The document and heads to confirm, or `None` for the whole space.
     document: Option<DocumentHeads>,
@@ -85,9 +91,10 @@ pub(crate) struct Surroundings<'a> {
 }
 
 impl Waiter {
-    fn new(ticket: RequestTicket, space: SpaceId, purpose: Purpose, until: Moment) -> Self {
+    fn new(ticket: Option<RequestTicket>, space: SpaceId, purpose: Purpose, until: Moment) -> Self {
         Self {
             ticket,
+            asked: None,
             space,
             document: None,
             scope: Scope::Everything,
@@ -114,7 +121,7 @@ impl Waiter {
             nodes,
             scope: own_writes.map_or(Scope::Everything, Scope::Own),
             liveness: node.policy.is_leaf().then(|| Liveness::new(now, nodes)),
-            ..Self::new(ticket, space.id, Purpose::Reply, now + timeout)
+            ..Self::new(Some(ticket), space.id, Purpose::Reply, now + timeout)
         };
         let Some(document) = document else { return Ok(waiter) };
         let heads = current_heads(step, space, documents, &document)?;
@@ -148,7 +155,7 @@ impl Waiter {
     }
 
     pub(super) fn for_leaving(ticket: RequestTicket, space: SpaceId, until: Moment) -> Self {
-        Self::new(ticket, space, Purpose::Leave { refuses_writes: false }, until)
+        Self::new(Some(ticket), space, Purpose::Leave { refuses_writes: false }, until)
     }
 
     pub(super) fn for_drain(now: Moment, ticket: RequestTicket, space: &Space, timeout: Duration) -> Self {
@@ -165,10 +172,24 @@ impl Waiter {
         } else {
             Drain::WhileConnected
         };
-        Self::new(ticket, space.id, Purpose::Stop(drain), now + timeout)
+        Self::new(Some(ticket), space.id, Purpose::Stop(drain), now + timeout)
     }
 
-    pub(super) fn ticket(&self) -> RequestTicket {
+    pub(super) fn for_prune(
+        now: Moment,
+        space: SpaceId,
+        keepers: BTreeSet<AuthorKey>,
+        policy: &ConnectPolicy,
+    ) -> Self {
+        Self {
+            asked: Some(keepers),
+            nodes: Nodes::All,
+            liveness: policy.is_leaf().then(|| Liveness::new(now, Nodes::All)),
+            ..Self::new(None, space, Purpose::Reply, now + KEEPERS_TIME)
+        }
+    }
+
+    pub(super) fn ticket(&self) -> Option<RequestTicket> {
         self.ticket
     }
 
@@ -207,6 +228,8 @@ impl Waiter {
     fn direction(&self) -> Option<Direction> {
         match (&self.document, self.purpose, self.scope) {
             (Some(_), ..) => None,
+            // Documents could differ for good: a full space takes no more until it is pruned.
+            _ if self.ticket.is_none() => Some(Direction::Statements),
             (None, Purpose::Reply, Scope::Everything) => Some(Direction::Both),
             (None, ..) => Some(Direction::Deliver),
         }
@@ -233,7 +256,7 @@ impl Waiter {
 
     /// The changes that this node has fetched for the wait may be lost.
     pub(super) fn commit_failed(&mut self) {
-        if self.direction() == Some(Direction::Both) {
+        if matches!(self.direction(), Some(Direction::Both | Direction::Statements)) {
             self.evidence = None;
         }
     }
@@ -335,13 +358,29 @@ impl Waiter {
         }))
     }
 
+    /// Like [`Self::check`], for a keeper's wait. It ends early if the remaining keepers are known to be absent.
+    pub(super) fn keeper_answers(
+        &mut self,
+        now: Moment,
+        space: &Space,
+        peers: &Connected,
+    ) -> Option<KeeperAnswers> {
+        self.update_evidence(now, space, peers);
+        let has_ended = self.knows_liveness() && self.evidence().is_some_and(Evidence::is_complete);
+        (has_ended || now >= self.until).then(|| KeeperAnswers {
+            asked_at: self.evidence().map_or(now, |evidence| evidence.target().at),
+            answered: self.holders().collect(),
+            has_timed_out: !has_ended,
+        })
+    }
+
     fn update_evidence(&mut self, now: Moment, space: &Space, peers: &Connected) {
         if self.awaits_recovery(space) {
             self.evidence = None;
         }
         let is_leaving = self.is_leaving();
         let Some(evidence) = &mut self.evidence else { return };
-        evidence.update(now, space, peers);
+        evidence.update(now, space, peers, self.asked.as_ref());
         if self.purpose == Purpose::Reply {
             return;
         }
