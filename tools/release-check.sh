@@ -235,7 +235,7 @@ check_drill() {
     rm -rf "$drills"
     local drill=("${package_binary:-$target/debug/starling}" sim processes --out "$drills") jobs=${STARLING_DRILL_JOBS:-4}
     [[ -x $cache/$last.starling ]] || build_release "$last"
-    for name in random-drill retention-drill fleet-drill sites-drill busy-drill; do
+    for name in random-drill retention-drill fleet-drill sites-drill busy-drill keepers-drill; do
         "${drill[@]}" "$name" --jobs "$jobs" --seeds 1..50
         "${drill[@]}" "$name" --jobs "$jobs" --seeds 51..60 --old-binary "$cache/$last.starling"
     done

@@ -109,6 +109,8 @@ pub struct World {
     messages: Messages,
     connections: Connections,
     reach: Reach,
+    /// Keepers prune without asking each other.
+    pub(crate) has_old_keepers: bool,
     local: bool,
     transport: Option<crate::scenario::extensions::Transport>,
     traffic: Traffic,
@@ -148,6 +150,7 @@ impl World {
             epoch_key: setup.epoch_key,
             messages: Messages::default(),
             connections: Connections::default(),
+            has_old_keepers: false,
             reach: Reach::new(fleet, setup.links, setup.link_of),
             local: setup.local,
             transport: None,

@@ -135,6 +135,7 @@ fn scenarios_and_a_saved_run_open() {
             "secret.toml",
             "busy.toml",
             "busy-drill.toml",
+            "keepers-drill.toml",
         ] {
             if release.path().join(name).exists() {
                 run(["sim", "lint", &file(&release, name)]).expect(0);

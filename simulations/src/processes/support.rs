@@ -7,7 +7,7 @@ use crate::scenario::{Behaviour, Clock, Expect, FaultKind, Loaded, extensions};
 const NODES_MAX: usize = 100;
 
 /// The added scenario keys that real runs accept. Their report says that `transport` has no effect.
-const KEYS: [&str; 14] = [
+const KEYS: [&str; 15] = [
     "transport",
     "expect.conflicts_max",
     "profile",
@@ -18,6 +18,7 @@ const KEYS: [&str; 14] = [
     "workload.confirm_space",
     "bootstrap",
     "busy",
+    "two_keepers",
     "random.actions",
     "random.forgets",
     "rounds",

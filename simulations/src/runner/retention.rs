@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use starling_crdt::admin::Erased;
 use starling_crdt::document::{Edit, Json, Pointer};
-use starling_crdt::id::StatementId;
+use starling_crdt::id::{AuthorKey, StatementId};
 use starling_crdt::replica::{Command, Condition, Incident, LocalRequest, Write};
 
 use super::freshness::Guarded;
@@ -64,8 +64,8 @@ pub(super) struct Retention {
     erasures: Vec<(usize, StatementId)>,
     /// Each node's latest incidents.
     incidents: BTreeMap<(usize, SpaceId), Vec<Incident>>,
-    /// True once a node has reported that it gave up a baseline.
-    is_withdrawn: bool,
+    /// The keepers whose baseline a node has given up.
+    withdrawn: BTreeSet<AuthorKey>,
     /// The first time at which a node showed a deletion undone, by (document, deletion, node).
     undone: BTreeMap<(usize, usize, usize), Time>,
     /// The last time at which each node was told to readmit.

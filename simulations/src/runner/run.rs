@@ -212,6 +212,7 @@ impl<'a> Run<'a> {
         world.put_behind_nat(extensions.behind_nat(scenario));
         world.set_transport(extensions.transport);
         world.set_leaves(extensions.leaves(scenario));
+        world.has_old_keepers = extensions.retention.as_ref().is_some_and(|it| it.old_keepers);
         if let Some(log) = log {
             world.log_to(log);
         }

@@ -285,8 +285,9 @@ pub(crate) fn first_impossible(
 /// Returns every error in a scenario's drill keys.
 pub(super) fn lint(scenario: &Scenario, extensions: &Extensions, tree: &Node) -> Vec<Complaint> {
     if !extensions.bootstrap {
-        let used: [(&[&str], bool); 6] = [
+        let used: [(&[&str], bool); 7] = [
             (&["busy"], extensions.busy),
+            (&["two_keepers"], extensions.two_keepers),
             (&["rounds"], extensions.rounds > 0),
             (&["sites"], extensions.sites),
             (&["action"], !extensions.actions.is_empty()),

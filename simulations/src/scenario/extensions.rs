@@ -46,6 +46,9 @@ pub(crate) struct Extensions {
     pub(crate) sites: bool,
     /// True if a drill runs beside writes that never pause.
     pub(crate) busy: bool,
+    /// Every round of a drill parts two keepers for longer than the grace period.
+    #[serde(default)]
+    pub(crate) two_keepers: bool,
     /// The number of random rounds of a drill.
     pub(crate) rounds: usize,
     #[serde(rename = "action")]
@@ -137,6 +140,8 @@ pub(crate) struct Retention {
     pub(crate) expire: Option<Span>,
     #[serde(default)]
     pub(crate) power_cuts: f64,
+    #[serde(default)]
+    pub(crate) old_keepers: bool,
 }
 
 impl Retention {

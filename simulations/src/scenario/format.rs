@@ -84,6 +84,11 @@ pub(crate) const SCENARIO: Shape = Shape::Table(&[
         "In a drill, each host behind NAT also has its own space with the hubs. Default false.",
     ),
     added(
+        "two_keepers",
+        Shape::Flag,
+        "Each of a drill's rounds separates two keepers for longer than the grace period. Default false.",
+    ),
+    added(
         "busy",
         Shape::Flag,
         "A drill runs beside 50 writes a second that never pause, and checks everyday commands after each procedure. Default false.",
@@ -166,6 +171,11 @@ const RETENTION: Shape = Shape::Table(&[
         "The keepers delete a short-lived document that has not changed for this long.",
     ),
     may("power_cuts", SHARE, "Fraction of a prune's commits after which the node loses power. Default 0."),
+    may(
+        "old_keepers",
+        Shape::Flag,
+        "Each keeper prunes without asking the others, as before release 0.6.0. Default false.",
+    ),
 ]);
 
 const ERASE: Shape = Shape::Table(&[

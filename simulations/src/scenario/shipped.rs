@@ -64,6 +64,7 @@ const DRILLS: &[Shipped] = &[
     Shipped { name: "retention-drill", text: include_str!("../../drills/retention-drill.toml") },
     Shipped { name: "fleet-drill", text: include_str!("../../drills/fleet-drill.toml") },
     Shipped { name: "busy-drill", text: include_str!("../../drills/busy-drill.toml") },
+    Shipped { name: "keepers-drill", text: include_str!("../../drills/keepers-drill.toml") },
     Shipped { name: "sites-drill", text: include_str!("../../drills/sites-drill.toml") },
 ];
 

@@ -102,6 +102,9 @@ impl World {
         if self.is_leaf(node) {
             replica.set_leaf();
         }
+        if self.has_old_keepers {
+            starling_crdt::internal::prune_without_other_keepers(&mut replica);
+        }
         if let Some(copy) = here.copy {
             replica.await_sync(self.space, copy.awaited(true));
         }

@@ -14,6 +14,7 @@
 //! present directory has shown. A write is *late* if its author was revoked by a node that may not have had it. It
 //! *must stay* if it is confirmed and not late.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use starling_api::ExitCode as Exit;
@@ -119,13 +120,22 @@ pub(super) struct Agreement {
     /// For each host, the roster that it last agreed with and its directory's generation at that time.
     agreed: BTreeMap<usize, (u64, Roster)>,
     pub(super) partition: Option<Partition>,
+    /// Set once the operator may have written off a keeper, or removed one during a partition.
+    pub(super) allows_rival_prunes: Cell<bool>,
     timeout: Time,
     ledger: Shared,
 }
 
 impl Agreement {
     pub(super) fn new(roster: Roster, timeout: Time, ledger: Shared) -> Self {
-        Self { roster, agreed: BTreeMap::new(), partition: None, timeout, ledger }
+        Self {
+            roster,
+            agreed: BTreeMap::new(),
+            partition: None,
+            allows_rival_prunes: Cell::new(false),
+            timeout,
+            ledger,
+        }
     }
 
     pub(super) fn is_admin(&self, node: usize) -> bool {

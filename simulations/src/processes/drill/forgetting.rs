@@ -50,6 +50,8 @@ const PRUNE_TIME: Time = 10 * SECOND;
 #[derive(Default)]
 pub(super) struct Forgetting {
     grace: Time,
+    /// Number of hubs that become keepers beside the member that sets the policy.
+    standbys: usize,
     /// The spaces with a retention, and whether it has the short grace period and the expiry rule.
     policies: BTreeMap<usize, Kind>,
     /// The spaces whose retention was turned off during the present partition.
@@ -66,7 +68,11 @@ fn lease() -> String {
 
 impl Forgetting {
     pub(super) fn new(extensions: &Extensions) -> Self {
-        Self { grace: if extensions.busy { BUSY_GRACE } else { GRACE }, ..Self::default() }
+        Self {
+            grace: if extensions.busy { BUSY_GRACE } else { GRACE },
+            standbys: if extensions.two_keepers { 1 } else { 2 },
+            ..Self::default()
+        }
     }
 
     /// Sets the shortest retention, with the member `by` and the hubs as keepers. Returns false if that is refused.
@@ -82,8 +88,12 @@ impl Forgetting {
         if step.kind == Kind::Expire {
             command.extend(["--grace", &grace, "--expire", &rule]);
         }
-        let hubs =
-            site.fleet.hubs().iter().filter(|hub| **hub != step.by && Some(**hub) != step.with).take(2);
+        let hubs = site
+            .fleet
+            .hubs()
+            .iter()
+            .filter(|hub| **hub != step.by && Some(**hub) != step.with)
+            .take(self.standbys);
         // The others do not know the key of a host that started empty in this partition.
         let hubs = hubs.filter(|hub| agreement.state(**hub) != Some(State::Empty));
         for key in [&step.by].into_iter().chain(hubs).filter_map(|node| agreement.roster.keys.get(node)) {

@@ -195,6 +195,10 @@ impl<'a> Operator<'a> {
         }
         self.has_amended_apart |=
             kind.amends() && (kind != Kind::Erase || self.hosts.agreement.side(on) == 1);
+        let may_drop_keeper = matches!(kind, Kind::Revoke | Kind::Retain | Kind::Expire | Kind::RetentionOff);
+        if kind == Kind::WriteOff || (may_drop_keeper && self.hosts.agreement.partition.is_some()) {
+            self.hosts.agreement.allows_rival_prunes.set(true);
+        }
         let is_down = kind.needs_all() || kind == Kind::Rotate;
         self.ledger.borrow_mut().hosts[on].is_in_maintenance |= is_down;
         let rest = self.begin(step).await?;
@@ -424,12 +428,19 @@ impl<'a> Operator<'a> {
         };
         // The operator needs the host to finish a change of members, keys or policies.
         let is_needed = self.has_amended_apart && matches!(step.then, Arrival::Wait | Arrival::Leave);
-        if is_needed || self.forgetting.may_have_invalid_prunes() {
+        if is_needed {
             step.then = Arrival::Nothing;
         }
         let backup = hosts.make_copy(host, Kind::Backup, Versions::new()).await?;
-        let returning =
-            Returning { site: &hosts.site, agreement: &hosts.agreement, step, host, peer, cut: self.cut };
+        let returning = Returning {
+            site: &hosts.site,
+            agreement: &hosts.agreement,
+            step,
+            host,
+            peer,
+            cut: self.cut,
+            may_be_blocked: self.forgetting.may_have_invalid_prunes(),
+        };
         if !returning.arrive(&mut self.documents).await? {
             return Ok(Some((host, backup)));
         }

@@ -63,6 +63,9 @@ pub(super) async fn paste(
         agreement.report(fault("has a placeholder"));
         return Ok(());
     }
+    if agreement.partition.is_some() && code.contains("keeper") {
+        agreement.allows_rival_prunes.set(true);
+    }
     let mut flags = Vec::new();
     let mut output = site.paste(node, code, &words, &[]).await?;
     // There are two passes, because a command may ask for the flags in either order.

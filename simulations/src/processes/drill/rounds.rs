@@ -79,6 +79,7 @@ struct Rounds<'a> {
     document: usize,
     /// The host that still runs the earlier release.
     old: Option<usize>,
+    has_two_keepers: bool,
 }
 
 /// Appends the rounds to `steps`.
@@ -115,6 +116,7 @@ pub(super) fn add(
         space: 0,
         document: 0,
         old: upgrade.map(|_| hosts - 1),
+        has_two_keepers: extensions.two_keepers,
     };
     rounds.replace_stolen();
     for host in (0..hosts - 1).filter(|_| upgrade.is_some()) {
@@ -144,9 +146,10 @@ impl Rounds<'_> {
             State::Restored,
             State::Empty,
         ]);
-        let state = if is_mixed { State::Apart } else { state };
+        let state =
+            if is_mixed || (self.has_two_keepers && state == State::Empty) { State::Apart } else { state };
         let on = self.pick(&all);
-        let is_long = !is_mixed && self.draws.below(2) == 0;
+        let is_long = !is_mixed && (self.has_two_keepers || self.draws.below(2) == 0);
         if !is_mixed && self.draws.below(10) == 0 {
             let with = Some(self.pick(&all));
             self.push_with(Kind::Wipe, &all, |step| Step { with, ..step });
@@ -154,8 +157,12 @@ impl Rounds<'_> {
         if state == State::Restored {
             self.push(Kind::Backup, &[on]);
         }
-        if is_long {
-            // An isolated keeper prunes by itself, so that few of its edits return one by one.
+        // The keepers are the member that sets the policy and the first other hub.
+        let partner = self.hubs.iter().copied().find(|hub| self.has_two_keepers && *hub != on);
+        if is_long && self.has_two_keepers {
+            self.push(Kind::Expire, &[on]);
+        } else if is_long {
+            // An isolated keeper holds up pruning, so that none of its edits becomes overdue.
             let spared = Some(on).filter(|_| self.draws.below(4) > 0);
             let keepers = Vec::from_iter(self.hubs.iter().copied().filter(|hub| Some(*hub) != spared));
             self.push_with(Kind::Expire, &keepers, |step| Step { with: spared, ..step });
@@ -167,13 +174,18 @@ impl Rounds<'_> {
             self.push(kind, &all);
             self.replace_stolen();
         }
-        let with = Some(self.pick(&self.hubs.clone()))
-            .filter(|hub| *hub != on && state == State::Apart && self.draws.below(3) == 0);
+        let with = Some(self.pick(&self.hubs.clone())).filter(|hub| {
+            *hub != on && Some(*hub) != partner && state == State::Apart && self.draws.below(3) == 0
+        });
         if !self.push_with(Kind::Isolate, &[on], |step| Step { state, with, ..step }) {
             return;
         }
         let (isolated, main): (Vec<usize>, Vec<usize>) =
             all.iter().partition(|host| **host == on || Some(**host) == with);
+        if self.has_two_keepers && !is_mixed {
+            self.write(&[Inc], &main, 2);
+            self.write(&[Inc], &isolated, 2);
+        }
         self.write(mix, &main, 2);
         self.write(mix, &isolated, 4);
         if mix.contains(&Undo) {

@@ -34,6 +34,11 @@ fn contains(bytes: &[u8], text: &str) -> bool {
     bytes.windows(text.len()).any(|part| part == text.as_bytes())
 }
 
+fn counter_of(value: Option<Json>) -> Option<i64> {
+    let Json::Map(fields) = value? else { return None };
+    if let Json::Counter(count) = fields.get("counter")? { Some(*count) } else { None }
+}
+
 impl Run<'_> {
     pub(in crate::runner) fn check_retention(&mut self) {
         let nodes = self.sound();
@@ -172,12 +177,23 @@ impl Run<'_> {
         };
         let may_repeat =
             self.scenario.workload.retries > 0.0 && (0..self.plans.len()).any(|node| self.loses_disk(node));
-        if effects.iter().any(is_set) || may_repeat {
+        if may_repeat {
             return;
         }
-        let field = if let Some(Json::Map(fields)) = &value { fields.get("counter") } else { None };
-        let shown = if let Some(Json::Counter(count)) = field { Some(*count) } else { None };
-        let sure = increments.iter().filter(|(number, _)| effects.contains(number)).map(|(_, by)| by).sum();
+        let sets = Vec::from_iter(effects.iter().copied().filter(is_set));
+        let replaced =
+            archive.past(sets.iter().flat_map(|set| archive.changes[*set].dependencies.iter().copied()));
+        let forced = sets
+            .iter()
+            .filter(|set| !replaced.contains(set))
+            .map(|set| counter_of(Contents::of(&archive.twin(&archive.past([*set]))).value).unwrap_or(0));
+        let counted = &effects - &archive.effects(archive.past(sets.iter().copied()));
+        let sure: i64 =
+            increments.iter().filter(|(number, _)| counted.contains(number)).map(|(_, by)| by).sum();
+        let shown = counter_of(value);
+        // Any of the values that were forced concurrently may win.
+        let starts = forced.chain(sets.is_empty().then_some(0));
+        let miscount = starts.map(|start| retention::miscount(shown, start + sure, perhaps)).min().flatten();
         let readmitted = self.retention.readmitted.get(&node).copied().filter(|_| !self.loses_disk(node));
         let is_left = |number: &usize| {
             let change = &archive.changes[*number];
@@ -190,7 +206,7 @@ impl Run<'_> {
         };
         let left = self.listed(node, document).into_iter().find(is_left);
         let left = left.map(|number| format!("did not readmit {}", self.describe(document, number)));
-        self.judge(EXACT_COUNTERS, node, document, retention::miscount(shown, sure, perhaps).or(left));
+        self.judge(EXACT_COUNTERS, node, document, miscount.or(left));
     }
 
     /// Returns true if a node warns about the changes that it hides.
@@ -238,8 +254,17 @@ impl Run<'_> {
     /// Reports the undone deletions that no warning explains.
     fn check_resurrections(&mut self) {
         for ((document, deletion, node), since) in std::mem::take(&mut self.retention.undone) {
-            let is_listed = self.retention.archives[document].changes[deletion].listed.is_some();
-            if self.is_honest(node) && !is_listed && !self.retention.is_withdrawn {
+            let change = &self.retention.archives[document].changes[deletion];
+            // A withdrawn prune loses only the deletions that its keeper had and another member never got.
+            let is_withdrawn = change
+                .held
+                .keys()
+                .any(|holder| self.retention.withdrawn.contains(&self.world.node(*holder).key))
+                && self
+                    .sound()
+                    .into_iter()
+                    .any(|other| self.replicates(other, document) && !change.held.contains_key(&other));
+            if self.is_honest(node) && change.listed.is_none() && !is_withdrawn {
                 let at = figures::time(since);
                 let words =
                     format!("showed the document again at {at}, after {}", self.describe(document, deletion));

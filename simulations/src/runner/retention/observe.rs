@@ -92,7 +92,7 @@ impl Run<'_> {
 
     fn note_incident(&mut self, node: usize, kind: &IncidentKind) {
         match kind {
-            IncidentKind::WithdrawnPrune(_) => self.retention.is_withdrawn = true,
+            IncidentKind::WithdrawnPrune(keeper) => _ = self.retention.withdrawn.insert(*keeper),
             IncidentKind::RefusedPrune(_, name) => self
                 .find(Finding::at(UNNOTICED, node, "refused an honest baseline").in_document(name.as_str())),
             _ => {}

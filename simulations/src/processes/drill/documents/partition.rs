@@ -22,7 +22,7 @@ use crate::processes::drill::Halt;
 use crate::processes::drill::agreement::Agreement;
 use crate::processes::drill::decisions::Settled;
 use crate::processes::drill::effects::Outcome;
-use crate::processes::drill::model::{Atom, Edit, Evidence, Log, Place, Version};
+use crate::processes::drill::model::{Atom, Content, Edit, Evidence, Log, Place, Version};
 use crate::processes::drill::reading::{self, OVERDUE};
 use crate::processes::drill::site::Site;
 use crate::properties::Finding;
@@ -54,6 +54,14 @@ fn is_rival(item: &QuarantineItem) -> bool {
     item.reason.starts_with("another ") || item.reason.contains("finished an erasure")
 }
 
+/// The value of a rival version, unless it was erased or is too long for the listing.
+fn listed_version(item: &QuarantineItem) -> Option<Content> {
+    let Some((_, text)) = item.reason.split_once("put ") else {
+        return item.reason.contains("delete the").then(Content::default);
+    };
+    Some(Content::of(&serde_json::Deserializer::from_str(text).into_iter().next()?.ok()?))
+}
+
 impl Record {
     /// Returns each violated property with a description.
     fn judge(
@@ -72,6 +80,9 @@ impl Record {
         let mut faults = Vec::new();
         if items.iter().any(|item| is_rival(item)) {
             agreement.count(Outcome::RivalListed);
+            if stage == Stage::Merged {
+                faults = self.lost_to_rival(agreement, items, [&main, &isolated], &listed, evidence);
+            }
             self.heal.overruled.extend(&apart);
         } else if stage == Stage::Merged {
             faults = self.held_needlessly(agreement, items, &listed, &apart);
@@ -91,6 +102,38 @@ impl Record {
         self.heal.listed = listed;
         self.rewrite_erased(evidence.shown.as_ref());
         [faults, wrong].concat()
+    }
+
+    /// Reports a needless rival prune, and a side's new value that neither the winner nor a listed version has.
+    fn lost_to_rival(
+        &self,
+        agreement: &Agreement,
+        items: &[&QuarantineItem],
+        [main, isolated]: [&Version; 2],
+        listed: &BTreeSet<usize>,
+        evidence: &Evidence,
+    ) -> Vec<(u32, String)> {
+        let rivals = Vec::from_iter(items.iter().filter(|item| is_rival(item)));
+        let versions = Vec::from_iter(rivals.iter().filter_map(|item| listed_version(item)));
+        // An erasure replaces versions too, and drops their values.
+        let is_pruned = |item: &&QuarantineItem| {
+            item.reason.starts_with("another keeper")
+                && (item.reason.contains("put ") || item.reason.contains("delete the"))
+        };
+        if !agreement.allows_rival_prunes.get() && rivals.iter().copied().any(is_pruned) {
+            return vec![(
+                KEPT,
+                "lost to a rival prune, although no keeper was written off or removed".to_owned(),
+            )];
+        } else if versions.len() < rivals.len() {
+            return Vec::new();
+        }
+        let conflicts = evidence.conflicts.iter().map(|(_, value)| value);
+        let kept = Vec::from_iter(evidence.shown.iter().chain(conflicts).chain(&versions));
+        let lost = self.log.lost_from([main, isolated], listed, &kept);
+        Vec::from_iter(
+            lost.map(|what| (KEPT, format!("has {what} neither in the winner nor in the listed version"))),
+        )
     }
 
     fn operations_of(&self, item: &QuarantineItem) -> std::ops::Range<usize> {

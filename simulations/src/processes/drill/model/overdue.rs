@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Effect, Log, Operation, Place};
+use super::{Content, Effect, Log, Operation, Place, Version};
 
 impl Operation {
     /// Returns true if it may have changed every field.
@@ -62,6 +62,34 @@ impl Log {
             .copied()
             .filter(|other| replacing.iter().any(|one| one.meets(&self.0[*other])))
             .collect()
+    }
+
+    /// Describes a value that one side wrote and still had, and that none of `kept` has. `listed` operations are excused.
+    pub(crate) fn lost_from(
+        &self,
+        [one, other]: [&Version; 2],
+        listed: &BTreeSet<usize>,
+        kept: &[&Content],
+    ) -> Option<String> {
+        [(one, other), (other, one)].into_iter().find_map(|(this, that)| {
+            let mut added =
+                (&this.beyond(that) - listed).into_iter().flat_map(|number| &self.0[number].added);
+            let lost = added.find(|item| {
+                this.items.contains(item)
+                    && match item.place {
+                        // Only sums are visible, so some version must differ from the other side's.
+                        Place::Counter => {
+                            let [own, theirs] =
+                                [this, that].map(|side| side.content().unwrap_or_default().counter());
+                            listed.is_empty()
+                                && own != theirs
+                                && kept.iter().all(|content| content.counter() == theirs)
+                        }
+                        place => kept.iter().all(|content| content.count(place, &item.atom) == 0),
+                    }
+            })?;
+            Some(format!("{} of {}", lost.atom, lost.place.pointer()))
+        })
     }
 
     /// Returns true if one of the operations has replaced or removed something in a field.
