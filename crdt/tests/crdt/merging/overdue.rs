@@ -322,6 +322,7 @@ fn discarding_an_edit_lets_a_person_readmit_those_that_waited_for_it() {
 #[test]
 fn a_reset_does_not_subtract_increments_that_lost_in_rival_prunes() {
     let mut fleet = Fleet::with_keepers(3, &[0, 1]);
+    fleet.mesh.use_old_keepers();
     fleet.run(0, "doc", &counters(START));
     fleet.wait(1);
     fleet.mesh.partition(&[0], &[1, 2]);

@@ -130,6 +130,7 @@ fn every_row_holds_with_one_side_overdue_or_its_edit_stays_listed() {
 #[test]
 fn every_row_holds_after_rival_prunes_or_the_losing_side_stays_listed() {
     let mut fleet = Fleet::with_keepers(2, &[0, 1]);
+    fleet.mesh.use_old_keepers();
     start(&mut fleet);
     write_sides(&mut fleet);
     fleet.wait_for_prune();

@@ -136,8 +136,15 @@ fn a_silent_member_holds_up_expiry_with_a_warning_until_it_is_gone() {
 #[test]
 fn an_expiry_on_the_other_side_of_a_long_partition_never_becomes_overdue() {
     // After the longest, the expiry is itself pruned.
-    for times in [9, 10, 11, 24] {
+    for (times, are_old) in [(9, true), (10, true), (11, true), (24, true), (11, false)] {
         let (mut mesh, space) = expiring(4, &[0, 2], PERIOD);
+        if are_old {
+            mesh.use_old_keepers();
+        } else {
+            (0..4).for_each(|node| mesh.restart_as(node, starling_crdt::feature::VERSION));
+            mesh.connect_all();
+            wait(&mut mesh, 2);
+        }
         mesh.partition(&[0, 1], &[2, 3]);
         keep_alive(&mut mesh, space, times);
         mesh.assert_shown(&[2, 3], space, "s/live", None);

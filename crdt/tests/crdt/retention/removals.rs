@@ -12,6 +12,7 @@ const REMOVED: usize = 1;
 /// Nodes 2 and 3 are cut off, while node 0 prunes and forgets the last writes that they have of [`REMOVED`].
 fn fleet_with_nodes_behind(keepers: &[usize]) -> (Mesh, SpaceId) {
     let (mut mesh, space) = fleet(4, 4, keepers);
+    mesh.use_old_keepers();
     mesh.put(0, space, "deleted", "{}");
     increment(&mut mesh, 0, space, "counter", 1);
     wait(&mut mesh, 1);
