@@ -36,7 +36,7 @@ pub(super) const UNDOES_PRUNES: &str =
 const ERASE_RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
 const ERASE_RETRIES: u32 = 8;
 /// Time for the members to answer before an erasure.
-const ERASE_ASK_TIME: Duration = Duration::from_secs(3);
+const ERASE_ASK_TIME: Duration = Duration::from_secs(8);
 /// Documents that one read lists for a count.
 const COUNT_PAGE: usize = 1_000;
 
