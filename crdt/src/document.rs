@@ -34,6 +34,7 @@ pub mod body;
 mod bridge;
 mod canonical;
 mod capacity;
+pub(crate) mod check;
 mod compare;
 mod conflicts;
 mod describe;

@@ -26,8 +26,8 @@ impl Feature {
     /// The features of 0.5.0: a node confirms only the changes that it shows, and texts merge by line.
     pub(crate) const RELEASE_0_5: Self = Self { since: [0, 5, 0] };
 
-    /// The features of 0.6.0: a node that is leaving a space confirms nothing.
-    pub(crate) const RELEASE_0_6: Self = Self { since: [0, 6, 0] };
+    /// The features of 0.6.0: a node that is leaving a space confirms nothing, and a node enforces validation rules.
+    pub const RELEASE_0_6: Self = Self { since: [0, 6, 0] };
 
     /// The same as [`Self::RELEASE_0_2`]. It does not follow later releases, because that would switch off the
     /// features of 0.2.0 during an upgrade.

@@ -2,12 +2,14 @@
 
 pub use crate::backoff::Backoff;
 pub use crate::charter::ephemeral::{charter_for_secret, lasting_members, mark_ephemeral};
+pub use crate::document::check::{RULES_DOCUMENT, Validator};
 pub use crate::identity::tables::accepts_with_new_table;
 pub use crate::locks::{lock, unpoisoned};
 pub use crate::replica::authority::selection::{Selected, Selection};
 pub use crate::replica::freshness::check::{CONFIRMATION_AGE_MAX, CheckRequest, Need, Shortfall};
 pub use crate::replica::freshness::{CopyState, FreshnessReport, Ready, SeedHost, WaitReason};
 pub use crate::replica::interface::command::{OwnWrites, WaitRequest};
+pub use crate::replica::interface::event::WriteDetails;
 pub use crate::store::retention::{DECISIONS_SUFFIX, replaced_base_hash};
 pub use crate::view::peek::is_linear;
 pub use crate::view::preview::{Preview, preview_readmission};

@@ -181,7 +181,10 @@ fn kinds(inputs: &[Event]) -> [(&'static str, u64); 4] {
     let mut kinds = [("request", 0), ("gossip", 0), ("exchange", 0), ("other", 0)];
     for input in inputs {
         let kind = match input {
-            Event::Input(Input::Local { .. }) | Event::Command { .. } | Event::Write { .. } => 0,
+            Event::Input(Input::Local { .. })
+            | Event::Command { .. }
+            | Event::Write { .. }
+            | Event::Transaction { .. } => 0,
             Event::Input(Input::Gossip { .. }) | Event::Gossip { .. } => 1,
             Event::Input(Input::Asked { .. } | Input::Answered { .. })
             | Event::Notice { .. }

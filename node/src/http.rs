@@ -24,6 +24,7 @@ mod spaces;
 mod status;
 mod targets;
 mod tokens;
+mod transactions;
 mod undo;
 mod watch;
 mod writes;

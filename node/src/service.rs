@@ -33,9 +33,11 @@ pub(crate) mod warnings;
 
 pub(crate) mod report;
 mod roster;
+mod rules;
 mod spaces;
 mod token_store;
 mod tokens;
+mod transaction;
 mod undo;
 mod verify;
 mod watch;

@@ -21,6 +21,7 @@ use std::fmt::Write as _;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use super::check::{Check, Validator};
 use super::undo::Inverse;
 use super::{Edit, Pointer};
 use crate::chunk::{ChangeChunk, Serial};
@@ -55,6 +56,8 @@ pub struct Annotation {
     pub(crate) skipped: Option<String>,
     /// The edits that make the undo. They go with its write, and are no part of the message.
     pub(crate) inverse: Option<Arc<Inverse>>,
+    /// The rules that the result must pass. They are no part of the message either.
+    pub(crate) check: Option<Check>,
 }
 
 /// An invalid part of an annotation.
@@ -158,6 +161,13 @@ impl Annotation {
         Self { wants_base: matches!(edit, Edit::Put { base: Some(_), .. }), ..self }
     }
 
+    /// Refuses the write unless its result passes `validator`. The compatibility guarantees do not cover this.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_check(self, validator: Option<Arc<dyn Validator>>) -> Self {
+        Self { check: validator.map(Check), ..self }
+    }
+
     /// The user's message.
     pub fn message(&self) -> Option<&str> {
         self.message.as_deref()
@@ -230,7 +240,7 @@ impl Annotation {
 
     /// The commit message that gives an edit this annotation; `None` if it is empty.
     pub(crate) fn commit_message(&self) -> Option<String> {
-        (*self != Self::default()).then(|| self.tagged(PENDING_INTENT))
+        (*self != Self { check: self.check.clone(), ..Self::default() }).then(|| self.tagged(PENDING_INTENT))
     }
 
     /// Like [`Self::commit_message`], with a serial number.

@@ -106,6 +106,38 @@ pub fn batch_line(line: &[u8]) -> (Option<String>, Result<(DocumentName, Edit), 
     (named, read)
 }
 
+/// One write of a transaction. The compatibility guarantees do not cover it.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct TransactionLine {
+    pub document: DocumentName,
+    pub edit: Edit,
+    pub if_heads: Option<Vec<ChangeHash>>,
+    pub if_absent: bool,
+}
+
+impl TransactionLine {
+    /// Parses a batch line that may have conditions, but no base.
+    pub fn parse(line: &[u8]) -> Result<Self, BodyError> {
+        let mut members = Members::of(Json::parse(line)?)?;
+        let document = DocumentName::new(members.text("doc")?).map_err(BodyError::Name)?;
+        if members.0.contains_key("base") {
+            return Err(BodyError::Member {
+                member: "base",
+                wrong: "not valid in a transaction; use if_heads",
+            });
+        }
+        let if_heads = members.heads("if_heads")?;
+        let Json::Bool(if_absent) = members.0.remove("if_absent").unwrap_or(Json::Bool(false)) else {
+            return Err(BodyError::Member { member: "if_absent", wrong: "neither true nor false" });
+        };
+        let operation = members.text("op")?;
+        let edit = members.edit(&operation)?;
+        members.reject_unknown()?;
+        Ok(Self { document, edit, if_heads, if_absent })
+    }
+}
+
 /// Parses a whole document.
 ///
 /// # Errors

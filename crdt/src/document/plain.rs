@@ -222,7 +222,7 @@ impl PlainDocument {
 
     /// Reads the value at `pointer`: `Some(None)` if it is absent, `None` if it contains an unknown list or text or its parent
     /// is not a map.
-    fn read(&self, pointer: &Pointer) -> Option<Option<Json>> {
+    pub(crate) fn read(&self, pointer: &Pointer) -> Option<Option<Json>> {
         let mut members = &self.members;
         let Some((parent, key)) = pointer.split_last() else { return json(members).map(Some) };
         for step in parent.steps() {

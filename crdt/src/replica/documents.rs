@@ -17,6 +17,7 @@ pub(super) mod receive;
 pub(super) mod request_ids;
 pub(super) mod sign;
 pub(super) mod stale_base;
+mod transaction;
 mod undo;
 pub(super) mod validation;
 pub(super) mod views;

@@ -7,6 +7,6 @@ pub(super) mod cause;
 pub(crate) mod command;
 pub(super) mod compat;
 pub(super) mod effect;
-pub(super) mod event;
+pub(crate) mod event;
 pub(super) mod input;
 pub(super) mod options;

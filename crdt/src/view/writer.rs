@@ -2,7 +2,10 @@
 
 use super::peek::replay;
 use super::{BuiltView, Effort, Refreshed};
-use crate::document::{Commit, Deletion, Document, Edit, EditError, Edited, Extent, PlainDocument, Poison};
+use crate::document::{
+    Commit, Deletion, Document, Edit, EditError, Edited, Extent, Json, LocalChange, PlainDocument, Pointer,
+    Poison,
+};
 use crate::history::Source;
 use crate::id::{Actor, ChangeHash, DocumentName};
 use crate::store::tables::SpaceIndex;
@@ -87,6 +90,33 @@ impl WriterView {
     /// The built document; `None` on the fast path.
     pub(crate) fn document_mut(&mut self) -> Option<&mut Document> {
         if let Self::Built(view) = self { Some(view.document_mut()) } else { None }
+    }
+
+    /// The value, with `concurrent` changes merged in. `None` if the fast path does not track all of it, or if a snapshot
+    /// cannot take those changes.
+    pub(crate) fn value(&self, concurrent: &[LocalChange]) -> Option<Json> {
+        match self {
+            Self::Plain(plain) => plain.read(&Pointer::root()).flatten(),
+            Self::Built(view) if concurrent.is_empty() => view.document().read(None, None).ok(),
+            Self::Built(view) => {
+                let mut merged = view.document().clone();
+                let changes = Vec::from_iter(concurrent.iter().map(|change| change.bytes.as_slice()));
+                merged.apply(&changes).is_empty().then(|| merged.read(None, None).ok())?
+            }
+        }
+    }
+
+    /// Like [`Self::edit`], but also returns `None` if [`Self::value`] could not give the result. The view must then be
+    /// replaced, because it may contain the edit.
+    pub(crate) fn edit_readably(
+        &mut self,
+        commit: Commit<'_>,
+        edit: &Edit,
+    ) -> Result<Option<Edited>, EditError> {
+        if let Self::Built(view) = self {
+            view.may_use_fast_path = false;
+        }
+        Ok(self.edit(commit, edit)?.filter(|_| matches!(self, Self::Built(_)) || self.value(&[]).is_some()))
     }
 
     /// As [`crate::document::Document::limit_live_size`].

@@ -169,6 +169,32 @@ fn writes_wait_in_order_for_a_slow_load_and_other_documents_do_not() {
 }
 
 #[test]
+fn a_transaction_waits_whole_for_a_slow_load() {
+    let (mut mesh, space) = parted();
+    rewrite(&mut mesh, 0, space, 0..3_600);
+    restart_without_cache(&mut mesh);
+    assert!(mesh.nodes[0].replica.take_loads().is_empty());
+    let LocalRequest::Write(slow) = write(space, -1) else { unreachable!() };
+    let other: DocumentName = "other".parse().unwrap();
+    let writes = vec![Write { document: other.clone(), ..*slow.clone() }, *slow];
+    mesh.send(
+        0,
+        Event::Transaction { ticket: RequestTicket(1_000_001), writes, annotation: Default::default() },
+    );
+    mesh.run(Duration::from_millis(10));
+    for _part in ["history", "view"] {
+        assert!(mesh.nodes[0].reader.document(space, &other).is_err());
+        let loaded = mesh.nodes[0].replica.take_loads().remove(0).run(mesh.nodes[0].store());
+        mesh.send(0, loaded);
+        mesh.run(Duration::from_millis(10));
+    }
+    assert!(
+        mesh.nodes[0].replies[&1_000_001].is_ok() && mesh.nodes[0].reader.document(space, &other).is_ok()
+    );
+    assert_eq!(replayed(&mesh, 0, space, r#"{"l":[1],"seen":-1}"#), 1);
+}
+
+#[test]
 fn verify_finds_a_snapshot_with_a_right_checksum_and_a_wrong_value() {
     let (mut mesh, _) = parted();
     let key = cache_keys(&mesh, 0).pop().unwrap();

@@ -17,6 +17,7 @@ mod retention;
 #[cfg(feature = "tls")]
 mod tls;
 mod tokens;
+mod transaction;
 mod undo;
 mod url;
 mod watch;

@@ -10,6 +10,7 @@ mod evaluate;
 mod operand;
 mod parse;
 mod pattern;
+pub mod rules;
 mod syntax;
 
 use std::time::{Duration, Instant};

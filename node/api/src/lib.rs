@@ -59,6 +59,7 @@ pub mod space;
 pub mod status;
 pub mod text;
 pub mod token;
+pub mod transaction;
 pub mod undo;
 pub mod warning;
 

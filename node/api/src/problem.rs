@@ -176,6 +176,11 @@ impl std::fmt::Display for Code {
     }
 }
 
+/// The start of the detail of a transaction's refused write. The released [`Problem`] cannot gain fields.
+const LINE_PREFIX: &str = "transaction line ";
+/// Likewise for a validation rule, whose prefix follows as a JSON string.
+pub(crate) const RULE_PREFIX: &str = "the rule for ";
+
 /// A failed request, described for programs (`code`) and for people (`detail`, `hint`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -242,7 +247,34 @@ impl Problem {
     /// Returns true if the node has not finished joining, so that the request may succeed later.
     #[must_use]
     pub fn is_while_joining(&self) -> bool {
-        self.detail.starts_with(JOINING_PREFIX)
+        self.split_line().1.starts_with(JOINING_PREFIX)
+    }
+
+    /// The refused write of a transaction, counted from 1.
+    #[must_use]
+    pub fn line(&self) -> Option<usize> {
+        self.split_line().0
+    }
+
+    /// The prefix of the validation rule that refused a write.
+    #[must_use]
+    pub fn rule(&self) -> Option<String> {
+        serde_json::Deserializer::from_str(self.split_line().1.strip_prefix(RULE_PREFIX)?)
+            .into_iter()
+            .next()?
+            .ok()
+    }
+
+    /// Sets [`Self::line`]. The compatibility guarantees do not cover this.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn at_line(self, line: usize) -> Self {
+        Self { detail: format!("{LINE_PREFIX}{line}: {}", self.detail), ..self }
+    }
+
+    fn split_line(&self) -> (Option<usize>, &str) {
+        let parts = self.detail.strip_prefix(LINE_PREFIX).and_then(|rest| rest.split_once(": "));
+        parts.map_or((None, &self.detail), |(line, rest)| (line.parse().ok(), rest))
     }
 
     /// The exit code of a command that fails with this problem.

@@ -41,6 +41,10 @@ pub const UNDO: &str = "/v1/spaces/{space}/undo";
 pub const REVERT: &str = "/v1/spaces/{space}/revert";
 /// Pattern of the batch route.
 pub const BATCH: &str = "/v1/spaces/{space}/batch";
+/// Pattern of the route that stores several writes together.
+pub const TRANSACTIONS: &str = "/v1/spaces/{space}/transactions";
+/// Pattern of a space's validation rules.
+pub const RULES: &str = "/v1/spaces/{space}/rules";
 /// Pattern of the watch route.
 pub const WATCH: &str = "/v1/spaces/{space}/watch";
 /// Pattern of a space's members.
@@ -122,6 +126,8 @@ pub const ALL: &[&str] = &[
     UNDO,
     REVERT,
     BATCH,
+    TRANSACTIONS,
+    RULES,
     WATCH,
     MEMBERS,
     INVITES,

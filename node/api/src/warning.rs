@@ -280,6 +280,10 @@ warnings! {
         "Documents are safe, but expiring entries may be missing, timestamps are misleading and \
          invites expire early or late.",
         "starling members";
+    RULES_IGNORED "rules-ignored"
+        "A space has validation rules, but some writers run a version before 0.6.0.",
+        "They accept values that fail the rules, and every node takes their changes. Upgrade them.",
+        "starling members";
     OLD_VERSION "old-version"
         "Some members run a version that is too old for this release's features.",
         "They still replicate, but features that every member must support stay off. Upgrade them.",

@@ -105,6 +105,9 @@ impl Outlet {
                 Action::NextBase(ticket, base) => {
                     self.inbox.send(ticket, base, |caller| caller.next_base.take())
                 }
+                Action::WriteDetails(ticket, details) => {
+                    self.inbox.send(ticket, details, |caller| caller.details.take())
+                }
                 Action::Charter(ticket, charter) => {
                     self.inbox.send(ticket, charter, |caller| caller.charter.take())
                 }

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use starling_crdt::document::Annotation;
 use starling_crdt::id::{AuthorKey, ChangeHash, SpaceId};
-use starling_crdt::internal::{CheckRequest, Selected, Selection, Shortfall};
-use starling_crdt::replica::{Command, DocumentChange, LocalRequest, Refusal, Reply, RequestTicket};
+use starling_crdt::internal::{CheckRequest, Selected, Selection, Shortfall, WriteDetails};
+use starling_crdt::replica::{Command, DocumentChange, LocalRequest, Refusal, Reply, RequestTicket, Write};
 use starling_crdt::view::Reader;
 use tokio::sync::{broadcast, oneshot};
 
 use crate::driver::entry_cache::LiveEntries;
+use crate::driver::inbox::Request;
 use crate::driver::latest_reports::RecoveryReports;
 use crate::driver::notifier::{Notifier, Subscription};
 use crate::driver::value_cache::ValueCache;
@@ -34,6 +35,13 @@ pub enum AskError {
     /// The node is stopping. A write may or may not have been committed.
     #[error("the node is stopping")]
     Stopped,
+}
+
+/// The receiving ends of a writer's [`Caller`].
+pub(crate) struct WriteReceivers {
+    pub(crate) reply: oneshot::Receiver<Result<Reply, Refusal>>,
+    pub(crate) next_base: oneshot::Receiver<Vec<ChangeHash>>,
+    pub(crate) details: oneshot::Receiver<WriteDetails>,
 }
 
 /// Drop guard that notifies the replica when the caller stops waiting for a reply.
@@ -165,19 +173,23 @@ impl NodeHandle {
         &self,
         request: LocalRequest,
     ) -> Result<oneshot::Receiver<Result<Reply, Refusal>>, AskError> {
-        self.submit_annotated(request, Annotation::default(), None)
+        let (reply, replied) = oneshot::channel();
+        self.inbox.push_request(request, reply)?;
+        Ok(replied)
     }
 
-    /// Like [`NodeHandle::submit`], with an annotation and a channel for the next base if the request is a write.
-    pub(crate) fn submit_annotated(
+    /// Queues writes that are stored together or not at all.
+    pub(crate) fn submit_writes(
         &self,
-        request: LocalRequest,
+        writes: Vec<Write>,
         annotation: Annotation,
-        next_base: Option<oneshot::Sender<Vec<ChangeHash>>>,
-    ) -> Result<oneshot::Receiver<Result<Reply, Refusal>>, AskError> {
-        let (reply, replied) = oneshot::channel();
-        self.inbox.push_annotated(request, annotation, Caller { next_base, ..reply.into() })?;
-        Ok(replied)
+    ) -> Result<WriteReceivers, AskError> {
+        let (to_reply, reply) = oneshot::channel();
+        let (to_base, next_base) = oneshot::channel();
+        let (to_details, details) = oneshot::channel();
+        let caller = Caller { next_base: Some(to_base), details: Some(to_details), ..to_reply.into() };
+        self.inbox.push_request(Request::Writes(writes, annotation), caller)?;
+        Ok(WriteReceivers { reply, next_base, details })
     }
 
     /// Number of inputs queued for the replica.

@@ -16,10 +16,10 @@ use std::time::{Duration, Instant};
 
 use starling_crdt::document::Annotation;
 use starling_crdt::id::{ChangeHash, SpaceId};
-use starling_crdt::internal::{Selected, Shortfall};
+use starling_crdt::internal::{Selected, Shortfall, WriteDetails};
 use starling_crdt::internal::{lock, unpoisoned};
 use starling_crdt::limits::STEP_BYTES_MAX;
-use starling_crdt::replica::{Command, Event, Input, LocalRequest, Refusal, Reply, RequestTicket};
+use starling_crdt::replica::{Command, Event, Input, LocalRequest, Refusal, Reply, RequestTicket, Write};
 use tokio::sync::oneshot;
 
 use super::lanes::{Lanes, weight};
@@ -33,6 +33,8 @@ pub(crate) struct Caller {
     pub(crate) reply: ReplySender,
     /// Receives the next base of a put, if there is one, before the reply.
     pub(crate) next_base: Option<oneshot::Sender<Vec<ChangeHash>>>,
+    /// Receives the details of a write's result, if there are any, before the reply.
+    pub(crate) details: Option<oneshot::Sender<WriteDetails>>,
     /// Receives the charter, if the command asks for it, before the reply.
     pub(crate) charter: Option<oneshot::Sender<Selected>>,
     /// Receives the result of a check, before the reply.
@@ -41,7 +43,41 @@ pub(crate) struct Caller {
 
 impl From<ReplySender> for Caller {
     fn from(reply: ReplySender) -> Self {
-        Self { reply, next_base: None, charter: None, checked: None }
+        Self { reply, next_base: None, details: None, charter: None, checked: None }
+    }
+}
+
+/// A request of a local client.
+pub(crate) enum Request {
+    Writes(Vec<Write>, Annotation),
+    Other(Box<LocalRequest>),
+}
+
+impl From<LocalRequest> for Request {
+    fn from(request: LocalRequest) -> Self {
+        match request {
+            LocalRequest::Write(write) => Self::Writes(vec![*write], Annotation::default()),
+            other => Self::Other(Box::new(other)),
+        }
+    }
+}
+
+impl Request {
+    fn space(&self) -> Option<SpaceId> {
+        match self {
+            Self::Writes(writes, _) => writes.first().map(|write| write.space),
+            Self::Other(request) => request.space(),
+        }
+    }
+
+    fn weight(&self) -> usize {
+        match self {
+            Self::Writes(writes, _) => writes
+                .iter()
+                .map(|write| size_of::<Write>() + write.document.as_str().len() + write.edit.weight())
+                .sum(),
+            Self::Other(request) => request.weight(),
+        }
     }
 }
 
@@ -85,17 +121,21 @@ impl State {
 
     fn push(
         &mut self,
-        (request, annotation): (LocalRequest, Annotation),
+        request: Request,
         bytes: usize,
         reply: impl Into<Caller>,
         now: Instant,
     ) -> RequestTicket {
         let ticket = self.register(reply);
         let space = request.space();
-        let writes = matches!(request, LocalRequest::Write(_));
+        let writes = matches!(request, Request::Writes(..));
         let event = match request {
-            LocalRequest::Write(write) => Event::Write { ticket, write, annotation },
-            request => Input::Local { ticket, request }.into(),
+            // Only single writes can be coalesced.
+            Request::Writes(mut writes, annotation) if writes.len() == 1 => {
+                Event::Write { ticket, write: Box::new(writes.remove(0)), annotation }
+            }
+            Request::Writes(writes, annotation) => Event::Transaction { ticket, writes, annotation },
+            Request::Other(request) => Input::Local { ticket, request: *request }.into(),
         };
         self.local.push(space, event, bytes, now);
         match space {
@@ -156,19 +196,10 @@ impl Inbox {
     /// Queues a local request.
     pub(crate) fn push_request(
         &self,
-        request: LocalRequest,
-        reply: ReplySender,
-    ) -> Result<RequestTicket, AskError> {
-        self.push_annotated(request, Annotation::default(), reply)
-    }
-
-    /// Queues a local request. The annotation applies if it is a write.
-    pub(crate) fn push_annotated(
-        &self,
-        request: LocalRequest,
-        annotation: Annotation,
+        request: impl Into<Request>,
         reply: impl Into<Caller>,
     ) -> Result<RequestTicket, AskError> {
+        let request = request.into();
         let mut state = self.state();
         if state.closed {
             return Err(AskError::Stopped);
@@ -177,7 +208,7 @@ impl Inbox {
         if !state.local.has_capacity(request.space(), bytes) {
             return Err(AskError::Busy);
         }
-        let ticket = state.push((request, annotation), bytes, reply, Instant::now());
+        let ticket = state.push(request, bytes, reply, Instant::now());
         self.wake(state);
         Ok(ticket)
     }
@@ -376,12 +407,7 @@ mod tests {
         let document = "d".parse().unwrap();
         let condition = Condition::default();
         let write = Write { space, document, edit: Edit::Remove, condition, request_id: None };
-        state.push(
-            (LocalRequest::Write(Box::new(write)), Annotation::default()),
-            0,
-            oneshot::channel().0,
-            now,
-        )
+        state.push(LocalRequest::Write(Box::new(write)).into(), 0, oneshot::channel().0, now)
     }
 
     fn gossip(state: &mut State, space: SpaceId, now: Instant) {

@@ -31,10 +31,11 @@ const RESERVED_BYTES: usize = INBOX_BYTES_MAX / 8;
 const SHORT_LANE_INPUTS: usize = 64;
 const SHORT_LANE_BYTES: usize = 1024 * 1024;
 
-/// The number of inputs that an event counts as: one for each delta of a gossip message.
+/// The number of inputs that an event counts as: one for each delta of a gossip message, or write of a transaction.
 pub(super) fn weight(event: &Event) -> usize {
     match event {
         Event::Gossip { message: ScreenedMessage::Deltas(deltas), .. } => deltas.len().max(1),
+        Event::Transaction { writes, .. } => writes.len().max(1),
         _ => 1,
     }
 }

@@ -10,7 +10,7 @@ use axum::{
 };
 use futures::StreamExt as _;
 use http_body_util::BodyExt as _;
-use serde::{Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use starling_api::{Code, Problem, problem::PROBLEM_MEDIA_TYPE};
 
 use super::limits::{BODY_BYTES_MAX, BODY_TIME_MAX, DRAIN_BYTES_MAX, DRAIN_TIME_MAX};
@@ -45,6 +45,10 @@ struct ProblemBody<'a> {
     problem: &'a Problem,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     joining: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    line: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rule: Option<String>,
 }
 
 /// The response carries the problem as an extension, for the log and metrics.
@@ -52,7 +56,12 @@ impl IntoResponse for ServiceError {
     fn into_response(self) -> Response {
         let status = StatusCode::from_u16(self.0.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         // A problem contains only strings and numbers, so serialisation cannot fail.
-        let body = ProblemBody { problem: &self.0, joining: self.0.is_while_joining() };
+        let body = ProblemBody {
+            problem: &self.0,
+            joining: self.0.is_while_joining(),
+            line: self.0.line(),
+            rule: self.0.rule(),
+        };
         let body = serde_json::to_vec(&body).unwrap_or_default();
         let mut response = (status, body).into_response();
         let headers = response.headers_mut();
@@ -229,7 +238,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
 }
 
 /// Deserialises JSON. An empty body counts as an empty object.
-fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ServiceError> {
+pub(super) fn parse_json<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, ServiceError> {
     let text = if bytes.is_empty() { b"{}" } else { bytes };
     serde_json::from_slice(text).map_err(|error| {
         let code = if error.is_data() { Code::BadRequest } else { Code::BadJson };

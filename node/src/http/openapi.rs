@@ -34,6 +34,9 @@ pub(super) fn document() -> Value {
         "type": "boolean",
         "description": "True if the node has not finished joining the space, so that the request may succeed later.",
     });
+    schemas["Problem"]["properties"]["line"] =
+        json!({ "type": "integer", "description": "The refused write of a transaction, counted from 1." });
+    schemas["Problem"]["properties"]["rule"] = json!({ "type": "string", "description": "The prefix of the validation rule that refused the write." });
     let mut paths = json!(writer.paths);
     without_null(&mut paths);
     json!({

@@ -7,8 +7,8 @@ use axum::{
 use starling_api::route;
 
 use super::{
-    batch, charter, documents, maintenance, openapi, past, peers, spaces, status, targets, tokens, undo,
-    watch, writes,
+    batch, charter, documents, maintenance, openapi, past, peers, spaces, status, targets, tokens,
+    transactions, undo, watch, writes,
 };
 
 /// Every route of the API. Handlers expect a `Service` among the request's extensions.
@@ -46,6 +46,8 @@ fn table() -> Vec<(&'static str, MethodRouter)> {
         (route::QUARANTINE, get(past::quarantine)),
         (route::FORKS, get(past::forks)),
         (route::BATCH, post(batch::run)),
+        (route::TRANSACTIONS, post(transactions::run)),
+        (route::RULES, get(transactions::rules)),
         (route::WATCH, get(watch::watch)),
         (route::TARGETS, get(targets::list)),
         (route::MEMBERS, get(spaces::members)),

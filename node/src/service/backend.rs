@@ -4,11 +4,11 @@
 //! replica thread. Nothing here checks access, but everything is charged to the caller's allowances.
 //!
 //! An *allowance* is a caller's share of a limited resource, such as slots (*places*) in the replica's request queue.
-//! The *next base* of a put is the version from which the same editor makes its next put.
 
 pub(super) mod allowance;
 mod reads;
 pub(super) mod turns;
+pub(super) mod writes;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,27 +23,21 @@ use starling_crdt::internal::{CheckRequest, Selected, Selection, Shortfall, Wait
 use starling_crdt::{
     address::Address,
     charter::{Label, Prefix, Role, Ticket},
-    document::Annotation,
-    id::{AuthorKey, ChangeHash, DocumentName, SpaceId},
-    limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX},
+    id::{AuthorKey, DocumentName, SpaceId},
     replica::{
         Command, Compacted, Compared, LocalRequest, MemberReport, PeerReport, Refusal, Reply, SpaceReport,
-        Status, Waited, Write, Written,
+        Status, Waited,
     },
     seal::EpochKey,
     store::{StoreError, StoreRead},
     verify::{AsideDigest, Damage, Mended},
     view::Reader,
 };
-use tokio::{
-    sync::oneshot,
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 use zeroize::Zeroizing;
 
 use super::{
     census::ConflictCounts,
-    dot_segments,
     entries::{EntryAllowances, Holders},
     error::{ServiceError, refused},
     fleet::Lags,
@@ -51,17 +45,14 @@ use super::{
     limits::{SUBMIT_PAUSE, SUBMIT_TIME_MAX},
     progress::SyncRates,
     read::SpaceNames,
+    rules::RuleCache,
     token_store::Credential,
 };
 use crate::driver::handle::{AskError, NodeHandle};
-use crate::inspect;
 use crate::network::PeerBytes;
 use crate::storage::identity;
-use allowance::{Allowances, Permits, Resource};
+use allowance::{Allowances, Resource};
 use turns::ReadPermits;
-
-/// Bytes of a write that count as one place in the request queue.
-const QUEUE_PLACE_BYTES: usize = INBOX_BYTES_MAX / INBOX_INPUTS_MAX;
 
 /// One caller's connection to the node. Clones are cheap.
 #[derive(Clone)]
@@ -88,6 +79,7 @@ pub(super) struct Shared {
     pub(super) entry_holders: Holders,
     pub(super) conflicts: ConflictCounts,
     pub(super) lags: Lags,
+    pub(super) rules: RuleCache,
     pub(super) sync_rates: SyncRates,
     pub(super) warning_log: std::sync::Mutex<super::monitor::log::WarningLog>,
     names: SpaceNames,
@@ -102,45 +94,6 @@ pub(super) enum RepairError {
     Refused(ServiceError),
 }
 
-/// A pending reply.
-type PendingReply = oneshot::Receiver<Result<Reply, Refusal>>;
-
-/// A write that the driver has queued and not yet answered.
-pub(super) struct PendingWrite {
-    reply: PendingReply,
-    /// The idempotency key as a caller with a token gave it. The replica knows only the stored form.
-    given_id: Option<String>,
-}
-
-impl PendingWrite {
-    /// Waits until the write is durable, or refused.
-    pub(super) async fn written(self) -> Result<Written, ServiceError> {
-        match self.reply.await.map_err(|_| stopped())? {
-            Ok(Reply::Written(written)) => Ok(written),
-            Ok(other) => Err(unexpected(&other)),
-            Err(Refusal::RequestIdReused(id)) => {
-                Err(Refusal::RequestIdReused(self.given_id.unwrap_or(id)).into())
-            }
-            Err(refusal) => Err(refusal.into()),
-        }
-    }
-
-    /// Holds the permits until the replica replies. A write stays queued even if its caller leaves or stops polling.
-    fn holding(self, permits: Permits) -> Self {
-        if permits.is_empty() {
-            return self;
-        }
-        let Self { reply: original, given_id } = self;
-        let (forward, reply) = oneshot::channel();
-        tokio::spawn(async move {
-            let Ok(outcome) = original.await else { return };
-            drop(permits);
-            forward.send(outcome).ok();
-        });
-        Self { reply, given_id }
-    }
-}
-
 impl Backend {
     pub(super) fn new(handle: NodeHandle, host: Host) -> Self {
         handle.values().set_capacity(host.memory.values);
@@ -153,6 +106,7 @@ impl Backend {
             entry_holders: Holders::default(),
             conflicts: ConflictCounts::default(),
             lags: Lags::default(),
+            rules: RuleCache::default(),
             sync_rates: SyncRates::default(),
             warning_log: Default::default(),
             names: SpaceNames::default(),
@@ -236,45 +190,15 @@ impl Backend {
         }
     }
 
-    /// Checks a write, moves its idempotency key into the caller's key space, and waits for the caller's part of the
-    /// queue. Returns the key that was replaced.
-    async fn admit(
-        &self,
-        write: &mut Write,
-        timeout: Duration,
-    ) -> Result<(Option<String>, Permits), ServiceError> {
-        dot_segments::check(self.reader(), write)?;
-        let token_and_id = self.credential.as_ref().zip(write.request_id.as_mut());
-        let given_id = token_and_id.map(|(token, id)| {
-            let stored = token.stored_request_id(id);
-            std::mem::replace(id, stored)
-        });
-        let places = 1 + write.edit.weight() / QUEUE_PLACE_BYTES;
-        Ok((given_id, self.acquire_within(Resource::Queue, places, timeout).await?))
-    }
-
-    /// Queues a write, retrying until the timeout while the queue is full.
-    pub(super) async fn submit(
-        &self,
-        mut write: Write,
-        annotation: &Annotation,
-        submit_timeout: Duration,
-    ) -> Result<PendingWrite, ServiceError> {
-        let (given_id, permits) = self.admit(&mut write, submit_timeout).await?;
-        let request = || (LocalRequest::Write(Box::new(write.clone())), annotation.clone());
-        let reply = self.submit_with_retry(submit_timeout, request).await?;
-        Ok(PendingWrite { reply, given_id }.holding(permits))
-    }
-
-    async fn submit_with_retry(
+    /// Queues a request, retrying until the timeout while the queue is full.
+    async fn submit_with_retry<T>(
         &self,
         submit_timeout: Duration,
-        request: impl Fn() -> (LocalRequest, Annotation),
-    ) -> Result<PendingReply, ServiceError> {
+        submit: impl Fn() -> Result<T, AskError>,
+    ) -> Result<T, ServiceError> {
         let give_up = Instant::now() + submit_timeout;
         loop {
-            let (request, annotation) = request();
-            match self.handle.submit_annotated(request, annotation, None) {
+            match submit() {
                 Ok(answer) => return Ok(answer),
                 Err(AskError::Busy) if Instant::now() < give_up => sleep(SUBMIT_PAUSE).await,
                 Err(error) => {
@@ -287,36 +211,6 @@ impl Backend {
                 }
             }
         }
-    }
-
-    /// Makes a write. Also returns the next base of a put from a base, if there is one.
-    pub(super) async fn write(
-        &self,
-        mut write: Write,
-        annotation: Annotation,
-    ) -> Result<(Written, Option<Vec<ChangeHash>>), ServiceError> {
-        let space = write.space;
-        let name = write.document.clone();
-        let (given_id, permits) = self.admit(&mut write, SUBMIT_TIME_MAX).await?;
-        let annotation = annotation.with_next_base(&write.edit);
-        let (sender, mut next_base) = oneshot::channel();
-        let request = LocalRequest::Write(Box::new(write));
-        let reply =
-            self.handle.submit_annotated(request, annotation, Some(sender)).map_err(to_service_error)?;
-        let written = PendingWrite { reply, given_id }.holding(permits).written().await;
-        let written = written.map_err(|error| self.explain_write(space, &name, error))?;
-        Ok((written, next_base.try_recv().ok()))
-    }
-
-    /// Adds what the replica's refusal lacks: the oldest available version, or that the join is unfinished.
-    pub(super) fn explain_write(
-        &self,
-        space: SpaceId,
-        name: &DocumentName,
-        error: ServiceError,
-    ) -> ServiceError {
-        let error = ServiceError(inspect::name_oldest(self.reader(), space, name, error.0));
-        self.freshness().note_unfinished_join(space, error)
     }
 
     pub(super) async fn status(&self) -> Result<Status, ServiceError> {
@@ -369,7 +263,7 @@ impl Backend {
         kept: BTreeSet<AsideDigest>,
     ) -> Result<Mended, RepairError> {
         let request =
-            || (LocalRequest::Mend { damage: damage.clone(), kept: kept.clone() }, Annotation::default());
+            || self.handle.submit(LocalRequest::Mend { damage: damage.clone(), kept: kept.clone() });
         let answer = self.submit_with_retry(SUBMIT_TIME_MAX, request).await.map_err(RepairError::Refused)?;
         match answer.await {
             Ok(Ok(Reply::Mended(repaired))) => Ok(*repaired),

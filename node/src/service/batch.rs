@@ -10,6 +10,7 @@ mod turns;
 use std::{
     collections::BTreeMap,
     future::poll_fn,
+    sync::Arc,
     task::Poll,
     time::{Duration, Instant},
 };
@@ -34,6 +35,7 @@ use super::{
     backend::allowance::{Permits, Resource},
     limits::SUBMIT_TIME_MAX,
     refused, report,
+    rules::SpaceRules,
 };
 
 /// Maximum writes in flight per batch: enough to fill a group commit. It also bounds how many new documents an import
@@ -230,6 +232,8 @@ impl Batch {
     async fn submit(&mut self) -> bool {
         let began = Instant::now();
         let mut lines_since_yield = 0;
+        // The rules are read once for the lines that have arrived.
+        let mut rules: Option<Arc<SpaceRules>> = None;
         while self.in_flight.len() < LINES_IN_FLIGHT_MAX
             && let Some((number, write)) = self.waiting.pop()
         {
@@ -239,10 +243,18 @@ impl Batch {
                 yield_to_ready_tasks().await;
             }
             let doc = Some(write.document.as_str().to_owned());
-            let always =
-                self.options.always.then(|| self.options.annotation.clone().with_always(&write.edit));
-            let annotation = always.as_ref().unwrap_or(&self.options.annotation);
-            match submit(&self.service, write, annotation, self.submit_timeout).await {
+            let submitted = async {
+                let rules = match &rules {
+                    Some(rules) => rules,
+                    None => rules
+                        .insert(self.service.authorize(Role::Writer, Target::Any)?.rules(self.space).await?),
+                };
+                let annotation = self.options.annotation.clone().with_check(Some(rules.clone()));
+                let annotation =
+                    if self.options.always { annotation.with_always(&write.edit) } else { annotation };
+                submit(&self.service, write, &annotation, self.submit_timeout).await
+            };
+            match submitted.await {
                 Ok(pending) => {
                     self.in_flight.push(pending.map(move |outcome| (number, result(doc, outcome))).boxed())
                 }
@@ -303,7 +315,10 @@ pub(super) async fn submit(
     let node =
         service.authorize(Role::Writer, Target::Space(space, Part::Named(write.document.as_str())))?.clone();
     let pending = node.submit(write, annotation, timeout).await?;
-    Ok(pending.written().map_err(move |error| node.explain_write(space, &name, error)))
+    Ok(pending
+        .stored()
+        .map_ok(|stored| stored.written)
+        .map_err(move |rejected| node.explain_write(space, &name, rejected.error)))
 }
 
 fn result(doc: Option<String>, outcome: Result<Written, ServiceError>) -> BatchResult {

@@ -156,18 +156,22 @@ fn others(nodes: Nodes, own: usize) -> replica::Nodes {
     }
 }
 
-/// Waits until enough other nodes have a write, or until the timeout.
+/// Waits until enough other nodes have a write, or until the timeout. Without a document, they must have its whole commit.
 pub(super) async fn wait(
     node: &Backend,
     space: SpaceId,
-    document: DocumentName,
+    document: Option<DocumentName>,
     written: &Written,
     Confirm { nodes, timeout }: Confirm,
 ) -> Confirmed {
     // A write that changed nothing relies on all earlier ones.
-    let change = written.heads.first().copied().filter(|_| written.changed && written.heads.len() == 1);
+    let change = written
+        .heads
+        .first()
+        .copied()
+        .filter(|_| document.is_some() && written.changed && written.heads.len() == 1);
     let own_writes = Some(OwnWrites { since: written.position.commit, change });
-    let wait = WaitRequest { document: Some(document), own_writes, nodes: others(nodes, 0), timeout };
+    let wait = WaitRequest { document, own_writes, nodes: others(nodes, 0), timeout };
     let failed = |error: ServiceError| Confirmed {
         problem: Some(error.into_problem()),
         ..FullWaited::default().into_confirmed(nodes)

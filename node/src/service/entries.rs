@@ -55,6 +55,12 @@ impl Service {
             let hint = "choose another name, or delete the document first";
             return Err(Problem::new(Code::PreconditionFailed, detail).with_hint(hint).into());
         }
+        if !ttl.is_zero()
+            && let Some(rules) = node.validator(space, std::slice::from_ref(&name)).await?
+            && let Some(violation) = rules.violation(&name, value)
+        {
+            return Err(starling_api::filter::rules::refusal(violation).into());
+        }
         let shown = || node.handle.entries().get(space, name.as_str()).map(|entry| entry.value.clone());
         let before = shown();
         if holder.is_none_or(|holder| node.admit_holder(holder, space, &name, value, ttl)) {

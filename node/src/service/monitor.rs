@@ -99,6 +99,7 @@ async fn space_snapshot(node: &Backend, report: SpaceReport) -> Result<SpaceSnap
     }
     Ok(SpaceSnapshot {
         members,
+        has_rules: node.has_rules(report.id).await,
         conflicted: node.conflicts.of(report.id),
         report,
         recovery,

@@ -7,6 +7,7 @@ use starling_crdt::{
     replica::{Condition, Write, Written},
 };
 
+use super::backend::writes::Stored;
 use super::{Confirm, Service, ServiceError, confirm, refused};
 
 /// Options of a write. The default is unconditional and waits for no other node.
@@ -60,10 +61,12 @@ impl Service {
             return Err(refused(Code::BadRequest, "always is only valid with the set operation"));
         }
         let annotation = if always { annotation.with_always(&edit) } else { annotation };
+        let annotation = self.with_token_name(annotation.with_next_base(&edit));
         let write = Write { space, document: document.clone(), edit, condition, request_id };
-        let (written, base) = node.write(write, self.with_token_name(annotation)).await?;
+        let Stored { written, next_base: base, .. } =
+            node.write(space, vec![write], annotation).await.map_err(|rejected| rejected.error)?;
         let confirmed = match confirm {
-            Some(confirm) => Some(confirm::wait(node, space, document, &written, confirm).await),
+            Some(confirm) => Some(confirm::wait(node, space, Some(document), &written, confirm).await),
             None => None,
         };
         Ok(WriteOutcome { written, confirmed, base })

@@ -57,6 +57,9 @@ impl Core {
                 step.effects.push(Effect::Verdict { token, verdict });
             }
             Event::Write { ticket, write, annotation } => self.write(step, ticket, &write, &annotation),
+            Event::Transaction { ticket, writes, annotation } => {
+                self.transact(step, ticket, &writes, &annotation, 0)
+            }
             Event::GossipDropped(peer) => self.membership().report_progress(peer),
             Event::Snapshot(offer) => self.store_snapshot(step, Some(offer)),
             Event::Loaded(result) => self.loaded(step, result),

@@ -41,7 +41,9 @@ impl<S: Store> Replica<S> {
         let mut source_peers = BTreeSet::new();
         for write in writes {
             match write {
-                Event::Input(Input::Local { ticket, .. }) | Event::Write { ticket, .. } => {
+                Event::Input(Input::Local { ticket, .. })
+                | Event::Write { ticket, .. }
+                | Event::Transaction { ticket, .. } => {
                     refused.push(Effect::Reply { ticket, reply: Err(Refusal::Store(error.clone())) });
                 }
                 Event::Input(Input::Gossip { from, token, .. }) => {
@@ -87,7 +89,9 @@ impl<S: Store> Replica<S> {
 
 /// Returns true if the event is a local write or a gossiped delta that screening did not reject.
 fn carries_changes(event: &Event) -> bool {
-    let Event::Input(input) = event else { return matches!(event, Event::Write { .. }) };
+    let Event::Input(input) = event else {
+        return matches!(event, Event::Write { .. } | Event::Transaction { .. });
+    };
     match input {
         Input::Local { request: LocalRequest::Write(_), .. } => true,
         Input::Gossip { frame: ScreenedFrame::Delta(delta), .. } => {

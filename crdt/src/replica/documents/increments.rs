@@ -42,7 +42,10 @@ pub(crate) fn coalesce(inputs: Vec<Event>) -> Vec<Work> {
             }
             Event::Write { ticket, write, annotation } => (ticket, write, annotation),
             other => {
-                if matches!(other, Event::Input(Input::Local { .. }) | Event::Command { .. }) {
+                if matches!(
+                    other,
+                    Event::Input(Input::Local { .. }) | Event::Command { .. } | Event::Transaction { .. }
+                ) {
                     open.clear();
                 }
                 works.push(Work::One(other));

@@ -6,6 +6,7 @@ pub(crate) mod job;
 pub(crate) mod queue;
 
 use self::job::{DocumentLoad, Finished, LoadResult, Part, Task};
+use self::queue::Waiting;
 use crate::history::Source;
 use crate::id::{DocumentName, SpaceId};
 use crate::replica::core::Core;
@@ -76,8 +77,8 @@ impl Core {
             space.queue_for_review(&load.key.1);
         }
         // After a failed load, the step loads the document inline, which reports the cause.
-        for (ticket, write, annotation) in self.loads.finish(&load.key, is_installed) {
-            self.write(step, ticket, &write, &annotation);
+        for Waiting { ticket, writes, annotation, waits } in self.loads.finish(&load.key, is_installed) {
+            self.transact(step, ticket, &writes, &annotation, waits + 1);
         }
         self.loads.forget_if_done(&load.key);
     }

@@ -10,7 +10,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use self::clock::Clocks;
-use super::write::WriteOutcome;
+use super::transaction::WriteOutcome;
 use crate::document::Annotation;
 use crate::limits::{REQUEST_ID_BYTES_MAX, REQUEST_MEMORY};
 use crate::planted::is_planted;
@@ -37,9 +37,10 @@ pub(crate) struct RequestId<'a> {
 }
 
 impl<'a> RequestId<'a> {
-    /// Returns `None` if the write has no ID.
+    /// Returns `None` if the request has no ID. `others` are the later writes of a transaction.
     pub(crate) fn of(
         write: &'a Write,
+        others: &[Write],
         annotation: &Annotation,
         space: SpaceIndex,
     ) -> Result<Option<Self>, Refusal> {
@@ -49,7 +50,7 @@ impl<'a> RequestId<'a> {
         }
         let key = [space.all().as_slice(), text.as_bytes()].concat();
         let digest = if annotation.always { digest::always(write) } else { digest::digest(write) };
-        Ok(Some(Self { text, key, digest }))
+        Ok(Some(Self { text, key, digest: others.iter().fold(digest, digest::extended) }))
     }
 }
 

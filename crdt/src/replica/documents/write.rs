@@ -1,8 +1,16 @@
-//! The local write path: turns a write request into a change, which is signed at the end of the step.
+//! The local write path: turns a request's writes into changes, which are signed at the end of the step.
+//!
+//! A step is one commit and has no rollback, so a request has three phases. It *loads* every document and checks the
+//! conditions, *prepares* each change in its view, and only then *records* the changes in their histories.
+
+use std::collections::BTreeSet;
+use std::slice;
 
 use super::loads::WriteError;
+use super::loads::queue::Waiting;
 use super::request_ids::RequestId;
 use super::stale_base::{Made, NextBase, SpareActors, StalePut, stale_put};
+use super::transaction::{Failure, Prepared, Validation, WriteOutcome};
 use super::undo;
 use crate::document::{
     Annotation, Commit, Deletion, Edit, EditError, LocalChange, fits, has_capacity, percent_used,
@@ -16,7 +24,7 @@ use crate::planted::is_planted;
 use crate::replica::core::Core;
 use crate::replica::interface::cause::RefusalCause;
 use crate::replica::interface::effect::{Counted, Refusal, Reply, Written};
-use crate::replica::interface::event::Action;
+use crate::replica::interface::event::{Action, WriteDetails};
 use crate::replica::interface::input::{Condition, EntityTag, RequestTicket, Write};
 use crate::replica::retention;
 use crate::replica::state::space::OwnIncarnation;
@@ -25,13 +33,9 @@ use crate::store::Table;
 use crate::time::WallTime;
 use crate::view::Size;
 
-/// The result of a write.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct WriteOutcome {
-    pub(super) written: Written,
-    /// The version whose value is the body of a put, if the client asked for it as the base of its next put.
-    pub(super) next_base: Option<Vec<ChangeHash>>,
-}
+/// Most times that a transaction waits for background loads. The cache may be too small for all its documents, so the
+/// step then loads them.
+const TRANSACTION_WAITS_MAX: u32 = 4;
 
 impl Core {
     /// Handles one write. It becomes one change, is refused as a whole, or waits for its document to load.
@@ -42,17 +46,47 @@ impl Core {
         write: &Write,
         annotation: &Annotation,
     ) {
-        let reply = self.try_write(step, write, annotation).map(|WriteOutcome { written, next_base }| {
-            step.actions.extend(next_base.map(|base| Action::NextBase(ticket, base)));
-            written
-        });
-        let is_queued = matches!(reply, Err(WriteError::Loading))
-            && self
-                .document_key(write.space, &write.document)
-                .is_ok_and(|key| self.loads.queue_write(&key, ticket, write, annotation));
-        if !is_queued {
-            step.reply(ticket, reply.map(Reply::Written).map_err(WriteError::into_refusal));
-        }
+        self.transact(step, ticket, slice::from_ref(write), annotation, 0);
+    }
+
+    /// Handles a request that has waited for a load `waits` times.
+    pub(crate) fn transact(
+        &mut self,
+        step: &mut Step<'_>,
+        ticket: RequestTicket,
+        writes: &[Write],
+        annotation: &Annotation,
+        waits: u32,
+    ) {
+        self.loads.is_bypassed = writes.len() > 1 && waits >= TRANSACTION_WAITS_MAX;
+        let outcome = self.try_writes(step, writes, annotation);
+        self.loads.is_bypassed = false;
+        let (reply, details) = match outcome {
+            Ok(WriteOutcome { written, next_base, others, unit }) => {
+                step.actions.extend(next_base.map(|base| Action::NextBase(ticket, base)));
+                let first_unit = unit.filter(|unit| Some(unit.as_str()) != annotation.unit());
+                (Ok(Reply::Written(written)), WriteDetails { others, first_unit, ..WriteDetails::default() })
+            }
+            Err(Failure { error, index, violation }) => {
+                if error == WriteError::Loading
+                    && let Some(write) = writes.get(index.unwrap_or_default())
+                    && let Ok(key) = self.document_key(write.space, &write.document)
+                    && self.loads.queue_write(
+                        &key,
+                        Waiting { ticket, writes: writes.to_vec(), annotation: annotation.clone(), waits },
+                    )
+                {
+                    return;
+                }
+                (
+                    Err(error.into_refusal()),
+                    WriteDetails { refused: index, violation, ..WriteDetails::default() },
+                )
+            }
+        };
+        step.actions
+            .extend((details != WriteDetails::default()).then_some(Action::WriteDetails(ticket, details)));
+        step.reply(ticket, reply);
     }
 
     /// Writes the sum of several increments as one change, and replies to each.
@@ -91,25 +125,100 @@ impl Core {
         write: &Write,
         annotation: &Annotation,
     ) -> Result<WriteOutcome, WriteError> {
-        self.check_write_permission(write.space, &write.document)?;
-        if self.waits.refuses_writes(write.space) {
+        self.try_writes(step, slice::from_ref(write), annotation).map_err(|failure| failure.error)
+    }
+
+    fn try_writes(
+        &mut self,
+        step: &mut Step<'_>,
+        writes: &[Write],
+        annotation: &Annotation,
+    ) -> Result<WriteOutcome, Failure> {
+        let (first, others) = writes.split_first().ok_or(Refusal::Internal)?;
+        let mut names = BTreeSet::new();
+        for (index, write) in writes.iter().enumerate() {
+            if write.space != first.space || !names.insert(&write.document) {
+                return Err(Refusal::NotAllowed {
+                    action: "write a document twice, or two spaces, in one transaction",
+                }
+                .into());
+            }
+            self.check_write_permission(write.space, &write.document).map_err(Failure::at(index))?;
+        }
+        if self.waits.refuses_writes(first.space) {
             return Err(Refusal::from(RefusalCause::Leaving).into());
         }
-        let request = RequestId::of(write, annotation, self.space(write.space)?.index)?;
+        let own = self.identity.key();
+        let request = RequestId::of(first, others, annotation, self.space(first.space)?.index)?;
         if let Some(id) = &request
             && let Some(first_reply) = self.request_ids.lookup(step, id)?
         {
-            let space = self.spaces.require_mut(write.space)?;
-            space.retention.on_repeated_request(
-                space.index,
-                &space.charter,
-                step,
-                self.identity.key(),
-                &write.document,
-                &first_reply.written,
-            )?;
+            let space = self.spaces.require_mut(first.space)?;
+            for (write, written) in writes.iter().zip(first_reply.results()) {
+                space.retention.on_repeated_request(
+                    space.index,
+                    &space.charter,
+                    step,
+                    own,
+                    &write.document,
+                    written,
+                )?;
+            }
             return Ok(first_reply);
         }
+        // Every slow load starts now, and the request waits for the last.
+        let mut loaded = Ok(());
+        for (index, write) in writes.iter().enumerate() {
+            match self.load_for(step, write, annotation).map_err(Failure::at(index)) {
+                Err(failure) if failure.error == WriteError::Loading => loaded = Err(failure),
+                other => other?,
+            }
+        }
+        loaded?;
+        let mut results = Vec::new();
+        match annotation.inverse.as_ref().and_then(|inverse| inverse.edits_for(&first.edit)) {
+            // Beside an older member, only a put makes the same undo on two nodes count once.
+            Some(edits) if others.is_empty() && self.space(first.space)?.presence.counts_repeats_once() => {
+                results.push((
+                    undo::write(&mut self.document_writer(first.space)?, step, &first.document, edits)?,
+                    None,
+                ));
+            }
+            _ => {
+                for (write, prepared) in writes.iter().zip(self.prepare_all(step, writes, annotation)?) {
+                    let recorded = self.record(step, write, annotation, prepared);
+                    if let Err(refusal) = &recorded
+                        && !others.is_empty()
+                    {
+                        step.abort = Some(refusal.clone());
+                    }
+                    results.push(recorded?);
+                }
+            }
+        }
+        for (write, (written, _)) in writes.iter().zip(&results) {
+            // This node's overdue edits must not be written again automatically over this newer write.
+            let (retention, context) = retention::Context::split(self.spaces.require_mut(write.space)?);
+            retention
+                .hold_superseded(context, step, own, &write.document, &write.edit, &written.heads)
+                .inspect_err(|error| step.abort = Some(error.clone().into()))?;
+        }
+        let (written, next_base) = results.remove(0);
+        let others = results.into_iter().map(|(written, _)| written).collect();
+        let outcome = WriteOutcome { written, next_base, others, unit: annotation.unit().map(str::to_owned) };
+        if let Some(id) = request {
+            self.request_ids.remember(step, id, &outcome);
+        }
+        Ok(outcome)
+    }
+
+    /// Loads the document of a write, and checks the quota and the conditions.
+    fn load_for(
+        &mut self,
+        step: &mut Step<'_>,
+        write: &Write,
+        annotation: &Annotation,
+    ) -> Result<(), WriteError> {
         // A deletion adds one small change, and lets a prune free the rest.
         if let Some(full) = self.quota_refusal(write.space).filter(|_| !matches!(write.edit, Edit::Remove)) {
             return Err(full.into());
@@ -122,32 +231,7 @@ impl Core {
         }
         self.check_size_limit(step, write)?;
         self.load(step, write.space, &write.document)?;
-        self.check_condition(write, annotation)?;
-        let outcome = match annotation.inverse.as_ref().and_then(|inverse| inverse.edits_for(&write.edit)) {
-            // Beside an older member, only a put makes the same undo on two nodes count once.
-            Some(edits) if self.space(write.space)?.presence.counts_repeats_once() => {
-                let written =
-                    undo::write(&mut self.document_writer(write.space)?, step, &write.document, edits)?;
-                WriteOutcome { written, next_base: None }
-            }
-            _ => self.apply_edit(step, write, annotation)?,
-        };
-        // This node's overdue edits must not be written again automatically over this newer write.
-        let (retention, context) = retention::Context::split(self.spaces.require_mut(write.space)?);
-        retention
-            .hold_superseded(
-                context,
-                step,
-                self.identity.key(),
-                &write.document,
-                &write.edit,
-                &outcome.written.heads,
-            )
-            .inspect_err(|error| step.abort = Some(error.clone().into()))?;
-        if let Some(id) = request {
-            self.request_ids.remember(step, id, &outcome);
-        }
-        Ok(outcome)
+        Ok(self.check_condition(write, annotation)?)
     }
 
     pub(crate) fn check_write_permission(
@@ -224,18 +308,109 @@ impl Core {
         step: &mut Step<'_>,
         write: &Write,
         annotation: &Annotation,
-    ) -> Result<WriteOutcome, WriteError> {
-        let existed = {
-            let history = self.loaded_history(write.space, &write.document)?;
-            !history.view_heads().is_empty() && !history.deleted()
-        };
-        let made =
-            self.edit(step, write, annotation)?.map_err(|error| self.edit_failed(step, write, error))?;
+    ) -> Result<(), WriteError> {
+        let prepared = self.prepare(step, write, annotation).map_err(|failure| failure.error)?;
+        self.record(step, write, annotation, prepared)?;
+        Ok(())
+    }
+
+    /// Prepares all writes under one actor, or none.
+    fn prepare_all(
+        &mut self,
+        step: &mut Step<'_>,
+        writes: &[Write],
+        annotation: &Annotation,
+    ) -> Result<Vec<Prepared>, Failure> {
+        let mut all: Vec<Prepared> = Vec::new();
+        while let Some(write) = writes.get(all.len()) {
+            let outcome = self
+                .prepare(step, write, annotation)
+                .map_err(Failure::at(all.len()))
+                .map(|prepared| all.push(prepared));
+            // A build that quarantines local changes retires the actor. Each change is quarantined once, so this ends.
+            let actor = |prepared: &Prepared| prepared.own.map(|(actor, _)| actor);
+            if outcome.is_err() || all.first().map(actor) != all.last().map(actor) {
+                for (write, prepared) in writes.iter().zip(all.drain(..)).rev() {
+                    self.discard(step, write, &prepared);
+                }
+                outcome?;
+                for (index, write) in writes.iter().enumerate() {
+                    self.load_for(step, write, annotation).map_err(Failure::at(index))?;
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    /// Makes a write in the loaded view, and validates the result.
+    fn prepare(
+        &mut self,
+        step: &mut Step<'_>,
+        write: &Write,
+        annotation: &Annotation,
+    ) -> Result<Prepared, Failure> {
+        let mut validation = Validation::of(write, annotation);
+        if let Some(early) = validation.take_if(|it| it.known_result().is_some()) {
+            early.check(early.known_result())?;
+        }
+        let history = self.loaded_history(write.space, &write.document)?;
+        let existed = !history.view_heads().is_empty() && !history.deleted();
+        let made = self
+            .edit(step, write, annotation, validation.is_some())?
+            .map_err(|error| self.edit_failed(step, write, error))?;
+        let own = self.spaces.require_mut(write.space)?.own.as_mut();
+        let prepared =
+            Prepared { made, existed, own: own.as_ref().map(|own| (own.incarnation.actor(), own.writes)) };
+        own.into_iter().for_each(|own| own.writes += u64::from(prepared.is_change()));
+        if let Some(validation) = validation {
+            let result = self.loaded_view(write.space, &write.document)?.value(prepared.concurrent());
+            validation.check(result.as_ref()).inspect_err(|_| self.discard(step, write, &prepared))?;
+        }
+        Ok(prepared)
+    }
+
+    /// Takes back the last prepared write: frees its serial number, and drops the view that contains it.
+    fn discard(&mut self, step: &mut Step<'_>, write: &Write, prepared: &Prepared) {
+        if let Some((actor, writes)) = prepared.own
+            && let Some(own) = self.spaces.get_mut(&write.space).and_then(|space| space.own.as_mut())
+            && own.incarnation.actor() == actor
+            && own.writes == writes + 1
+            && prepared.is_change()
+        {
+            own.writes = writes;
+        }
+        if prepared.is_change()
+            && let Err(refusal) = self.drop_view(step, write.space, &write.document)
+        {
+            step.abort = Some(refusal);
+        }
+    }
+
+    /// Makes the next write rebuild a view. It reads the store, so this step's earlier writes are stored first.
+    fn drop_view(
+        &mut self,
+        step: &mut Step<'_>,
+        space: SpaceId,
+        document: &DocumentName,
+    ) -> Result<(), Refusal> {
+        self.sign_pending(step, space, document)?;
+        self.documents.invalidate_view(&self.document_key(space, document)?);
+        Ok(())
+    }
+
+    /// Adds a prepared write to the history. Returns its result and the next base.
+    fn record(
+        &mut self,
+        step: &mut Step<'_>,
+        write: &Write,
+        annotation: &Annotation,
+        prepared: Prepared,
+    ) -> Result<(Written, Option<Vec<ChangeHash>>), Refusal> {
+        let changed = prepared.is_change();
+        let Prepared { made, existed, .. } = prepared;
         let objects = self.loaded_view(write.space, &write.document)?.objects();
         let (Made::Regular(_, edited, _) | Made::Concurrent(_, edited, _)) = &made;
-        let changed = !edited.changes.is_empty();
         let created = edited.created;
-        self.spaces.require_mut(write.space)?.own.iter_mut().for_each(|own| own.writes += u64::from(changed));
         let next_base = match made {
             Made::Regular(actor, edited, next_base) => {
                 for change in edited.changes {
@@ -259,10 +434,7 @@ impl Core {
             NextBase::Version(version) if annotation.wants_base => Some(version),
             _ => None,
         };
-        Ok(WriteOutcome {
-            written: Written { heads, position: self.position(commit), changed, created },
-            next_base,
-        })
+        Ok((Written { heads, position: self.position(commit), changed, created }, next_base))
     }
 
     /// Makes the changes for an edit.
@@ -274,6 +446,7 @@ impl Core {
         step: &mut Step<'_>,
         write: &Write,
         annotation: &Annotation,
+        needs_value: bool,
     ) -> Result<Result<Made, EditError>, WriteError> {
         let deletion = if matches!(write.edit, Edit::Remove) {
             self.space(write.space)?.deletion()
@@ -331,6 +504,7 @@ impl Core {
                         None => None,
                     }
                 }
+                None if needs_value => view.edit_readably(commit, &write.edit).transpose(),
                 None => view.edit_with(commit, &write.edit, deletion).transpose(),
             };
             match edited {
@@ -380,11 +554,8 @@ impl Core {
         if !damaged && !uses_older_snapshot {
             return Refusal::Edit(error);
         }
-        if let Err(refusal) = self.sign_pending(step, write.space, &write.document) {
+        if let Err(refusal) = self.drop_view(step, write.space, &write.document) {
             return refusal;
-        }
-        if let Ok(key) = self.document_key(write.space, &write.document) {
-            self.documents.invalidate_view(&key);
         }
         if matches!(error, EditError::Crash | EditError::Damaged) {
             Refusal::Internal
@@ -405,9 +576,7 @@ impl Core {
         // The document checks every change that it creates, so a failure here is a bug in Starling. History is
         // unchanged.
         if history.check(chunk).is_err() {
-            self.sign_pending(step, space, document)?;
-            let key = self.document_key(space, document)?;
-            self.documents.invalidate_view(&key);
+            self.drop_view(step, space, document)?;
             return Err(Refusal::Internal);
         }
         history.insert(chunk);

@@ -2,7 +2,7 @@
 //! 0.1.
 
 use super::command::Command;
-use super::effect::Effect;
+use super::effect::{Effect, Written};
 use super::input::{Input, MessageToken, RequestTicket, Write};
 use crate::address::Address;
 use crate::codec::CodecError;
@@ -77,6 +77,10 @@ pub enum Event {
     },
     /// The shell has dropped gossip that was queued for this neighbour, which is told to sync.
     GossipDropped(AuthorKey),
+    /// Writes to different documents of one space, which are stored together or not at all. The first has the request
+    /// ID, and its result is the reply. The compatibility guarantees do not cover this.
+    #[doc(hidden)]
+    Transaction { ticket: RequestTicket, writes: Vec<Write>, annotation: Annotation },
 }
 
 impl Event {
@@ -126,6 +130,7 @@ impl Event {
             Self::Input(input) => input.space(),
             Self::Command { space, .. } => Some(*space),
             Self::Write { write, .. } => Some(write.space),
+            Self::Transaction { writes, .. } => writes.first().map(|write| write.space),
             Self::Snapshot(_) | Self::Loaded(_) | Self::Answer { .. } | Self::GossipDropped(_) => None,
             Self::Gossip { space, .. } => *space,
             Self::Notice { notice, .. } => notice.space(),
@@ -233,6 +238,22 @@ pub enum Action {
     /// The gossip message with this token is urgent. The compatibility guarantees do not cover it.
     #[doc(hidden)]
     Urgent(MessageToken),
+    /// More about the reply in the same step, unless it is all default. The compatibility guarantees do not cover it.
+    #[doc(hidden)]
+    WriteDetails(RequestTicket, WriteDetails),
+}
+
+/// What the released reply to a write cannot carry.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct WriteDetails {
+    /// The results of a transaction's writes after the first.
+    pub others: Vec<Written>,
+    /// The unit under which a repeated request was first written, if that differs.
+    pub first_unit: Option<String>,
+    /// The index of the refused write, unless the refusal concerns the whole request.
+    pub refused: Option<usize>,
+    /// A description of the validation rule that it fails.
+    pub violation: Option<String>,
 }
 
 impl Action {

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use super::Progress;
+use crate::document::check::RULES_DOCUMENT;
 use crate::document::{Annotation, Edit};
 use crate::history::Source;
 use crate::id::{AuthorKey, DocumentName};
@@ -88,6 +89,7 @@ fn next_page(space: &mut Space, step: &Step<'_>, own: AuthorKey) -> Result<Vec<D
     expired.retain(|name| {
         // An unreadable document fails at its deletion, which reports it.
         policy.expiry_prefix(name) == Some(prefix)
+            && name.as_str() != RULES_DOCUMENT
             && Source { store, space: *index, name }
                 .record()
                 .map_or(true, |record| record.is_some_and(|record| !record.deleted))

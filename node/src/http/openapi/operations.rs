@@ -23,11 +23,13 @@ use starling_api::{
     space::{CreateInvite, CreateSpace, Invite, Join, Joined, LeaveQuery, Space, SpaceLeft, SpaceList},
     status::{FullStatus, Health, LogLevel},
     token::{CreateToken, Token, TokenList},
+    transaction::{Committed, RuleList, WRITES_MAX},
     undo::{DiffPage, Revert, SpaceDiffQuery, Undo},
 };
 
 use super::{Media, Operation, Writer, any, json_patch, object};
 use crate::http::targets::{TargetGroup, TargetsQuery};
+use crate::http::transactions::{RulesQuery, TransactionQuery};
 
 /// Errors from resolving a space.
 const SPACE: &[Code] = &[Code::BadRequest, Code::UnknownSpace, Code::AmbiguousSpace];
@@ -84,6 +86,7 @@ pub(super) fn write(to: &mut Writer) {
     documents(to);
     past(to);
     writes(to);
+    transactions(to);
     undo(to);
     streams(to);
     peers(to);
@@ -407,6 +410,34 @@ fn writes(to: &mut Writer) {
         .body(body)
         .refuses(&[BODY, VALUE, STATE, &[Code::UnknownDocument]]);
     to.operation(route::OPERATIONS, "post", operate);
+}
+
+fn transactions(to: &mut Writer) {
+    let mut line = object();
+    line["description"] =
+        "A `BatchLine` without `base`. It may have `if_heads` (a list of hashes) or `if_absent`.".into();
+    let writes = json!({ "type": "array", "items": line, "minItems": 1, "maxItems": WRITES_MAX });
+    let operation = Operation::new("transact", "Store several writes on this node, all or none.")
+        .parameters(to.query::<TransactionQuery>())
+        .header("Idempotency-Key", "Repeating the writes with the same key within 24 hours changes nothing.")
+        .body(json!({ "type": "object", "required": ["writes"], "properties": { "writes": writes } }))
+        .answers(200, "Durable on this node.", to.schema::<Committed>())
+        .answers(202, "Durable on this node, but confirmation timed out.", to.schema::<Committed>())
+        .refuses(&[
+            SPACE,
+            INBOX,
+            BODY,
+            WRITE,
+            VALUE,
+            &[Code::UnknownDocument, Code::BadPatch, Code::PatchTestFailed],
+        ]);
+    to.operation(route::TRANSACTIONS, "post", operation);
+
+    let operation = Operation::new("rules", "List the validation rules for the caller's documents.")
+        .parameters(to.query::<RulesQuery>())
+        .answers(200, "The rules that this node holds.", to.schema::<RuleList>())
+        .refuses(&[SPACE, &[Code::StoreFailed, Code::Busy]]);
+    to.operation(route::RULES, "get", operation);
 }
 
 fn undo(to: &mut Writer) {

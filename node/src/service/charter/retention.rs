@@ -14,6 +14,7 @@ use starling_api::{
     },
     space::Role,
 };
+use starling_crdt::internal::RULES_DOCUMENT;
 use starling_crdt::{
     admin::{Erased, Planner},
     charter::{Charter, Prefix, RetentionPolicy},
@@ -224,9 +225,13 @@ fn count_covered(
         let mut after = None::<String>;
         loop {
             let page = reader.list(space, prefix, after.as_deref(), COUNT_PAGE, false)?;
-            *count +=
-                page.documents.iter().filter(|(name, _)| policy.expiry_prefix(name) == Some(prefix)).count()
-                    as u64;
+            *count += page
+                .documents
+                .iter()
+                .filter(|(name, _)| {
+                    policy.expiry_prefix(name) == Some(prefix) && name.as_str() != RULES_DOCUMENT
+                })
+                .count() as u64;
             after = page.next;
             if after.is_none() {
                 break;

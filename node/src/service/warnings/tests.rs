@@ -61,6 +61,7 @@ pub(crate) fn space(members: Vec<MemberReport>) -> SpaceSnapshot {
         members,
         quarantine: KeptOutCounts::default(),
         large: BTreeMap::new(),
+        has_rules: false,
         unsafe_names: Vec::new(),
         conflicted: 0,
         long: Vec::new(),

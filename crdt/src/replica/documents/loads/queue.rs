@@ -19,6 +19,15 @@ const DOCUMENTS_MAX: usize = 4_096;
 /// cannot starve.
 const ROUNDS_MAX: u32 = 32;
 
+/// A request that waits for one of its documents.
+pub(crate) struct Waiting {
+    pub(crate) ticket: RequestTicket,
+    pub(crate) writes: Vec<Write>,
+    pub(crate) annotation: Annotation,
+    /// The number of times that it has waited before.
+    pub(crate) waits: u32,
+}
+
 #[derive(Default)]
 struct Tracked {
     is_loading: bool,
@@ -26,13 +35,15 @@ struct Tracked {
     /// The oldest waiting write. `rounds` counts the loads it has waited for.
     first: Option<RequestTicket>,
     rounds: u32,
-    writes: Vec<(RequestTicket, Write, Annotation)>,
+    writes: Vec<Waiting>,
     bytes: usize,
 }
 
 #[derive(Default)]
 pub(crate) struct Loads {
     is_enabled: bool,
+    /// While this is set, the step loads every document itself.
+    pub(crate) is_bypassed: bool,
     documents: BTreeMap<DocumentKey, Tracked>,
     queued: VecDeque<Load>,
     /// At most one retention job runs, so that it never delays the load that a write waits for.
@@ -70,7 +81,7 @@ impl Loads {
             .documents
             .get(key)
             .map_or(has_capacity, |tracked| !tracked.has_failed && tracked.rounds < ROUNDS_MAX);
-        if may_wait { Effort::Brief } else { Effort::Full }
+        if may_wait && !self.is_bypassed { Effort::Brief } else { Effort::Full }
     }
 
     pub(crate) fn is_loading(&self, key: &DocumentKey) -> bool {
@@ -85,13 +96,7 @@ impl Loads {
     }
 
     /// Queues a write behind its document's load. Returns false if there is no load or the queue is full.
-    pub(crate) fn queue_write(
-        &mut self,
-        key: &DocumentKey,
-        ticket: RequestTicket,
-        write: &Write,
-        annotation: &Annotation,
-    ) -> bool {
+    pub(crate) fn queue_write(&mut self, key: &DocumentKey, request: Waiting) -> bool {
         let (writes, bytes) = self
             .documents
             .values()
@@ -101,22 +106,18 @@ impl Loads {
         else {
             return false;
         };
-        tracked.bytes += write.edit.weight();
-        tracked.writes.push((ticket, write.clone(), annotation.clone()));
+        tracked.bytes += request.writes.iter().map(|write| write.edit.weight()).sum::<usize>();
+        tracked.writes.push(request);
         true
     }
 
     /// Ends a load, and returns the writes that waited.
-    pub(crate) fn finish(
-        &mut self,
-        key: &DocumentKey,
-        has_succeeded: bool,
-    ) -> Vec<(RequestTicket, Write, Annotation)> {
+    pub(crate) fn finish(&mut self, key: &DocumentKey, has_succeeded: bool) -> Vec<Waiting> {
         let Some(tracked) = self.documents.get_mut(key).filter(|tracked| tracked.is_loading) else {
             return Vec::new();
         };
         self.running = self.running.saturating_sub(1);
-        let first = tracked.writes.first().map(|(ticket, ..)| *ticket);
+        let first = tracked.writes.first().map(|request| request.ticket);
         let rounds = if first == tracked.first { tracked.rounds + 1 } else { 1 };
         let next = Tracked { has_failed: !has_succeeded, first, rounds, ..Tracked::default() };
         std::mem::replace(tracked, next).writes

@@ -18,6 +18,11 @@ pub(super) fn always(write: &Write) -> [u8; 32] {
     Signable::new("starling/request-always").bytes(&digest(write)).hash()
 }
 
+/// Adds the next write of a transaction to the digest of those before it.
+pub(super) fn extended(earlier: [u8; 32], write: &Write) -> [u8; 32] {
+    Signable::new("starling/request-next").bytes(&earlier).bytes(&digest(write)).hash()
+}
+
 fn with_edit(fields: Signable, edit: &Edit) -> Signable {
     let named = |kind: u64, pointer: &crate::document::Pointer| {
         fields.clone().number(kind).bytes(pointer.to_string().as_bytes())

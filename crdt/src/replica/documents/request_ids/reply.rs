@@ -1,13 +1,13 @@
 //! The stored reply to a write with a request ID, which a retry of that write gets again.
 //!
 //! It has the fields of `Written`, and the *next base*, the version on which an editor bases its next put. That is
-//! under a key that older releases skip.
+//! under a key that older releases skip, as are the unit and the other results of a transaction.
 
 use minicbor::{Decode, Encode};
 
 use crate::codec;
 use crate::id::{ChangeHash, Position};
-use crate::replica::documents::write::WriteOutcome;
+use crate::replica::documents::transaction::WriteOutcome;
 use crate::replica::interface::effect::Written;
 use crate::store::StoreError;
 use crate::store::tables::record;
@@ -25,16 +25,34 @@ struct StoredReply {
     created: bool,
     #[n(4)]
     next_base: Option<Vec<ChangeHash>>,
+    #[n(5)]
+    others: Option<Vec<Written>>,
+    #[n(6)]
+    unit: Option<String>,
 }
 
 pub(super) fn encode(outcome: &WriteOutcome) -> Vec<u8> {
     let Written { heads, position, changed, created } = outcome.written.clone();
-    codec::encode(&StoredReply { heads, position, changed, created, next_base: outcome.next_base.clone() })
+    codec::encode(&StoredReply {
+        heads,
+        position,
+        changed,
+        created,
+        next_base: outcome.next_base.clone(),
+        others: Some(outcome.others.clone()).filter(|others| !others.is_empty()),
+        unit: outcome.unit.clone(),
+    })
 }
 
 pub(super) fn decode(bytes: &[u8]) -> Result<WriteOutcome, StoreError> {
-    let StoredReply { heads, position, changed, created, next_base } = record(bytes, "request reply")?;
-    Ok(WriteOutcome { written: Written { heads, position, changed, created }, next_base })
+    let StoredReply { heads, position, changed, created, next_base, others, unit } =
+        record(bytes, "request reply")?;
+    Ok(WriteOutcome {
+        written: Written { heads, position, changed, created },
+        next_base,
+        others: others.unwrap_or_default(),
+        unit,
+    })
 }
 
 #[cfg(test)]
@@ -50,6 +68,9 @@ mod tests {
         let mut outcome = decode(&codec::encode(&written)).expect("a released reply");
         assert_eq!(encode(&outcome), codec::encode(&written));
         outcome.next_base = Some(vec![ChangeHash([4; 32])]);
+        outcome.others = vec![written.clone()];
+        outcome.unit = Some("u0123456789ab".to_owned());
+        assert_eq!(decode(&encode(&outcome)).as_ref(), Ok(&outcome));
         assert_eq!(record::<Written>(&encode(&outcome), "reply").ok(), Some(written));
     }
 }

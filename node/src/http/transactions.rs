@@ -1,0 +1,78 @@
+//! Routes for transactions and validation rules.
+
+use axum::extract::Request;
+use axum::http::{StatusCode, request::Parts};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use starling_api::document::WriteQuery;
+use starling_api::transaction::{BYTES_MAX, Committed, RuleList};
+use starling_crdt::document::body::TransactionLine;
+
+use super::answer::{JsonResponse, JsonResult, PathParams, QueryParams, ok, parse_json, read_whole};
+use super::input;
+use super::limits::{BODY_BYTES_MAX, BODY_TIME_MAX};
+use crate::service::{Confirm, Service, WriteOptions};
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct TransactionQuery {
+    /// Wait until this many other members, or `all`, have every write.
+    confirm: Option<String>,
+    /// The timeout of `confirm`, such as `5s`.
+    timeout: Option<String>,
+    /// The message of every change.
+    message: Option<String>,
+    /// The ID under which the writes can be undone. Default: a new one.
+    unit: Option<String>,
+}
+
+/// The lines stay text, because the core has its own rules for numbers, depth and repeated keys.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Body<'a> {
+    #[serde(borrow)]
+    writes: Vec<&'a RawValue>,
+}
+
+pub(super) async fn run(
+    service: Service,
+    PathParams(space): PathParams<String>,
+    QueryParams(query): QueryParams<TransactionQuery>,
+    parts: Parts,
+    request: Request,
+) -> JsonResult<Committed> {
+    // A link that is fast enough for the largest write is fast enough for the largest transaction.
+    let sent =
+        read_whole(request, BYTES_MAX, BODY_TIME_MAX * BYTES_MAX.div_ceil(BODY_BYTES_MAX) as u32).await?;
+    let TransactionQuery { confirm, timeout, message, unit } = query;
+    let query = WriteQuery { confirm, timeout, ..WriteQuery::default() };
+    let options = WriteOptions {
+        confirm: Confirm::from_query(&query)?,
+        condition: input::condition(&parts, &query)?,
+        request_id: input::request_id(&parts)?,
+        annotation: input::annotation(message, unit)?,
+        ..WriteOptions::default()
+    };
+    let Body { writes } = parse_json(&sent)?;
+    let lines = (0..writes.len())
+        .map(|index| TransactionLine::parse(writes[index].get().as_bytes()).map_err(input::wrong_body));
+    let committed = service.transact(&space, lines, options).await?;
+    let is_confirmed = committed.confirmed.as_ref().is_none_or(|confirmed| confirmed.satisfied);
+    Ok(JsonResponse(if is_confirmed { StatusCode::OK } else { StatusCode::ACCEPTED }, committed))
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RulesQuery {
+    /// Only rules that can apply to a document whose name starts with this.
+    prefix: Option<String>,
+}
+
+pub(super) async fn rules(
+    service: Service,
+    PathParams(space): PathParams<String>,
+    QueryParams(query): QueryParams<RulesQuery>,
+) -> JsonResult<RuleList> {
+    service.rules(&space, query.prefix.as_deref()).await.map(ok)
+}

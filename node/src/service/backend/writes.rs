@@ -1,0 +1,149 @@
+//! Queues writes for the replica, and turns its replies into results.
+
+use std::time::Duration;
+
+use starling_api::filter::rules;
+use starling_crdt::document::Annotation;
+use starling_crdt::id::{ChangeHash, DocumentName, SpaceId};
+use starling_crdt::internal::WriteDetails;
+use starling_crdt::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
+use starling_crdt::replica::{Refusal, Reply, Write, Written};
+use tokio::sync::oneshot;
+
+use super::allowance::{Permits, Resource};
+use super::{Backend, stopped, to_service_error, unexpected};
+use crate::driver::handle::WriteReceivers;
+use crate::inspect;
+use crate::service::limits::SUBMIT_TIME_MAX;
+use crate::service::{ServiceError, dot_segments};
+
+/// Bytes of a write that count as one place in the request queue.
+const QUEUE_PLACE_BYTES: usize = INBOX_BYTES_MAX / INBOX_INPUTS_MAX;
+
+/// A request that is durable.
+pub(in crate::service) struct Stored {
+    /// The result of its first write.
+    pub(in crate::service) written: Written,
+    /// The version from which the same editor makes its next put.
+    pub(in crate::service) next_base: Option<Vec<ChangeHash>>,
+    pub(in crate::service) details: WriteDetails,
+}
+
+/// A request that failed.
+pub(in crate::service) struct Rejected {
+    pub(in crate::service) error: ServiceError,
+    /// The write at fault.
+    pub(in crate::service) index: Option<usize>,
+}
+
+impl From<ServiceError> for Rejected {
+    fn from(error: ServiceError) -> Self {
+        Self { error, index: None }
+    }
+}
+
+/// A request that the driver has queued and not yet answered.
+pub(in crate::service) struct PendingWrite {
+    receivers: WriteReceivers,
+    /// The idempotency key as a caller with a token gave it. The replica knows only the stored form.
+    given_id: Option<String>,
+}
+
+impl PendingWrite {
+    /// Holds the permits until the replica replies. A write stays queued even if its caller leaves or stops polling.
+    fn new(mut receivers: WriteReceivers, given_id: Option<String>, permits: Permits) -> Self {
+        if !permits.is_empty() {
+            let (forward, reply) = oneshot::channel();
+            let original = std::mem::replace(&mut receivers.reply, reply);
+            tokio::spawn(async move {
+                let Ok(outcome) = original.await else { return };
+                drop(permits);
+                forward.send(outcome).ok();
+            });
+        }
+        Self { receivers, given_id }
+    }
+
+    /// Waits until the request is durable, or refused.
+    pub(in crate::service) async fn stored(mut self) -> Result<Stored, Rejected> {
+        let reply = self.receivers.reply.await.map_err(|_| stopped())?;
+        let mut details = self.receivers.details.try_recv().unwrap_or_default();
+        let error = match (reply, details.violation.take()) {
+            (Ok(Reply::Written(written)), _) => {
+                return Ok(Stored { written, next_base: self.receivers.next_base.try_recv().ok(), details });
+            }
+            (Ok(other), _) => unexpected(&other),
+            (Err(_), Some(violation)) => rules::refusal(violation).into(),
+            (Err(Refusal::RequestIdReused(id)), _) => {
+                Refusal::RequestIdReused(self.given_id.unwrap_or(id)).into()
+            }
+            (Err(refusal), _) => refusal.into(),
+        };
+        Err(Rejected { error, index: details.refused })
+    }
+}
+
+impl Backend {
+    /// Checks the names, moves the idempotency key into the caller's key space, and waits for the caller's part of the
+    /// queue. Returns the key that was replaced.
+    async fn admit(
+        &self,
+        writes: &mut [Write],
+        timeout: Duration,
+    ) -> Result<(Option<String>, Permits), Rejected> {
+        for (index, write) in writes.iter().enumerate() {
+            dot_segments::check(self.reader(), write)
+                .map_err(|error| Rejected { error, index: Some(index) })?;
+        }
+        let id = writes.first_mut().and_then(|first| first.request_id.as_mut());
+        let given_id = self.credential.as_ref().zip(id).map(|(token, id)| {
+            let stored = token.stored_request_id(id);
+            std::mem::replace(id, stored)
+        });
+        let places = writes.iter().map(|write| 1 + write.edit.weight() / QUEUE_PLACE_BYTES).sum();
+        Ok((given_id, self.acquire_within(Resource::Queue, places, timeout).await?))
+    }
+
+    /// Queues a write, retrying until the timeout while the queue is full.
+    pub(in crate::service) async fn submit(
+        &self,
+        write: Write,
+        annotation: &Annotation,
+        timeout: Duration,
+    ) -> Result<PendingWrite, ServiceError> {
+        let mut writes = [write];
+        let (given_id, permits) =
+            self.admit(&mut writes, timeout).await.map_err(|rejected| rejected.error)?;
+        let receivers = self
+            .submit_with_retry(timeout, || self.handle.submit_writes(writes.to_vec(), annotation.clone()))
+            .await?;
+        Ok(PendingWrite::new(receivers, given_id, permits))
+    }
+
+    /// Stores all of a client's writes or none, subject to the space's rules.
+    pub(in crate::service) async fn write(
+        &self,
+        space: SpaceId,
+        mut writes: Vec<Write>,
+        annotation: Annotation,
+    ) -> Result<Stored, Rejected> {
+        let names = Vec::from_iter(writes.iter().map(|write| write.document.clone()));
+        let annotation = annotation.with_check(self.validator(space, &names).await?);
+        let (given_id, permits) = self.admit(&mut writes, SUBMIT_TIME_MAX).await?;
+        let receivers = self.handle.submit_writes(writes, annotation).map_err(to_service_error)?;
+        PendingWrite::new(receivers, given_id, permits).stored().await.map_err(|Rejected { error, index }| {
+            Rejected { error: self.explain_write(space, &names[index.unwrap_or_default()], error), index }
+        })
+    }
+
+    /// Adds what the replica's refusal lacks: the oldest available version, or that the join is unfinished.
+    pub(in crate::service) fn explain_write(
+        &self,
+        space: SpaceId,
+        name: &DocumentName,
+        error: ServiceError,
+    ) -> ServiceError {
+        let error = ServiceError(inspect::name_oldest(self.reader(), space, name, error.0));
+        self.freshness().note_unfinished_join(space, error)
+    }
+}

@@ -1,0 +1,98 @@
+//! Reads the validation rules of each space, with the node's own access, and keeps them parsed.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use serde_json::{Map, Value};
+use starling_api::Code;
+use starling_api::filter::rules::Rules;
+use starling_api::transaction::RuleList;
+use starling_crdt::document::Json;
+use starling_crdt::id::{ChangeHash, DocumentName, SpaceId};
+use starling_crdt::internal::{RULES_DOCUMENT, Validator, lock};
+use starling_crdt::view::ReadFault;
+
+use super::backend::Backend;
+use super::{Service, ServiceError, read};
+
+#[derive(Default)]
+pub(super) struct RuleCache {
+    spaces: Mutex<BTreeMap<SpaceId, Arc<SpaceRules>>>,
+    /// Shared by the spaces without rules, because increments are coalesced only under the same validator.
+    empty: Arc<SpaceRules>,
+}
+
+/// One version of a space's rules.
+#[derive(Default)]
+pub(super) struct SpaceRules {
+    heads: Vec<ChangeHash>,
+    rules: Rules,
+}
+
+fn parse(document: &str) -> Rules {
+    Rules::new(serde_json::from_str::<Map<String, Value>>(document).unwrap_or_default())
+}
+
+impl Validator for SpaceRules {
+    fn covers(&self, name: &DocumentName) -> bool {
+        name.as_str() == RULES_DOCUMENT || self.rules.covers(name.as_str())
+    }
+
+    fn violation(&self, name: &DocumentName, value: &Json) -> Option<String> {
+        let text = value.to_text();
+        if name.as_str() == RULES_DOCUMENT {
+            return parse(&text).fault();
+        }
+        self.rules.violation(name.as_str(), &serde_json::from_str(&text).unwrap_or_default())
+    }
+}
+
+impl Backend {
+    /// The rules in the latest commit.
+    pub(super) async fn rules(&self, space: SpaceId) -> Result<Arc<SpaceRules>, ServiceError> {
+        let RuleCache { spaces, empty } = &self.rules;
+        let name = read::document_name(RULES_DOCUMENT)?;
+        let heads = match self.reader().document(space, &name) {
+            Ok(record) if !record.deleted => record.heads,
+            Err(ReadFault::Store(error)) => return Err(error.into()),
+            _ => return Ok(empty.clone()),
+        };
+        if let Some(cached) = lock(spaces).get(&space).filter(|cached| cached.heads == heads) {
+            return Ok(cached.clone());
+        }
+        let document = match self.current_text(space, name).await {
+            Err(error) if error.code() == Code::UnknownDocument => return Ok(empty.clone()),
+            document => document?,
+        };
+        let rules = Arc::new(SpaceRules { heads: document.heads, rules: parse(&document.text) });
+        let held = self.space_names()?;
+        lock(spaces).retain(|space, _| held.contains_key(space));
+        lock(spaces).insert(space, rules.clone());
+        Ok(rules)
+    }
+
+    /// The rules, if any applies to one of these documents.
+    pub(super) async fn validator(
+        &self,
+        space: SpaceId,
+        names: &[DocumentName],
+    ) -> Result<Option<Arc<dyn Validator>>, ServiceError> {
+        // Rules that cannot be read must not prevent their own replacement.
+        let is_replacement = names.iter().all(|name| name.as_str() == RULES_DOCUMENT);
+        let rules = if is_replacement { self.rules.empty.clone() } else { self.rules(space).await? };
+        Ok(names.iter().any(|name| rules.covers(name)).then_some(rules))
+    }
+
+    pub(super) async fn has_rules(&self, space: SpaceId) -> bool {
+        self.rules(space).await.is_ok_and(|found| !found.rules.under("").rules.is_empty())
+    }
+}
+
+impl Service {
+    /// The rules that can apply to the caller's documents under `prefix`.
+    pub(crate) async fn rules(&self, space: &str, prefix: Option<&str>) -> Result<RuleList, ServiceError> {
+        let (node, space, prefix) = self.authorize_listing(space, prefix)?;
+        node.reader().space(space)?;
+        Ok(node.rules(space).await?.rules.under(&prefix))
+    }
+}

@@ -1,0 +1,92 @@
+//! Transactions: several writes that this node stores together or not at all.
+
+use std::collections::BTreeSet;
+
+use starling_api::space::Role;
+use starling_api::transaction::{Committed, LineResult, WRITES_MAX};
+use starling_api::{Code, Problem};
+use starling_crdt::document::body::TransactionLine;
+use starling_crdt::replica::{Condition, Write};
+
+use super::access::{Part, Target};
+use super::backend::random;
+use super::backend::writes::{Rejected, Stored};
+use super::{Service, ServiceError, WriteOptions, confirm, refused, report};
+
+impl ServiceError {
+    /// Names the write of a transaction that caused this error.
+    pub(crate) fn at_index(self, index: usize) -> Self {
+        self.into_problem().at_line(index + 1).into()
+    }
+}
+
+impl Service {
+    /// Applies all writes or none, and returns once they are durable. Dropping the future does not undo them.
+    pub(crate) async fn transact(
+        &self,
+        space: &str,
+        lines: impl ExactSizeIterator<Item = Result<TransactionLine, ServiceError>>,
+        options: WriteOptions,
+    ) -> Result<Committed, ServiceError> {
+        let (node, space) = self.authorize_space(Role::Writer, space, Part::Summary)?;
+        let WriteOptions { condition, mut request_id, confirm, annotation, .. } = options;
+        if condition != Condition::default() {
+            return Err(refused(
+                Code::BadRequest,
+                "a transaction's conditions go in its lines, as if_heads or if_absent",
+            ));
+        }
+        if !(1..=WRITES_MAX).contains(&lines.len()) {
+            return Err(refused(
+                Code::BadRequest,
+                format!("a transaction must have 1 to {WRITES_MAX} writes, not {}", lines.len()),
+            ));
+        }
+        let mut seen = BTreeSet::new();
+        let mut admit = |TransactionLine { document, edit, if_heads, if_absent }| {
+            self.authorize(Role::Writer, Target::Space(space, Part::Named(document.as_str())))?;
+            if !seen.insert(document.clone()) {
+                let problem = Problem::new(Code::BadRequest, format!("{document:?} is written twice"));
+                return Err(problem.with_hint("combine its writes, for example in one patch").into());
+            }
+            let condition = Condition { heads: if_heads, absent: if_absent, ..Condition::default() };
+            Ok(Write { space, document, edit, condition, request_id: request_id.take() })
+        };
+        let mut writes = Vec::new();
+        for (index, line) in lines.enumerate() {
+            writes.push(line.and_then(&mut admit).map_err(|error| error.at_index(index))?);
+            // Parsing megabytes must not hold up the other requests on this thread.
+            tokio::task::consume_budget().await;
+        }
+        let names = Vec::from_iter(writes.iter().map(|write| write.document.clone()));
+        let unit = annotation.unit().map_or_else(new_unit, |unit| Ok(unit.to_owned()))?;
+        let annotation =
+            annotation.with_unit(&unit).map_err(|error| refused(Code::Internal, error.to_string()))?;
+        let stored = node.write(space, writes, self.with_token_name(annotation)).await;
+        let Stored { written: first, details, .. } = stored
+            .map_err(|Rejected { error, index }| index.into_iter().fold(error, ServiceError::at_index))?;
+        let all = std::iter::once(&first).chain(&details.others);
+        let latest = all.clone().max_by_key(|written| written.position.commit).unwrap_or(&first);
+        let mut committed =
+            Committed::new(details.first_unit.unwrap_or(unit), report::position(latest.position), Vec::new());
+        for (name, written) in names.iter().zip(all) {
+            let mut result = LineResult::default();
+            result.doc = name.as_str().to_owned();
+            result.heads = report::heads(&written.heads);
+            result.changed = written.changed;
+            committed.results.push(result);
+        }
+        if let Some(confirm) = confirm {
+            // One wait for the space counts only the members that have every part.
+            let only = names.first().filter(|_| names.len() == 1).cloned();
+            committed.confirmed = Some(confirm::wait(node, space, only, latest, confirm).await);
+        }
+        Ok(committed)
+    }
+}
+
+fn new_unit() -> Result<String, ServiceError> {
+    let mut bytes = [0; 8];
+    random(&mut bytes)?;
+    Ok(format!("u{:016x}", u64::from_be_bytes(bytes)))
+}
