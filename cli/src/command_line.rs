@@ -13,6 +13,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command as ClapCommand, CommandFactory, F
 
 use crate::args::Global;
 use crate::dispatch::Command;
+use crate::failure::Failure;
 use crate::help;
 
 const AFTER_HELP: &str = "\
@@ -52,12 +53,35 @@ pub(crate) fn parse() -> Result<Cli, clap::Error> {
     unclear_switches(&command, &matches).iter().for_each(|warning| crate::output::note(warning));
     let mut cli = Cli::from_arg_matches(&matches)?;
     given(&matches, &mut cli.global.given);
+    help::ignored_options(&matches, &cli.global.given)
+        .iter()
+        .for_each(|warning| crate::output::note(warning));
     // An explicit `--data-dir` selects that directory's node, even if `STARLING_NODE` is set.
     let is_given = |flag: &str| cli.global.given.contains(flag);
     if is_given("data_dir") && !is_given("node") {
         cli.global.node = None;
     }
     Ok(cli)
+}
+
+/// The failure for arguments that do not parse, if they or the environment ask for JSON.
+pub(crate) fn json_failure(error: &clap::Error) -> Option<Failure> {
+    let words = Vec::from_iter(
+        std::env::args_os().map(|word| word.to_string_lossy().into_owned()).take_while(|word| word != "--"),
+    );
+    let typed = words.windows(2).rev().find_map(|pair| {
+        if pair[0] == "--output" { Some(pair[1].as_str()) } else { pair[1].strip_prefix("--output=") }
+    });
+    let format = typed.map(str::to_owned).or_else(|| std::env::var("STARLING_OUTPUT").ok())?;
+    let text = error.to_string();
+    let cause = text
+        .strip_prefix("error: ")
+        .and_then(|text| text.split("\n\n").next())
+        .unwrap_or("a command or an argument is missing");
+    (format == "json" && error.use_stderr()).then(|| {
+        Failure::usage(Vec::from_iter(cause.lines().map(str::trim)).join(" "))
+            .next("run the command with --help")
+    })
 }
 
 /// A warning for each variable that turns a switch on with a value that means neither yes nor no.

@@ -6,6 +6,7 @@ pub(crate) mod batch;
 pub(crate) mod bench;
 pub(crate) mod blame;
 mod bulk;
+mod bundle_diff;
 mod catch_up;
 pub(crate) mod charter;
 pub(crate) mod compare;

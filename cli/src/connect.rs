@@ -1,7 +1,7 @@
 //! Finds the node to connect to and selects the space.
 //!
-//! Without `--node`, the API socket is tried in the user's data directory, then in `/run/starling` and
-//! `/var/lib/starling`. An explicit data directory is the only place tried, so a command never reaches the wrong node.
+//! Without `--node`, the API socket is tried in the user's data directory and where its `api_socket` says, then in
+//! `/run/starling` and `/var/lib/starling`. The last two are skipped if a data directory is given.
 //! If no node is found, the failure lists each socket and its error.
 
 use std::ffi::OsString;
@@ -16,6 +16,7 @@ use starling_api::{Client, ExitCode as Exit, NodeAddress};
 
 use crate::args::{Global, MessageArg};
 use crate::backoff::past_proxy;
+use crate::commands::offline::config::api_socket;
 use crate::failure::Failure;
 use crate::output::note;
 
@@ -153,14 +154,20 @@ pub(crate) fn data_directory(global: &Global) -> Result<PathBuf, Failure> {
 
 fn candidates(global: &Global) -> Result<Vec<PathBuf>, Failure> {
     let directory = data_directory(global)?;
+    // A socket in the directory certainly belongs to its node, whatever this environment says.
+    let mut sockets = vec![directory.join(SOCKET_FILE)];
+    sockets.extend(api_socket(global, &directory));
     if global.data_dir.is_some() {
-        return Ok(vec![directory.join(SOCKET_FILE)]);
+        return Ok(sockets);
     }
     let path = |address| match address {
         NodeAddress::Unix(path) => Some(path),
         NodeAddress::Http { .. } => None,
     };
-    Ok(default_addresses(Some(&directory)).into_iter().filter_map(path).collect())
+    let others = Vec::from_iter(
+        default_addresses(None).into_iter().filter_map(path).filter(|it| !sockets.contains(it)),
+    );
+    Ok([sockets, others].concat())
 }
 
 /// Returns the first socket that accepts a connection.

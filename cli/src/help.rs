@@ -3,10 +3,11 @@
 mod examples;
 mod layout;
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use clap::builder::StyledStr;
-use clap::{Arg, Command};
+use clap::{Arg, ArgMatches, Command};
 use starling_api::command::{Scope, scope};
 
 pub(crate) use layout::{Detail, for_manual, for_terminal};
@@ -83,6 +84,22 @@ pub(crate) fn overview(command: &Command) -> StyledStr {
 pub(crate) fn shorten_global_options(command: Command) -> Command {
     let globals = Vec::from_iter(command.get_arguments().filter(|arg| arg.is_global_set()).cloned());
     command.mut_subcommands(|sub| with_global_options(sub, "", &globals))
+}
+
+/// A warning for each global option that was typed, but that the command ignores.
+pub(crate) fn ignored_options(matches: &ArgMatches, typed: &BTreeSet<String>) -> Vec<String> {
+    let commands = std::iter::successors(matches.subcommand(), |(_, below)| below.subcommand());
+    let path = Vec::from_iter(commands.map(|(name, _)| name)).join(" ");
+    let used = if path == "status" { Scope::Space } else { scope(&path) };
+    let target = match used {
+        Scope::Local => "uses no existing node",
+        Scope::Directory => "acts on a data directory of this host",
+        _ => "acts on the whole node",
+    };
+    let ignored = GLOBAL_OPTIONS.iter().filter(|(id, used_from, _)| used < *used_from && typed.contains(*id));
+    ignored
+        .map(|(id, ..)| format!("warning: --{} is ignored, because {path} {target}", id.replace('_', "-")))
+        .collect()
 }
 
 fn with_global_options(command: Command, parent: &str, globals: &[Arg]) -> Command {

@@ -4,6 +4,7 @@
 //! silently: an ambiguous value gets a warning, and a record that cannot be read is reported with its file and line
 //! and does not stop the rest. Sending is left to the command.
 
+mod bundle;
 mod csv;
 pub(crate) mod diff;
 mod directory;
@@ -28,6 +29,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
+pub(crate) use bundle::BundleSource;
 pub(crate) use directory::Directory;
 pub(crate) use files::{EXPORT_MARKER, FileFormat, Sources};
 pub(crate) use lenient::standard_json;

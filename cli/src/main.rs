@@ -6,6 +6,7 @@
 mod across;
 mod args;
 mod backoff;
+mod bundle;
 mod command_line;
 mod commands;
 mod connect;
@@ -62,6 +63,10 @@ fn run() -> ExitCode {
             let _ = error.print();
             if let Some(variable) = command_line::variable_at_fault(&error) {
                 output::note(&format!("the value comes from {variable}"));
+            }
+            if let Some(failure) = command_line::json_failure(&error) {
+                let _ =
+                    failure.write(&mut io::stderr().lock(), output::Format::Json, output::Stderr::detect());
             }
             return u8::try_from(error.exit_code()).map_or_else(|_| Exit::Usage.into(), ExitCode::from);
         }

@@ -1,9 +1,10 @@
-//! `starling apply`: deploys a directory of files as the documents under a prefix.
+//! `starling apply`: deploys a directory of files as the documents under a prefix, or as one bundle.
 //!
 //! It syncs with the other members, writes the differences, and fails unless the members then show the directory's
 //! values.
 
 mod plan;
+mod send;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -20,9 +21,10 @@ use crate::args::{ConfirmArgs, Global, MessageArg, confirm_time};
 use crate::backoff::{RECONNECT, random};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
-use crate::import::Directory;
+use crate::import::{BundleSource, Directory, Fault};
 use crate::output::{Output, note};
 use plan::Plan;
+use send::Writes;
 
 /// Most faults, warnings or documents that are named.
 const NAMED_MAX: usize = 20;
@@ -30,19 +32,25 @@ const NAMED_MAX: usize = 20;
 /// Make the documents of the fleet equal to a directory, or fail.
 ///
 /// Files become documents as in `starling import`. The command parses them all, catches up with the other members, and
-/// prints the differences. It then writes them and resolves conflicts, as one unit that `starling undo` takes back, and
-/// compares with the members again.
+/// prints the differences. It then writes them in one transaction, resolves conflicts, and compares with the members
+/// again. `starling undo` takes it all back.
 ///
 /// Exit codes: 2 for bad input, 6 if too few members answered, 8 if the documents differ, and 9 if this node has not
 /// caught up. After 2 and 9, nothing was written.
 #[derive(Debug, Args)]
 pub(crate) struct ApplyArgs {
-    /// A directory of JSON, YAML and TOML files.
+    /// A directory of JSON, YAML and TOML files, or with --bundle of any files.
     #[arg(value_name = "DIR")]
     directory: PathBuf,
     /// Put this in front of every name. It must end with `/`.
-    #[arg(long, value_name = "PREFIX")]
-    prefix: String,
+    #[arg(long, value_name = "PREFIX", required_unless_present = "bundle")]
+    prefix: Option<String>,
+    /// Store the files unchanged in this one document, for `starling sync --bundle`. At most 1 MB.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["prefix", "prune"])]
+    bundle: Option<String>,
+    /// Exit with 2 if the writes cannot be one transaction, instead of making them one by one.
+    #[arg(long)]
+    atomic: bool,
     /// Also delete the documents under the prefix that have no file.
     #[arg(long)]
     prune: bool,
@@ -67,23 +75,27 @@ pub(crate) struct ApplyArgs {
 
 pub(crate) async fn run(global: &Global, args: ApplyArgs, out: &mut Output) -> Outcome {
     let began = Instant::now();
-    let directory = read(&args)?;
+    let prefix = args.bundle.as_deref().or(args.prefix.as_deref()).unwrap_or_default();
+    let directory = read(&args, prefix)?;
     let mut session = Session::open_to_write(global, &args.message)?;
     let space = &session.space().await?;
     let client = &session.client.clone();
     let quorum =
         &ConfirmArgs { confirm: args.confirm, confirm_from: args.confirm_from, timeout: Some(args.timeout) };
     let selects = &|name: &str| args.prune || directory.documents.contains_key(name);
-    let catch_up =
-        CatchUp { client, space, prefix: &args.prefix, selects, reads_values: true, quorum, began };
+    let catch_up = CatchUp { client, space, prefix, selects, reads_values: true, quorum, began };
     let unwritten = |failure: Failure| failure.because("nothing was written");
 
-    check_scope(client, space, &args.prefix).await?;
+    check_scope(client, space, prefix).await?;
     await_first_sync(client, began + args.timeout).await.map_err(unwritten)?;
     quorum.check(&session, space).await?;
     let mut agreement = catch_up.run().await.map_err(unwritten)?;
-    let plan = Plan::new(&catch_up, &directory, &agreement.documents).await?;
+    let mut plan = Plan::new(&catch_up, &directory, &agreement.documents).await?;
     plan.check_deletions(&directory).map_err(unwritten)?;
+    if args.bundle.is_some() {
+        plan.describe_by_file(&directory, &agreement.documents).map_err(unwritten)?;
+    }
+    let writes = Writes::check(&catch_up, plan.lines(&directory), args.atomic).await.map_err(unwritten)?;
     if args.dry_run && !plan.is_empty() {
         plan.print(&Unit::default(), out)?;
         note_not_asked(&agreement);
@@ -93,7 +105,8 @@ pub(crate) async fn run(global: &Global, args: ApplyArgs, out: &mut Output) -> O
         let unit = Unit::start(&mut session, space, &args.message, None).await?;
         plan.print(&unit, out)?;
         unit.announce(out);
-        plan.write(&session.client, space, &directory).await.map_err(after_writes)?;
+        writes.send(&session.client, space).await?;
+        plan.resolve_conflicts(&session.client, space).await.map_err(after_writes)?;
         agreement = catch_up.run().await.map_err(after_writes)?;
         let left = Plan::new(&catch_up, &directory, &agreement.documents).await.map_err(after_writes)?;
         if !left.is_empty() {
@@ -106,39 +119,66 @@ pub(crate) async fn run(global: &Global, args: ApplyArgs, out: &mut Output) -> O
         [] => String::new(),
         holders => format!(" and on {}", few_names(holders)),
     };
-    note(&format!("{} equal on this node{others}", counted(directory.documents.len() as u64, "document")));
+    let what =
+        counted(directory.documents.len() as u64, if args.bundle.is_some() { "bundle" } else { "document" });
+    note(&format!("{what} equal on this node{others}"));
     note_not_asked(&agreement);
     Ok(Exit::Done)
 }
 
-fn read(args: &ApplyArgs) -> Result<Directory, Failure> {
-    bulk::check_prefix(Some(&args.prefix))?;
-    if !args.prefix.ends_with('/') {
+fn read(args: &ApplyArgs, prefix: &str) -> Result<Directory, Failure> {
+    if args.bundle.is_some() {
+        return read_bundle(args, prefix);
+    }
+    bulk::check_prefix(Some(prefix))?;
+    if !prefix.ends_with('/') {
         return Err(Failure::usage("the prefix must end with `/`")
             .because("it would also match the names beside it")
-            .next(format!("use --prefix {}/", args.prefix)));
+            .next(format!("use --prefix {prefix}/")));
     }
     let path = args.directory.display();
     if !args.directory.is_dir() {
         return Err(Failure::usage(format!("{path} is not a directory"))
             .next("for single files, use `starling import`"));
     }
-    let directory = Directory::read(&args.directory, &args.prefix);
-    if !directory.faults.is_empty() {
-        let failure = Failure::usage(format!(
-            "{path} has {}; nothing was written",
-            counted(directory.faults.len() as u64, "error")
-        ));
-        let faults = directory.faults.iter().take(NAMED_MAX).map(ToString::to_string);
-        return Err(faults.fold(failure, Failure::because).next("fix them and apply again"));
-    }
+    let directory = Directory::read(&args.directory, prefix);
+    check_faults(args, &directory.faults)?;
     import::report_skipped(&directory.skipped, "not JSON, YAML or TOML");
     directory.warnings.iter().take(NAMED_MAX).for_each(|warning| note(&format!("warning: {warning}")));
     if directory.documents.is_empty() && !args.allow_empty {
         return Err(Failure::usage(format!("{path} has no documents; nothing was written"))
-            .next("check the path, or pass --allow-empty"));
+            .next("check the path, or pass --allow-empty; --bundle deploys files of any format"));
     }
     Ok(directory)
+}
+
+fn read_bundle(args: &ApplyArgs, name: &str) -> Result<Directory, Failure> {
+    let source = BundleSource::read(&args.directory);
+    check_faults(args, &source.faults)?;
+    source.hidden.iter().for_each(|path| note(&format!("skipped {}: hidden", path.display())));
+    if source.bundle.0.is_empty() && !args.allow_empty {
+        return Err(Failure::usage(format!(
+            "{} has no files; nothing was written",
+            args.directory.display()
+        ))
+        .next("check the path, or pass --allow-empty"));
+    }
+    Directory::single(name, source.bundle.to_document())
+        .map_err(|why| Failure::usage("invalid name for a bundle").because(why))
+}
+
+fn check_faults(args: &ApplyArgs, faults: &[Fault]) -> Result<(), Failure> {
+    if faults.is_empty() {
+        return Ok(());
+    }
+    let errors = counted(faults.len() as u64, "error");
+    let failure = Failure::usage(format!("{} has {errors}; nothing was written", args.directory.display()));
+    Err(faults
+        .iter()
+        .take(NAMED_MAX)
+        .map(ToString::to_string)
+        .fold(failure, Failure::because)
+        .next("fix them and apply again"))
 }
 
 /// Fails if the token covers only a part of the prefix. A listing would omit the rest without an error.

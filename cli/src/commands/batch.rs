@@ -1,5 +1,7 @@
 //! `starling batch`: applies writes from NDJSON.
 
+pub(super) mod atomic;
+
 use std::io::{self, Read};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -43,7 +45,7 @@ const WHOLE_IDLE_TIME_MAX: Duration = Duration::from_millis(20);
 /// value), remove (pointer), insert (pointer, value), splice (pointer, at, delete, insert), increment (pointer, by),
 /// patch (patch: RFC 6902), merge (patch: RFC 7396) and delete.
 ///
-/// A batch is not a transaction. A bad line is reported with its number, and the rest are applied. A put that is too
+/// Without --atomic, a bad line is reported with its number, and the rest are applied. A put that is too
 /// large for one write is made in several. The output of `starling export --format ndjson` is a valid batch.
 ///
 /// The command prints a unit ID, with which `starling undo` takes back all its writes.
@@ -59,6 +61,13 @@ pub(crate) struct BatchArgs {
     /// you may fix or append lines, but not insert or remove any.
     #[arg(long, value_name = "ID", conflicts_with = "dry_run")]
     request_id: Option<String>,
+    /// Store all lines on this node, or none.
+    ///
+    /// The limit is 1,024 documents, each once, and 8 MiB. A line may have `if_heads` or `if_absent`, but no `base`.
+    /// Exit codes 2 to 5 mean that nothing was written, and 6 that everything was. After any other, repeat the same
+    /// lines with their --request-id.
+    #[arg(long, conflicts_with = "always")]
+    atomic: bool,
     /// Record each set line even if this node already has its value, as `set --always` does.
     #[arg(long)]
     always: bool,
@@ -69,6 +78,9 @@ pub(crate) struct BatchArgs {
 }
 
 pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> Outcome {
+    if args.atomic {
+        return atomic::run(global, &args, out).await;
+    }
     let mut lines = lines(args.file)?;
     let mut tally = Tally::default();
     if args.dry_run {
@@ -131,10 +143,10 @@ impl Parsed {
     }
 }
 
-/// Reads lines on a separate thread, because standard input blocks.
-fn lines(file: Option<PathBuf>) -> Result<mpsc::Receiver<Line>, Failure> {
+/// Returns the name and the contents of the input.
+fn open(file: Option<PathBuf>) -> Result<(String, Box<dyn Read + Send>), Failure> {
     let path = file.filter(|path| path.as_os_str() != "-");
-    let (name, source): (String, Box<dyn Read + Send>) = match path {
+    Ok(match path {
         None => ("-".to_owned(), Box::new(io::stdin())),
         Some(path) => {
             let name = path.display().to_string();
@@ -142,7 +154,12 @@ fn lines(file: Option<PathBuf>) -> Result<mpsc::Receiver<Line>, Failure> {
                 .map_err(|error| Failure::usage(format!("cannot read {name}")).caused_by(&error))?;
             (name, Box::new(file))
         }
-    };
+    })
+}
+
+/// Reads lines on a separate thread, because standard input blocks.
+fn lines(file: Option<PathBuf>) -> Result<mpsc::Receiver<Line>, Failure> {
+    let (name, source) = open(file)?;
     let (sender, receiver) = mpsc::channel(LINES_READ_MAX);
     std::thread::spawn(move || {
         for ((place, text), number) in Lines::new(source).zip(1..) {

@@ -15,6 +15,7 @@ use starling_api::undo::{DiffPage, DocumentDiff, Effect};
 use super::counted;
 use super::unit::Unit;
 use super::write::OwnWrites;
+use crate::commands::bundle_diff;
 use crate::failure::Failure;
 use crate::output::{Colour, Output, Printed, note, progress};
 
@@ -259,8 +260,17 @@ pub(crate) fn confirm(question: &str) -> Result<(), Failure> {
     }
 }
 
-/// Prints the old value on one line and the new value on the next, on terminals and pipes alike.
+/// Prints the old value on one line and the new value on the next. A terminal shows a bundle by file.
 pub(crate) fn print_difference(found: &Difference, out: &mut Output) -> io::Result<()> {
+    if out.is_terminal()
+        && let [Some(old), Some(new)] =
+            [&found.before, &found.value].map(|value| bundle_diff::bundle_at(&found.path, value.as_ref()))
+        && old != new
+    {
+        return bundle_diff::lines(&old, &new)
+            .iter()
+            .try_for_each(|(colour, line)| out.whole_line(&[(*colour, line)]));
+    }
     let path = if found.path.is_empty() { "/" } else { &found.path };
     let side = |sign: &str, value: &serde_json::Value| format!("{sign} {path}  {value}");
     if let Some(before) = found.before.as_ref().filter(|_| found.op != PatchOp::Add) {

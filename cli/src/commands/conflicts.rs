@@ -1,15 +1,16 @@
 //! `starling conflicts`: lists values with conflicting concurrent writes.
 
-mod excerpt;
+pub(super) mod excerpt;
 
 use std::io;
 
 use clap::Args;
 use starling_api::ExitCode as Exit;
+use starling_api::document::Conflict;
 use starling_api::past::{ConflictsQuery, DocumentConflict};
 
 use crate::args::Global;
-use crate::commands::counted;
+use crate::commands::{bundle_diff, counted};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Colour, Output, note};
@@ -54,6 +55,24 @@ pub(crate) async fn run(global: &Global, args: ConflictsArgs, out: &mut Output) 
     Ok(Exit::Done)
 }
 
+/// For rival bundles, how each differs from the one that is shown.
+fn by_file(conflict: &Conflict) -> Option<Vec<bundle_diff::Lines>> {
+    let shown = conflict.values.iter().find_map(|it| it.value.as_ref())?;
+    let shown = bundle_diff::bundle_at(&conflict.pointer, Some(shown))?;
+    let sides = conflict.values.iter().map(|it| {
+        let Some(value) = &it.value else { return Some(vec![(None, "  (deleted)".to_owned())]) };
+        let bundle = bundle_diff::bundle_at(&conflict.pointer, Some(value))?;
+        Some(
+            [
+                vec![(None, format!("  {}", bundle_diff::summary(&bundle)))],
+                bundle_diff::lines(&shown, &bundle),
+            ]
+            .concat(),
+        )
+    });
+    sides.collect()
+}
+
 /// Prints a conflict as one JSON record, or as one line per value with the winner first.
 fn print(item: &DocumentConflict, out: &mut Output) -> io::Result<()> {
     if out.is_json() {
@@ -61,7 +80,8 @@ fn print(item: &DocumentConflict, out: &mut Output) -> io::Result<()> {
     }
     let doc = item.doc.as_str();
     let conflict = &item.conflict;
-    let excerpts = out.is_terminal().then(|| excerpt::of(&conflict.values)).flatten();
+    let excerpts =
+        out.is_terminal().then(|| excerpt::of(&conflict.values).or_else(|| by_file(conflict))).flatten();
     for (rank, value) in conflict.values.iter().enumerate() {
         let shown = if value.shown { "shown" } else { "hidden" };
         let author = value.author_name.clone().unwrap_or_else(|| out.id(&value.author));

@@ -23,6 +23,7 @@ use starling_api::{Client, ClientError, ExitCode as Exit, NodeAddress};
 
 use crate::args::{Global, duration};
 use crate::commands::counted;
+use crate::commands::offline::stopped::{LOCKED, is_locked_by_node};
 use crate::connect::{SOCKET_ACCESS_HINT, Session, data_directory};
 use crate::failure::{Failure, Outcome};
 use crate::output::Output;
@@ -258,6 +259,9 @@ async fn stopped(
     let node = match path {
         _ if failure.exit() == Exit::NotAllowed => {
             check::ANSWERS.failed(failure.summary()).with_fix(SOCKET_ACCESS_HINT)
+        }
+        Some(path) if is_locked_by_node(path) => {
+            check::ANSWERS.failed(LOCKED).with_fix("try again, or name its socket with --node")
         }
         Some(path) => socket(&path.join(SOCKET_FILE)),
         None => return Err(failure),

@@ -166,7 +166,14 @@ fn check_naming(format: Option<FileFormat>, naming: &Naming) -> Result<(), Failu
 
 pub(super) fn report_skipped(paths: &[PathBuf], other_format: &str) {
     for path in paths.iter().take(SKIPPED_NAMED_MAX) {
-        let why = if path.is_symlink() { "a symbolic link" } else { other_format };
+        let is_hidden = path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
+        let why = if is_hidden {
+            "hidden; name it on the command line to import it"
+        } else if path.is_symlink() {
+            "a symbolic link"
+        } else {
+            other_format
+        };
         note(&format!("skipped {}: {why}", path.display()));
     }
     if paths.len() > SKIPPED_NAMED_MAX {

@@ -10,7 +10,7 @@ use starling_simulations::command::{Command, Console, OutputFormat};
 use starling_simulations::report::terminal::Colour;
 
 use self::folded::Folded;
-use crate::failure::Outcome;
+use crate::failure::{Failure, Outcome};
 use crate::output::Output;
 
 /// Simulate partitions, crashes and hostile peers.
@@ -28,19 +28,40 @@ pub(crate) fn run(args: &SimArgs, out: &Output) -> Outcome {
         true => &mut Folded::new(io::stdout().lock(), out.columns()),
         false => &mut io::stdout().lock(),
     };
+    let mut stderr = RecordingStderr::default();
     let mut console = Console {
         out: stdout,
-        err: &mut io::stderr(),
+        err: &mut stderr,
         format: if out.is_json() { OutputFormat::Json } else { OutputFormat::Table },
         colour: if out.is_coloured() { Colour::On } else { Colour::Off },
         progress: io::stderr().is_terminal(),
         program: "starling sim",
     };
-    Ok(match args.command.execute(&mut console)? {
-        0 => Exit::Done,
-        2 => Exit::Usage,
-        3 => Exit::NotFound,
-        8 => Exit::CheckFailed,
-        _ => Exit::Failed,
-    })
+    let failure = match args.command.execute(&mut console)? {
+        0 => return Ok(Exit::Done),
+        2 => Failure::usage("the scenario or an argument is invalid"),
+        3 => Failure::new(Exit::NotFound, "not-found", "the scenario or file does not exist"),
+        8 => Failure::new(Exit::CheckFailed, "check-failed", "a check of the simulation failed"),
+        _ => Failure::failed("the simulation could not run"),
+    };
+    if !out.is_json() {
+        return Ok(failure.exit());
+    }
+    Err(String::from_utf8_lossy(&stderr.0).lines().fold(failure, Failure::because))
+}
+
+/// Standard error, with a copy of its start for a failure in JSON.
+#[derive(Default)]
+struct RecordingStderr(Vec<u8>);
+
+impl Write for RecordingStderr {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        const BYTES_MAX: usize = 4_096;
+        self.0.extend(bytes.iter().take(BYTES_MAX - self.0.len()));
+        io::stderr().write_all(bytes).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stderr().flush()
+    }
 }

@@ -60,11 +60,14 @@ const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("command").multiple(true))]
 pub(crate) struct SyncArgs {
-    /// Only documents and entries whose name starts with this.
+    /// Only documents and entries whose name starts with this. With --bundle, the bundle's name.
     prefix: String,
     /// The directory, or with --template or --sqlite the file.
     #[arg(long, value_name = "PATH")]
     to: PathBuf,
+    /// Write the files of a bundle from `starling apply --bundle`. The check and the command run only on all of them.
+    #[arg(long, conflicts_with_all = ["template", "sqlite", "filter", "min"])]
+    bundle: bool,
     /// Make one file from this template.
     ///
     /// The template is read once, at the start. `default(80)` replaces a missing field, and `default(80, true)` also
@@ -146,15 +149,19 @@ pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
     query.prefix = Some(args.prefix.clone());
     query.filter.clone_from(&args.filter);
     query.initial = true;
-    query.entries = true;
+    query.entries = !args.bundle;
     let other_store = OtherStore::StartOver;
     let follower =
         Feed { session: &session, command: "sync", space: space.clone(), query, other_store }.open().await?;
 
     let existing = if args.adopt { Existing::Adopt } else { Existing::Keep };
     let name = past_proxy("sync", async || session.client.space(&space).await).await?.name;
-    let source = format!("the prefix {:?} of the space {name:?}", args.prefix);
+    let kind = if args.bundle { "bundle" } else { "prefix" };
+    let source = format!("the {kind} {:?} of the space {name:?}", args.prefix);
     let (mut files, layout) = match template {
+        None if args.bundle => {
+            (Files::in_directory(&args.to, source, existing)?, Layout::Bundle(args.prefix.clone()))
+        }
         None => (Files::in_directory(&args.to, source, existing)?, Layout::Directory),
         Some(mut template) => {
             let members =
@@ -165,7 +172,8 @@ pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
             (files, Layout::File(name, Box::new(template)))
         }
     };
-    files.access = Access { mode: args.mode, owner: args.owner.unwrap_or_default() };
+    files.access = Access { mode: args.mode, owner: args.owner.unwrap_or_default(), is_executable: None };
+    files.is_bundle = args.bundle;
     // This keeps a new node that has not synced with any member from replacing the files with its empty state.
     let follower = match files.position() {
         Some(position) => follower.replacing(position).await?,
@@ -258,7 +266,7 @@ impl Job<'_> {
                     }
                     Delivery::Synced(position) => {
                         self.mirror.review(&self.session.client, &self.space).await;
-                        if self.mirror.len() == 0 && !self.mirror.failover.is_active() {
+                        if self.mirror.len() == 0 && !self.mirror.files.is_bundle && !self.mirror.failover.is_active() {
                             note("sync: nothing matches; check the prefix and the filter");
                         }
                         self.mirror.files.set_position(position.0);
@@ -327,8 +335,8 @@ impl Job<'_> {
             }
         });
         let written = self.mirror.write(&self.session.client, &self.space, check).await;
-        // One file that cannot be written must not keep the others from taking effect.
-        if !self.mirror.files.is_command_due() {
+        // One file that cannot be written must not keep the others from taking effect, unless they are a bundle.
+        if !self.mirror.files.is_command_due() || (self.mirror.files.is_bundle && written.is_err()) {
             return written;
         }
         if let Some(hook) = &self.hook {

@@ -19,6 +19,12 @@ const ID_BYTES: usize = 8;
 #[derive(Default, Clone)]
 pub(crate) struct Unit(Option<String>);
 
+impl From<String> for Unit {
+    fn from(id: String) -> Self {
+        Self(Some(id))
+    }
+}
+
 impl Unit {
     /// Makes all further writes of the session part of a new unit. Commands with the same
     /// `request_id` on one day (UTC) share a unit, so that a retry continues it, but a later reuse of the ID does not.

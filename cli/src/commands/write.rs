@@ -11,7 +11,9 @@ use starling_api::command::suggest;
 use starling_api::document::{Operation, WriteResponse};
 use starling_api::member::WaitQuery;
 
-pub(crate) use self::confirm::{few_names, is_final, names, note_left_out, unconfirmed, undelivered};
+pub(crate) use self::confirm::{
+    await_named, few_names, is_final, judge, names, note_left_out, unconfirmed, undelivered,
+};
 pub(crate) use self::own_writes::OwnWrites;
 use crate::args::{Global, WriteArgs};
 use crate::commands::similar;
@@ -91,8 +93,7 @@ impl Write {
         own.change = Some(written.heads.to_string()).filter(|heads| written.changed && !heads.contains(','));
         own.heads = Some(written.heads.to_string()).filter(|heads| !heads.is_empty());
         let named =
-            confirm::await_named(&session, &space, Some(&doc), &own, &args.confirm, &mut written.confirmed)
-                .await;
+            await_named(&session, &space, Some(&doc), &own, &args.confirm, &mut written.confirmed).await;
         print(&doc, kind, &response, out)?;
         out.flush()?;
         let written = &response.written;
@@ -113,7 +114,7 @@ impl Write {
             ));
         }
         named?;
-        written.confirmed.iter().try_for_each(confirm::judge)?;
+        written.confirmed.iter().try_for_each(judge)?;
         Ok(Exit::Done)
     }
 }

@@ -4,8 +4,10 @@
 pub(super) const EXAMPLES: &[&str] = &[
     "apply ./config --prefix config/ --prune",
     "apply ./config --prefix config/ --prune --dry-run",
+    "apply ./nginx --bundle bundles/nginx",
     "backup --with-identity node.backup",
     "batch changes.ndjson",
+    "batch sale.ndjson --atomic --request-id sale-17",
     "bench --space scratch --workload mixed --clients 8",
     "blame config/web /limits",
     "charter --by-arrival",
@@ -122,6 +124,7 @@ pub(super) const EXAMPLES: &[&str] = &[
     "status --check",
     "sync config/ --to /etc/app/conf.d --exec 'systemctl reload app'",
     "sync svc/web/ --template web.j2 --to /etc/nginx/web.conf --exec 'nginx -s reload'",
+    "sync bundles/nginx --bundle --to /etc/nginx --exec 'nginx -s reload'",
     "sync sales/ --to sales.db --sqlite --index /sku",
     "token create till --role writer --prefix sales/ --expires 30d",
     "token revoke till",

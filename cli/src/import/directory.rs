@@ -8,9 +8,25 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use starling_api::document::BatchLine;
 
-use super::{Fault, FileFormat, Item, Naming, Origin, Reader, Record, Sources, rules};
+use super::{Fault, FileFormat, Item, Naming, Origin, Reader, Record, Size, Sources, rules};
 
 const EMPTY: &str = "the file is empty; remove it, or use a JSON file with {} for an empty document";
+
+/// The readers advise flags of `import`, which `apply` lacks.
+fn without_import_flags(mut fault: Fault) -> Fault {
+    let flag = ["--key-field", "--format", "--encoding", "--split"]
+        .iter()
+        .filter_map(|flag| fault.why.find(flag))
+        .min();
+    if let Some(before) = flag.map(|at| &fault.why[..at]) {
+        let clause = before.rfind(", or ").or_else(|| before.rfind([';', ':'])).unwrap_or(before.len());
+        fault.why = format!(
+            "{}; --bundle deploys files as they are, and `starling import` can convert more of them",
+            &before[..clause]
+        );
+    }
+    fault
+}
 
 #[derive(Default)]
 pub(crate) struct Directory {
@@ -32,10 +48,10 @@ impl Directory {
         for item in reader.read(&sources.found) {
             match item {
                 Item::Record(record) | Item::Superseded(record) => directory.add(record),
-                Item::Warning(warning) => directory.warnings.push(warning),
+                Item::Warning(warning) => directory.warnings.push(without_import_flags(warning)),
                 Item::Refused(fault) => {
                     directory.read.insert(fault.origin.file.clone());
-                    directory.faults.push(fault);
+                    directory.faults.push(without_import_flags(fault));
                 }
             }
         }
@@ -53,6 +69,15 @@ impl Directory {
         directory
     }
 
+    /// A directory that is stored as one document.
+    pub(crate) fn single(name: &str, value: Value) -> Result<Self, String> {
+        rules::check(
+            &BatchLine::Put { doc: name.to_owned(), value: serde_json::json!({}), base: None },
+            Size::measure("{}", usize::MAX)?,
+        )?;
+        Ok(Self { documents: [(name.to_owned(), value)].into(), ..Self::default() })
+    }
+
     fn add(&mut self, Record { name, body, size, origin }: Record) {
         let checked = if size.is_large() {
             Err("too large for one write; split the file, or use `starling import`".to_owned())
@@ -64,6 +89,12 @@ impl Directory {
         self.faults.extend(checked.err().map(|why| origin.fault(why)));
         self.documents.insert(name, body);
         self.read.insert(origin.file);
+    }
+
+    /// If this document's file repeats the prefix in its path: the name that it gets, and the directory to apply instead.
+    pub(crate) fn nested_root_of(&self, name: &str) -> Option<(String, PathBuf)> {
+        let moved = format!("{}{name}", self.prefix);
+        self.documents.contains_key(&moved).then(|| (moved, self.root.join(self.prefix.trim_matches('/'))))
     }
 
     /// A file with a document's name that was not read, because it is hidden or has an unknown extension.

@@ -225,7 +225,7 @@ impl Sources {
         path.metadata().map_err(|error| Origin::of(path).fault(error))?;
         let jsonc =
             path.extension().is_some_and(|extension| extension == "jsonc").then_some(FileFormat::Json);
-        let why = "unknown file extension; use --format for JSON, NDJSON, YAML, TOML, CSV or automerge, \
+        let why = "unknown file extension; use --format for JSON, NDJSON, YAML, TOML, CSV, env or automerge, \
                    and save a workbook as CSV";
         self.format.or(FileFormat::of(path)).or(jsonc).ok_or_else(|| Origin::of(path).fault(why))
     }
@@ -258,6 +258,11 @@ impl Sources {
             Ok(entries) => entries,
             Err(error) => return self.found.push(Err(origin.fault(error))),
         };
+        if self.format == Some(FileFormat::Env) {
+            let hidden =
+                entries.iter().filter(|entry| entry.file_name().as_encoded_bytes().starts_with(b".env"));
+            self.skipped.extend(hidden.map(fs::DirEntry::path));
+        }
         entries.retain(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."));
         entries.sort_by_cached_key(fs::DirEntry::file_name);
         let place = if is_export(directory) { Place::Export } else { place };
@@ -287,7 +292,7 @@ fn is_export(directory: &Path) -> bool {
 
 /// Kubernetes mounts each key of a ConfigMap or Secret as a link through `..data`. Only a link that leads further
 /// down is followed, so a walk can neither leave its directory nor loop.
-fn is_volume_link(directory: &Path, path: &Path) -> bool {
+pub(super) fn is_volume_link(directory: &Path, path: &Path) -> bool {
     path.read_link().is_ok_and(|target| target.starts_with("..data"))
         && matches!((directory.canonicalize(), path.canonicalize()),
             (Ok(directory), Ok(target)) if target != directory && target.starts_with(&directory))

@@ -78,3 +78,30 @@ fn a_file_that_is_not_read_deletes_nothing() {
     assert_eq!(contents(&node), json!({}));
     node.run(&["get", "c/live"]).expect(0);
 }
+
+#[test]
+fn a_typo_a_manifest_and_a_repeated_prefix_write_nothing() {
+    let (_home, node) = node_with_shop("one");
+    node.run(&["put", "c/web", r#"{"n": 1}"#]).expect(0);
+    node.run(&["put", ".starling-rules", r#"{"c": "@.n > 0"}"#]).expect(0);
+    let before = contents(&node);
+    for command in ["apply", "apply --dry-run"] {
+        let typo =
+            Checkout::with(&[("a.yaml", "n: 1"), ("web.yaml", "n: 3,50")]).run(&node, command).expect(2);
+        assert!(typo.stderr.contains(r#"the rule for "c" refuses "c/web""#), "{}", typo.stderr);
+    }
+    assert!(
+        !Checkout::with(&[("a.yaml", "n: 1\n---\nn: 2")])
+            .run(&node, "apply")
+            .expect(2)
+            .stderr
+            .contains("--key-field")
+    );
+    let export = Checkout::with(&[]);
+    node.run(&["export", "c/", "--dir", export.0.path().to_str().expect("UTF-8")]).expect(0);
+    assert!(export.run(&node, "apply --prune").expect(2).stderr.contains("would move to c/c/web"));
+    assert!(
+        Checkout::with(&[(".env", "A=1")]).run(&node, "import --format env").stderr.contains(".env: hidden")
+    );
+    assert_eq!(contents(&node), before);
+}

@@ -13,6 +13,7 @@ mod schema;
 mod member;
 
 mod bootstrap;
+mod bundles;
 mod certificates;
 mod compare;
 mod compat;
@@ -71,6 +72,7 @@ mod sync;
 mod targets;
 mod terminal;
 mod top;
+mod transactions;
 mod undoing;
 mod usage;
 mod views;

@@ -1,7 +1,7 @@
 //! A stopped node answers reads as it did while it ran.
 
 use crate::node_with_shop;
-use crate::support::run;
+use crate::support::{Node, run};
 
 #[test]
 fn damage_fails_only_the_reads_that_reach_it_and_doctor_finds_it() {
@@ -46,4 +46,20 @@ fn a_space_name_means_the_same_on_a_running_and_a_stopped_node() {
     check();
     node.kill();
     check();
+}
+
+#[test]
+fn a_configured_socket_is_used_only_for_its_own_directory() {
+    let [home, copy] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    for directory in [&home, &copy] {
+        std::fs::write(
+            directory.path().join("starling.toml"),
+            format!("api_socket = {:?}", home.path().join("other.sock")),
+        )
+        .expect("a file");
+    }
+    let node = Node::start(home.path(), &[]);
+    node.run(&["space", "create", "s"]).expect(0);
+    run(["status", "--check", "--data-dir", home.path().to_str().expect("UTF-8")]).expect(0);
+    run(["ls", "--data-dir", copy.path().to_str().expect("UTF-8")]).expect(7);
 }

@@ -217,3 +217,19 @@ fn an_unusable_configuration_is_named_with_file_and_line() {
     let ran = run(["up", "--data-dir", &long]).expect(2);
     assert!(ran.stderr.contains("107"), "{}", ran.stderr);
 }
+
+#[test]
+fn errors_in_arguments_are_json_and_ignored_options_are_named() {
+    for (line, exit) in [
+        ("--output json get", 2),
+        ("wait --timeout soon --output=json", 2),
+        ("--output json sim run no-such-scenario", 3),
+    ] {
+        let stderr = run(line.split(' ')).expect(exit).stderr;
+        crate::schema::fits(
+            "failure",
+            &serde_json::from_str(stderr.lines().last().expect("a line")).expect("JSON"),
+        );
+    }
+    assert!(run(["--node", "unix:/none", "version"]).expect(0).stderr.contains("--node is ignored"));
+}

@@ -1,18 +1,20 @@
-//! The plan of `starling apply`: computes, prints and sends the writes that make a node's documents equal to a
+//! The plan of `starling apply`: computes and prints the writes that make a node's documents equal to a
 //! directory.
 
 use std::collections::BTreeSet;
 use std::io;
 
+use serde_json::{Value, json};
 use starling_api::client::WriteOptions;
 use starling_api::document::{BatchLine, Operation};
 use starling_api::past::ConflictsQuery;
 use starling_api::undo::{DocumentDiff, Effect};
 use starling_api::{Client, ClientError, ExitCode as Exit};
 
+use crate::bundle::{Bundle, FileDiff, POINTER};
 use crate::commands::bulk::print_diff;
+use crate::commands::bundle_diff;
 use crate::commands::catch_up::{CatchUp, Documents};
-use crate::commands::import::{BATCH_RECORDS_MAX, describe_problem, send_lines};
 use crate::commands::unit::Unit;
 use crate::failure::Failure;
 use crate::import::{Directory, diff};
@@ -25,6 +27,8 @@ pub(super) struct Plan {
     /// The documents that differ or have conflicts.
     diffs: Vec<DocumentDiff>,
     conflicted: BTreeSet<String>,
+    /// A bundle's files that differ.
+    files: Option<Vec<FileDiff>>,
 }
 
 impl Plan {
@@ -50,7 +54,7 @@ impl Plan {
             deletion.effect = Effect::Deleted;
             diffs.push(deletion);
         }
-        Ok(Self { diffs, conflicted })
+        Ok(Self { diffs, conflicted, files: None })
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -65,8 +69,15 @@ impl Plan {
         self.diffs.iter().filter(|diff| diff.effect == Effect::Deleted).map(|diff| &diff.doc)
     }
 
-    /// Fails if a document would be deleted only because its file was skipped.
+    /// Fails if a document would be deleted only because its file was skipped, or is one prefix deeper.
     pub(super) fn check_deletions(&self, directory: &Directory) -> Result<(), Failure> {
+        if let Some((name, (moved, root))) = self.deletions().find_map(|name| {
+            Some((name, directory.nested_root_of(name).filter(|(moved, _)| self.creates(moved))?))
+        }) {
+            return Err(Failure::usage(format!("{name} would move to {moved}"))
+                .because("the paths already contain the prefix, as those of `starling export --dir` do")
+                .next(format!("apply the directory {} instead", root.display())));
+        }
         let unread = self.deletions().find_map(|name| Some((name, directory.unread_file_of(name)?)));
         let Some((name, file)) = unread else { return Ok(()) };
         Err(Failure::usage(format!("{name} would be deleted, although {} exists", file.display()))
@@ -74,9 +85,44 @@ impl Plan {
             .next("rename the file, or remove it"))
     }
 
+    fn creates(&self, name: &str) -> bool {
+        self.diffs.iter().any(|diff| diff.doc == name && diff.effect == Effect::Created)
+    }
+
+    /// Replaces a bundle's patch, which has the contents, with a list of files. Fails if the document is something else.
+    pub(super) fn describe_by_file(
+        &mut self,
+        directory: &Directory,
+        current: &Documents,
+    ) -> Result<(), Failure> {
+        for diff in &mut self.diffs {
+            let old = current.get(&diff.doc).and_then(|(_, value)| value.as_ref());
+            if old.is_some_and(|old| !old.pointer(POINTER).is_some_and(Value::is_string)) {
+                return Err(Failure::usage(format!("{} exists, and is not a bundle", diff.doc))
+                    .next("choose another name, or delete that document"));
+            }
+            // An invalid bundle can be replaced.
+            let [old, new] = [old, directory.documents.get(&diff.doc)]
+                .map(|value| value.and_then(|value| Bundle::of_document(value).ok()).unwrap_or_default());
+            self.files = Some(old.diff(&new));
+            diff.patch.clear();
+        }
+        Ok(())
+    }
+
     pub(super) fn print(&self, unit: &Unit, out: &mut Output) -> io::Result<()> {
         for diff in &self.diffs {
-            if out.is_json() { out.json_line(&unit.add_to(diff))? } else { print_diff(diff, out)? }
+            if out.is_json() {
+                let mut line = unit.add_to(diff);
+                self.files.iter().for_each(|files| line["files"] = json!(files));
+                out.json_line(&line)?;
+            } else {
+                print_diff(diff, out)?;
+                self.files
+                    .iter()
+                    .flatten()
+                    .try_for_each(|file| out.line(&format!("  {}", bundle_diff::title(file))))?;
+            }
         }
         out.flush()?;
         self.conflicted
@@ -85,13 +131,8 @@ impl Plan {
         Ok(())
     }
 
-    /// Deletes last, and only if every other write succeeded.
-    pub(super) async fn write(
-        &self,
-        client: &Client,
-        space: &str,
-        directory: &Directory,
-    ) -> Result<(), Failure> {
+    /// The puts, and then the deletions.
+    pub(super) fn lines(&self, directory: &Directory) -> Vec<BatchLine> {
         let puts = self.names().filter_map(|name| {
             Some(BatchLine::Put {
                 doc: name.to_owned(),
@@ -99,16 +140,14 @@ impl Plan {
                 base: None,
             })
         });
-        send(client, space, &Vec::from_iter(puts)).await?;
+        puts.chain(self.deletions().map(|name| BatchLine::Delete { doc: name.clone() })).collect()
+    }
+
+    pub(super) async fn resolve_conflicts(&self, client: &Client, space: &str) -> Result<(), Failure> {
         for name in &self.conflicted {
             keep_shown_values(client, space, name).await?;
         }
-        send(
-            client,
-            space,
-            &Vec::from_iter(self.deletions().map(|name| BatchLine::Delete { doc: name.clone() })),
-        )
-        .await
+        Ok(())
     }
 }
 
@@ -140,28 +179,6 @@ async fn keep_shown_values(client: &Client, space: &str, name: &str) -> Result<(
                     if matches!(error.exit_code(), Exit::Usage | Exit::NotFound | Exit::Precondition) => {}
                 written => drop(written?),
             }
-        }
-    }
-    Ok(())
-}
-
-async fn send(client: &Client, space: &str, lines: &[BatchLine]) -> Result<(), Failure> {
-    for batch in lines.chunks(BATCH_RECORDS_MAX) {
-        let mut refusal = None;
-        let sent = send_lines(client, space, batch, |index, result| {
-            if let Err(problem) = result.outcome {
-                refusal.get_or_insert((batch[index].doc(), problem));
-            }
-        });
-        sent.await?;
-        if let Some((name, problem)) = refusal {
-            return Err(Failure::new(
-                problem.exit_code(),
-                "partly-refused",
-                format!("{name} was not written"),
-            )
-            .because(describe_problem(&problem))
-            .next("fix the cause and apply again, or take back the other writes with `starling undo`"));
         }
     }
     Ok(())

@@ -35,7 +35,7 @@ fn of_texts(texts: &[&str]) -> Option<Vec<Excerpt>> {
     (!disputed.is_empty()).then_some(excerpts)
 }
 
-fn changed_lines(old: &[&str], new: &[&str]) -> Vec<[Range<usize>; 2]> {
+pub(crate) fn changed_lines(old: &[&str], new: &[&str]) -> Vec<[Range<usize>; 2]> {
     let mut input = InternedInput::default();
     input.update_before(old.iter().copied());
     input.update_after(new.iter().copied());

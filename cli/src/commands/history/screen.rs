@@ -10,12 +10,13 @@ use std::time::{Duration, Instant};
 use jiff::Timestamp;
 use starling_api::changes::{AnnotatedChange, ChangesQuery};
 use starling_api::document::Conflict;
+use starling_api::past::{ChangeItem, Deed, DeedKind};
 use starling_api::retention::OldestVersion;
 
 use super::graph::{self, Row};
 use super::{HistoryArgs, PAGE_ITEMS, describe_pruned, name, note_late, words};
 use crate::commands::reader::Reader;
-use crate::commands::when;
+use crate::commands::{bundle_diff, when};
 use crate::escape::one_line;
 use crate::failure::Failure;
 use crate::output::{Colour, Output};
@@ -53,7 +54,7 @@ pub(super) async fn show(reader: &Reader, args: &HistoryArgs, out: &mut Output) 
     let marks = marks(reader, &listing.changes).await?;
     let late = reader.late_changes(&args.late_query()).await;
     for change in &listing.changes {
-        print(change, &marks[change.item.doc.as_str()], args, out)?;
+        print(change, &listing.changes, &marks[change.item.doc.as_str()], args, out)?;
         note_late(&change.item, &late, out)?;
     }
     let footer = [
@@ -186,7 +187,34 @@ async fn surrounding(
     }
 }
 
-fn print(change: &AnnotatedChange, marks: &Marks, args: &HistoryArgs, out: &mut Output) -> io::Result<()> {
+/// Describes the write of a bundle: the files that differ from its predecessor if that is listed, or else all files.
+fn by_file(item: &ChangeItem, all: &[AnnotatedChange]) -> Option<Vec<String>> {
+    let written = |item: &ChangeItem| match &item.did[..] {
+        [Deed { pointer, what: DeedKind::Set { value }, .. }] => bundle_diff::bundle_at(pointer, Some(value)),
+        _ => None,
+    };
+    let new = written(item)?;
+    let parent = all
+        .iter()
+        .map(|it| &it.item)
+        .find(|it| it.doc == item.doc && item.rests_on == [it.writer.change.as_str()]);
+    let mut lines = vec![format!("write {}", bundle_diff::summary(&new))];
+    match parent.and_then(written) {
+        Some(old) => {
+            lines.extend(old.diff(&new).iter().map(|file| format!("  {}", bundle_diff::title(file))))
+        }
+        None => lines.extend(new.0.keys().map(|path| format!("  {path}"))),
+    }
+    Some(lines)
+}
+
+fn print(
+    change: &AnnotatedChange,
+    all: &[AnnotatedChange],
+    marks: &Marks,
+    args: &HistoryArgs,
+    out: &mut Output,
+) -> io::Result<()> {
     let AnnotatedChange { item, message, unit, token, .. } = change;
     let hash = &item.writer.change;
     let row = marks.rows.get(hash).filter(|_| args.graph).cloned().unwrap_or_default();
@@ -222,7 +250,8 @@ fn print(change: &AnnotatedChange, marks: &Marks, args: &HistoryArgs, out: &mut 
         };
         out.pieces(&[(None, &indent), (None, what)])?;
     } else {
-        words(item).try_for_each(|line| out.pieces(&[(None, &indent), (None, &line)]))?;
+        let lines = by_file(item, all).unwrap_or_else(|| words(item).collect());
+        lines.iter().try_for_each(|line| out.pieces(&[(None, &indent), (None, line)]))?;
     }
     for pointer in marks.lost.get(hash).into_iter().flatten() {
         let place = if pointer.is_empty() { "the document" } else { pointer };

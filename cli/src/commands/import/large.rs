@@ -7,7 +7,7 @@ use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 use starling_api::client::{ClientError, PatchKind, WriteOptions};
 use starling_api::document::{BatchResult, Operation};
-use starling_api::{Client, Code, Heads};
+use starling_api::{Client, Code, Heads, Problem};
 
 use super::{BUSY_PAUSE, BUSY_TRIES_MAX};
 use crate::import::steps::{self, BODY_BYTES_MAX, Step};
@@ -48,6 +48,7 @@ impl LargePut<'_> {
             Err(error) if !has_code(&error, &Code::UnknownDocument) => return Err(error),
             _ => {}
         }
+        self.check_no_rule().await?;
         // The value is part of each id: steps of two different values must never mix.
         let id = self.request_id.as_ref().map(|id| {
             digest.chain_update(id).finalize().iter().map(|byte| format!("{byte:02x}")).collect::<String>()
@@ -66,6 +67,17 @@ impl LargePut<'_> {
             })?;
         }
         Ok(heads)
+    }
+
+    /// A rule could refuse any of the steps, and leave the document incomplete.
+    async fn check_no_rule(&self) -> Result<(), ClientError> {
+        let rules = match self.client.rules(self.space, self.doc).await {
+            Err(error) if has_code(&error, &Code::UnknownRoute) => return Ok(()),
+            answer => answer?.rules,
+        };
+        let Some(prefix) = rules.keys().find(|prefix| self.doc.starts_with(*prefix)) else { return Ok(()) };
+        let detail = format!("too large for one write, which the rule for {prefix:?} requires");
+        Err(Problem::new(Code::ChangeTooLarge, detail).with_hint("split the document").into())
     }
 
     async fn send(&self, step: &Step, request_id: Option<String>) -> Result<Heads, ClientError> {

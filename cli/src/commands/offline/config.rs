@@ -1,11 +1,16 @@
 //! `starling config`: shows or validates the effective configuration.
 
+use std::path::{Path, PathBuf};
+
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use starling_api::ExitCode as Exit;
-use starling_node::config::{ConfigError, Explained, Origin, Setting};
+use starling_api::address::SOCKET_FILE;
+use starling_node::config::{ConfigError, ConfigOverrides, Explained, Origin, Setting};
 
 use super::settings::Settings;
+use super::stopped::is_locked_by_node;
+use super::store_path;
 use crate::args::Global;
 use crate::failure::{Failure, Outcome};
 use crate::output::Output;
@@ -131,4 +136,21 @@ fn item(setting: Setting) -> Item {
     };
     let from = (source != "default").then(|| setting.origin.to_string());
     Item { key: setting.key, value: setting.value, source, from }
+}
+
+/// The API socket that the configuration or the environment names for a directory's node, if it is not the default.
+///
+/// The settings of a stopped copy can name the socket of another node, so they count only while a node has locked the
+/// directory, or if this is only a client's host.
+pub(crate) fn api_socket(global: &Global, directory: &Path) -> Option<PathBuf> {
+    let environment = |name: &str| std::env::var_os(name);
+    let overrides = ConfigOverrides {
+        data_dir: Some(directory.to_owned()),
+        ..ConfigOverrides::from_environment(environment).unwrap_or_default()
+    };
+    let socket = overrides.api_socket.clone().or_else(|| {
+        Some(Explained::load(overrides, |_| Origin::Default, environment).ok()?.config.api_socket)
+    })?;
+    let is_client = || !global.given.contains("data_dir") && !store_path(directory).exists();
+    (socket != directory.join(SOCKET_FILE) && (is_client() || is_locked_by_node(directory))).then_some(socket)
 }

@@ -18,6 +18,9 @@ use starling_store::{OpenError, RedbStore};
 use super::store_path;
 use crate::failure::Failure;
 
+/// The state of a node that has locked its data directory, but does not answer.
+pub(crate) const LOCKED: &str = "the node is starting, stopping or serving another socket";
+
 /// A stopped node's store.
 pub(crate) struct StoppedNode {
     /// The document reader.
@@ -43,8 +46,7 @@ impl StoppedNode {
         open: fn(&Path) -> Result<Arc<dyn StoreRead>, OpenError>,
     ) -> Result<Self, Failure> {
         if is_locked_by_node(directory) {
-            let what = "the node is starting, stopping or serving another socket";
-            return Err(Failure::new(Exit::TryLater, "store-unavailable", what)
+            return Err(Failure::new(Exit::TryLater, "store-unavailable", LOCKED)
                 .next("try again in a moment, or name its socket with --node"));
         }
         let reader = Reader::new(open(&store_path(directory)).map_err(refused)?, DOCUMENTS_BYTES_MAX);
@@ -78,7 +80,7 @@ impl StoppedNode {
 
 /// Returns true if a node has locked its data directory. Readers then stay out, so that a node that is waiting for the
 /// store gets it next.
-fn is_locked_by_node(directory: &Path) -> bool {
+pub(crate) fn is_locked_by_node(directory: &Path) -> bool {
     File::open(directory).is_ok_and(|held| matches!(held.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 

@@ -13,6 +13,7 @@ use super::screen::{follows, own_state};
 use crate::across::{self, SPACES_AT_ONCE_MAX};
 use crate::args::Global;
 use crate::commands::members::health;
+use crate::commands::offline::stopped::{LOCKED, is_locked_by_node};
 use crate::commands::reader::Target;
 use crate::commands::{about, counted};
 use crate::failure::Outcome;
@@ -39,6 +40,9 @@ struct Cause {
 
 pub(super) async fn run(global: &Global, out: &mut Output) -> Outcome {
     let (causes, failed) = match Target::find(global)? {
+        Target::Stopped(directory) if is_locked_by_node(directory) => {
+            (vec![Cause { code: "not-ready", message: LOCKED.to_owned() }], Exit::Unreachable)
+        }
         Target::Stopped(_) => (
             vec![Cause { code: "stopped", message: "this node is not running".to_owned() }],
             Exit::Unreachable,

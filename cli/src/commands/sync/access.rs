@@ -6,7 +6,7 @@ use std::fs::{self, File, Metadata, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 
-use rustix::fs::{Mode, Stat, XattrFlags, fchmod, fgetxattr, flistxattr, fremovexattr, fsetxattr};
+use rustix::fs::{Stat, XattrFlags, fgetxattr, flistxattr, fremovexattr, fsetxattr};
 
 const ACL: &[u8] = b"system.posix_acl_access";
 /// Linux's limit on an extended attribute, and on the list of their names.
@@ -17,6 +17,8 @@ const ATTRIBUTE_BYTES_MAX: usize = 64 * 1024;
 pub(super) struct Access {
     pub(super) mode: Option<u32>,
     pub(super) owner: Owner,
+    /// Decides the execute bits of a bundle's file.
+    pub(super) is_executable: Option<bool>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -55,9 +57,19 @@ fn id(name: &str, file: &str) -> Result<Option<u32>, String> {
         .ok_or_else(|| format!("{file} has no {name}; give its number"))
 }
 
+/// Lets those who may read a file execute it, or nobody.
+pub(super) fn with_execute_bits(mode: u32, is_executable: bool) -> u32 {
+    mode & 0o666 | if is_executable { (mode & 0o444) >> 2 } else { 0 }
+}
+
 impl Access {
+    /// The mode for a file that would otherwise have `present`.
+    fn mode_from(self, present: u32) -> u32 {
+        self.is_executable.into_iter().fold(self.mode.unwrap_or(present & 0o777), with_execute_bits)
+    }
+
     pub(super) fn is_met_by(self, file: &Metadata) -> bool {
-        self.mode.is_none_or(|mode| mode == file.mode() & 0o777)
+        self.mode_from(file.mode()) == file.mode() & 0o777
             && self.owner.user.is_none_or(|user| user == file.uid())
             && self.owner.group.is_none_or(|group| group == file.gid())
     }
@@ -79,11 +91,12 @@ impl Access {
         if self.owner.user.is_some() || self.owner.group.is_some() {
             fchown(new, self.owner.user, self.owner.group)?;
         }
-        match (self.mode, old) {
-            (Some(mode), _) => new.set_permissions(Permissions::from_mode(mode)),
-            (None, Some((stat, _))) => Ok(fchmod(new, Mode::from_raw_mode(stat.st_mode & 0o777))?),
-            (None, None) => Ok(()),
-        }
+        let present = match old {
+            Some((stat, _)) => stat.st_mode as _,
+            None if self.mode.is_none() && self.is_executable.is_none() => return Ok(()),
+            None => new.metadata()?.mode(),
+        };
+        new.set_permissions(Permissions::from_mode(self.mode_from(present)))
     }
 }
 

@@ -18,6 +18,7 @@ use starling_api::ExitCode as Exit;
 
 use super::access::Access;
 use super::versions::Versions;
+use crate::bundle::{Content, directories};
 use crate::commands::counted;
 use crate::failure::Failure;
 use crate::output::note;
@@ -29,7 +30,7 @@ const RECORD_SUFFIX: &str = ".starling-sync";
 const FAILURES_SHOWN_MAX: usize = 5;
 
 /// The contents of files by relative path. `None` removes a file.
-pub(super) type Wanted = BTreeMap<String, Option<String>>;
+pub(super) type Wanted = BTreeMap<String, Option<Content>>;
 
 /// The treatment of a file that is in the way.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -53,6 +54,9 @@ struct Record {
     /// Releases before 0.5.0 recorded none.
     #[serde(default)]
     versions: Versions,
+    /// The files whose mode is that of a bundle's private file, and so must not be kept once they are public.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    private: BTreeSet<String>,
 }
 
 pub(super) struct Files {
@@ -62,6 +66,8 @@ pub(super) struct Files {
     record: Record,
     existing: Existing,
     pub(super) access: Access,
+    /// True if the files belong together, so that the first failure ends a pass.
+    pub(super) is_bundle: bool,
     /// True once a pass has changed a file or had no failure. Before that, the command has nothing to work on.
     is_usable: bool,
     position: Option<String>,
@@ -107,7 +113,7 @@ impl Files {
             path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let files = Self::open(directory, format!(".{name}{RECORD_SUFFIX}"), existing)?;
         // Only the error matters: something that is in the file's way is reported at the start.
-        files.is_outdated(name, Some("")).map_err(|error| unusable(path, &error))?;
+        files.is_outdated(name, Some(&Content::default())).map_err(|error| unusable(path, &error))?;
         Ok((files.with_source(path, source)?, name.to_owned()))
     }
 
@@ -137,6 +143,7 @@ impl Files {
             record,
             existing,
             access: Access::default(),
+            is_bundle: false,
             is_usable: false,
             position: None,
             _lock: lock,
@@ -174,11 +181,12 @@ impl Files {
         }
         let source = self.record.source.clone().unwrap_or_default();
         let position = self.position.clone();
-        let access = self.access;
+        let Self { access, is_bundle, .. } = *self;
         *self = Self::open(&self.path, self.record_name.clone(), self.existing)?
             .with_source(&self.path, source)?;
         self.position = position;
         self.access = access;
+        self.is_bundle = is_bundle;
         Ok(true)
     }
 
@@ -191,31 +199,54 @@ impl Files {
     }
 
     pub(super) fn would_change(&self, wanted: &Wanted) -> bool {
-        wanted.iter().any(|(path, text)| self.is_outdated(path, text.as_deref()).unwrap_or(true))
+        wanted.keys().any(|path| self.must_change(path, wanted).unwrap_or(true))
     }
 
-    /// Writes and removes the files that differ. A file that fails does not stop the others.
+    pub(super) fn check_obstacles(&self, wanted: &Wanted) -> Result<(), Failure> {
+        self.report(
+            wanted
+                .keys()
+                .filter_map(|path| Some(format!("{path}: {}", self.must_change(path, wanted).err()?)))
+                .collect(),
+        )
+    }
+
+    /// Removes and then writes the files that differ. Outside a bundle, a file that fails does not stop the others.
     pub(super) fn apply(&mut self, mut wanted: Wanted, versions: &Versions) -> Result<(), Failure> {
         let mut failures = Vec::new();
-        let mut failed = |path: &str, error: io::Error| failures.push(format!("{path}: {error}"));
-        wanted.retain(|path, text| {
-            self.is_outdated(path, text.as_deref()).map_err(|error| failed(path, error)).unwrap_or(false)
-        });
+        let differing = BTreeSet::from_iter(
+            wanted
+                .keys()
+                .filter(|path| {
+                    self.must_change(path, &wanted)
+                        .map_err(|error| failures.push(format!("{path}: {error}")))
+                        .unwrap_or(false)
+                })
+                .cloned(),
+        );
+        wanted.retain(|path, _| differing.contains(path));
         let was_announced = self.record.is_announced;
         self.claim(&wanted, versions)?;
         let mut record = self.record.clone();
         let mut changed = 0;
         let mut removed = 0;
-        for (path, text) in &wanted {
-            let done = match text {
-                Some(text) => self.write(path, text, self.access),
-                None => self.remove(path, &mut record),
+        let (writes, removals): (Vec<_>, Vec<_>) = wanted.iter().partition(|(_, content)| content.is_some());
+        let needed = BTreeSet::from_iter(writes.iter().flat_map(|(path, _)| directories(path)));
+        for (path, content) in removals.into_iter().chain(writes) {
+            let is_done = (failures.is_empty() || !self.is_bundle) && {
+                let done = match content {
+                    Some(content) => self.write(path, content, self.access_to(content)),
+                    None => self.remove(path, &needed, &mut record),
+                };
+                done.map_err(|error| failures.push(format!("{path}: {error}"))).is_ok()
             };
-            let is_done = done.map_err(|error| failed(path, error)).is_ok();
             changed += u64::from(is_done);
-            removed += u64::from(is_done && text.is_none());
+            removed += u64::from(is_done && content.is_none());
+            if is_done && content.as_ref().is_none_or(|content| !content.is_private) {
+                record.private.remove(path);
+            }
             // A file that could not be created leaves the record, or the sync would own whatever appears there later.
-            if text.is_some() && self.kind(path).is_ok_and(|kind| kind.is_none()) {
+            if content.is_some() && self.kind(path).is_ok_and(|kind| kind.is_none()) {
                 record.files.remove(path);
             }
         }
@@ -227,6 +258,10 @@ impl Files {
             }
         }
         self.save(record)?;
+        self.report(failures)
+    }
+
+    fn report(&self, failures: Vec<String>) -> Result<(), Failure> {
         if failures.is_empty() {
             return Ok(());
         }
@@ -235,10 +270,40 @@ impl Files {
         Err(failures.into_iter().take(FAILURES_SHOWN_MAX).fold(Failure::failed(what), Failure::because))
     }
 
+    fn access_to(&self, content: &Content) -> Access {
+        Access {
+            mode: self.access.mode.or(content.is_private.then_some(0o600)),
+            is_executable: self.is_bundle.then_some(content.is_executable),
+            ..self.access
+        }
+    }
+
+    /// Like [`Self::is_outdated`], but what the same pass removes is not in the way.
+    fn must_change(&self, path: &str, wanted: &Wanted) -> io::Result<bool> {
+        let is_freed = || {
+            self.is_removed(path, wanted)
+                || directories(path).any(|above| wanted.contains_key(above) && self.is_removed(above, wanted))
+        };
+        self.is_outdated(path, wanted[path].as_ref())
+            .or_else(|error| if is_freed() { Ok(true) } else { Err(error) })
+    }
+
+    /// Returns true if nothing is at this path once the unwanted files are gone.
+    fn is_removed(&self, path: &str, wanted: &Wanted) -> bool {
+        if !matches!(self.kind(path), Ok(Some(FileType::Directory))) {
+            return self.record.files.contains(path) && wanted.get(path) == Some(&None);
+        }
+        let is_removed =
+            |entry: fs::DirEntry| self.is_removed(&format!("{path}/{}", entry.file_name().display()), wanted);
+        self.record.directories.contains(path)
+            && fs::read_dir(self.path.join(path))
+                .is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(is_removed)))
+    }
+
     /// Returns true if the file must be written or removed. Fails if something else is in its way.
-    fn is_outdated(&self, path: &str, text: Option<&str>) -> io::Result<bool> {
+    fn is_outdated(&self, path: &str, content: Option<&Content>) -> io::Result<bool> {
         let is_made = self.record.files.contains(path);
-        let Some(text) = text else { return Ok(is_made) };
+        let Some(content) = content else { return Ok(is_made) };
         let blocked = |error: io::Error| match error.kind() {
             ErrorKind::NotADirectory => {
                 io::Error::other("a file or link is in the place of its directory; move it away")
@@ -250,9 +315,11 @@ impl Files {
                 let (parent, name) = self.parent(path)?;
                 let mut found = Vec::new();
                 let read = open(&parent, name, OFlags::RDONLY).and_then(|file| {
-                    (&file).take(text.len() as u64 + 1).read_to_end(&mut found).and(file.metadata())
+                    (&file).take(content.bytes.len() as u64 + 1).read_to_end(&mut found).and(file.metadata())
                 });
-                Ok(!read.is_ok_and(|file| self.access.is_met_by(&file)) || found != text.as_bytes())
+                Ok(!read.is_ok_and(|file| self.access_to(content).is_met_by(&file))
+                    || found != content.bytes
+                    || self.record.private.contains(path) != content.is_private)
             }
             None => Ok(true),
             Some(FileType::RegularFile | FileType::Symlink)
@@ -271,15 +338,17 @@ impl Files {
     fn claim(&mut self, wanted: &Wanted, versions: &Versions) -> Result<(), Failure> {
         let mut record = Record { versions: versions.clone(), ..self.record.clone() };
         record.is_announced &= wanted.is_empty();
-        for (path, _) in wanted.iter().filter(|(_, text)| text.is_some()) {
+        for (path, content) in wanted.iter().filter_map(|(path, content)| Some((path, content.as_ref()?))) {
+            record.private.extend(content.is_private.then(|| path.clone()));
             record.files.insert(path.clone());
-            let missing = directories(path).filter(|directory| matches!(self.kind(directory), Ok(None)));
+            let missing = directories(path)
+                .filter(|directory| !matches!(self.kind(directory), Ok(Some(FileType::Directory))));
             record.directories.extend(missing.map(str::to_owned));
         }
         self.save(record)
     }
 
-    fn write(&self, path: &str, text: &str, access: Access) -> io::Result<()> {
+    fn write(&self, path: &str, content: &Content, access: Access) -> io::Result<()> {
         for directory in directories(path) {
             let (parent, name) = self.parent(directory)?;
             match mkdirat(&parent, name, Mode::from_raw_mode(0o777)) {
@@ -287,7 +356,7 @@ impl Files {
                 Err(error) => return Err(error.into()),
             }
             if self.record.directories.contains(directory) {
-                access.apply_to_directory(&open(&parent, name, OFlags::RDONLY | OFlags::DIRECTORY)?)?;
+                self.access.apply_to_directory(&open(&parent, name, OFlags::RDONLY | OFlags::DIRECTORY)?)?;
             }
         }
         let (parent, name) = self.parent(path)?;
@@ -295,19 +364,22 @@ impl Files {
         let old = statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW)
             .ok()
             .filter(|old| FileType::from_raw_mode(old.st_mode) == FileType::RegularFile);
-        let old = old.map(|stat| (stat, open(&parent, name, OFlags::RDONLY).ok()));
+        let old = old.filter(|_| content.is_private || !self.record.private.contains(path));
+        // A private file inherits no ACL.
+        let old =
+            old.map(|stat| (stat, open(&parent, name, OFlags::RDONLY).ok().filter(|_| !content.is_private)));
         // Nobody may open the file before it has its final mode.
         let first_mode = if old.is_some() || access.mode.is_some() { 0o600 } else { 0o666 };
         replace_file(&parent, (new.as_ref(), name.as_ref()), Mode::from_raw_mode(first_mode), |file| {
             access.apply(file, old.as_ref())?;
-            file.write_all(text.as_bytes())?;
+            file.write_all(&content.bytes)?;
             file.sync_all()
         })?;
         parent.sync_all()
     }
 
     /// Removes a file, and the directories that the sync made for it once they are empty.
-    fn remove(&self, path: &str, record: &mut Record) -> io::Result<()> {
+    fn remove(&self, path: &str, needed: &BTreeSet<&str>, record: &mut Record) -> io::Result<()> {
         let unlink = |path, flags| -> io::Result<()> {
             let (parent, name) = self.parent(path)?;
             unlinkat(&parent, name, flags)?;
@@ -329,7 +401,7 @@ impl Files {
                     .err()
                     .is_none_or(|error| error.kind() == ErrorKind::NotFound)
             };
-            if record.directories.contains(directory) && is_gone() {
+            if record.directories.contains(directory) && !needed.contains(directory) && is_gone() {
                 record.directories.remove(directory);
             }
         }
@@ -340,7 +412,7 @@ impl Files {
         record.position = self.position.clone().or(record.position);
         if record != self.record {
             let text = serde_json::to_string(&record).map_err(io::Error::from);
-            text.and_then(|text| self.write(&self.record_name, &text, Access::default()))
+            text.and_then(|text| self.write(&self.record_name, &text.into(), Access::default()))
                 .map_err(|error| unusable(&self.path, &error))?;
             self.record = record;
         }
@@ -370,11 +442,6 @@ impl Files {
         let descend = |at: File, part| open(&at, part, OFlags::RDONLY | OFlags::DIRECTORY);
         Ok((parts.try_fold(self.root.try_clone()?, descend)?, name))
     }
-}
-
-/// The directories that lead to a path, outermost first.
-fn directories(path: &str) -> impl DoubleEndedIterator<Item = &str> {
-    path.match_indices('/').map(|(at, _)| &path[..at])
 }
 
 /// Opens a name in a directory, without following a link or waiting for a pipe.

@@ -1,6 +1,6 @@
 //! The in-memory copy of the values that `starling sync` follows, from which it generates its files.
 //!
-//! The output is one JSON file for each name under the prefix, or one file rendered from a template.
+//! The output is one JSON file for each name under the prefix, one file from a template, or the files of a bundle.
 //!
 //! A watch starts with an initial state, which has every current value. If that comes from another node than the files
 //! do, `Failover` is switching: it holds back each change that could take a file back in time, until a review finds
@@ -8,17 +8,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io;
-use std::os::unix::fs::PermissionsExt as _;
+use std::io::{self, Write as _};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 use starling_api::feed::Change;
 use starling_api::{Client, Code};
 
+use super::access::with_execute_bits;
 use super::files::{Files, Wanted};
 use super::template::Template;
 use super::versions::Versions;
+use crate::bundle::Bundle;
 use crate::commands::export::files::components;
 use crate::commands::watch::failover::{Failover, absence};
 use crate::failure::Failure;
@@ -28,6 +30,8 @@ pub(super) enum Layout {
     Directory,
     /// One file with this name.
     File(String, Box<Template>),
+    /// The files of the bundle with this name.
+    Bundle(String),
 }
 
 pub(super) struct Mirror {
@@ -98,6 +102,9 @@ impl Mirror {
 
     /// Records a change. Returns false if it changes no value.
     pub(super) fn take(&mut self, change: Change) -> bool {
+        if matches!(&self.layout, Layout::Bundle(name) if *name != change.name) {
+            return false;
+        }
         let Some(name) = change.name.strip_prefix(&self.folder).map(str::to_owned) else { return false };
         self.unconfirmed.remove(&name);
         let shown = self.versions.documents.get(&name).map(|(heads, _)| heads.clone());
@@ -139,8 +146,9 @@ impl Mirror {
                 fetched?;
                 let values =
                     self.values.iter().filter_map(|(name, value)| Some((name.as_str(), value.as_ref()?)));
-                (Wanted::from([(name.clone(), Some(template.render(values)?))]), Ok(()))
+                (Wanted::from([(name.clone(), Some(template.render(values)?.into()))]), Ok(()))
             }
+            Layout::Bundle(name) => (fetched.and_then(|()| self.bundle_files(name))?, Ok(())),
             // A check must see every file.
             Layout::Directory if check.is_some() && fetched.is_err() => return fetched,
             Layout::Directory => (self.wanted(&self.dirty), fetched),
@@ -148,6 +156,7 @@ impl Mirror {
         if let Some(check) = check.filter(|_| self.files.would_change(&wanted)) {
             let (directory, name) = match &self.layout {
                 Layout::File(name, _) => (stage(&wanted, Some(self.files.directory()))?, Some(name)),
+                Layout::Bundle(_) => (stage(&wanted, None)?, None),
                 Layout::Directory => (stage(&self.wanted(self.values.keys()), None)?, None),
             };
             check(name.map_or_else(|| directory.path().to_owned(), |name| directory.path().join(name)))
@@ -160,6 +169,20 @@ impl Mirror {
         Ok(())
     }
 
+    /// Returns the files to write and remove, unless the bundle is missing or invalid, or something is in its way.
+    fn bundle_files(&self, name: &str) -> Result<Wanted, Failure> {
+        let value = self.values.values().flatten().next().ok_or_else(|| "it does not exist".to_owned());
+        let bundle = value.and_then(Bundle::of_document).map_err(|why| {
+            Failure::failed(format!("cannot use the bundle {name}, so no file has changed"))
+                .because(why)
+                .next("deploy it with `starling apply DIR --bundle NAME`")
+        })?;
+        let mut wanted = Wanted::from_iter(self.files.made().map(|path| (path.clone(), None)));
+        wanted.extend(bundle.0.into_iter().map(|(path, content)| (path, Some(content))));
+        self.files.check_obstacles(&wanted)?;
+        Ok(wanted)
+    }
+
     /// Returns the contents of the files for these names, by path. `None` removes a file.
     fn wanted<'a>(&self, names: impl IntoIterator<Item = &'a String>) -> Wanted {
         let mut wanted = Wanted::new();
@@ -169,7 +192,7 @@ impl Mirror {
         for name in names {
             let path = components(name, "json").join("/");
             match self.values.get(name) {
-                Some(Some(value)) => wanted.insert(path, Some(format!("{value:#}\n"))),
+                Some(Some(value)) => wanted.insert(path, Some(format!("{value:#}\n").into())),
                 // The file keeps its last value until the new one can be read.
                 Some(None) => wanted.remove(&path),
                 None => wanted.insert(path, None),
@@ -201,10 +224,17 @@ impl Mirror {
 fn stage(files: &Wanted, beside: Option<&Path>) -> Result<tempfile::TempDir, Failure> {
     let write = || -> io::Result<_> {
         let directory = tempfile::Builder::new().permissions(fs::Permissions::from_mode(0o700)).tempdir()?;
-        for (path, text) in files.iter().filter_map(|(path, text)| Some((path, text.as_ref()?))) {
+        for (path, content) in files.iter().filter_map(|(path, content)| Some((path, content.as_ref()?))) {
             let path = directory.path().join(path);
             path.parent().map_or(Ok(()), fs::create_dir_all)?;
-            fs::write(path, text)?;
+            let mode = if content.is_private { 0o600 } else { 0o666 };
+            let mode = with_execute_bits(mode, content.is_executable);
+            fs::File::options()
+                .write(true)
+                .create_new(true)
+                .mode(mode)
+                .open(path)?
+                .write_all(&content.bytes)?;
         }
         for sibling in
             beside.map(|path| fs::read_dir(std::path::absolute(path)?)).transpose()?.into_iter().flatten()

@@ -65,7 +65,7 @@ impl ConfirmArgs {
 
 /// Waits until each pattern of `--confirm-from` matches another member that has the document, or the whole space.
 /// `counted` is the result of `--confirm`, and gains the holders.
-pub(super) async fn await_named(
+pub(crate) async fn await_named(
     session: &Session,
     space: &str,
     doc: Option<&str>,
@@ -188,7 +188,7 @@ pub(crate) fn undelivered(what: &str, problem: &Problem) -> Failure {
 }
 
 /// Fails if too few nodes confirmed, and otherwise names those that were not waited for.
-pub(super) fn judge(confirmed: &Confirmed) -> Result<(), Failure> {
+pub(crate) fn judge(confirmed: &Confirmed) -> Result<(), Failure> {
     if confirmed.satisfied {
         note_left_out(&confirmed.not_waited_for);
         return Ok(());

@@ -1,0 +1,114 @@
+//! `starling batch --atomic`: sends all lines as one transaction.
+
+use std::collections::BTreeSet;
+
+use serde_json::json;
+use starling_api::client::WriteOptions;
+use starling_api::document::{BatchLine, BatchResult};
+use starling_api::member::WaitQuery;
+use starling_api::transaction::{BYTES_MAX, Line, WRITES_MAX};
+use starling_api::{ClientError, Code, ExitCode as Exit, Problem};
+
+use super::{BatchArgs, Tally, open};
+use crate::args::Global;
+use crate::commands::unit::Unit;
+use crate::commands::write::{await_named, judge};
+use crate::connect::Session;
+use crate::failure::{Failure, Outcome};
+use crate::import::{EXPORT_VALUES_MAX, Lines, Size, rules, strict_json};
+use crate::output::Output;
+
+pub(super) async fn run(global: &Global, args: &BatchArgs, out: &mut Output) -> Outcome {
+    let Input { lines, origins, .. } = Input::read(args)?;
+    if args.dry_run || lines.is_empty() {
+        for doc in lines.iter().map(|line| line.write.doc()) {
+            if out.is_json() { out.json_line(&json!({ "doc": doc }))? } else { out.line(doc)? }
+        }
+        return Ok(Exit::Done);
+    }
+    let session = Session::open_to_write(global, &args.message)?;
+    let space = session.space().await?;
+    args.confirm.check(&session, &space).await?;
+    let options = WriteOptions {
+        request_id: args.request_id.clone(),
+        confirm: args.confirm.count(),
+        ..WriteOptions::default()
+    };
+    let mut committed = match session.client.transact(&space, &lines, &options).await {
+        Err(ClientError::Refused(problem)) if wrote_nothing(&problem) => {
+            let origin = problem.line().and_then(|line| origins.get(line.checked_sub(1)?));
+            let cause = origin.map(|origin| format!("{origin} was refused, so ")).unwrap_or_default();
+            return Err(Failure::from(*problem).because(format!("{cause}nothing was written")));
+        }
+        answer => answer?,
+    };
+    let mut tally = Tally { unit: Unit::from(committed.unit), ..Tally::default() };
+    tally.unit.announce(out);
+    for (origin, result) in origins.iter().zip(committed.results) {
+        tally.result(origin, &BatchResult { doc: Some(result.doc), outcome: Ok(result.heads) }, out);
+    }
+    let mut own = WaitQuery::default();
+    own.since = Some(committed.position.0);
+    await_named(&session, &space, None, &own, &args.confirm, &mut committed.confirmed).await?;
+    committed.confirmed.iter().try_for_each(judge)?;
+    tally.printed.end()?;
+    Ok(Exit::Done)
+}
+
+/// Returns true if a transaction that failed with this problem is certainly not stored.
+pub(crate) fn wrote_nothing(problem: &Problem) -> bool {
+    (problem.status < 500 && problem.code != Code::OnlyCopy)
+        || matches!(problem.code, Code::Busy | Code::SpaceFull)
+}
+
+#[derive(Default)]
+struct Input {
+    lines: Vec<Line>,
+    origins: Vec<String>,
+    names: BTreeSet<String>,
+    bytes: usize,
+}
+
+impl Input {
+    fn read(args: &BatchArgs) -> Result<Self, Failure> {
+        let (name, source) = open(args.file.clone())?;
+        let mut input = Self::default();
+        for (place, text) in Lines::new(source) {
+            let origin = format!("{name}:{place}");
+            text.and_then(|text| input.add(&text))
+                .map_err(|why| Failure::usage(format!("{origin}: {why}")).because("nothing was written"))?;
+            input.origins.push(origin);
+        }
+        Ok(input)
+    }
+
+    fn add(&mut self, text: &str) -> Result<(), String> {
+        self.bytes += text.len();
+        if self.lines.len() == WRITES_MAX || self.bytes > BYTES_MAX {
+            return Err(format!(
+                "a transaction has at most {WRITES_MAX} lines and {} MiB; split it",
+                BYTES_MAX >> 20
+            ));
+        }
+        let size = Size::measure(text, EXPORT_VALUES_MAX)?;
+        let value = strict_json(text).map_err(|error| format!("invalid JSON: {error}"))?;
+        // A script whose variable is unset must not make an unconditional write.
+        if value.get("if_heads").is_some_and(|heads| !heads.is_array()) {
+            return Err("if_heads must be a list of change hashes".to_owned());
+        }
+        let line: Line =
+            serde_json::from_value(value).map_err(|error| format!("invalid operation: {error}"))?;
+        if matches!(line.write, BatchLine::Put { base: Some(_), .. }) {
+            return Err("a transaction takes no base; use if_heads".to_owned());
+        }
+        rules::check(&line.write, size)?;
+        if !self.names.insert(line.write.doc().to_owned()) {
+            return Err(format!(
+                "{} is written twice; combine its writes, for example in one patch",
+                line.write.doc()
+            ));
+        }
+        self.lines.push(line);
+        Ok(())
+    }
+}

@@ -1,0 +1,94 @@
+//! Transactions and validation rules.
+
+use serde_json::{Value, json};
+
+use crate::schema::fits;
+use crate::support::{Node, Ran, run_with_input};
+use crate::{member_of, node_with_shop};
+
+fn batch(node: &Node, flags: &str, lines: &[Value]) -> Ran {
+    let words = Vec::from_iter(["batch"].into_iter().chain(flags.split_whitespace()));
+    run_with_input(node.command(&words), &Vec::from_iter(lines.iter().map(Value::to_string)).join("\n"))
+}
+
+fn contents(node: &Node) -> Value {
+    node.run(&["export"]).expect(0).json()
+}
+
+fn take(doc: &str, count: i64) -> Value {
+    json!({"op": "increment", "doc": doc, "pointer": "/n", "by": -count})
+}
+
+#[test]
+fn a_refused_line_leaves_no_part_and_a_retry_counts_once() {
+    let (_shop, shop) = node_with_shop("shop");
+    let (_hub, hub) = member_of(&shop, "hub");
+    shop.run(&["put", "stock", r#"{"n": {"$counter": 10}}"#]).expect(0);
+    shop.run(&["put", "orders", r#"{"ids": []}"#]).expect(0);
+    shop.run(&["put", "other", r#"{"n": "tea"}"#]).expect(0);
+    let before = contents(&shop);
+    let sale = [take("stock", 1), json!({"op": "insert", "doc": "orders", "pointer": "/ids/-", "value": 1})];
+    for (last, exit) in [
+        (take("other", 1), 2),
+        (take("stock", 1), 2),
+        (json!({"op": "delete", "doc": "absent"}), 3),
+        (json!({"op": "delete", "doc": "other", "if_heads": []}), 5),
+        (json!({"op": "put", "doc": "other", "value": {}, "if_absent": true}), 5),
+        (json!({"op": "put", "doc": "other", "value": {}, "if_abset": true}), 2),
+    ] {
+        assert!(batch(&shop, "--atomic", &[&sale[..], &[last]].concat()).expect(exit).stderr.contains("-:3"));
+        assert_eq!(contents(&shop), before);
+    }
+    let flags = "--atomic --request-id one --confirm 1 --confirm-from hub --timeout 60s --output json";
+    let first = batch(&shop, flags, &sale).expect(0).stdout;
+    assert_eq!(batch(&shop, flags, &sale).expect(0).stdout, first);
+    batch(&shop, flags, &sale[..1]).expect(2);
+    assert_eq!(
+        contents(&hub),
+        json!({"stock": {"n": {"$counter": 9}}, "orders": {"ids": [1]}, "other": {"n": "tea"}})
+    );
+    let line: Value = serde_json::from_str(first.lines().next().expect("a line")).expect("JSON");
+    fits("batch", &line);
+    shop.run(&["undo", line["unit"].as_str().expect("a unit")]).expect(0);
+    assert_eq!(contents(&shop), before);
+}
+
+#[test]
+fn rules_judge_the_result_of_each_kind_of_write() {
+    let (_home, node) = node_with_shop("one");
+    let run = |line: &str, exit| node.run(&Vec::from_iter(line.split(' '))).expect(exit);
+    run(r#"put s/old {"n":-1} --request-id old"#, 0);
+    run(r#"put s/a {"n":{"$counter":3},"tags":["x"]}"#, 0);
+    run(r#"put .starling-rules {"s/":"@.n>"}"#, 2);
+    run(r#"put .starling-rules {"s/":"@.n>=0","":"!@.tags[1]","r/":"@.min<=@.max"}"#, 0);
+    let before = contents(&node);
+    for line in [
+        "put s/a {}",
+        "put s/entry {} --ttl 1h",
+        "set s/a /n null",
+        "insert s/a /tags/- 1",
+        "set s/old /other 1",
+    ] {
+        assert!(run(line, 2).stderr.contains("the rule for"), "{line}");
+    }
+    batch(&node, "--atomic", &[take("free", 1), take("s/a", 4)]).expect(2);
+    assert_eq!(contents(&node), before);
+
+    batch(&node, "", &vec![take("s/a", 1); 5]).expect(2);
+    assert_eq!(contents(&node)["s/a"], json!({"n": {"$counter": 0}, "tags": ["x"]}));
+
+    // Each body is valid, but not their merge. The second also has a conflict.
+    let base = run(r#"put r/a {"min":1,"max":9,"by":0}"#, 0).line().to_owned();
+    run(r#"put r/a {"min":6,"max":9,"by":1}"#, 0);
+    for (max, by, exit) in [(4, 0, 2), (4, 2, 2), (7, 2, 0)] {
+        run(&format!(r#"put r/a {{"min":1,"max":{max},"by":{by}}} --base {base}"#), exit);
+    }
+
+    run(r#"put s/old {"n":-1} --request-id old"#, 0);
+    let deletion = batch(&node, "--output json", &[json!({"op": "delete", "doc": "s/old"})]).expect(0).json();
+    run(&format!("undo {}", deletion["unit"].as_str().expect("a unit")), 0);
+    assert_eq!(contents(&node)["s/old"], json!({"n": -1}));
+    run("rm .starling-rules", 0);
+    run("put s/a {}", 0);
+    run("verify", 0);
+}
