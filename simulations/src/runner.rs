@@ -34,6 +34,7 @@ mod signed;
 mod spaces;
 mod strike;
 pub(crate) mod summarise;
+mod transfers;
 mod watch;
 pub mod workload;
 mod writes;

@@ -37,6 +37,7 @@ mod secrets;
 mod shrink;
 mod site;
 mod traffic;
+mod transfers;
 mod writes;
 
 use std::io;

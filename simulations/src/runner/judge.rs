@@ -118,6 +118,7 @@ impl Run<'_> {
         self.fates(&sound);
         self.answers();
         self.check_races();
+        self.sound().into_iter().for_each(|node| self.check_transfers(node));
         self.idle(sound.len() as u64);
         self.storm(&sound);
         self.count_check(16);

@@ -20,6 +20,7 @@ use super::retention::{self, Retention};
 use super::revocations::Revocation;
 use super::sample::Samples;
 use super::sides::ActivePartitions;
+use super::transfers::Transfers;
 use super::workload::{self, PlannedWrite};
 use super::writes::Clients;
 use super::{Stage, fleet, judge};
@@ -167,6 +168,7 @@ pub(super) struct Run<'a> {
     pub(super) findings: Findings,
     pub(super) clients: Clients,
     pub(super) races: Races,
+    pub(super) transfers: Transfers,
     pub(super) application: Application,
     /// Gossiped changes that their receivers did not hold afterwards.
     pub(super) receipts: Receipts,
@@ -244,6 +246,7 @@ impl<'a> Run<'a> {
             findings: Findings::default(),
             clients: Clients::default(),
             races: Races::default(),
+            transfers: Transfers::default(),
             application: Application::new(scenario, extensions, &layout.spaces[SHARED].data, seed),
             receipts: Receipts::new(),
             waited: BTreeMap::new(),
@@ -368,6 +371,7 @@ impl<'a> Run<'a> {
 
     fn due(&mut self, due: Agenda) {
         match due {
+            Agenda::Write(write) if self.transfer(write) => {}
             Agenda::Write(write) => self.write(write),
             Agenda::OwnWrite(index) => self.write_own(index),
             Agenda::Race(write) => self.write_race(write),

@@ -90,6 +90,7 @@ impl Run<'_> {
         self.count_check(8);
         self.count_check(10);
         self.sweep_store(node);
+        self.check_transfers(node);
         if let Some(goal) = self.oracle.goal {
             self.set_goal(goal.since);
         }
@@ -139,7 +140,10 @@ impl Run<'_> {
     fn show_all(&mut self, node: usize) {
         let spaces: Vec<usize> = self.oracle.ledger.spaces_of(node).collect();
         let layout = self.layout;
-        let own = Vec::from_iter(self.application.names.iter().cloned());
+        let mut own = Vec::from_iter(self.application.names.iter().cloned());
+        if self.extensions.workload.mix.transfer > 0 {
+            own.extend(super::transfers::accounts());
+        }
         let numbers = spaces.into_iter().flat_map(|space| layout.spaces[space].documents());
         for name in numbers.map(|number| layout.name(number)).chain(&own) {
             self.note_value(node, name);

@@ -80,6 +80,7 @@ impl Run<'_> {
 
     pub(super) fn replied(&mut self, at: Time, node: usize, ticket: u64, reply: Result<Reply, Refusal>) {
         self.race_replied(ticket, &reply);
+        self.transfers.replied(node, ticket, &reply);
         self.own_write_replied(at, node, ticket, &reply);
         let Some(asked) = self.clients.asked.get_mut(&ticket) else { return };
         asked.answered = true;

@@ -189,6 +189,14 @@ pub(crate) struct Workload {
     pub(super) confirm_share: Option<f64>,
     pub(crate) confirm_space: bool,
     pub(crate) races: usize,
+    pub(crate) mix: Mix,
+}
+
+/// Added keys of `[workload.mix]`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Mix {
+    pub(crate) transfer: u64,
 }
 
 /// Added keys of a `[[group]]`.

@@ -13,7 +13,7 @@ mod network;
 mod spaces;
 
 use super::drill::{ACTIONS_MAX, ROUNDS_MAX};
-use super::shape::{Shape, added, may, must};
+use super::shape::{Field, Shape, added, may, must};
 use super::{NODES_MAX, SCENARIO_VERSION};
 use actions::ACTION;
 use application::{ASSERT, DATA, WRITE};
@@ -215,7 +215,7 @@ const WORKLOAD: Shape = Shape::Table(&[
     may("writers", Shape::Selector, "Who writes. Default all."),
     may("from", Shape::Span, "When writing begins. Default 0s."),
     may("until", Shape::Span, "When it ends. Default: the end of the duration."),
-    may("mix", MIX, "How often each kind of edit is chosen. Default only map."),
+    may("mix", Shape::Table(MIX), "How often each kind of edit is chosen. Default only map."),
     added(
         "races",
         Shape::Whole(0, 10_000),
@@ -241,12 +241,13 @@ const WORKLOAD: Shape = Shape::Table(&[
     may("retries", SHARE, "Fraction of writes sent a second time with the same request id."),
 ]);
 
-const MIX: Shape = Shape::Table(&[
+const MIX: &[Field] = &[
     may("map", WEIGHT, "Setting a map field. Default 1."),
     may("list", WEIGHT, "Appending to a list."),
     may("text", WEIGHT, "Replacing a text."),
     may("counter", WEIGHT, "Adding to a counter."),
-]);
+    added("transfer", WEIGHT, "A transaction between two counters. One in four is refused."),
+];
 
 const RANDOM: Shape = Shape::Table(&[
     must("faults", Shape::Whole(1, 1_000), "Maximum number of random faults per run."),

@@ -120,6 +120,17 @@ impl Lint<'_> {
                 );
             }
         }
+        if self.extensions.workload.mix.transfer > 0
+            && (self.extensions.forgets()
+                || self.extensions.has_prefixes()
+                || !self.extensions.revoke.is_empty()
+                || !self.extensions.equivocate.is_empty())
+        {
+            self.complain(
+                &["workload", "mix", "transfer"],
+                "transfers cannot be combined with retention, erase, revoke, equivocate or a prefix",
+            );
+        }
         if self.extensions.forgets()
             && (!self.extensions.equivocate.is_empty() || self.extensions.workload.races > 0)
         {

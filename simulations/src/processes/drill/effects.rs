@@ -48,9 +48,11 @@ pub(super) enum Outcome {
     RevocationConfirmed,
     LoadWritten,
     CommandsPassed,
+    TransferStored,
+    TransferRefused,
 }
 
-const OUTCOMES: [Outcome; 30] = [
+const OUTCOMES: [Outcome; 32] = [
     Outcome::WriteConfirmed,
     Outcome::RefusedAsStale,
     Outcome::MergeExact,
@@ -81,6 +83,8 @@ const OUTCOMES: [Outcome; 30] = [
     Outcome::RevocationConfirmed,
     Outcome::LoadWritten,
     Outcome::CommandsPassed,
+    Outcome::TransferStored,
+    Outcome::TransferRefused,
 ];
 
 /// The count of every action and outcome, by name.

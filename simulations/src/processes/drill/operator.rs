@@ -487,6 +487,7 @@ impl<'a> Operator<'a> {
         hosts.intruders.wait_until_refused(&hosts.site).await;
         repairs::clear(&mut hosts.site, &hosts.agreement, &mut self.documents).await?;
         self.forgetting.check(&mut hosts.site, &hosts.agreement, &self.documents).await?;
+        super::transfers::run(&mut hosts.site, &hosts.agreement).await?;
         hosts.settle().await?;
         self.documents.check_all(&hosts.site, &hosts.agreement, "the last repairs").await?;
         hosts.intruders.check(&hosts.site, &hosts.agreement, &self.documents).await;

@@ -21,7 +21,8 @@ use crate::properties::Finding;
 use crate::properties::recovery::REPAIRED;
 
 /// Warnings about the machine that runs the drill, or about an upgrade that is not finished.
-const EXPECTED: [&str; 6] = ["no-room", "low-room", "low-memory", "clock-unset", "versions", "old-version"];
+const EXPECTED: [&str; 7] =
+    ["rules-ignored", "no-room", "low-room", "low-memory", "clock-unset", "versions", "old-version"];
 /// Warnings that a restart clears. Most report an event of the last ten minutes.
 const UNTIL_RESTART: [&str; 7] =
     ["erase-pending", "same-identity", "turned-away", "cannot-sync", "slow-peer", "slow-watch", "busy"];

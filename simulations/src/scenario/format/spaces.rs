@@ -26,6 +26,11 @@ const WORKLOAD: Shape = Shape::Table(&[
     may("writers", Shape::Selector, "The members that write. Default all."),
     may("from", Shape::Span, "When writing begins. Default 0s."),
     may("until", Shape::Span, "When it ends. Default: the end of the duration."),
-    may("mix", MIX, "How often each kind of edit is chosen. Default only map."),
+    // Only the shared space has transfers.
+    may(
+        "mix",
+        Shape::Table(MIX.split_at(MIX.len() - 1).0),
+        "How often each kind of edit is chosen. Default only map.",
+    ),
     may("retries", SHARE, "Fraction of writes sent a second time with the same request id."),
 ]);

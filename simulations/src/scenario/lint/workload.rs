@@ -43,7 +43,10 @@ impl Lint<'_> {
         }
         let mix = workload.mix;
         if u64::from(mix.map) + u64::from(mix.list) + u64::from(mix.text) + u64::from(mix.counter) == 0 {
-            self.complain(&path("mix"), "at least one weight must be greater than zero");
+            self.complain(
+                &path("mix"),
+                "at least one weight must be greater than zero, apart from that of transfer",
+            );
         }
         // Replacing a text costs one operation for each character of the old and the new text.
         let longest =
