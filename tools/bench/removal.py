@@ -61,7 +61,7 @@ def main() -> int:
     for removal in args.removals:
         for count in args.counts:
             writing, removing = measure(args.binary, removal, count)
-            print(f"{removal:<16}{count:8} documents: {writing:7.2f} s to write, {removing:7.2f} s to remove", flush=True)
+            print(f"{removal:<16}{count:8}: {writing:7.2f} s to write, {removing:7.2f} s to remove", flush=True)
             holds &= removal != "prune" or count < 100_000 or removing <= 2 * writing
     return int(not holds)
 
