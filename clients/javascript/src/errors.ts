@@ -10,6 +10,8 @@ interface Problem {
   detail: string;
   hint?: string;
   joining?: boolean;
+  line?: number;
+  rule?: string;
 }
 
 /** The base of this package's errors. */
@@ -22,13 +24,19 @@ export class Refused extends StarlingError {
   readonly hint?: string;
   /** True if the node has not finished joining the space. */
   readonly joining: boolean;
+  /** The line of a transaction that was refused, counted from 1. */
+  readonly line?: number;
+  /** The prefix of the rule in `.starling-rules` that refused the write. */
+  readonly rule?: string;
 
   constructor(readonly status: number, body: string) {
-    const { code, detail, hint, joining = false } = parseProblem(status, body);
+    const { code, detail, hint, joining = false, line, rule } = parseProblem(status, body);
     super(`${code ? `${code}: ` : ""}${detail}${hint ? `; ${hint}` : ""}`);
     this.code = code;
     this.hint = hint;
     this.joining = joining;
+    this.line = line;
+    this.rule = rule;
   }
 }
 

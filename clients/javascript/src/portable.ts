@@ -9,5 +9,6 @@ export type { Json, JsonObject, Storable, StorableObject } from "./json.js";
 export type { Registration } from "./registration.js";
 export type { Confirmation, ConfirmOptions } from "./confirmation.js";
 export type { Freshness } from "./replication.js";
-export type { Document, Item, ListOptions, WriteOptions, Written } from "./space.js";
+export type { CommitOptions, Document, Item, ListOptions, WriteOptions, Written } from "./space.js";
+export type { Transaction, TransactionLine, TransactionResult } from "./transaction.js";
 export type { Options } from "./transport.js";

@@ -9,6 +9,7 @@ import { encode, encodeRevision, isPromise, type Json, type JsonObject, type Sto
 import { refuseUnknown } from "./options.js";
 import { register, type Registration } from "./registration.js";
 import { type Freshness, isReady, readFreshness } from "./replication.js";
+import { parseTransaction, type Transaction, type TransactionLine, type TransactionResponse } from "./transaction.js";
 import type { Request, Transport } from "./transport.js";
 
 export interface Document {
@@ -36,11 +37,8 @@ export interface ListOptions {
   entries?: boolean;
 }
 
-export interface WriteOptions {
-  /** Write only if the document has these heads on this node. */
-  ifHeads?: string[];
-  /** Write only if the document does not exist on this node. */
-  ifAbsent?: boolean;
+/** The options that single writes and transactions share. */
+export interface CommitOptions {
   /** Wait up to `confirmMs` until this many other nodes have the write. */
   confirm?: number | "all";
   confirmMs?: number;
@@ -48,6 +46,13 @@ export interface WriteOptions {
   message?: string;
   /** The idempotency key. Default: a random one, which covers the retries of this call. */
   requestId?: string;
+}
+
+export interface WriteOptions extends CommitOptions {
+  /** Write only if the document has these heads on this node. */
+  ifHeads?: string[];
+  /** Write only if the document does not exist on this node. */
+  ifAbsent?: boolean;
 }
 
 /** A write that is durable on the node. Its heads may include other writers' changes, so they are no `base`. */
@@ -152,6 +157,19 @@ export class SpaceClient {
     return results;
   }
 
+  /**
+   * Stores all of the lines on this node, or none. Other nodes can receive them one by one.
+   *
+   * The limits are 1,024 documents, each named once, and 8 MiB. A line that fails throws `Refused` with its `line`. A node of 0.5 or
+   * earlier refuses with `unknown-route`.
+   */
+  async transact<T>(lines: Iterable<TransactionLine<T>>, options: CommitOptions = {}): Promise<Transaction> {
+    const request = { method: "POST", path: `${this.#path}/transactions`, body: encode({ writes: [...lines] }) };
+    const transaction = parseTransaction(await this.#commit<TransactionResponse>(request, options, "CommitOptions"));
+    for (const { name, heads } of transaction.results) this.#ownWrites.record(name, heads);
+    return transaction;
+  }
+
   /** Returns the open conflicts of a document. An absent document has none. */
   async conflicts(name: string): Promise<Conflict[]> {
     try {
@@ -242,20 +260,27 @@ export class SpaceClient {
     } while (after !== undefined);
   }
 
-  async #write(request: Request, options: WriteOptions): Promise<Written> {
-    const { ifHeads, ifAbsent, confirm, confirmMs = CONFIRM_DEFAULT_MS, message, requestId = this.#transport.randomId(), ...rest } = options;
-    refuseUnknown("WriteOptions", rest);
-    const confirming = confirm !== undefined;
+  async #write(request: Request, { ifHeads, ifAbsent, ...options }: WriteOptions): Promise<Written> {
     type Response = Pick<Written, "heads" | "changed" | "base"> & { created?: true; conflict?: true; confirmed?: { satisfied: boolean } };
-    const { body } = await this.#transport.call<Response>({
-      ...request,
-      query: { ...request.query, if_heads: ifHeads?.join(), message, confirm, timeout: confirming && duration(confirmMs) },
-      headers: { ...request.headers, "Idempotency-Key": requestId, ...(ifAbsent && { "If-None-Match": "*" }) },
-      waitMs: confirming ? confirmMs : 0,
-    });
+    const query = { ...request.query, if_heads: ifHeads?.join() };
+    const headers = { ...request.headers, ...(ifAbsent && { "If-None-Match": "*" }) };
+    const body = await this.#commit<Response>({ ...request, query, headers }, options, "WriteOptions");
     const { heads, changed, created = false, conflict = false, confirmed, base } = body;
     this.#ownWrites.record(decodeURIComponent(request.path.slice(request.path.lastIndexOf("/") + 1)), heads);
     return { heads, changed, created, conflict, confirmed: confirmed?.satisfied, ...(base && { base }) };
+  }
+
+  async #commit<T>(request: Request, options: CommitOptions, optionsName: string): Promise<T> {
+    const { confirm, confirmMs = CONFIRM_DEFAULT_MS, message, requestId = this.#transport.randomId(), ...rest } = options;
+    refuseUnknown(optionsName, rest);
+    const confirming = confirm !== undefined;
+    const { body } = await this.#transport.call<T>({
+      ...request,
+      query: { ...request.query, message, confirm, timeout: confirming && duration(confirmMs) },
+      headers: { ...request.headers, "Idempotency-Key": requestId },
+      waitMs: confirming ? confirmMs : 0,
+    });
+    return body;
   }
 }
 

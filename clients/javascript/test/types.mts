@@ -13,6 +13,11 @@ export async function write(space: Space, service: Service, object: JsonObject, 
   await space.set("d", "/value", value);
   await space.patch("d", [{ op: "add", path: "/a", value }, { op: "remove", path: "/b" }]);
   await space.batch([{ op: "put", doc: "d", value: service }, { op: "put", doc: "e", value: { a: 1 } }, { op: "delete", doc: "f" }]);
+  await space.transact([{ op: "put", doc: "d", value: service, if_absent: true }, { op: "delete", doc: "f", if_heads: [] }], { confirm: 1 });
+  // @ts-expect-error A transaction's line has no base.
+  await space.transact([{ op: "put", doc: "d", value: service, base: [] }]);
+  // @ts-expect-error A precondition belongs to a line.
+  await space.transact([], { ifAbsent: true });
   // @ts-expect-error A promise is not a document.
   await space.put("d", Promise.resolve(service));
   // @ts-expect-error JSON has no bytes.

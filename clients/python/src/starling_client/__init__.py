@@ -7,11 +7,13 @@ from .errors import Refused, StarlingError, Unavailable, Waiting
 from .follower import Follower
 from .lab import Lab, LabCopy, LabLink, LabNode, LabStatus
 from .replication import Confirmation, Freshness
-from .space import Document, Item, Space, WriteOptions, Written
+from .space import CommitOptions, Document, Item, Space, WriteOptions, Written
+from .transaction import Transaction, TransactionResult
 
 __all__ = [
     "BatchResult",
     "Change",
+    "CommitOptions",
     "Confirmation",
     "Conflict",
     "ConflictValue",
@@ -27,6 +29,8 @@ __all__ = [
     "Refused",
     "Space",
     "StarlingError",
+    "Transaction",
+    "TransactionResult",
     "Unavailable",
     "Waiting",
     "WriteOptions",

@@ -30,6 +30,10 @@ class Refused(StarlingError):
         self.hint: str | None = problem.get("hint")
         # True if the node has not finished joining the space.
         self.joining: bool = problem.get("joining", False)
+        # The line of a transaction that was refused, counted from 1.
+        self.line: int | None = problem.get("line")
+        # The prefix of the rule in `.starling-rules` that refused the write.
+        self.rule: str | None = problem.get("rule")
 
     def __str__(self) -> str:
         return ": ".join(filter(None, [self.code, self.detail])) + (f"; {self.hint}" if self.hint else "")

@@ -5,7 +5,7 @@ import os
 import uuid
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Literal, TypedDict
 from urllib.parse import quote, unquote
 
@@ -18,6 +18,7 @@ from .errors import Refused
 from .follower import Follower, FollowOptions
 from .registration import registered
 from .replication import Freshness, is_ready, read_freshness
+from .transaction import Transaction, parse_transaction
 from .transport import Request, Token, Transport
 
 if TYPE_CHECKING:
@@ -63,10 +64,9 @@ class Written:
     base: list[str] | None = None
 
 
-class WriteOptions(TypedDict, total=False):
-    # Write only if the document has these heads, or does not exist, on this node.
-    if_heads: Sequence[str]
-    if_absent: bool
+class CommitOptions(TypedDict, total=False):
+    """The options that single writes and transactions share."""
+
     # Wait up to `confirm_s` until this many other nodes have the write.
     confirm: int | Literal["all"]
     confirm_s: float
@@ -74,6 +74,12 @@ class WriteOptions(TypedDict, total=False):
     message: str
     # The idempotency key. Default: a random one, which covers the retries of this call.
     request_id: str | None
+
+
+class WriteOptions(CommitOptions, total=False):
+    # Write only if the document has these heads, or does not exist, on this node.
+    if_heads: Sequence[str]
+    if_absent: bool
 
 
 class Space:
@@ -182,6 +188,20 @@ class Space:
             self._own_writes.record(result.name, result.heads)
         return results
 
+    def transact(self, lines: Iterable[Mapping[str, Any]], **options: "Unpack[CommitOptions]") -> Transaction:
+        """Stores all of the lines on this node, or none. Other nodes can receive them one by one.
+
+        A line is as in `batch`, with an optional `if_heads` or `if_absent` and no `base`. The limits are 1,024
+        documents, each named once, and 8 MiB. A line that fails raises `Refused` with its `line`. A node of 0.5 or
+        earlier refuses with `unknown-route`.
+        """
+        _refuse_unknown(CommitOptions, options)
+        request = Request("POST", f"{self._path}/transactions", body={"writes": [as_object(line) for line in lines]})
+        transaction = parse_transaction(self._commit(request, options))
+        for result in transaction.results:
+            self._own_writes.record(result.name, result.heads)
+        return transaction
+
     def conflicts(self, name: str) -> builtins.list[Conflict]:
         """Returns the open conflicts of a document. An absent document has none."""
         try:
@@ -272,18 +292,11 @@ class Space:
         return Request("PUT", self._route("docs", name), {"ttl": _duration(ttl_s)}, as_object(value))
 
     def _write(self, request: Request, options: WriteOptions) -> Written:
-        # A misspelt precondition must not become an unconditional write.
-        if unknown := options.keys() - WriteOptions.__optional_keys__:
-            raise TypeError(f"unknown write option {min(unknown)!r}: see WriteOptions")
-        query = {**request.query, "if_heads": _joined(options.get("if_heads")), "message": options.get("message")}
-        if "confirm" in options:
-            request.wait_s = options.get("confirm_s", CONFIRM_DEFAULT_S)
-            query.update(confirm=options["confirm"], timeout=_duration(request.wait_s))
-        headers = {**request.headers, "Idempotency-Key": options.get("request_id") or uuid.uuid4().hex}
+        _refuse_unknown(WriteOptions, options)
+        request.query = {**request.query, "if_heads": _joined(options.get("if_heads"))}
         if options.get("if_absent"):
-            headers["If-None-Match"] = "*"
-        request.query, request.headers = query, headers
-        answer, _ = self._transport.call(request)
+            request.headers = {**request.headers, "If-None-Match": "*"}
+        answer = self._commit(request, options)
         self._own_writes.record(unquote(request.path.rpartition("/")[2]), answer["heads"])
         return Written(
             answer["heads"],
@@ -293,6 +306,21 @@ class Space:
             answer.get("confirmed", {}).get("satisfied"),
             answer.get("base"),
         )
+
+    def _commit(self, request: Request, options: CommitOptions) -> Any:
+        query = {**request.query, "message": options.get("message")}
+        if "confirm" in options:
+            request.wait_s = options.get("confirm_s", CONFIRM_DEFAULT_S)
+            query.update(confirm=options["confirm"], timeout=_duration(request.wait_s))
+        headers = {**request.headers, "Idempotency-Key": options.get("request_id") or uuid.uuid4().hex}
+        answer, _ = self._transport.call(replace(request, query=query, headers=headers))
+        return answer
+
+
+def _refuse_unknown(kind: type, options: Mapping[str, object]) -> None:
+    """A misspelt precondition must not become an unconditional write."""
+    if unknown := options.keys() - kind.__annotations__.keys():
+        raise TypeError(f"unknown write option {min(unknown)!r}: see {kind.__name__}")
 
 
 def _joined(heads: Sequence[str] | None) -> str | None:
