@@ -3,6 +3,10 @@
 import { freePort, Node } from "./nodes.mjs";
 
 const PAST = "2020-01-01T00:00:00Z";
+const SALE = [
+  { op: "put", doc: "orders/1", value: { sku: "tea" }, if_absent: true },
+  { op: "increment", doc: "stock/tea", pointer: "/sold", by: 1 },
+];
 
 /** Starts a hub and a shop with a conflict, so that few lists are empty. Returns the hub's URL and the calls, in order. */
 export async function prepare(name) {
@@ -13,6 +17,7 @@ export async function prepare(name) {
   const [base] = JSON.parse(hub.run("put", "web", '{"port":80,"note":{"$text":""}}', "--output=json")).heads;
   for (const port of [81, 82]) hub.run("put", "web", `{"port":${port},"note":{"$text":""}}`, "--base", base);
   hub.run("put", "svc/a", '{"address":"a:80"}', "--ttl", "1h");
+  hub.run("put", ".starling-rules", '{"stock/":"@.sold >= 0"}');
   hub.run("wait", "--nodes", "2", "--timeout", "60s");
   till.run("space", "create", "other");
   const ticket = till.run("invite", "--space", "other");
@@ -41,6 +46,8 @@ export async function prepare(name) {
     { id: "undo", body: { author: hub.name, since: PAST, dry_run: true } },
     { id: "revert", body: { prefix: "", to: PAST, dry_run: true } },
     { id: "batch", type: "application/x-ndjson", body: { op: "put", doc: "line", value: {} } },
+    { id: "transact", query: { confirm: "1" }, body: { writes: SALE } },
+    { id: "rules", query: { prefix: "stock/" } },
     { id: "watch", query: { initial: true } },
     { id: "delete_document", path: { name: "a b/é?#%" } },
     { id: "invite", body: { role: "reader", uses: 1 } },
