@@ -1,6 +1,6 @@
-"""Runs the commands and configurations of docs/build/applications.md with real Prometheus and Traefik, on loopback.
+"""Runs the recipes of docs/build/applications.md and bundles.md with real Prometheus, Traefik and nginx, on loopback.
 
-Usage: recipes.py BINARY [--busy], with prometheus, traefik and openssl on PATH.
+Usage: recipes.py BINARY [--busy] [--only RECIPE], with prometheus, traefik, nginx and openssl on PATH.
 """
 
 import argparse
@@ -8,6 +8,7 @@ import json
 import os
 import re
 import shlex
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -22,7 +23,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from nodes import ANY_LOOPBACK_PORT, Node, free_loopback_port, until
 from two_sites import Fleet
 
-GUIDE = Path(__file__).resolve().parents[2] / "docs/build/applications.md"
+GUIDES = [Path(__file__).resolve().parents[2] / "docs/build" / page for page in ["applications.md", "bundles.md"]]
 TIMEOUT = 120
 
 
@@ -55,12 +56,13 @@ class Site:
         start = self._start_in_busy_fleet if options.busy else self._start_alone
         self.node = start(options.binary, flags)
         self.first, self.second = self.serve("first"), self.serve("second")
-        self.guide = GUIDE.read_text()
+        self.guide = "".join(page.read_text() for page in GUIDES).replace("\\\n", "")
         for example, real in {
             r"hub\.example\.org:4711": api,
             r"10\.0\.0\.5:\d+": self.first,
             r"10\.0\.0\.6:\d+": self.second,
             r"/etc/(starling|prometheus)": str(self.home),
+            r"/etc/nginx": f"{self.home}/nginx",
             r"(?<=[iI]nterval: )\d+s": "2s",
         }.items():
             self.guide = re.sub(example, real, self.guide)
@@ -153,11 +155,77 @@ def check_traefik(site: Site) -> None:
     assert page() == "second"
 
 
+def issue_certificate(directory: Path) -> str:
+    """Writes a new `web.key` and `web.crt`, and returns the certificate."""
+    openssl = "openssl req -x509 -newkey rsa:2048 -nodes -keyout web.key -out web.crt -subj /CN=shop.example.org"
+    subprocess.run(openssl.split(), cwd=directory, check=True, capture_output=True)
+    return (directory / "web.crt").read_text()
+
+
+def served_certificate(port: int) -> str | None:
+    try:
+        return ssl.get_server_certificate(("127.0.0.1", port), timeout=TIMEOUT)
+    except OSError:
+        return None
+
+
+def start_nginx(site: Site, port: int) -> tuple[int, str]:
+    """Starts nginx without a server. Returns its process ID, and the guide's configuration with local paths."""
+    process = f"pid {site.home}/nginx.pid; error_log stderr;"
+    (site.home / "nginx").mkdir()
+    (site.home / "nginx/nginx.conf").write_text(f"{process} events {{}}")
+    nginx = site.spawn("nginx", "-e", "stderr", "-c", f"{site.home}/nginx/nginx.conf", "-g", "daemon off;")
+    # SIGKILL would leave the workers running.
+    site.stack.callback(nginx.wait, TIMEOUT)
+    site.stack.callback(nginx.terminate)
+    until("nginx starts", (site.home / "nginx.pid").exists, TIMEOUT)
+    modules = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
+    paths = "".join(f"{module}_temp_path {site.home}/{module};" for module in modules)
+    local = site.configuration("edge/nginx.conf").replace("listen 443", f"listen 127.0.0.1:{port}")
+    return nginx.pid, process + local.replace("http {", f"http {{ access_log off; {paths}")
+
+
+def check_nginx(site: Site) -> None:
+    port = free_loopback_port()
+    pid, configuration = start_nginx(site, port)
+    source = site.home / "edge"
+    (source / "tls").mkdir(parents=True)
+    (source / "nginx.conf").write_text(configuration)
+    site.guide = site.guide.replace("apply edge", f"apply {source}")
+    site.guide = site.guide.replace("systemctl reload nginx", f"echo reload >>events; kill -HUP {pid}")
+    site.guide = re.sub(r"'nginx (-t [^']*)'", r"'nginx -e stderr \1 || { echo refusal >>events; false; }'", site.guide)
+    deploy = partial(site.node.run, *site.words(f"apply {source}"))
+    events = site.home / "events"
+    key = site.home / "nginx/tls/web.key"
+
+    first = issue_certificate(source / "tls")
+    deploy()
+    site.spawn(*site.node.command(*site.words("sync bundles/edge")))
+    until("nginx serves the first certificate", lambda: served_certificate(port) == first, TIMEOUT)
+    assert key.stat().st_mode & 0o777 == 0o600
+
+    first_key = key.read_text()
+    second = issue_certificate(source / "tls")
+    (source / "tls/web.crt").write_text(first)
+    deploy()
+    until("the check refuses a key without its certificate", lambda: "refusal" in events.read_text(), TIMEOUT)
+    assert key.read_text() == first_key
+    assert served_certificate(port) == first
+
+    (source / "tls/web.crt").write_text(second)
+    deploy()
+    until("nginx serves the second certificate", lambda: served_certificate(port) == second, TIMEOUT)
+    assert events.read_text().count("reload") == 2
+
+
+RECIPES = {"traefik": check_traefik, "prometheus": check_prometheus, "nginx": check_nginx}
+
 parser = argparse.ArgumentParser(description=__doc__)
 parser.add_argument("binary", type=os.path.abspath)
 parser.add_argument("--busy", action="store_true", help="run among five hosts in two sites, under constant writes")
+parser.add_argument("--only", choices=RECIPES, help="run one recipe")
 arguments = parser.parse_args()
-for check in [check_traefik, check_prometheus]:
+for check in [RECIPES[arguments.only]] if arguments.only else RECIPES.values():
     with ExitStack() as processes:
         check(Site(processes, arguments))
     print(f"{check.__name__} passed", flush=True)
