@@ -47,7 +47,7 @@ fn files_change_together_or_not_at_all() {
     sync(1);
     node.run(&["rm", "web"]).expect(0);
     sync(1);
-    node.run(&["sync", "web", "--once", "--to", &out]).expect(2);
+    node.run(&["sync", "web", "--once", "--adopt", "--to", &out]).expect(2);
     node.run(&["apply", &source, "--bundle", "web2"]).expect(2);
     let read = |name| fs::read_to_string(format!("{out}/{name}")).unwrap_or_default();
     assert_eq!(["a", "b", "z", "../reloads"].map(read), ["SECRET", "", "mine", &"\n".repeat(6)]);

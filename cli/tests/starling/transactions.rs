@@ -71,6 +71,13 @@ fn rules_judge_the_result_of_each_kind_of_write() {
     ] {
         assert!(run(line, 2).stderr.contains("the rule for"), "{line}");
     }
+    let large = Value::from_iter((0..1_500).map(|key| (key.to_string(), "x".repeat(1_000))));
+    assert!(
+        batch(&node, "", &[json!({"op": "put", "doc": "large", "value": large})])
+            .expect(2)
+            .stderr
+            .contains("one write")
+    );
     batch(&node, "--atomic", &[take("free", 1), take("s/a", 4)]).expect(2);
     assert_eq!(contents(&node), before);
 

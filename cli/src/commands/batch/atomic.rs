@@ -35,6 +35,10 @@ pub(super) async fn run(global: &Global, args: &BatchArgs, out: &mut Output) -> 
         ..WriteOptions::default()
     };
     let mut committed = match session.client.transact(&space, &lines, &options).await {
+        Err(ClientError::Refused(problem)) if problem.code == Code::UnknownRoute => {
+            return Err(Failure::usage("the node is older than 0.6.0, so nothing was written")
+                .next("upgrade it, or use another node"));
+        }
         Err(ClientError::Refused(problem)) if wrote_nothing(&problem) => {
             let origin = problem.line().and_then(|line| origins.get(line.checked_sub(1)?));
             let cause = origin.map(|origin| format!("{origin} was refused, so ")).unwrap_or_default();

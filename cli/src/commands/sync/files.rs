@@ -84,6 +84,14 @@ impl Files {
     /// Fails if the files at `path` come from another source, because they would all be replaced.
     fn with_source(self, path: &Path, source: String) -> Result<Self, Failure> {
         let mut files = self;
+        // Even with --adopt, a forgotten flag must not replace the files with one that shows their keys.
+        if let Some(rest) = source.strip_prefix("the prefix")
+            && files.record.source == Some(format!("the bundle{rest}"))
+        {
+            return Err(Failure::usage(format!("{} holds the files of that bundle", path.display()))
+                .next("add --bundle"));
+        }
+
         if let Some(other) = files.record.source.as_ref().filter(|other| **other != source)
             && !files.record.files.is_empty()
             && files.existing == Existing::Keep
@@ -472,7 +480,10 @@ mod tests {
     fn apply(files: &mut Files, paths: &[&str], text: Option<&str>) -> bool {
         files
             .apply(
-                paths.iter().map(|path| ((*path).to_owned(), text.map(str::to_owned))).collect(),
+                paths
+                    .iter()
+                    .map(|path| ((*path).to_owned(), text.map(|text| text.to_owned().into())))
+                    .collect(),
                 &Versions::default(),
             )
             .is_ok()
