@@ -34,6 +34,8 @@ use draft::Draft;
 const FIELDS_MAX: usize = 1_000;
 /// Estimated bytes of an empty `PlainDocument`.
 const PLAIN_BYTES: usize = 4 * 1024;
+/// Bytes of a small map. A B-tree allocates a node for eleven entries at once.
+const MAP_BYTES: usize = 11 * size_of::<(String, Member)>();
 
 /// State of the fast path, which edits map fields without building the automerge document.
 ///
@@ -96,7 +98,8 @@ impl PlainDocument {
 
     /// As [`Document::approximate_bytes`].
     pub fn approximate_bytes(&self) -> usize {
-        PLAIN_BYTES + self.index.changes_bytes()
+        // The count includes removed objects, so it is capped.
+        PLAIN_BYTES + self.index.changes_bytes() + self.objects().min(FIELDS_MAX) * MAP_BYTES
     }
 
     /// Makes one edit as [`Document::edit`] does. Returns `None` if the edit needs the full document; `self` must then

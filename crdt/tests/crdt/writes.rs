@@ -712,3 +712,37 @@ fn set_or_put(mesh: &mut Mesh, index: usize, space: SpaceId, round: usize) {
         mesh.set(index, space, "doc", &format!("/k{round}"), &round.to_string());
     }
 }
+
+#[test]
+fn a_transaction_that_exceeds_the_cache_is_stored_whole_and_its_views_are_charged() {
+    let mut mesh = Mesh::new(2, 1);
+    let space = mesh.shared_space();
+    let flags = |n: u64| {
+        format!("{{{}}}", Vec::from_iter((100..200).map(|key| format!(r#""{key}":{{"n":{n}}}"#))).join(","))
+    };
+    mesh.put(0, space, "d0", &flags(0));
+    assert!(mesh.nodes[0].replica.memory().views > 100_000);
+    mesh.nodes[0].replica.bound_documents(100_000);
+    for round in 1..=2 {
+        let put = |number| Write {
+            space,
+            document: format!("d{number}").parse().unwrap(),
+            edit: Edit::Put { value: Json::parse(flags(round)).unwrap(), base: None },
+            condition: Condition::default(),
+            request_id: None,
+        };
+        let ticket = starling_crdt::replica::RequestTicket(1_000_000 + round);
+        mesh.send(
+            0,
+            starling_crdt::replica::Event::Transaction {
+                ticket,
+                writes: (0..12).map(put).collect(),
+                annotation: Default::default(),
+            },
+        );
+        mesh.run(Duration::from_secs(2));
+        for number in 0..12 {
+            assert!(!mesh.put(1, space, &format!("d{number}"), &flags(round)).changed);
+        }
+    }
+}

@@ -5,6 +5,7 @@
 //! backpressure a document's queued lines are submitted together and share a signature. Nothing is atomic across lines.
 //! If a client stops reading results, the batch stops reading its lines.
 
+mod memory;
 mod turns;
 
 use std::{
@@ -41,6 +42,10 @@ use super::{
 /// Maximum writes in flight per batch: enough to fill a group commit. It also bounds how many new documents an import
 /// builds at once, each of which takes about 20 KiB until its step ends.
 const LINES_IN_FLIGHT_MAX: usize = 512;
+/// Maximum memory of those writes. One line may exceed it.
+const MEMORY_IN_FLIGHT_MAX: usize = 8 * 1024 * 1024;
+/// The memory that a queued line may take for each byte that it is charged.
+const MEMORY_PER_QUEUED_BYTE: usize = 6;
 
 /// Maximum length of a batch's `Idempotency-Key`. The rest of the request ID is reserved for the line number.
 const BATCH_ID_BYTES_MAX: usize = REQUEST_ID_BYTES_MAX - 21;
@@ -121,6 +126,7 @@ impl Service {
             read: 0,
             waiting: RoundRobinQueue::default(),
             in_flight: FuturesUnordered::new(),
+            memory_in_flight: 0,
             answers: BTreeMap::new(),
             answered: 0,
             submit_timeout: SUBMIT_TIME_MAX,
@@ -149,7 +155,9 @@ pub struct Batch {
     /// Lines read.
     read: u64,
     waiting: RoundRobinQueue,
-    in_flight: FuturesUnordered<BoxFuture<'static, Answer>>,
+    in_flight: FuturesUnordered<BoxFuture<'static, (usize, Answer)>>,
+    /// The sum of the memory that each line in flight returns with its answer.
+    memory_in_flight: usize,
     /// Results held back until those of earlier lines are ready. They span at most `turns::LINES_MAX` lines.
     answers: BTreeMap<u64, BatchResult>,
     /// Number of results returned.
@@ -177,7 +185,8 @@ impl Batch {
                 return None;
             }
             tokio::select! {
-                Some(answer) = self.in_flight.next(), if !self.in_flight.is_empty() => {
+                Some((memory, answer)) = self.in_flight.next(), if !self.in_flight.is_empty() => {
+                    self.memory_in_flight -= memory;
                     self.answer(answer);
                     // The other results of the same commit are ready too.
                     self.take_answers();
@@ -219,7 +228,7 @@ impl Batch {
                 let request_id = self.options.line_id(number);
                 self.waiting.push(
                     number,
-                    bytes,
+                    bytes.max(memory::of(&edit) / MEMORY_PER_QUEUED_BYTE),
                     Write { space: self.space, document, edit, condition, request_id },
                 );
             }
@@ -235,6 +244,7 @@ impl Batch {
         // The rules are read once for the lines that have arrived.
         let mut rules: Option<Arc<SpaceRules>> = None;
         while self.in_flight.len() < LINES_IN_FLIGHT_MAX
+            && self.memory_in_flight < MEMORY_IN_FLIGHT_MAX
             && let Some((number, write)) = self.waiting.pop()
         {
             lines_since_yield += 1;
@@ -243,6 +253,7 @@ impl Batch {
                 yield_to_ready_tasks().await;
             }
             let doc = Some(write.document.as_str().to_owned());
+            let memory = memory::of(&write.edit);
             let submitted = async {
                 let rules = match &rules {
                     Some(rules) => rules,
@@ -256,7 +267,9 @@ impl Batch {
             };
             match submitted.await {
                 Ok(pending) => {
-                    self.in_flight.push(pending.map(move |outcome| (number, result(doc, outcome))).boxed())
+                    self.memory_in_flight += memory;
+                    self.in_flight
+                        .push(pending.map(move |outcome| (memory, (number, result(doc, outcome)))).boxed());
                 }
                 Err(refused) => self.answer((number, result(doc, Err(refused)))),
             }
@@ -270,7 +283,8 @@ impl Batch {
 
     /// Collects the results that are ready.
     fn take_answers(&mut self) {
-        while let Some(Some(answer)) = self.in_flight.next().now_or_never() {
+        while let Some(Some((memory, answer))) = self.in_flight.next().now_or_never() {
+            self.memory_in_flight -= memory;
             self.answer(answer);
         }
     }

@@ -202,11 +202,6 @@ impl Documents {
         self.views.resize(key, bytes);
     }
 
-    /// Records a document's number of Automerge objects, for the warning about large documents.
-    pub(crate) fn record_object_count(&mut self, key: &DocumentKey, objects: usize) {
-        self.large.note(key, objects);
-    }
-
     pub(crate) fn large(&self) -> &LargeDocuments {
         &self.large
     }

@@ -19,7 +19,6 @@ use crate::feature::Feature;
 use crate::history::Source;
 use crate::id::{Actor, ChangeHash, DocumentName, SpaceId};
 use crate::incarnation::VerifiedIncarnation;
-use crate::limits::DOCUMENT_OBJECTS_ADVISED;
 use crate::planted::is_planted;
 use crate::replica::core::Core;
 use crate::replica::interface::cause::RefusalCause;
@@ -173,6 +172,7 @@ impl Core {
                 Err(failure) if failure.error == WriteError::Loading => loaded = Err(failure),
                 other => other?,
             }
+            self.make_room(step, write, writes);
         }
         loaded?;
         let mut results = Vec::new();
@@ -327,6 +327,7 @@ impl Core {
                 .prepare(step, write, annotation)
                 .map_err(Failure::at(all.len()))
                 .map(|prepared| all.push(prepared));
+            self.make_room(step, write, writes);
             // A build that quarantines local changes retires the actor. Each change is quarantined once, so this ends.
             let actor = |prepared: &Prepared| prepared.own.map(|(actor, _)| actor);
             if outcome.is_err() || all.first().map(actor) != all.last().map(actor) {
@@ -335,20 +336,33 @@ impl Core {
                 }
                 outcome?;
                 for (index, write) in writes.iter().enumerate() {
-                    self.load_for(step, write, annotation).map_err(Failure::at(index))?;
+                    self.check_condition(write, annotation).map_err(Failure::at(index))?;
                 }
             }
         }
         Ok(all)
     }
 
-    /// Makes a write in the loaded view, and validates the result.
+    /// Drops the view of one write of a transaction if the cache is full. Only its preparation needs that.
+    fn make_room(&mut self, step: &mut Step<'_>, write: &Write, all: &[Write]) {
+        if all.len() > 1
+            && self.documents.is_far_above_budget()
+            && let Err(refusal) = self.drop_view(step, write.space, &write.document)
+        {
+            step.abort = Some(refusal);
+        }
+    }
+
+    /// Makes a write in its view, and validates the result.
     fn prepare(
         &mut self,
         step: &mut Step<'_>,
         write: &Write,
         annotation: &Annotation,
     ) -> Result<Prepared, Failure> {
+        if self.loaded_view(write.space, &write.document).is_err() {
+            self.load(step, write.space, &write.document)?;
+        }
         let mut validation = Validation::of(write, annotation);
         if let Some(early) = validation.take_if(|it| it.known_result().is_some()) {
             early.check(early.known_result())?;
@@ -358,6 +372,7 @@ impl Core {
         let made = self
             .edit(step, write, annotation, validation.is_some())?
             .map_err(|error| self.edit_failed(step, write, error))?;
+        self.documents.measure_view(&self.document_key(write.space, &write.document)?);
         let own = self.spaces.require_mut(write.space)?.own.as_mut();
         let prepared =
             Prepared { made, existed, own: own.as_ref().map(|own| (own.incarnation.actor(), own.writes)) };
@@ -408,7 +423,7 @@ impl Core {
     ) -> Result<(Written, Option<Vec<ChangeHash>>), Refusal> {
         let changed = prepared.is_change();
         let Prepared { made, existed, .. } = prepared;
-        let objects = self.loaded_view(write.space, &write.document)?.objects();
+
         let (Made::Regular(_, edited, _) | Made::Concurrent(_, edited, _)) = &made;
         let created = edited.created;
         let next_base = match made {
@@ -423,9 +438,6 @@ impl Core {
             }
         };
         step.count(Counted::Written, u64::from(changed));
-        if objects > DOCUMENT_OBJECTS_ADVISED {
-            self.documents.record_object_count(&self.document_key(write.space, &write.document)?, objects);
-        }
         let heads = self.loaded_history(write.space, &write.document)?.view_heads();
         let created = created || (changed && !existed && !matches!(write.edit, Edit::Remove));
         let commit = if changed { step.commit } else { step.commit - 1 };
@@ -580,7 +592,9 @@ impl Core {
             return Err(Refusal::Internal);
         }
         history.insert(chunk);
-        self.loaded_view(space, document)?.wrote(actor, chunk.seq);
+        if let Ok(view) = self.loaded_view(space, document) {
+            view.wrote(actor, chunk.seq);
+        }
         let touch = Touch { author: self.identity.key(), time: WallTime(chunk.time.saturating_mul(1_000)) };
         step.touch(space, document, touch);
         let key = (space, document.clone());
