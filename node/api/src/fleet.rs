@@ -59,6 +59,9 @@ pub struct Site {
     pub lag_ms: u64,
     /// Documents with open conflicts.
     pub conflicts: u64,
+    /// True while the node is still counting them after a start, so that there may be more.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub conflicts_partial: bool,
     /// Number of documents.
     pub documents: u64,
     /// Bytes of its changes in this node's store.

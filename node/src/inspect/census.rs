@@ -22,13 +22,22 @@ pub(crate) struct Census {
     /// The commit up to which changes were listed.
     reached: u64,
     /// True if the last update reached the end of the change feed.
+    is_current: bool,
+    /// True if the last page did, in whichever update it was read.
     is_at_end: bool,
+    /// True once the scan has caught up for the first time. Deferred documents do not delay that.
+    has_caught_up: bool,
 }
 
 impl Census {
     /// Returns true if only a new change can alter the count.
     pub(crate) fn is_complete(&self) -> bool {
-        self.is_at_end && self.waiting.is_empty() && self.deferred.is_empty()
+        self.has_caught_up && self.is_current && self.waiting.is_empty() && self.deferred.is_empty()
+    }
+
+    /// Returns true while the count lacks documents that the first scan has not reached.
+    pub(crate) fn is_partial(&self) -> bool {
+        !self.has_caught_up
     }
 
     /// Documents with open conflicts.
@@ -57,12 +66,14 @@ impl Inspector<'_> {
                     let page = page.map_err(|fault| load_problem(&fault))?;
                     census.reached = page.reached;
                     more = page.more;
+                    census.is_at_end = !more;
                     census.waiting.extend(page.documents.into_iter().map(|(name, _)| name));
                 }
                 None => break,
             }
+            census.has_caught_up |= census.is_at_end && census.waiting.is_empty();
         }
-        census.is_at_end = !more;
+        census.is_current = !more;
         Ok(())
     }
 

@@ -14,6 +14,8 @@ use std::{
     time::Duration,
 };
 
+use prometheus_client::encoding::{EncodeMetric, MetricEncoder};
+use prometheus_client::metrics::MetricType;
 use prometheus_client::{
     encoding::{EncodeLabelSet, text},
     metrics::{
@@ -118,7 +120,7 @@ struct Instruments {
     store_faulted: LastEvent<()>,
     store_fault_logged: LastEvent<()>,
     last_commit_failed: std::sync::atomic::AtomicBool,
-    conflicted: Gauge,
+    conflicted: OptionalGauge,
     built_bytes: Gauge,
     index_bytes: Gauge,
     memory_limit: Gauge,
@@ -152,6 +154,20 @@ fn durations() -> Histogram {
 impl Default for Metrics {
     fn default() -> Self {
         Self::new()
+    }
+}
+
+/// A gauge that has no sample while its value is unknown.
+#[derive(Clone, Debug, Default)]
+struct OptionalGauge(Arc<Mutex<Option<usize>>>);
+
+impl EncodeMetric for OptionalGauge {
+    fn encode(&self, mut encoder: MetricEncoder<'_>) -> std::fmt::Result {
+        lock(&self.0).map_or(Ok(()), |count| encoder.encode_gauge(&gauge(count as u64)))
+    }
+
+    fn metric_type(&self) -> MetricType {
+        MetricType::Gauge
     }
 }
 
@@ -204,7 +220,7 @@ impl Metrics {
             store_faulted: LastEvent::default(),
             store_fault_logged: LastEvent::default(),
             last_commit_failed: false.into(),
-            conflicted: registered!("conflicted_documents", Gauge::default()),
+            conflicted: registered!("conflicted_documents", OptionalGauge::default()),
             built_bytes: registered!("documents_built_bytes", Gauge::default()),
             index_bytes: registered!("index_bytes", Gauge::default()),
             memory_limit: registered!("memory_limit_bytes", Gauge::default()),
@@ -395,8 +411,8 @@ impl Metrics {
         self.0.last_commit_failed.load(std::sync::atomic::Ordering::Relaxed)
     }
 
-    pub(crate) fn conflicted_documents(&self, count: usize) {
-        self.0.conflicted.set(gauge(count as u64));
+    pub(crate) fn conflicted_documents(&self, count: Option<usize>) {
+        *lock(&self.0.conflicted.0) = count;
     }
 
     /// Updates the document cache metrics.

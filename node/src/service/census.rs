@@ -17,13 +17,17 @@ const PASS_TIME_MAX: Duration = Duration::from_millis(100);
 /// A pause lasts this many times as long as the pass before it, so counting takes at most 5% of one core.
 const PAUSE_FACTOR: u32 = 19;
 
-/// The latest count of each space.
+/// The latest count of each space, and whether it is partial.
 #[derive(Default)]
-pub(super) struct ConflictCounts(Mutex<BTreeMap<SpaceId, usize>>);
+pub(super) struct ConflictCounts(Mutex<BTreeMap<SpaceId, (usize, bool)>>);
 
 impl ConflictCounts {
     pub(super) fn of(&self, space: SpaceId) -> usize {
-        lock(&self.0).get(&space).copied().unwrap_or(0)
+        lock(&self.0).get(&space).map_or(0, |(count, _)| *count)
+    }
+
+    pub(super) fn is_partial(&self, space: SpaceId) -> bool {
+        lock(&self.0).get(&space).is_none_or(|(_, is_partial)| *is_partial)
     }
 }
 
@@ -62,8 +66,9 @@ pub(super) async fn run(node: &Backend) {
             }
         }
         let counts: BTreeMap<_, _> =
-            censuses.iter().map(|(space, census)| (*space, census.count())).collect();
-        node.host.metrics.conflicted_documents(counts.values().sum());
+            censuses.iter().map(|(space, census)| (*space, (census.count(), census.is_partial()))).collect();
+        let whole = |space| censuses.get(space).filter(|census| !census.is_partial()).map(Census::count);
+        node.host.metrics.conflicted_documents(spaces.keys().map(whole).sum());
         *lock(&node.conflicts.0) = counts;
         pause = PERIOD.max(worked * PAUSE_FACTOR);
     }

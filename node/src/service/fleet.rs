@@ -137,6 +137,7 @@ fn site(space: &SpaceSnapshot, mut members: Vec<Member>, hubs: &BTreeSet<&str>) 
     site.lag_changes = members.iter().filter_map(difference).max();
     site.lag_ms = report::millis(lag);
     site.conflicts = space.conflicted as u64;
+    site.conflicts_partial = space.is_counting_conflicts;
     site.documents = space.report.documents;
     site.bytes = space.report.bytes;
     site

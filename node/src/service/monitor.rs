@@ -100,6 +100,7 @@ async fn space_snapshot(node: &Backend, report: SpaceReport) -> Result<SpaceSnap
     Ok(SpaceSnapshot {
         members,
         has_rules: node.has_rules(report.id).await,
+        is_counting_conflicts: node.conflicts.is_partial(report.id),
         conflicted: node.conflicts.of(report.id),
         report,
         recovery,

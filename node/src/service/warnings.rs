@@ -82,6 +82,7 @@ pub(crate) struct SpaceSnapshot {
     pub(crate) has_rules: bool,
     /// Documents with open conflicts.
     pub(crate) conflicted: usize,
+    pub(crate) is_counting_conflicts: bool,
     /// Documents with long histories, and how much of a size limit each has used.
     pub(crate) long: Vec<LongDocument>,
     pub(crate) recovery: RecoverySnapshot,

@@ -159,7 +159,7 @@ metric_table! {
         "Times a watch fell behind the in-memory buffer and resumed from the store",
         "rising steadily: a slow watcher is causing disk reads";
     "starling_conflicted_documents" Gauge "documents" []
-        "Documents with open conflicts, in all spaces",
+        "Documents with open conflicts, in all spaces; absent until they are counted after a start",
         "above 0: run `starling conflicts`";
     "starling_documents_built_bytes" Gauge "bytes" []
         "Estimated size of the document cache",

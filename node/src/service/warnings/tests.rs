@@ -62,6 +62,7 @@ pub(crate) fn space(members: Vec<MemberReport>) -> SpaceSnapshot {
         quarantine: KeptOutCounts::default(),
         large: BTreeMap::new(),
         has_rules: false,
+        is_counting_conflicts: false,
         unsafe_names: Vec::new(),
         conflicted: 0,
         long: Vec::new(),
