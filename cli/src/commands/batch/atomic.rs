@@ -12,7 +12,7 @@ use starling_api::{ClientError, Code, ExitCode as Exit, Problem};
 use super::{BatchArgs, Tally, open};
 use crate::args::Global;
 use crate::commands::unit::Unit;
-use crate::commands::write::{await_named, judge};
+use crate::commands::write::{await_named, judge, undelivered};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::import::{EXPORT_VALUES_MAX, Lines, Size, rules, strict_json};
@@ -38,6 +38,10 @@ pub(super) async fn run(global: &Global, args: &BatchArgs, out: &mut Output) -> 
         Err(ClientError::Refused(problem)) if problem.code == Code::UnknownRoute => {
             return Err(Failure::usage("the node is older than 0.6.0, so nothing was written")
                 .next("upgrade it, or use another node"));
+        }
+        // This retry was stored earlier, and a part has been given up since.
+        Err(ClientError::Refused(problem)) if problem.code == Code::OnlyCopy => {
+            return Err(undelivered("written locally, but not all of it was delivered", &problem));
         }
         Err(ClientError::Refused(problem)) if wrote_nothing(&problem) => {
             let origin = problem.line().and_then(|line| origins.get(line.checked_sub(1)?));

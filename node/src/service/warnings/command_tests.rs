@@ -49,6 +49,7 @@ fn replica_reports() -> (RecoverySnapshot, Vec<LongDocument>) {
 /// Members that are ahead, away, on an old version or on a wrong clock.
 fn troubled_members() -> Vec<MemberReport> {
     let mut ship = MemberReport { clock_offset_ms: Some(900_000), ..member(2, AWKWARD) };
+    ship.member.rights.push(Right { role: Role::Writer, prefix: None });
     let heartbeat = ship.last_word.as_mut().expect("a heartbeat");
     heartbeat.changes += 1;
     heartbeat.version = "0.1.0".to_owned();

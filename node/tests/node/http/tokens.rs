@@ -59,6 +59,7 @@ async fn status_of(node: &Running, (id, method, pattern): (&str, &str, &str), se
         "submit_statements" => ("", json!({"statements": []})),
         "join" => ("", json!({"ticket": "x"})),
         "operate" => ("", json!({"op": "set", "pointer": "/a", "value": 1})),
+        "transact" => ("", json!({"writes": [put_line("tmp/allowed"), put_line("secret")]})),
         "set_log_level" => ("", json!({"filter": "info"})),
         "wait" => ("", json!({"nodes": "all", "timeout_ms": 1})),
         _ => ("", json!({})),
@@ -82,11 +83,11 @@ async fn status_of(node: &Running, (id, method, pattern): (&str, &str, &str), se
 const OPEN: &str = "health ready openapi list_spaces fleet";
 /// Operations that reveal no document, or only those under the token's prefix.
 const FILTERED: &str =
-    "show_space list_members list_documents list_space_conflicts space_diff watch list_targets";
+    "show_space list_members list_documents list_space_conflicts space_diff watch list_targets rules";
 const READS: &str = "status metrics log_level list_peers read_document list_conflicts document_history \
                      space_history blame diff list_quarantine list_forks wait compare charter list_invites \
                      late_changes retention";
-const WRITES: &str = "put_document patch_document delete_document operate batch undo revert";
+const WRITES: &str = "put_document patch_document delete_document operate batch transact undo revert";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_route_refuses_missing_wrong_expired_and_too_narrow_tokens() {
