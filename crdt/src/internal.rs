@@ -10,6 +10,7 @@ pub use crate::replica::freshness::check::{CONFIRMATION_AGE_MAX, CheckRequest, N
 pub use crate::replica::freshness::{CopyState, FreshnessReport, Ready, SeedHost, WaitReason};
 pub use crate::replica::interface::command::{OwnWrites, WaitRequest};
 pub use crate::replica::interface::event::WriteDetails;
+pub use crate::replica::interface::part::Part;
 pub use crate::store::retention::{DECISIONS_SUFFIX, replaced_base_hash};
 pub use crate::view::peek::is_linear;
 pub use crate::view::preview::{Preview, preview_readmission};

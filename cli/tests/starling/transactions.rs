@@ -99,3 +99,19 @@ fn rules_judge_the_result_of_each_kind_of_write() {
     run("put s/a {}", 0);
     run("verify", 0);
 }
+
+#[test]
+fn large_values_keep_their_types_and_tell_requests_apart() {
+    let (_home, node) = node_with_shop("one");
+    let puts = |doc: &str, pad: &str| {
+        let value = json!({"pad": pad.repeat(2_000), "f": [1.0, -0.0, 1e300], "u": u64::MAX, "c": {"$counter": 1}, "t": {"$text": "é\n"}, "at": {"$time": "2026-01-01T00:00:00Z"}});
+        [1, 2].map(|number| json!({"op": "put", "doc": format!("{doc}{number}"), "value": value}))
+    };
+    batch(&node, "", &puts("single", "x")).expect(0);
+    batch(&node, "--atomic --request-id one", &puts("atomic", "x")).expect(0);
+    batch(&node, "--atomic --request-id one", &puts("atomic", "y")).expect(2);
+    assert_eq!(
+        node.run(&["get", "atomic2"]).expect(0).stdout,
+        node.run(&["get", "single2"]).expect(0).stdout
+    );
+}

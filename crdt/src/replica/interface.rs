@@ -10,3 +10,4 @@ pub(super) mod effect;
 pub(crate) mod event;
 pub(super) mod input;
 pub(super) mod options;
+pub(crate) mod part;

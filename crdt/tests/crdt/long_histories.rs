@@ -176,7 +176,7 @@ fn a_transaction_waits_whole_for_a_slow_load() {
     assert!(mesh.nodes[0].replica.take_loads().is_empty());
     let LocalRequest::Write(slow) = write(space, -1) else { unreachable!() };
     let other: DocumentName = "other".parse().unwrap();
-    let writes = vec![Write { document: other.clone(), ..*slow.clone() }, *slow];
+    let writes = vec![Write { document: other.clone(), ..*slow.clone() }.into(), (*slow).into()];
     mesh.send(
         0,
         Event::Transaction { ticket: RequestTicket(1_000_001), writes, annotation: Default::default() },

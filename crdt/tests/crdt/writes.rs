@@ -736,7 +736,7 @@ fn a_transaction_that_exceeds_the_cache_is_stored_whole_and_its_views_are_charge
             0,
             starling_crdt::replica::Event::Transaction {
                 ticket,
-                writes: (0..12).map(put).collect(),
+                writes: (0..12).map(put).map(starling_crdt::internal::Part::packed).collect(),
                 annotation: Default::default(),
             },
         );

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use starling_crdt::document::Annotation;
 use starling_crdt::id::{AuthorKey, ChangeHash, SpaceId};
-use starling_crdt::internal::{CheckRequest, Selected, Selection, Shortfall, WriteDetails};
-use starling_crdt::replica::{Command, DocumentChange, LocalRequest, Refusal, Reply, RequestTicket, Write};
+use starling_crdt::internal::{CheckRequest, Part, Selected, Selection, Shortfall, WriteDetails};
+use starling_crdt::replica::{Command, DocumentChange, LocalRequest, Refusal, Reply, RequestTicket};
 use starling_crdt::view::Reader;
 use tokio::sync::{broadcast, oneshot};
 
@@ -181,7 +181,7 @@ impl NodeHandle {
     /// Queues writes that are stored together or not at all.
     pub(crate) fn submit_writes(
         &self,
-        writes: Vec<Write>,
+        writes: Vec<Part<'static>>,
         annotation: Annotation,
     ) -> Result<WriteReceivers, AskError> {
         let (to_reply, reply) = oneshot::channel();

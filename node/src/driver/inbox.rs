@@ -16,10 +16,10 @@ use std::time::{Duration, Instant};
 
 use starling_crdt::document::Annotation;
 use starling_crdt::id::{ChangeHash, SpaceId};
-use starling_crdt::internal::{Selected, Shortfall, WriteDetails};
+use starling_crdt::internal::{Part, Selected, Shortfall, WriteDetails};
 use starling_crdt::internal::{lock, unpoisoned};
 use starling_crdt::limits::STEP_BYTES_MAX;
-use starling_crdt::replica::{Command, Event, Input, LocalRequest, Refusal, Reply, RequestTicket, Write};
+use starling_crdt::replica::{Command, Event, Input, LocalRequest, Refusal, Reply, RequestTicket};
 use tokio::sync::oneshot;
 
 use super::lanes::{Lanes, weight};
@@ -49,14 +49,14 @@ impl From<ReplySender> for Caller {
 
 /// A request of a local client.
 pub(crate) enum Request {
-    Writes(Vec<Write>, Annotation),
+    Writes(Vec<Part<'static>>, Annotation),
     Other(Box<LocalRequest>),
 }
 
 impl From<LocalRequest> for Request {
     fn from(request: LocalRequest) -> Self {
         match request {
-            LocalRequest::Write(write) => Self::Writes(vec![*write], Annotation::default()),
+            LocalRequest::Write(write) => Self::Writes(vec![(*write).into()], Annotation::default()),
             other => Self::Other(Box::new(other)),
         }
     }
@@ -65,17 +65,14 @@ impl From<LocalRequest> for Request {
 impl Request {
     fn space(&self) -> Option<SpaceId> {
         match self {
-            Self::Writes(writes, _) => writes.first().map(|write| write.space),
+            Self::Writes(writes, _) => writes.first().map(|part| part.outline.space),
             Self::Other(request) => request.space(),
         }
     }
 
     fn weight(&self) -> usize {
         match self {
-            Self::Writes(writes, _) => writes
-                .iter()
-                .map(|write| size_of::<Write>() + write.document.as_str().len() + write.edit.weight())
-                .sum(),
+            Self::Writes(writes, _) => writes.iter().map(Part::weight).sum(),
             Self::Other(request) => request.weight(),
         }
     }
@@ -131,8 +128,8 @@ impl State {
         let writes = matches!(request, Request::Writes(..));
         let event = match request {
             // Only single writes can be coalesced.
-            Request::Writes(mut writes, annotation) if writes.len() == 1 => {
-                Event::Write { ticket, write: Box::new(writes.remove(0)), annotation }
+            Request::Writes(mut writes, annotation) if writes.len() == 1 && writes[0].is_whole() => {
+                Event::Write { ticket, write: Box::new(writes.remove(0).outline.into_owned()), annotation }
             }
             Request::Writes(writes, annotation) => Event::Transaction { ticket, writes, annotation },
             Request::Other(request) => Input::Local { ticket, request: *request }.into(),

@@ -6,6 +6,7 @@ use starling_api::space::Role;
 use starling_api::transaction::{Committed, LineResult, WRITES_MAX};
 use starling_api::{Code, Problem};
 use starling_crdt::document::body::TransactionLine;
+use starling_crdt::internal;
 use starling_crdt::replica::{Condition, Write};
 
 use super::access::{Part, Target};
@@ -54,11 +55,15 @@ impl Service {
         };
         let mut writes = Vec::new();
         for (index, line) in lines.enumerate() {
-            writes.push(line.and_then(&mut admit).map_err(|error| error.at_index(index))?);
+            writes.push(
+                line.and_then(&mut admit)
+                    .map(internal::Part::packed)
+                    .map_err(|error| error.at_index(index))?,
+            );
             // Parsing megabytes must not hold up the other requests on this thread.
             tokio::task::consume_budget().await;
         }
-        let names = Vec::from_iter(writes.iter().map(|write| write.document.clone()));
+        let names = Vec::from_iter(writes.iter().map(|write| write.outline.document.clone()));
         let unit = annotation.unit().map_or_else(new_unit, |unit| Ok(unit.to_owned()))?;
         let annotation =
             annotation.with_unit(&unit).map_err(|error| refused(Code::Internal, error.to_string()))?;

@@ -64,7 +64,7 @@ impl Service {
         let annotation = self.with_token_name(annotation.with_next_base(&edit));
         let write = Write { space, document: document.clone(), edit, condition, request_id };
         let Stored { written, next_base: base, .. } =
-            node.write(space, vec![write], annotation).await.map_err(|rejected| rejected.error)?;
+            node.write(space, vec![write.into()], annotation).await.map_err(|rejected| rejected.error)?;
         let confirmed = match confirm {
             Some(confirm) => Some(confirm::wait(node, space, Some(document), &written, confirm).await),
             None => None,

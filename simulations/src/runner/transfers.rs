@@ -79,6 +79,7 @@ impl Run<'_> {
                 condition: Condition::default(),
                 request_id: Some(format!("transfer-{number}")),
             }
+            .into()
         }));
         let ticket = self.world.submit_event(node, |ticket| Event::Transaction {
             ticket,

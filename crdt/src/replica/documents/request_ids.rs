@@ -15,7 +15,7 @@ use crate::document::Annotation;
 use crate::limits::{REQUEST_ID_BYTES_MAX, REQUEST_MEMORY};
 use crate::planted::is_planted;
 use crate::replica::interface::effect::{Note, Refusal};
-use crate::replica::interface::input::Write;
+use crate::replica::interface::part::Part;
 use crate::replica::state::step::Step;
 use crate::store::tables::{RequestRecord, SpaceIndex, record};
 use crate::store::{KeyRange, StoreError, StoreRead, Table};
@@ -39,18 +39,22 @@ pub(crate) struct RequestId<'a> {
 impl<'a> RequestId<'a> {
     /// Returns `None` if the request has no ID. `others` are the later writes of a transaction.
     pub(crate) fn of(
-        write: &'a Write,
-        others: &[Write],
+        first: &'a Part<'_>,
+        others: &[Part<'_>],
         annotation: &Annotation,
         space: SpaceIndex,
     ) -> Result<Option<Self>, Refusal> {
-        let Some(text) = write.request_id.as_deref() else { return Ok(None) };
+        let Some(text) = first.outline.request_id.as_deref() else { return Ok(None) };
         if text.is_empty() || text.len() > REQUEST_ID_BYTES_MAX {
             return Err(Refusal::TooMany { what: "bytes in the request id, or none" });
         }
         let key = [space.all().as_slice(), text.as_bytes()].concat();
-        let digest = if annotation.always { digest::always(write) } else { digest::digest(write) };
-        Ok(Some(Self { text, key, digest: others.iter().fold(digest, digest::extended) }))
+        let write = &first.unpack()?;
+        let mut digest = if annotation.always { digest::always(write) } else { digest::digest(write) };
+        for part in others {
+            digest = digest::extended(digest, &*part.unpack()?);
+        }
+        Ok(Some(Self { text, key, digest }))
     }
 }
 

@@ -4,7 +4,6 @@
 //! conditions, *prepares* each change in its view, and only then *records* the changes in their histories.
 
 use std::collections::BTreeSet;
-use std::slice;
 
 use super::loads::WriteError;
 use super::loads::queue::Waiting;
@@ -25,6 +24,7 @@ use crate::replica::interface::cause::RefusalCause;
 use crate::replica::interface::effect::{Counted, Refusal, Reply, Written};
 use crate::replica::interface::event::{Action, WriteDetails};
 use crate::replica::interface::input::{Condition, EntityTag, RequestTicket, Write};
+use crate::replica::interface::part::Part;
 use crate::replica::retention;
 use crate::replica::state::space::OwnIncarnation;
 use crate::replica::state::step::{Step, Touch, UnsignedChanges};
@@ -45,7 +45,7 @@ impl Core {
         write: &Write,
         annotation: &Annotation,
     ) {
-        self.transact(step, ticket, slice::from_ref(write), annotation, 0);
+        self.transact(step, ticket, &[write.into()], annotation, 0);
     }
 
     /// Handles a request that has waited for a load `waits` times.
@@ -53,12 +53,12 @@ impl Core {
         &mut self,
         step: &mut Step<'_>,
         ticket: RequestTicket,
-        writes: &[Write],
+        parts: &[Part<'_>],
         annotation: &Annotation,
         waits: u32,
     ) {
-        self.loads.is_bypassed = writes.len() > 1 && waits >= TRANSACTION_WAITS_MAX;
-        let outcome = self.try_writes(step, writes, annotation);
+        self.loads.is_bypassed = parts.len() > 1 && waits >= TRANSACTION_WAITS_MAX;
+        let outcome = self.try_writes(step, parts, annotation);
         self.loads.is_bypassed = false;
         let (reply, details) = match outcome {
             Ok(WriteOutcome { written, next_base, others, unit }) => {
@@ -68,11 +68,16 @@ impl Core {
             }
             Err(Failure { error, index, violation }) => {
                 if error == WriteError::Loading
-                    && let Some(write) = writes.get(index.unwrap_or_default())
+                    && let Some(write) = parts.get(index.unwrap_or_default()).map(|part| &part.outline)
                     && let Ok(key) = self.document_key(write.space, &write.document)
                     && self.loads.queue_write(
                         &key,
-                        Waiting { ticket, writes: writes.to_vec(), annotation: annotation.clone(), waits },
+                        Waiting {
+                            ticket,
+                            writes: parts.iter().map(Part::to_static).collect(),
+                            annotation: annotation.clone(),
+                            waits,
+                        },
                     )
                 {
                     return;
@@ -124,18 +129,20 @@ impl Core {
         write: &Write,
         annotation: &Annotation,
     ) -> Result<WriteOutcome, WriteError> {
-        self.try_writes(step, slice::from_ref(write), annotation).map_err(|failure| failure.error)
+        self.try_writes(step, &[write.into()], annotation).map_err(|failure| failure.error)
     }
 
     fn try_writes(
         &mut self,
         step: &mut Step<'_>,
-        writes: &[Write],
+        parts: &[Part<'_>],
         annotation: &Annotation,
     ) -> Result<WriteOutcome, Failure> {
-        let (first, others) = writes.split_first().ok_or(Refusal::Internal)?;
+        let (first_part, others) = parts.split_first().ok_or(Refusal::Internal)?;
+        let first = &first_part.outline;
+        let writes = parts.iter().map(|part| &part.outline);
         let mut names = BTreeSet::new();
-        for (index, write) in writes.iter().enumerate() {
+        for (index, write) in writes.clone().enumerate() {
             if write.space != first.space || !names.insert(&write.document) {
                 return Err(Refusal::NotAllowed {
                     action: "write a document twice, or two spaces, in one transaction",
@@ -148,12 +155,12 @@ impl Core {
             return Err(Refusal::from(RefusalCause::Leaving).into());
         }
         let own = self.identity.key();
-        let request = RequestId::of(first, others, annotation, self.space(first.space)?.index)?;
+        let request = RequestId::of(first_part, others, annotation, self.space(first.space)?.index)?;
         if let Some(id) = &request
             && let Some(first_reply) = self.request_ids.lookup(step, id)?
         {
             let space = self.spaces.require_mut(first.space)?;
-            for (write, written) in writes.iter().zip(first_reply.results()) {
+            for (write, written) in writes.clone().zip(first_reply.results()) {
                 space.retention.on_repeated_request(
                     space.index,
                     &space.charter,
@@ -167,12 +174,12 @@ impl Core {
         }
         // Every slow load starts now, and the request waits for the last.
         let mut loaded = Ok(());
-        for (index, write) in writes.iter().enumerate() {
+        for (index, write) in writes.clone().enumerate() {
             match self.load_for(step, write, annotation).map_err(Failure::at(index)) {
                 Err(failure) if failure.error == WriteError::Loading => loaded = Err(failure),
                 other => other?,
             }
-            self.make_room(step, write, writes);
+            self.make_room(step, write, parts);
         }
         loaded?;
         let mut results = Vec::new();
@@ -185,7 +192,7 @@ impl Core {
                 ));
             }
             _ => {
-                for (write, prepared) in writes.iter().zip(self.prepare_all(step, writes, annotation)?) {
+                for (write, prepared) in writes.clone().zip(self.prepare_all(step, parts, annotation)?) {
                     let recorded = self.record(step, write, annotation, prepared);
                     if let Err(refusal) = &recorded
                         && !others.is_empty()
@@ -196,7 +203,9 @@ impl Core {
                 }
             }
         }
-        for (write, (written, _)) in writes.iter().zip(&results) {
+        for (part, (written, _)) in parts.iter().zip(&results) {
+            // Its preparation has shown that it unpacks.
+            let write = part.unpack()?;
             // This node's overdue edits must not be written again automatically over this newer write.
             let (retention, context) = retention::Context::split(self.spaces.require_mut(write.space)?);
             retention
@@ -318,24 +327,28 @@ impl Core {
     fn prepare_all(
         &mut self,
         step: &mut Step<'_>,
-        writes: &[Write],
+        parts: &[Part<'_>],
         annotation: &Annotation,
     ) -> Result<Vec<Prepared>, Failure> {
         let mut all: Vec<Prepared> = Vec::new();
-        while let Some(write) = writes.get(all.len()) {
-            let outcome = self
-                .prepare(step, write, annotation)
+        let writes = parts.iter().map(|part| &part.outline);
+        while let Some(part) = parts.get(all.len()) {
+            let write = &part.outline;
+            let outcome = part
+                .unpack()
+                .map_err(Failure::from)
+                .and_then(|whole| self.prepare(step, &whole, annotation))
                 .map_err(Failure::at(all.len()))
                 .map(|prepared| all.push(prepared));
-            self.make_room(step, write, writes);
+            self.make_room(step, write, parts);
             // A build that quarantines local changes retires the actor. Each change is quarantined once, so this ends.
             let actor = |prepared: &Prepared| prepared.own.map(|(actor, _)| actor);
             if outcome.is_err() || all.first().map(actor) != all.last().map(actor) {
-                for (write, prepared) in writes.iter().zip(all.drain(..)).rev() {
+                for (write, prepared) in writes.clone().zip(all.drain(..)).rev() {
                     self.discard(step, write, &prepared);
                 }
                 outcome?;
-                for (index, write) in writes.iter().enumerate() {
+                for (index, write) in writes.clone().enumerate() {
                     self.check_condition(write, annotation).map_err(Failure::at(index))?;
                 }
             }
@@ -344,7 +357,7 @@ impl Core {
     }
 
     /// Drops the view of one write of a transaction if the cache is full. Only its preparation needs that.
-    fn make_room(&mut self, step: &mut Step<'_>, write: &Write, all: &[Write]) {
+    fn make_room(&mut self, step: &mut Step<'_>, write: &Write, all: &[Part<'_>]) {
         if all.len() > 1
             && self.documents.is_far_above_budget()
             && let Err(refusal) = self.drop_view(step, write.space, &write.document)

@@ -4,6 +4,7 @@
 use super::command::Command;
 use super::effect::{Effect, Written};
 use super::input::{Input, MessageToken, RequestTicket, Write};
+use super::part::Part;
 use crate::address::Address;
 use crate::codec::CodecError;
 use crate::document::Annotation;
@@ -80,7 +81,7 @@ pub enum Event {
     /// Writes to different documents of one space, which are stored together or not at all. The first has the request
     /// ID, and its result is the reply. The compatibility guarantees do not cover this.
     #[doc(hidden)]
-    Transaction { ticket: RequestTicket, writes: Vec<Write>, annotation: Annotation },
+    Transaction { ticket: RequestTicket, writes: Vec<Part<'static>>, annotation: Annotation },
 }
 
 impl Event {
@@ -130,7 +131,7 @@ impl Event {
             Self::Input(input) => input.space(),
             Self::Command { space, .. } => Some(*space),
             Self::Write { write, .. } => Some(write.space),
-            Self::Transaction { writes, .. } => writes.first().map(|write| write.space),
+            Self::Transaction { writes, .. } => writes.first().map(|part| part.outline.space),
             Self::Snapshot(_) | Self::Loaded(_) | Self::Answer { .. } | Self::GossipDropped(_) => None,
             Self::Gossip { space, .. } => *space,
             Self::Notice { notice, .. } => notice.space(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use starling_api::filter::rules;
 use starling_crdt::document::Annotation;
 use starling_crdt::id::{ChangeHash, DocumentName, SpaceId};
-use starling_crdt::internal::WriteDetails;
+use starling_crdt::internal::{Part, WriteDetails};
 use starling_crdt::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
 use starling_crdt::replica::{Refusal, Reply, Write, Written};
 use tokio::sync::oneshot;
@@ -88,19 +88,19 @@ impl Backend {
     /// queue. Returns the key that was replaced.
     async fn admit(
         &self,
-        writes: &mut [Write],
+        writes: &mut [Part<'static>],
         timeout: Duration,
     ) -> Result<(Option<String>, Permits), Rejected> {
         for (index, write) in writes.iter().enumerate() {
-            dot_segments::check(self.reader(), write)
+            dot_segments::check(self.reader(), &write.outline)
                 .map_err(|error| Rejected { error, index: Some(index) })?;
         }
-        let id = writes.first_mut().and_then(|first| first.request_id.as_mut());
+        let id = writes.first_mut().and_then(|first| first.outline.to_mut().request_id.as_mut());
         let given_id = self.credential.as_ref().zip(id).map(|(token, id)| {
             let stored = token.stored_request_id(id);
             std::mem::replace(id, stored)
         });
-        let places = writes.iter().map(|write| 1 + write.edit.weight() / QUEUE_PLACE_BYTES).sum();
+        let places = writes.iter().map(|write| 1 + write.weight() / QUEUE_PLACE_BYTES).sum();
         Ok((given_id, self.acquire_within(Resource::Queue, places, timeout).await?))
     }
 
@@ -111,7 +111,7 @@ impl Backend {
         annotation: &Annotation,
         timeout: Duration,
     ) -> Result<PendingWrite, ServiceError> {
-        let mut writes = [write];
+        let mut writes = [write.into()];
         let (given_id, permits) =
             self.admit(&mut writes, timeout).await.map_err(|rejected| rejected.error)?;
         let receivers = self
@@ -124,10 +124,10 @@ impl Backend {
     pub(in crate::service) async fn write(
         &self,
         space: SpaceId,
-        mut writes: Vec<Write>,
+        mut writes: Vec<Part<'static>>,
         annotation: Annotation,
     ) -> Result<Stored, Rejected> {
-        let names = Vec::from_iter(writes.iter().map(|write| write.document.clone()));
+        let names = Vec::from_iter(writes.iter().map(|write| write.outline.document.clone()));
         let annotation = annotation.with_check(self.validator(space, &names).await?);
         let (given_id, permits) = self.admit(&mut writes, SUBMIT_TIME_MAX).await?;
         let receivers = self.handle.submit_writes(writes, annotation).map_err(to_service_error)?;

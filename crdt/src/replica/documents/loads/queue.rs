@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, VecDeque};
 use super::job::{DocumentLoad, Load, Task};
 use crate::document::Annotation;
 use crate::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
-use crate::replica::interface::input::{RequestTicket, Write};
+use crate::replica::interface::input::RequestTicket;
+use crate::replica::interface::part::Part;
 use crate::replica::retention::job::Job;
 use crate::view::{DocumentKey, Effort};
 
@@ -22,7 +23,7 @@ const ROUNDS_MAX: u32 = 32;
 /// A request that waits for one of its documents.
 pub(crate) struct Waiting {
     pub(crate) ticket: RequestTicket,
-    pub(crate) writes: Vec<Write>,
+    pub(crate) writes: Vec<Part<'static>>,
     pub(crate) annotation: Annotation,
     /// The number of times that it has waited before.
     pub(crate) waits: u32,
@@ -106,7 +107,7 @@ impl Loads {
         else {
             return false;
         };
-        tracked.bytes += request.writes.iter().map(|write| write.edit.weight()).sum::<usize>();
+        tracked.bytes += request.writes.iter().map(Part::weight).sum::<usize>();
         tracked.writes.push(request);
         true
     }

@@ -1,0 +1,79 @@
+//! One write of a transaction, in a form that takes little memory while it waits.
+
+use std::borrow::Cow;
+
+use super::effect::Refusal;
+use super::input::Write;
+use crate::document::{Edit, Json};
+
+/// Weight from which a value is worth parsing again.
+const PACKED_WEIGHT_MIN: usize = 1_024;
+
+/// A write whose value may be kept as JSON text. Parsed, nested maps take up to twenty times as much.
+#[derive(Clone, Debug)]
+pub struct Part<'a> {
+    /// The write, in which null stands for a packed value.
+    pub outline: Cow<'a, Write>,
+    packed: Option<Box<str>>,
+}
+
+impl From<Write> for Part<'_> {
+    fn from(write: Write) -> Self {
+        Self { outline: Cow::Owned(write), packed: None }
+    }
+}
+
+impl<'a> From<&'a Write> for Part<'a> {
+    fn from(write: &'a Write) -> Self {
+        Self { outline: Cow::Borrowed(write), packed: None }
+    }
+}
+
+impl Part<'_> {
+    /// Packs the value, which must have been parsed from JSON.
+    #[must_use]
+    pub fn packed(mut write: Write) -> Self {
+        let value = value_of(&mut write.edit).filter(|value| value.weight() >= PACKED_WEIGHT_MIN);
+        let packed = value.map(|value| std::mem::replace(value, Json::Null).to_text().into());
+        Self { outline: Cow::Owned(write), packed }
+    }
+
+    /// Returns true if the outline is the whole write.
+    #[must_use]
+    pub fn is_whole(&self) -> bool {
+        self.packed.is_none()
+    }
+
+    /// Estimated memory use in bytes.
+    #[must_use]
+    pub fn weight(&self) -> usize {
+        size_of::<Self>()
+            + self.outline.document.as_str().len()
+            + self.outline.edit.weight()
+            + self.packed.as_deref().map_or(0, str::len)
+    }
+
+    pub(crate) fn unpack(&self) -> Result<Cow<'_, Write>, Refusal> {
+        let mut write = Cow::Borrowed(&*self.outline);
+        if let Some(text) = self.packed.as_deref()
+            && let Some(value) = value_of(&mut write.to_mut().edit)
+        {
+            *value = Json::parse(text).map_err(|_| Refusal::Internal)?;
+        }
+        Ok(write)
+    }
+
+    pub(crate) fn to_static(&self) -> Part<'static> {
+        Part { outline: Cow::Owned(Write::clone(&self.outline)), packed: self.packed.clone() }
+    }
+}
+
+fn value_of(edit: &mut Edit) -> Option<&mut Json> {
+    match edit {
+        Edit::Put { value, .. }
+        | Edit::Set { value, .. }
+        | Edit::Insert { value, .. }
+        | Edit::Merge { patch: value, .. } => Some(value),
+        _ => None,
+    }
+}
