@@ -52,7 +52,8 @@ pub(super) fn accounts() -> [DocumentName; 2] {
 impl Run<'_> {
     /// Makes a transfer in place of a planned write, by the weights of the mix. Returns false if the write stays.
     pub(super) fn transfer(&mut self, planned: usize) -> bool {
-        let (node, number) = (self.writes[planned].node, self.writes[planned].number);
+        let node = self.writes[planned].node;
+        let number = self.writes[planned].number;
         let mix = self.scenario.workload.mix;
         let weight = self.extensions.workload.mix.transfer;
         if weight == 0

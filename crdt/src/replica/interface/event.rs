@@ -244,7 +244,7 @@ pub enum Action {
     WriteDetails(RequestTicket, WriteDetails),
 }
 
-/// What the released reply to a write cannot carry.
+/// The parts of a write's result that the released reply cannot carry.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WriteDetails {
     /// The results of a transaction's writes after the first.
