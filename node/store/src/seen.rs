@@ -7,7 +7,7 @@
 use std::cmp::Ordering;
 use std::iter::Peekable;
 use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use redb::{ReadTransaction, TableDefinition, TableError};
 use starling_crdt::store::{KeyRange, Row, StoreError, Table, WriteBatch};
@@ -19,7 +19,7 @@ use crate::fault::store_error;
 #[derive(Clone)]
 pub(crate) struct ReadView {
     /// Tables of redb.
-    pub(crate) pages: Arc<ReadTransaction>,
+    pub(crate) pages: Arc<OpenTables>,
     /// Rows of the WAL segment that is being checkpointed.
     pub(crate) frozen: Arc<WriteBatch>,
     /// Rows of the active WAL segment.
@@ -75,7 +75,7 @@ impl<'a> Scan<'a> {
     /// `view` returns redb's tables and the [WAL entries](ReadView::wal_entries) of one commit.
     pub(crate) fn run(
         mut self,
-        view: impl Fn(&Self) -> Result<(Arc<ReadTransaction>, Vec<Write>), StoreError>,
+        view: impl Fn(&Self) -> Result<(Arc<OpenTables>, Vec<Write>), StoreError>,
     ) -> Result<Vec<Row>, StoreError> {
         loop {
             let (pages, written) = view(&self)?;
@@ -151,28 +151,45 @@ pub(crate) fn definition(table: Table) -> TableDefinition<'static, &'static [u8]
     TableDefinition::new(table.name())
 }
 
-/// Opens a redb table. Returns `None` if it was never written.
-fn opened(pages: &ReadTransaction, table: Table) -> Result<Option<Rows>, StoreError> {
-    match pages.open_table(definition(table)) {
-        Ok(rows) => Ok(Some(rows)),
-        Err(TableError::TableDoesNotExist(_)) => Ok(None),
-        Err(error) => Err(store_error(error)),
+/// A read transaction of redb, which opens each table once.
+pub(crate) struct OpenTables {
+    tables: [OnceLock<Option<Rows>>; Table::ALL.len()],
+    transaction: ReadTransaction,
+}
+
+impl OpenTables {
+    pub(crate) fn new(transaction: ReadTransaction) -> Self {
+        Self { tables: Default::default(), transaction }
+    }
+
+    /// Returns `None` if the table was never written.
+    fn open(&self, table: Table) -> Result<Option<&Rows>, StoreError> {
+        let slot = &self.tables[table as usize];
+        if let Some(rows) = slot.get() {
+            return Ok(rows.as_ref());
+        }
+        let rows = match self.transaction.open_table(definition(table)) {
+            Ok(rows) => Some(rows),
+            Err(TableError::TableDoesNotExist(_)) => None,
+            Err(error) => return Err(store_error(error)),
+        };
+        Ok(slot.get_or_init(|| rows).as_ref())
     }
 }
 
 /// Reads a value from redb, ignoring the WAL.
 pub(crate) fn stored_value(
-    pages: &ReadTransaction,
+    pages: &OpenTables,
     table: Table,
     key: &[u8],
 ) -> Result<Option<Vec<u8>>, StoreError> {
-    let Some(rows) = opened(pages, table)? else { return Ok(None) };
+    let Some(rows) = pages.open(table)? else { return Ok(None) };
     Ok(rows.get(key).map_err(store_error)?.map(|value| value.value().to_vec()))
 }
 
 /// Returns the first rows of the range, merged with the WAL entries.
 fn first_rows(
-    pages: &ReadTransaction,
+    pages: &OpenTables,
     table: Table,
     range: KeyRange<'_>,
     limit: usize,
@@ -182,14 +199,14 @@ fn first_rows(
         return Ok(Vec::new());
     }
     let written = written.into_iter();
-    let Some(rows) = opened(pages, table)? else { return merged(std::iter::empty(), written, limit) };
+    let Some(rows) = pages.open(table)? else { return merged(std::iter::empty(), written, limit) };
     let stored = rows.range::<&[u8]>((range.start, range.end)).map_err(store_error)?;
     merged(stored.map(owned), written, limit)
 }
 
 /// Returns the last row of the range, merged with the WAL entries, which are in descending order.
 fn last_row(
-    pages: &ReadTransaction,
+    pages: &OpenTables,
     table: Table,
     range: KeyRange<'_>,
     written: Vec<Write>,
@@ -197,8 +214,8 @@ fn last_row(
     if range.is_empty() {
         return Ok(None);
     }
-    let rows = opened(pages, table)?;
-    let stored = rows.as_ref().map(|rows| rows.range::<&[u8]>((range.start, range.end)));
+    let rows = pages.open(table)?;
+    let stored = rows.map(|rows| rows.range::<&[u8]>((range.start, range.end)));
     let mut stored = stored.transpose().map_err(store_error)?;
     let mut next = || stored.as_mut().and_then(|stored| stored.next_back()).map(owned).transpose();
     // Walk both sources downwards. A tombstone for redb's last row moves `last` to the row before it.

@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, RwLock};
 
-use redb::{Database, ReadTransaction, ReadableDatabase, TableDefinition, TableError};
+use redb::{Database, ReadableDatabase, TableDefinition, TableError};
 use starling_crdt::id::StoreId;
 use starling_crdt::internal::unpoisoned;
 use starling_crdt::store::{StoreError, WriteBatch};
@@ -14,7 +14,7 @@ use starling_crdt::store::{StoreError, WriteBatch};
 use crate::SCHEMA_VERSION;
 use crate::fault::{OpenFailure, store_error};
 use crate::open::WhenMissing;
-use crate::seen::ReadView;
+use crate::seen::{OpenTables, ReadView};
 use crate::write::write;
 
 /// Name of the identity table, which marks the file as a store. All other tables belong to the `Store` trait.
@@ -75,8 +75,8 @@ impl Tables {
         Ok((tables, identity))
     }
 
-    fn pages(&self) -> Result<Arc<ReadTransaction>, StoreError> {
-        Ok(Arc::new(self.database.begin_read().map_err(store_error)?))
+    fn pages(&self) -> Result<Arc<OpenTables>, StoreError> {
+        Ok(Arc::new(OpenTables::new(self.database.begin_read().map_err(store_error)?)))
     }
 
     /// Records a failure. No commit may follow.
@@ -110,7 +110,7 @@ impl Tables {
     pub(crate) fn inspect<T>(
         &self,
         inspect: impl FnOnce(&ReadView) -> T,
-    ) -> Result<(Arc<ReadTransaction>, T), StoreError> {
+    ) -> Result<(Arc<OpenTables>, T), StoreError> {
         let seen = unpoisoned(self.seen.read());
         // Holding the overlay beyond the lock would force a concurrent commit to copy it.
         let seen = seen.as_ref().ok_or_else(closed)?;
