@@ -12,6 +12,9 @@ use crate::limits::DELTA_CHANGES_MAX;
 use crate::store::tables::{DeltaRecord, FrontierRecord, SpaceIndex, delta_key, record, walk_prefix};
 use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
 
+/// Deltas read in one scan. Each can have 1 MiB.
+const SCANNED_DELTAS_MAX: usize = 16;
+
 /// An admitted change, read from the store.
 #[derive(Clone, Debug)]
 pub struct StoredChange {
@@ -105,9 +108,29 @@ fn read_changes(
     let mut changes = Vec::new();
     for (actor, tip) in frontier {
         let mut next = after_seqs.get(actor).map_or(1, |seq| seq + 1);
+        let mut each = |change| changes.push(map_change(change));
         while next <= tip.seq {
-            let mut each = |change| changes.push(map_change(change));
             next = delta_changes(Source { store, space, name: document }, *actor, next, *tip, &mut each)?;
+            if next > tip.seq {
+                break;
+            }
+            // The following deltas nearly always continue each other, so one scan replaces a search for each.
+            let [start, end] =
+                [next, tip.seq.saturating_add(1)].map(|seq| space.delta(document, *actor, seq));
+            for (key, value) in
+                store.rows(Table::Deltas, KeyRange::between(&start, &end), SCANNED_DELTAS_MAX)?
+            {
+                if delta_key(&key) == Some((*actor, next)) {
+                    next = parse_changes(
+                        document,
+                        *actor,
+                        (next, record(&value, "delta record")?),
+                        next,
+                        *tip,
+                        &mut each,
+                    )?;
+                }
+            }
         }
     }
     changes.sort_by_key(|change: &StoredChange| change.arrival);
@@ -151,8 +174,20 @@ pub(super) fn delta_changes(
     tip: FrontierRecord,
     each: &mut dyn FnMut(StoredChange),
 ) -> Result<u64, StoreError> {
-    let (first_seq, delta) = stored_delta(store, space, document, actor, next)?
+    let found = stored_delta(store, space, document, actor, next)?
         .ok_or_else(|| corrupt(document, "a delta listed in the frontier is missing"))?;
+    parse_changes(document, actor, found, next, tip, each)
+}
+
+/// Like [`delta_changes`], for a delta that was already read.
+fn parse_changes(
+    document: &DocumentName,
+    actor: Actor,
+    (first_seq, delta): (u64, DeltaRecord),
+    next: u64,
+    tip: FrontierRecord,
+    each: &mut dyn FnMut(StoredChange),
+) -> Result<u64, StoreError> {
     let last = delta.last_admitted(first_seq).min(tip.seq);
     for (seq, bytes) in (first_seq..=last).zip(delta.changes) {
         if seq < next {
