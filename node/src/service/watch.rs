@@ -210,7 +210,7 @@ impl Watch {
         let opened = self.opened;
         let read = move |reader: &Reader| -> Result<_, ServiceError> {
             if let Some(mut current) = current {
-                return Ok((current.page(reader, &spaces, &prefix, (since, opened))?, Some(current)));
+                return Ok((current.page(reader, &spaces.list()?, &prefix, (since, opened))?, Some(current)));
             }
             // This reader serves one page of the change feed, so it needs no document cache.
             let reader = Reader::new(reader.store().snapshot()?, 0);

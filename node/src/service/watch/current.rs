@@ -1,6 +1,7 @@
 //! Reads the initial state of a watch: the existing documents under its prefix, in the order of their last change.
 //!
-//! They come from listings, because the change feed also holds every deleted document and every other prefix.
+//! They come from listings, because the change feed also holds every deleted document and every other prefix. The
+//! names that do not fit in memory come from the change feed.
 
 use std::collections::BTreeMap;
 
@@ -11,19 +12,21 @@ use starling_crdt::{
 
 use super::{
     PAGE_CHANGES,
-    spaces::{Followed, Page},
+    spaces::{Page, read_merged},
 };
 use crate::service::ServiceError;
 
-/// Most names that a watch holds, unless one commit has more. A larger state takes several passes over the listings.
+/// Most names that a watch holds, unless one commit has more.
 const HELD_NAMES_MAX: usize = 65_536;
 
 /// The names that remain from one pass over the listings.
 #[derive(Default)]
 pub(super) struct CurrentState {
     by_commit: BTreeMap<u64, Vec<(SpaceId, DocumentName)>>,
-    /// The commit up to which the pass left nothing out.
+    /// The commit up to which the pass left nothing out; 0 before the pass.
     complete_until: u64,
+    /// As [`Page::empty_until`], once the names come from the change feed.
+    empty_until: BTreeMap<SpaceId, u64>,
 }
 
 impl CurrentState {
@@ -31,12 +34,14 @@ impl CurrentState {
     pub(super) fn page(
         &mut self,
         reader: &Reader,
-        spaces: &Followed,
+        spaces: &[SpaceId],
         prefix: &str,
         (since, until): (u64, u64),
     ) -> Result<Page, ServiceError> {
-        if self.by_commit.is_empty() {
-            *self = Self::list(reader, &spaces.list()?, prefix, (since, until), HELD_NAMES_MAX)?;
+        if self.complete_until == 0 {
+            *self = Self::list(reader, spaces, prefix, (since, until), HELD_NAMES_MAX)?;
+        } else if self.by_commit.is_empty() {
+            return self.page_of_feed(reader, spaces, prefix, (since, until));
         }
         let mut page = Page { more: true, ..Page::default() };
         while page.changes.len() < PAGE_CHANGES
@@ -55,6 +60,24 @@ impl CurrentState {
         Ok(page)
     }
 
+    fn page_of_feed(
+        &mut self,
+        reader: &Reader,
+        spaces: &[SpaceId],
+        prefix: &str,
+        (since, until): (u64, u64),
+    ) -> Result<Page, ServiceError> {
+        let start =
+            |space: &SpaceId| (*space, self.empty_until.get(space).map_or(since, |known| since.max(*known)));
+        let Page { mut changes, reached, empty_until, .. } =
+            read_merged(reader, spaces.iter().map(start).collect(), until)?;
+        self.empty_until = empty_until;
+        changes.retain(|(_, name, record)| {
+            !record.deleted && record.commit <= until && name.as_str().starts_with(prefix)
+        });
+        Ok(Page { changes, reached: reached.min(until), more: true, ..Page::default() })
+    }
+
     fn list(
         reader: &Reader,
         spaces: &[SpaceId],
@@ -62,7 +85,7 @@ impl CurrentState {
         (since, until): (u64, u64),
         held_max: usize,
     ) -> Result<Self, ReadFault> {
-        let mut state = Self { by_commit: BTreeMap::new(), complete_until: until };
+        let mut state = Self { complete_until: until, ..Self::default() };
         let mut held = 0;
         for &space in spaces {
             let mut after = None;
@@ -101,7 +124,7 @@ mod tests {
         id::{AuthorKey, StoreId},
         store::{
             MemoryStore, Store, Table, WriteBatch,
-            tables::{DocumentRecord, SpaceIndex, SpaceRecord},
+            tables::{DocumentRecord, META_KEY, MetaRecord, SpaceIndex, SpaceRecord},
         },
         time::WallTime,
     };
@@ -109,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn passes_of_any_size_give_each_existing_document_once_in_commit_order() {
+    fn one_pass_of_any_size_and_the_feed_give_each_existing_document_once_in_commit_order() {
         let spaces = [SpaceId([1; 32]), SpaceId([2; 32])];
         let mut rows = WriteBatch::default();
         let mut expected = Vec::new();
@@ -132,10 +155,12 @@ mod tests {
                     pending: None,
                 };
                 rows.put(Table::Documents, index.document(name.as_str()), encode(&record));
+                rows.put(Table::Changed, index.changed(commit, &name), encode(&()));
                 expected
                     .extend((!deleted && number % 2 == 1 && commit <= 20).then_some((commit, space, name)));
             }
         }
+        rows.put(Table::Meta, META_KEY.to_vec(), encode(&MetaRecord { commit: 23, ..MetaRecord::default() }));
         expected.sort();
         let mut store = MemoryStore::new(StoreId([1; 16]));
         store.commit(&rows).expect("memory");
@@ -143,11 +168,11 @@ mod tests {
         for held_max in [1, 7, 1_000] {
             let mut since = 0;
             let mut found = Vec::new();
+
+            let mut pass = CurrentState::list(&reader, &spaces, "1/", (since, 20), held_max).expect("memory");
+            assert!(pass.by_commit.len() == 1 || pass.by_commit.values().flatten().count() <= held_max);
             while since < 20 {
-                let mut pass =
-                    CurrentState::list(&reader, &spaces, "1/", (since, 20), held_max).expect("memory");
-                assert!(pass.by_commit.len() == 1 || pass.by_commit.values().flatten().count() <= held_max);
-                let page = pass.page(&reader, &Followed::One(spaces[0]), "1/", (since, 20)).expect("memory");
+                let page = pass.page(&reader, &spaces, "1/", (since, 20)).expect("memory");
                 found.extend(
                     page.changes.into_iter().map(|(space, name, record)| (record.commit, space, name)),
                 );
