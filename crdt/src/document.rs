@@ -45,6 +45,7 @@ mod file;
 mod index;
 mod json;
 mod linear;
+pub(crate) mod memory;
 mod merge;
 mod origin;
 mod patch;

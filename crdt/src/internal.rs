@@ -3,6 +3,7 @@
 pub use crate::backoff::Backoff;
 pub use crate::charter::ephemeral::{charter_for_secret, lasting_members, mark_ephemeral};
 pub use crate::document::check::{RULES_DOCUMENT, Validator};
+pub use crate::document::memory::edit_bytes;
 pub use crate::identity::tables::accepts_with_new_table;
 pub use crate::locks::{lock, unpoisoned};
 pub use crate::replica::authority::selection::{Selected, Selection};
@@ -12,8 +13,9 @@ pub use crate::replica::interface::command::{OwnWrites, WaitRequest};
 pub use crate::replica::interface::event::WriteDetails;
 pub use crate::replica::interface::part::Part;
 pub use crate::store::retention::{DECISIONS_SUFFIX, replaced_base_hash};
-pub use crate::view::peek::is_linear;
+pub use crate::view::peek::{is_linear, peek_short};
 pub use crate::view::preview::{Preview, preview_readmission};
+pub use crate::view::value_row::ValueRow;
 
 /// The choice of neighbours for each gossip message.
 pub mod router {

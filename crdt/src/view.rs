@@ -22,6 +22,7 @@ pub(crate) mod peek;
 mod reader;
 mod replay;
 mod snapshots;
+pub(crate) mod value_row;
 mod witness;
 mod writer;
 

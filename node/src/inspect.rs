@@ -67,6 +67,10 @@ impl<'a> Inspector<'a> {
         Self { reader, space, names, unbuilt: Vec::new(), page_time_max: PAGE_TIME_MAX }
     }
 
+    pub(crate) fn source(&self) -> (&'a Reader, SpaceId) {
+        (self.reader, self.space)
+    }
+
     /// Returns the changes that could not be built since the last call.
     pub fn take_unbuilt(&mut self) -> Unbuilt {
         std::mem::take(&mut self.unbuilt)

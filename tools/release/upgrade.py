@@ -182,6 +182,38 @@ def check_old_commands(node: Host) -> None:
     print(f"ok: {len(commands)} commands of the old CLI on a new node")
 
 
+def check_erasure_after_rollback(node: Host, new: str) -> None:
+    """The new release stores each value as JSON. An erasure by the old one must take that copy off the disk too."""
+    if node.run("--version").split()[1] in ("0.1.0", "0.2.0"):
+        return
+
+    def is_on_disk(text: bytes) -> bool:
+        files = filter(Path.is_file, node.directory.rglob("*"))
+        return any(text in file.read_bytes() for file in files)
+
+    node.start(binary=new)
+    node.query("space", "create", "vault")
+    for name in ("replaced", "deleted", "changed"):
+        node.query("put", name, "{}")
+        node.query("put", name, '{"n":1}' if name == "changed" else '{"key":"s3cr3t"}')
+    node.query("compact")
+    node.restart()
+    assert is_on_disk(b'{"key":"s3cr3t"}'), "the new release stored no value"
+    node.query("verify")
+    node.query("put", "changed", '{"n":2}')
+    node.query("put", "replaced", "{}")
+    node.query("rm", "deleted")
+    for name in ("replaced", "deleted"):
+        node.query("erase", name, "--yes")
+    node.restart()
+    assert not is_on_disk(b"s3cr3t"), "an erased value is still on the disk"
+    node.stop(signal.SIGTERM)
+    node.start(binary=new)
+    assert node.query("export") == {"changed": {"n": 2}, "replaced": {}}
+    node.query("verify")
+    print("ok: an erasure after a rollback removes the stored value")
+
+
 def main(old: str, new: str) -> None:
     with tempfile.TemporaryDirectory() as root:
         nodes = [Host(Path(root, f"n{index}"), old) for index in range(NODES + 1)]
@@ -199,6 +231,8 @@ def main(old: str, new: str) -> None:
             late.query("join", fleet[0].query("invite")["ticket"])
             check_content(nodes, fleet)
             check_old_commands(fleet[0])
+            nodes.append(Host(Path(root, "alone"), old))
+            check_erasure_after_rollback(nodes[-1], new)
         finally:
             for node in nodes:
                 node.stop()

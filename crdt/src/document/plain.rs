@@ -50,6 +50,12 @@ pub struct PlainDocument {
 
 type Members = BTreeMap<String, Member>;
 
+/// Estimated bytes of the B-tree nodes of a map and of the maps inside it. A node is about two thirds full.
+fn maps_bytes(members: &Members) -> usize {
+    let inner = |member: &Member| if let Value::Map(inner) = &member.value { maps_bytes(inner) } else { 0 };
+    members.len().div_ceil(7) * MAP_BYTES + members.values().map(inner).sum::<usize>()
+}
+
 /// A map field's value and the ID of the operation that wrote it.
 #[derive(Debug)]
 struct Member {
@@ -98,8 +104,7 @@ impl PlainDocument {
 
     /// As [`Document::approximate_bytes`].
     pub fn approximate_bytes(&self) -> usize {
-        // The count includes removed objects, so it is capped.
-        PLAIN_BYTES + self.index.changes_bytes() + self.objects().min(FIELDS_MAX) * MAP_BYTES
+        PLAIN_BYTES + self.index.changes_bytes() + maps_bytes(&self.members)
     }
 
     /// Makes one edit as [`Document::edit`] does. Returns `None` if the edit needs the full document; `self` must then

@@ -20,6 +20,7 @@ pub(super) mod stale_base;
 mod transaction;
 mod undo;
 pub(super) mod validation;
+pub(super) mod values;
 pub(super) mod views;
 pub(super) mod write;
 pub(super) mod writer;

@@ -19,7 +19,7 @@ pub(crate) const PREFIX: &[u8] = b"cache/";
 const VERSION: u8 = 4;
 const CHECKSUM_BYTES: usize = 16;
 
-/// Changes of a document between two saves. A shorter history has no cache rows.
+/// Changes of a document between two saves. A shorter history has no summary and no snapshot.
 pub(crate) fn interval() -> u64 {
     if is_planted("snapshot-often") { 4 } else { 512 }
 }
@@ -30,7 +30,7 @@ pub(crate) enum Cache {
     Summary = 1,
     /// Hash prefixes of consecutive changes of one actor.
     Hashes = 2,
-    /// A compacted prefix of the history.
+    /// A compacted prefix of the history, or the [current value](crate::view::value_row).
     Snapshot = 3,
     /// The rows of a space's [`Catalog`](super::catalog::Catalog).
     Totals = 4,

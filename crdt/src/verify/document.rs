@@ -2,6 +2,7 @@
 
 mod base;
 mod long;
+mod value;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -89,6 +90,7 @@ impl<'c> DocumentCheck<'c> {
         self.forks(store)?;
         self.record(store, meta)?;
         self.caches(store)?;
+        self.value_row(store)?;
         self.result.changes = self.history.changes();
         Ok(self.result)
     }

@@ -13,6 +13,9 @@ use crate::store::{StoreRead, Table};
 /// A document with more history is worth caching.
 const HISTORY_BYTES_MAX: u64 = 16 * 1024;
 
+/// A document with more changes is built and stays cached, so that each further change is applied alone.
+const SHORT_CHANGES_MAX: u64 = 32;
+
 /// The value at the record's heads. None if the document is large, has changed since, or has any fault: an ordinary
 /// read then handles and reports that.
 pub fn peek(
@@ -37,6 +40,16 @@ pub fn peek(
 pub(crate) fn peek_linear(source: Source<'_>, record: &DocumentRecord) -> Option<Json> {
     let changes = linear_history(source, record, HISTORY_BYTES_MAX)?;
     linear_value(changes.iter().map(|change| (&change.chunk, change.bytes.as_slice())))
+}
+
+/// Like [`peek`], but only for a linear history that is short enough to replay after every change. It builds no document.
+pub fn peek_short(
+    store: &dyn StoreRead,
+    space: SpaceIndex,
+    name: &DocumentName,
+    record: &DocumentRecord,
+) -> Option<Json> {
+    (record.changes <= SHORT_CHANGES_MAX).then(|| peek_linear(Source { store, space, name }, record))?
 }
 
 /// Every stored change, if the history is not pruned and ends in the record's only head.

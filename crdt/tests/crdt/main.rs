@@ -45,6 +45,7 @@ mod rights;
 mod scale;
 mod sites;
 mod stored_bytes;
+mod value_rows;
 mod verify;
 mod witness;
 mod writes;

@@ -248,6 +248,11 @@ impl NodeHandle {
         &self.values
     }
 
+    /// As [`Inbox::has_backlog`].
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.inbox.has_backlog()
+    }
+
     pub(crate) fn entries(&self) -> &LiveEntries {
         &self.entries
     }

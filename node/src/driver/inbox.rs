@@ -275,6 +275,12 @@ impl Inbox {
         self.replica_turned.swap(false, Ordering::Relaxed) || self.state().replica_waiting
     }
 
+    /// Returns true if a new local request would wait behind several others.
+    pub(crate) fn has_backlog(&self) -> bool {
+        const UNANSWERED_MIN: usize = 4;
+        self.state().replies.len() >= UNANSWERED_MIN
+    }
+
     /// Returns true if a small remote input fits.
     pub(crate) fn has_capacity(&self) -> bool {
         self.state().remote.has_capacity(None, 0)

@@ -126,6 +126,19 @@ mod tests {
         Rendered { text: "x".repeat(bytes).into(), heads: vec![ChangeHash([head; 32])] }
     }
 
+    #[test]
+    fn the_estimate_is_within_a_factor_of_two_of_the_allocated_bytes() {
+        for length in [10, 5_000, 50_000] {
+            let cache = ValueCache::default();
+            cache.set_capacity(usize::MAX);
+            let value = || Rendered { text: "x".repeat(length).into(), heads: vec![ChangeHash([1; 32])] };
+            let allocated =
+                allocation_counter::measure(|| (0..100).for_each(|number| put(&cache, number, &value())));
+            let ratio = cache.lock().bytes as f64 / allocated.bytes_current as f64;
+            assert!((0.5..=2.0).contains(&ratio), "{length} bytes: {ratio}");
+        }
+    }
+
     fn put(cache: &ValueCache, number: usize, value: &Rendered) {
         cache.fill(SPACE, &name(number), || Ok::<_, ()>(value.clone())).expect("rendered");
     }

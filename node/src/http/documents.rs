@@ -10,7 +10,7 @@ use axum::{
 use starling_api::{
     Code,
     document::{AUTOMERGE_MEDIA_TYPE, HEADS_HEADER, ReadFormat, ReadQuery},
-    listing::{Listing, ListingQuery},
+    listing::ListingQuery,
 };
 use starling_crdt::{id::ChangeHash, replica::EntityTag};
 
@@ -19,14 +19,18 @@ use super::{
     input,
     limits::HEADS_HEADER_BYTES_MAX,
 };
-use crate::service::{Service, ServiceError, read::Selection, refused, report};
+use crate::service::{
+    Service, ServiceError,
+    read::{Selection, TextPage},
+    refused, report,
+};
 
 pub(super) async fn list(
     service: Service,
     PathParams(space): PathParams<String>,
     QueryParams(query): QueryParams<ListingQuery>,
-) -> JsonResult<Listing> {
-    service.list(&space, query).await.map(ok)
+) -> JsonResult<TextPage> {
+    service.list_text(&space, query).await.map(ok)
 }
 
 pub(super) async fn read(

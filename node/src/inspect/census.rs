@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Instant;
 
 use starling_crdt::id::DocumentName;
+use starling_crdt::internal::ValueRow;
 use starling_crdt::view::{BuiltView, ReadFault};
 
 use super::{Inspected, Inspector, PAGE_DOCUMENTS_MAX, load_problem};
@@ -87,6 +88,9 @@ impl Inspector<'_> {
         }
         let any = |view: &BuiltView| view.document().conflicts().is_ok_and(|found| !found.is_empty());
         let index = reader.space(space)?.index;
+        if let Some(row) = ValueRow::current(reader.store(), index, name, &record) {
+            return Ok(Some(row.has_conflicts));
+        }
         let (found, poison) = if reader.is_at_hand(&(index, name.clone())) {
             reader.recent(space, name, |view, _| any(view), |_| true)?
         } else if record.bytes.is_some_and(|bytes| bytes > BACKGROUND_BUILD_BYTES_MAX) {

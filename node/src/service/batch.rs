@@ -5,7 +5,6 @@
 //! backpressure a document's queued lines are submitted together and share a signature. Nothing is atomic across lines.
 //! If a client stops reading results, the batch stops reading its lines.
 
-mod memory;
 mod turns;
 
 use std::{
@@ -22,6 +21,7 @@ use futures::{
     stream::{self, BoxStream, Fuse, FuturesUnordered},
 };
 use starling_api::{Code, document::BatchResult, space::Role};
+use starling_crdt::internal::edit_bytes;
 use starling_crdt::{
     document::{Annotation, Edit},
     id::{DocumentName, SpaceId},
@@ -228,7 +228,7 @@ impl Batch {
                 let request_id = self.options.line_id(number);
                 self.waiting.push(
                     number,
-                    bytes.max(memory::of(&edit) / MEMORY_PER_QUEUED_BYTE),
+                    bytes.max(edit_bytes(&edit) / MEMORY_PER_QUEUED_BYTE),
                     Write { space: self.space, document, edit, condition, request_id },
                 );
             }
@@ -253,7 +253,7 @@ impl Batch {
                 yield_to_ready_tasks().await;
             }
             let doc = Some(write.document.as_str().to_owned());
-            let memory = memory::of(&write.edit);
+            let memory = edit_bytes(&write.edit);
             let submitted = async {
                 let rules = match &rules {
                     Some(rules) => rules,

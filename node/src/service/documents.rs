@@ -11,13 +11,22 @@ use starling_crdt::id::ChangeHash;
 use super::{
     Service, ServiceError,
     backend::turns::ReadTarget,
-    read::{self, AutomergeFile, Found, Scan, Selection},
+    read::{self, AutomergeFile, Found, Scan, Selection, TextPage},
 };
 use crate::{driver::value_cache::Rendered, inspect::Inspector};
 
 impl Service {
     /// One page of the documents that the caller may read, ordered by name.
-    pub async fn list(&self, space: &str, mut query: ListingQuery) -> Result<Listing, ServiceError> {
+    pub async fn list(&self, space: &str, query: ListingQuery) -> Result<Listing, ServiceError> {
+        self.list_text(space, query).await?.parsed()
+    }
+
+    /// Like [`Service::list`], without parsing the values.
+    pub(crate) async fn list_text(
+        &self,
+        space: &str,
+        mut query: ListingQuery,
+    ) -> Result<TextPage, ServiceError> {
         let (node, space, prefix) = self.authorize_listing(space, query.prefix.as_deref())?;
         query.prefix = Some(prefix);
         let builds = query.values || query.filter.is_some() || query.at.is_some();
@@ -38,6 +47,9 @@ impl Service {
     /// Reads a document, or a part or earlier version of it.
     pub async fn get(&self, space: &str, name: &str, selection: Selection) -> Result<Found, ServiceError> {
         let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
+        if selection.is_whole() {
+            return Found::parse(node.current_text(space, name).await?);
+        }
         let target = if selection.at.is_some() { ReadTarget::Historical } else { ReadTarget::Current }(
             space,
             Some(name.clone()),
@@ -48,14 +60,14 @@ impl Service {
         .await
     }
 
-    /// Like [`Service::get`], as JSON text. The whole current version comes from the cache.
+    /// Like [`Service::get`], as JSON text.
     pub(crate) async fn get_text(
         &self,
         space: &str,
         name: &str,
         selection: Selection,
     ) -> Result<Rendered, ServiceError> {
-        if selection.at.is_some() || selection.pointer.is_some() {
+        if !selection.is_whole() {
             let Found { value, heads } = self.get(space, name, selection).await?;
             return Ok(Rendered { text: value.to_text().into(), heads });
         }

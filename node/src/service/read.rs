@@ -2,6 +2,7 @@
 //!
 //! They block, and check no access. History, blame and conflicts are in [`crate::inspect`].
 
+mod current;
 mod names;
 mod scan;
 mod spaces;
@@ -20,8 +21,10 @@ use starling_crdt::{
 
 pub use super::charter::late::late_changes;
 pub use super::tokens::stored_tokens;
+pub(super) use current::{Access, CurrentValues};
 pub(super) use names::SpaceNames;
 pub use names::{find_space, space_names};
+pub(crate) use scan::TextPage;
 pub(super) use scan::{Scan, parse_value};
 pub use spaces::space_summary;
 
@@ -43,6 +46,11 @@ pub struct Selection {
 }
 
 impl Selection {
+    /// Returns true if it selects the whole current value.
+    pub(super) fn is_whole(&self) -> bool {
+        self.at.is_none() && self.pointer.is_none()
+    }
+
     /// Parses the `at` and `pointer` arguments of a read.
     pub fn parse(at: Option<&str>, pointer: Option<&str>) -> Result<Self, ServiceError> {
         let pointer = pointer.map(str::parse::<Pointer>).transpose();
@@ -62,6 +70,10 @@ pub struct Found {
 }
 
 impl Found {
+    pub(super) fn parse(Rendered { text, heads }: Rendered) -> Result<Self, ServiceError> {
+        Ok(Self { value: Json::parse(&*text).map_err(scan::invalid_value)?, heads })
+    }
+
     /// The result as the HTTP client returns it, without an entity tag.
     pub fn to_document(&self) -> Result<Document, ServiceError> {
         let value = inspect::to_api_value(&self.value).map_err(ServiceError)?;
@@ -93,7 +105,7 @@ pub fn position(reader: &Reader) -> Result<Position, ServiceError> {
 /// One page of documents, ordered by name.
 pub fn list(reader: &Reader, space: SpaceId, query: &ListingQuery) -> Result<Listing, ServiceError> {
     let mut inspector = Inspector::new(reader, space, Default::default());
-    Scan { reader, space, entries: None, cache: &ValueCache::default() }.page(&mut inspector, query)
+    Scan { reader, space, entries: None, cache: &ValueCache::default() }.page(&mut inspector, query)?.parsed()
 }
 
 /// Reads a document.
@@ -102,12 +114,29 @@ pub fn get(
     name: &DocumentName,
     selection: &Selection,
 ) -> Result<Found, ServiceError> {
+    if selection.is_whole() {
+        return Found::parse(current_text(inspector, &ValueCache::default(), name)?);
+    }
     let read = inspector.read(name, selection.at.as_deref(), selection.pointer.as_ref());
     read.map(|(value, heads)| Found { value, heads }).map_err(ServiceError)
 }
 
 /// Reads the current version of a document as JSON text.
-pub(super) fn render(inspector: &mut Inspector<'_>, name: &DocumentName) -> Inspected<Rendered> {
+pub(super) fn current_text(
+    inspector: &mut Inspector<'_>,
+    cache: &ValueCache,
+    name: &DocumentName,
+) -> Inspected<Rendered> {
+    let (reader, space) = inspector.source();
+    match (CurrentValues::new(reader, cache, space, Access::Single), reader.document(space, name)) {
+        (Ok(values), Ok(record)) => values.get(name, &record, || render(inspector, name)),
+        // The inspector explains what is missing.
+        _ => render(inspector, name),
+    }
+}
+
+/// Builds a document, and renders its current version.
+fn render(inspector: &mut Inspector<'_>, name: &DocumentName) -> Inspected<Rendered> {
     let (value, heads) = inspector.read(name, None, None)?;
     Ok(Rendered { text: value.to_text().into(), heads })
 }

@@ -4,6 +4,7 @@ use starling_api::{Code, document::Confirmed, space::Role};
 use starling_crdt::{
     document::{Annotation, Edit},
     id::ChangeHash,
+    internal::Part,
     replica::{Condition, Write, Written},
 };
 
@@ -63,8 +64,10 @@ impl Service {
         let annotation = if always { annotation.with_always(&edit) } else { annotation };
         let annotation = self.with_token_name(annotation.with_next_base(&edit));
         let write = Write { space, document: document.clone(), edit, condition, request_id };
+        // A value that has to wait takes far less memory as text.
+        let part = if node.handle.has_backlog() { Part::packed(write) } else { write.into() };
         let Stored { written, next_base: base, .. } =
-            node.write(space, vec![write.into()], annotation).await.map_err(|rejected| rejected.error)?;
+            node.write(space, vec![part], annotation).await.map_err(|rejected| rejected.error)?;
         let confirmed = match confirm {
             Some(confirm) => Some(confirm::wait(node, space, Some(document), &written, confirm).await),
             None => None,

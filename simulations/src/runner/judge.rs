@@ -10,13 +10,15 @@
 
 use std::collections::BTreeMap;
 
+use starling_crdt::internal::ValueRow;
 use starling_crdt::store::Table;
+use starling_crdt::view::Reader;
 
 use super::act::StagedFault;
 use super::run::Run;
 use crate::oracle::ledger::RunKey;
 use crate::oracle::{self, chunk};
-use crate::properties::{self, availability, bounds, durability, integrity, isolation, quiescence};
+use crate::properties::{self, Finding, availability, bounds, durability, integrity, isolation, quiescence};
 use crate::scenario::FaultKind;
 use crate::world::queue::Time;
 
@@ -87,6 +89,7 @@ impl Run<'_> {
         for (document, changes) in &by_document {
             if !self.has_bit_rot(node) {
                 findings.extend(properties::closure::check(node, document, changes));
+                findings.extend(self.wrong_value_row(node, reader, document));
             }
         }
         for property in [4, 5, 10] {
@@ -95,6 +98,16 @@ impl Run<'_> {
         for finding in findings {
             self.find(finding);
         }
+    }
+
+    fn wrong_value_row(&self, node: usize, reader: &Reader, document: &str) -> Option<Finding> {
+        let name = document.parse().ok()?;
+        let record = reader.document(self.space_id(document), &name).ok()?;
+        let index = self.oracle.index_of(reader.store(), document);
+        (ValueRow::is_wrong(reader.store(), index, &name, &record) && !self.is_harmed(node)).then(|| {
+            Finding::at(10, node, "its stored value differs from its history".to_owned())
+                .in_document(document)
+        })
     }
 
     /// Runs the end-of-run checks.

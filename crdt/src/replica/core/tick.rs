@@ -51,8 +51,17 @@ impl Core {
         let SyncParts { notices, mut sessions, .. } = self.sync_parts();
         notices.send(step, &mut sessions, is_well_connected);
         step.attempt(|step| self.purge.tick(step, &self.anti_entropy));
-        step.attempt(|step| self.compaction.tick(step, &self.spaces, self.arrival, &self.anti_entropy));
+        step.attempt(|step| {
+            self.compaction.tick(
+                step,
+                &self.spaces,
+                self.arrival,
+                &self.anti_entropy,
+                self.documents.values(),
+            )
+        });
         self.validation_tick(step);
+        step.attempt(|step| self.documents.values().tick(step, &self.spaces, &mut self.loads));
         self.peers.persist(step, &mut self.spaces);
         // Documents loaded in this step count as used, so none that it still needs is evicted.
         self.documents.drop_idle(now);

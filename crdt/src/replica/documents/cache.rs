@@ -4,13 +4,14 @@
 //! After a failed commit, [`Documents::reload`] resets all of it to match the store. This module neither writes to the
 //! store nor reads the charter.
 
-mod scan;
+pub(super) mod scan;
 mod validation_queue;
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use self::validation_queue::ValidationQueue;
+use super::values::ValueWriter;
 use crate::admission::{Orphan, Orphans, Waiting};
 use crate::delta::VerifiedDelta;
 use crate::history::{DocumentHistory, Pending};
@@ -53,6 +54,7 @@ pub(crate) struct Documents {
     /// Stored deltas whose dependencies have arrived. The step that found them admits them before it ends.
     unblocked: Vec<VerifiedDelta>,
     validation_queue: ValidationQueue,
+    values: ValueWriter,
     drop_idle_at: Moment,
 }
 
@@ -72,6 +74,7 @@ impl Documents {
             orphans: Orphans::default(),
             unblocked: Vec::new(),
             validation_queue: ValidationQueue::default(),
+            values: ValueWriter::default(),
             drop_idle_at: now + DROP_IDLE_EVERY,
         }
     }
@@ -80,14 +83,24 @@ impl Documents {
     pub(crate) fn reload(
         &mut self,
         store: &dyn StoreRead,
-        spaces: impl Iterator<Item = SpaceIndex>,
+        spaces: impl Iterator<Item = SpaceIndex> + Clone,
         meta: &MetaRecord,
         now: Moment,
     ) -> Result<(), StoreError> {
         // Every field is named, so that a new one cannot be missed. `large` only feeds a warning.
-        let Self { histories, views, cold, large: _, orphans, unblocked, validation_queue, drop_idle_at: _ } =
-            self;
-        validation_queue.reload(store, spaces, meta, now)?;
+        let Self {
+            histories,
+            views,
+            cold,
+            large: _,
+            orphans,
+            unblocked,
+            validation_queue,
+            values,
+            drop_idle_at: _,
+        } = self;
+        validation_queue.reload(store, spaces.clone(), meta, now)?;
+        values.reload(now, spaces, meta.commit);
         histories.clear();
         views.clear();
         cold.clear();
@@ -240,11 +253,16 @@ impl Documents {
         &mut self.validation_queue
     }
 
-    /// Time of the next validation or eviction.
+    pub(crate) fn values(&mut self) -> &mut ValueWriter {
+        &mut self.values
+    }
+
+    /// Time of the next background work.
     pub(crate) fn wakeup(&self) -> Option<Moment> {
         self.validation_queue
             .wakeup()
             .into_iter()
+            .chain(self.values.wakeup())
             .chain(self.may_drop_idle().then_some(self.drop_idle_at))
             .min()
     }

@@ -63,6 +63,7 @@ impl Core {
     pub(crate) fn loaded(&mut self, step: &mut Step<'_>, result: LoadResult) {
         let (load, finished) = match result.0 {
             Task::Document(loaded) => loaded,
+            Task::Values(job) => return self.documents.values().finish(step, &self.spaces, *job),
             Task::Retention(result) => {
                 self.loads.finish_job();
                 if let Some(space) = self.spaces.get_mut(&result.space()) {

@@ -21,6 +21,7 @@ use crate::replica::state::space::Space;
 use crate::replica::state::step::{Step, Touch, UnsignedChanges};
 use crate::store::tables::{DeltaRecord, DocumentRecord, FrontierRecord, SpaceIndex, document_record};
 use crate::store::{StoreRead, Table};
+use crate::view::value_row::ValueRow;
 
 /// Time for which a new incarnation is attached to its deltas, so that every online member receives it at least once.
 const INCARNATION_INLINE: Duration = Duration::from_secs(60);
@@ -307,6 +308,11 @@ impl Core {
             step.transaction.remove(Table::Changed, space.index.changed(old.commit, document));
         }
         space.replace_record(step, document, old.as_ref(), known.as_ref());
+        match known.as_ref().filter(|known| !known.deleted) {
+            Some(known) if old.is_none() && ValueRow::is_tiny(known) => {}
+            Some(_) => self.documents.values().note(step.now.monotonic, space.index, step.commit),
+            None => step.transaction.remove(Table::Meta, ValueRow::key(space.index, document)),
+        }
         let latest = known.as_ref().or(old.as_ref());
         step.effects.push(Effect::Changed(DocumentChange {
             space: space_id,

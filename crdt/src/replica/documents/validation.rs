@@ -24,14 +24,12 @@ use crate::replica::interface::effect::{Effect, Note, store_error};
 use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
 use crate::store::StoreError;
-use crate::view::{DocumentKey, peek_linear};
+use crate::view::{DocumentKey, peek::peek_short};
 
 /// Maximum number of documents built in one step.
 const STEP_BUILDS_MAX: usize = 32;
 /// Maximum number of documents validated in one step, with or without a build.
 const STEP_DOCUMENTS_MAX: usize = 512;
-/// A longer history is built, and then stays cached, so that each further change is validated alone.
-const LINEAR_CHANGES_MAX: u64 = 32;
 /// Maximum number of changes validated in one step, not counting the last document. Building takes about 10 µs per
 /// change.
 const STEP_CHANGES_MAX: u64 = 2_000;
@@ -172,7 +170,7 @@ fn validate_linear(step: &Step<'_>, spaces: &Spaces, (space, name): &DocumentKey
     let source = Source { store: &step.transaction, space: *space, name };
     // A partly admitted delta waits for its dependency only once the history is loaded.
     let record = source.record().ok()?.filter(|record| record.pending.is_none())?;
-    (record.changes <= LINEAR_CHANGES_MAX && peek_linear(source, &record).is_some()).then_some(record.changes)
+    peek_short(source.store, *space, name, &record).map(|_| record.changes)
 }
 
 /// Returns true if building the document takes much time or memory.

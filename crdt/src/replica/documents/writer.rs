@@ -19,7 +19,7 @@ use rand_chacha::rand_core::Rng;
 use super::loads::WriteError;
 use super::loads::queue::Loads;
 use crate::document::{Annotation, Document, Edit, Json, LocalChange, Rewrite};
-use crate::history::DocumentHistory;
+use crate::history::{DocumentHistory, Source};
 use crate::id::{Actor, AuthorKey, DocumentName, SpaceId};
 use crate::identity::Identity;
 use crate::incarnation::VerifiedIncarnation;
@@ -165,6 +165,20 @@ impl<'a> DocumentWriter<'a> {
     pub(crate) fn validate_later(&mut self, step: &Step<'_>, name: &DocumentName) {
         let key = self.key(name);
         self.core.documents.validation_queue().note(step.now.monotonic, step.commit, key);
+    }
+
+    /// Schedules a new value row, after a prune has removed the old one.
+    pub(crate) fn store_value_later(
+        &mut self,
+        step: &Step<'_>,
+        name: &DocumentName,
+    ) -> Result<(), StoreError> {
+        let space = self.space().index;
+        let record = Source { store: &step.transaction, space, name }.record()?;
+        if let Some(record) = record.filter(|record| !record.deleted) {
+            self.core.documents.values().note(step.now.monotonic, space, record.commit);
+        }
+        Ok(())
     }
 
     /// Returns the author and time of a document's last change, or this node and the current time if unknown.

@@ -30,11 +30,16 @@ impl<'a> From<&'a Write> for Part<'a> {
 }
 
 impl Part<'_> {
-    /// Packs the value, which must have been parsed from JSON.
+    /// Packs the value, unless JSON cannot express it exactly.
     #[must_use]
     pub fn packed(mut write: Write) -> Self {
         let value = value_of(&mut write.edit).filter(|value| value.weight() >= PACKED_WEIGHT_MIN);
-        let packed = value.map(|value| std::mem::replace(value, Json::Null).to_text().into());
+        let packed = value.and_then(|value| {
+            let text = value.to_text();
+            Json::parse(&text).ok().filter(|parsed| parsed == value)?;
+            *value = Json::Null;
+            Some(text.into())
+        });
         Self { outline: Cow::Owned(write), packed }
     }
 

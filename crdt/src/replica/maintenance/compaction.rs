@@ -16,7 +16,8 @@ use std::time::Duration;
 
 use self::pass::{CompactedRecord, Pass};
 use crate::limits::WAITERS_MAX;
-use crate::replica::interface::effect::{Refusal, Reply};
+use crate::replica::documents::values::ValueWriter;
+use crate::replica::interface::effect::{Compacted, Refusal};
 use crate::replica::interface::input::RequestTicket;
 use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
@@ -40,6 +41,8 @@ const PASS_WAIT_MAX: Duration = Duration::from_secs(600);
 pub(crate) struct Compaction {
     last_pass: CompactedRecord,
     pass: Option<Pass>,
+    /// The replies of a pass whose last slice is not committed yet.
+    finished: Vec<(RequestTicket, Compacted)>,
     due: Moment,
     /// Time from which the pass runs even if the node is busy.
     overdue: Moment,
@@ -52,6 +55,7 @@ impl Compaction {
         Self {
             last_pass: CompactedRecord::default(),
             pass: None,
+            finished: Vec::new(),
             due,
             overdue: due + PASS_WAIT_MAX,
             last_delta_at: now,
@@ -103,13 +107,14 @@ impl Compaction {
 
     /// Abandons the pass after a failed commit. Returns the requests that were waiting for it.
     pub(crate) fn abort(&mut self) -> Vec<RequestTicket> {
-        self.pass.take().map(|pass| pass.waiting).unwrap_or_default()
+        let finished = self.finished.drain(..).map(|(ticket, _)| ticket);
+        self.pass.take().into_iter().flat_map(|pass| pass.waiting).chain(finished).collect()
     }
 
     /// Time of the next slice. A background pass waits out the backoff after a failed commit. A requested pass does
     /// not, because its client is notified of a failure.
     pub(crate) fn wakeup(&self, now: Moment, arrival: u64, anti_entropy: &AntiEntropy) -> Option<Moment> {
-        if self.is_requested() {
+        if self.is_requested() || !self.finished.is_empty() {
             return Some(now);
         }
         let needed = self.pass.is_some() || arrival > self.last_pass.arrival;
@@ -124,8 +129,12 @@ impl Compaction {
         spaces: &Spaces,
         arrival: u64,
         anti_entropy: &AntiEntropy,
+        values: &mut ValueWriter,
     ) -> Result<(), StoreError> {
         let now = step.now.monotonic;
+        if !self.finished.is_empty() {
+            values.refresh_all(step, spaces, std::mem::take(&mut self.finished));
+        }
         if self.wakeup(now, arrival, anti_entropy).is_none_or(|due| due > now) {
             return Ok(());
         }
@@ -143,9 +152,7 @@ impl Compaction {
                 self.end_pass(now);
                 self.last_pass = pass.start_point;
                 step.transaction.put(Table::Meta, COMPACTED_KEY.to_vec(), &pass.start_point);
-                for ticket in pass.waiting {
-                    step.reply(ticket, Ok(Reply::Compacted(pass.stats)));
-                }
+                self.finished = pass.waiting.into_iter().map(|ticket| (ticket, pass.stats)).collect();
             }
             Err(error) => {
                 self.end_pass(now);

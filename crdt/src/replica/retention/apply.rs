@@ -230,7 +230,7 @@ pub(super) fn apply_prune(
         }
         (old, _) => record_pruned(writer, step, name, old, prune)?,
     }
-    Ok(())
+    Ok(writer.store_value_later(step, name)?)
 }
 
 /// Derives a pruned document's record from its history. Watchers are told only if its heads changed.

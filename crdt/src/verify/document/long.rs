@@ -68,6 +68,7 @@ impl DocumentCheck<'_> {
             return Ok(None);
         }
         self.caches(store)?;
+        self.value_row(store)?;
         Ok(Some(self.result))
     }
 

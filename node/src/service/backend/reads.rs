@@ -35,7 +35,7 @@ impl Backend {
         self.reader().built()
     }
 
-    /// The current version of a document as JSON text.
+    /// The current version of a document as JSON text. One that is in memory needs no other thread.
     pub(in crate::service) async fn current_text(
         &self,
         space: SpaceId,
@@ -46,11 +46,7 @@ impl Backend {
         }
         let node = self.clone();
         self.inspect((space, Some(name.clone())), BTreeMap::new(), move |inspector| {
-            // The reader that held the permit before may have rendered it.
-            match node.cached_text(space, &name) {
-                Some(cached) => Ok(cached),
-                None => node.handle.values().fill(space, &name, || read::render(inspector, &name)),
-            }
+            read::current_text(inspector, node.handle.values(), &name)
         })
         .await
     }

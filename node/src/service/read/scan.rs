@@ -6,7 +6,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use serde_json::Value;
+use serde::Serialize;
+use serde_json::{Value, value::RawValue};
 use starling_api::{
     Code, Heads,
     document::DocumentItem,
@@ -15,12 +16,12 @@ use starling_api::{
 use starling_crdt::{
     entry::Entry,
     id::{DocumentName, SpaceId},
-    store::tables::{DocumentRecord, SpaceIndex},
+    store::tables::DocumentRecord,
     time::Moment,
-    view::{Reader, peek},
+    view::Reader,
 };
 
-use super::{Rendered, ValueCache, position, render};
+use super::{Access, CurrentValues, Rendered, ValueCache, position, render};
 use crate::driver::entry_cache::LiveEntries;
 use crate::inspect::{self, Inspector};
 use crate::service::limits::PAGE_ITEMS_MAX;
@@ -41,6 +42,38 @@ pub(in crate::service) struct Scan<'a> {
     pub(in crate::service) cache: &'a ValueCache,
 }
 
+/// A [`Listing`] in which the values of documents are still JSON text. Parsed, they take up to twenty times the memory.
+#[derive(Serialize)]
+pub(crate) struct TextPage {
+    items: Vec<TextItem>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<String>,
+    position: starling_api::Position,
+}
+
+#[derive(Serialize)]
+struct TextItem {
+    #[serde(flatten)]
+    item: Item,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<Box<RawValue>>,
+}
+
+impl TextPage {
+    pub(in crate::service) fn parsed(self) -> Result<Listing, ServiceError> {
+        let mut listing = Listing::default();
+        listing.next = self.next;
+        listing.position = Some(self.position);
+        for TextItem { mut item, value } in self.items {
+            if let Some(text) = value {
+                item.value = Some(parse_value(text.get())?);
+            }
+            listing.items.push(item);
+        }
+        Ok(listing)
+    }
+}
+
 enum Row {
     Document(DocumentName, DocumentRecord),
     /// An expiring entry and its remaining lifetime.
@@ -52,7 +85,7 @@ impl Scan<'_> {
         &self,
         inspector: &mut Inspector<'_>,
         query: &ListingQuery,
-    ) -> Result<Listing, ServiceError> {
+    ) -> Result<TextPage, ServiceError> {
         let filter = query.filter.as_deref().map(Filter::parse).transpose()?;
         let limit = query.limit.map_or(PAGE_ITEMS_MAX, |limit| limit as usize).clamp(1, PAGE_ITEMS_MAX);
         let at = query.at.as_deref().map(inspect::time_or_now).transpose().map_err(ServiceError)?.flatten();
@@ -62,11 +95,12 @@ impl Scan<'_> {
                 "at cannot be combined with entries, which have no history",
             ));
         }
-        let mut page = Listing::default();
-        page.position = Some(report::position(position(self.reader)?));
+        let mut page =
+            TextPage { items: Vec::new(), next: None, position: report::position(position(self.reader)?) };
         let (mut rows, next) = self.rows(query, if filter.is_some() { SCANNED_MAX } else { limit })?;
         page.next = next;
-        let index = self.reader.space(self.space)?.index;
+        let access = if filter.is_some() { Access::Filter } else { Access::Scan };
+        let values = CurrentValues::new(self.reader, self.cache, self.space, access)?;
         let began = Instant::now();
         let mut bytes = 0;
         while let Some((name, mut row)) = rows.pop_first() {
@@ -78,7 +112,7 @@ impl Scan<'_> {
                     value.map(|value| value.to_text().into())
                 }
                 _ if !query.values && filter.is_none() => None,
-                Row::Document(name, record) => self.text(inspector, query, index, name, record)?,
+                Row::Document(name, record) => current_text(&values, inspector, name, record)?,
                 Row::Entry(entry, _) => Some(entry.value.as_str().into()),
             };
             let selected = match (&filter, &text) {
@@ -87,12 +121,9 @@ impl Scan<'_> {
                 (None, _) => query.deleted || !row.is_deleted(),
             };
             if selected {
-                let mut item = row.item(&name);
-                if let Some(text) = text.filter(|_| query.values) {
-                    bytes += text.len();
-                    item.value = Some(parse_value(&text)?);
-                }
-                page.items.push(item);
+                let text = text.filter(|_| query.values);
+                bytes += text.as_deref().map_or(0, str::len);
+                page.items.push(row.with_value(&name, text.as_deref())?);
             }
             if !rows.is_empty()
                 && (page.items.len() == limit || bytes > PAGE_BYTES || began.elapsed() > PAGE_TIME)
@@ -131,45 +162,46 @@ impl Scan<'_> {
         rows.retain(|name, _| next.as_ref().is_none_or(|next| name <= next));
         Ok((rows, next))
     }
+}
 
-    /// A document's JSON. The record is updated if the document has changed since it was listed.
-    fn text(
-        &self,
-        inspector: &mut Inspector<'_>,
-        query: &ListingQuery,
-        index: SpaceIndex,
-        name: &DocumentName,
-        record: &mut DocumentRecord,
-    ) -> Result<Option<Arc<str>>, ServiceError> {
-        if record.deleted {
-            return Ok(None);
+/// A document's JSON. The record is updated if the document has changed since it was listed.
+fn current_text(
+    values: &CurrentValues<'_>,
+    inspector: &mut Inspector<'_>,
+    name: &DocumentName,
+    record: &mut DocumentRecord,
+) -> Result<Option<Arc<str>>, ServiceError> {
+    if record.deleted {
+        return Ok(None);
+    }
+    match values.get(name, record, || render(inspector, name)) {
+        Ok(Rendered { text, heads }) => {
+            record.heads = heads;
+            Ok(Some(text))
         }
-        if let Some(cached) = self.cache.get(self.space, name, &record.heads) {
-            return Ok(Some(cached.text));
+        Err(problem) if problem.code == Code::UnknownDocument => {
+            record.deleted = true;
+            Ok(None)
         }
-        let peeked = || {
-            let value = peek(self.reader.store(), index, name, record).ok_or(())?;
-            Ok(Rendered { text: value.to_text().into(), heads: record.heads.clone() })
-        };
-        // Filters scan the same small documents repeatedly, whereas an export would only fill the cache.
-        let small = if query.filter.is_some() { self.cache.fill(self.space, name, peeked) } else { peeked() };
-        match small.or_else(|()| self.cache.fill(self.space, name, || render(inspector, name))) {
-            Ok(Rendered { text, heads }) => {
-                record.heads = heads;
-                Ok(Some(text))
-            }
-            Err(problem) if problem.code == Code::UnknownDocument => {
-                record.deleted = true;
-                Ok(None)
-            }
-            Err(problem) => Err(ServiceError(problem)),
-        }
+        Err(problem) => Err(ServiceError(problem)),
     }
 }
 
 impl Row {
     fn is_deleted(&self) -> bool {
         matches!(self, Self::Document(_, record) if record.deleted)
+    }
+
+    fn with_value(&self, name: &str, text: Option<&str>) -> Result<TextItem, ServiceError> {
+        let mut listed = TextItem { item: self.item(name), value: None };
+        match (self, text) {
+            (Self::Document(..), Some(text)) => {
+                listed.value = Some(RawValue::from_string(text.to_owned()).map_err(invalid_value)?)
+            }
+            (Self::Entry(..), Some(text)) => listed.item.value = Some(parse_value(text)?),
+            (_, None) => {}
+        }
+        Ok(listed)
     }
 
     fn item(&self, name: &str) -> Item {
@@ -193,6 +225,9 @@ impl Row {
 }
 
 pub(in crate::service) fn parse_value(text: &str) -> Result<Value, ServiceError> {
-    serde_json::from_str(text)
-        .map_err(|error| refused(Code::Internal, format!("a value is not valid JSON: {error}")))
+    serde_json::from_str(text).map_err(invalid_value)
+}
+
+pub(super) fn invalid_value(error: impl std::fmt::Display) -> ServiceError {
+    refused(Code::Internal, format!("a value is not valid JSON: {error}"))
 }

@@ -6,13 +6,16 @@ use std::collections::{BTreeMap, VecDeque};
 
 use starling_crdt::{
     id::{DocumentName, SpaceId},
-    store::{Table, tables::document_record},
-    view::{Reader, peek},
+    view::Reader,
 };
 
 use super::Event;
-use crate::driver::value_cache::Rendered;
-use crate::service::{ServiceError, backend::Backend};
+use crate::driver::value_cache::{Rendered, ValueCache};
+use crate::service::{
+    ServiceError,
+    backend::Backend,
+    read::{Access, CurrentValues},
+};
 
 /// Fewer events are live changes, whose documents are best read from the cache.
 const EVENTS_MIN: usize = 8;
@@ -42,8 +45,10 @@ impl Prefetch {
             let changes = queue.iter().take(EVENTS_MAX).map(|event| &event.change);
             let live = changes.filter(|change| !change.deleted);
             let keys = Vec::from_iter(live.map(|change| (change.space, change.document.clone())));
-            self.values =
-                node.peek_documents(queue[0].change.space, move |reader| read(reader, keys)).await?;
+            let handle = node.handle.clone();
+            self.values = node
+                .peek_documents(queue[0].change.space, move |reader| read(reader, handle.values(), keys))
+                .await?;
             self.covered = queue.len().min(EVENTS_MAX);
         }
         self.covered = self.covered.saturating_sub(1);
@@ -57,16 +62,14 @@ impl Prefetch {
 }
 
 /// Leaves out the documents that are large, deleted or unreadable. An ordinary read handles those.
-fn read(reader: &Reader, keys: Vec<Key>) -> BTreeMap<Key, Rendered> {
-    let mut indexes = BTreeMap::new();
+fn read(reader: &Reader, cache: &ValueCache, keys: Vec<Key>) -> BTreeMap<Key, Rendered> {
+    let mut spaces = BTreeMap::new();
     let mut value = |(space, name): &Key| {
-        let index = (*indexes.entry(*space).or_insert_with(|| Some(reader.space(*space).ok()?.index)))?;
-        let record = reader.store().value(Table::Documents, &index.document(name.as_str())).ok()??;
-        let record = document_record(name, &record).ok().filter(|record| !record.deleted)?;
-        Some(Rendered {
-            text: peek(reader.store(), index, name, &record)?.to_text().into(),
-            heads: record.heads,
-        })
+        let values = spaces
+            .entry(*space)
+            .or_insert_with(|| CurrentValues::new(reader, cache, *space, Access::Scan).ok())
+            .as_ref()?;
+        values.get(name, &values.record(name)?, || Err(())).ok()
     };
     let mut values = BTreeMap::new();
     let mut bytes = 0;

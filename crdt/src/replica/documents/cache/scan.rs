@@ -11,7 +11,7 @@ use crate::view::DocumentKey;
 
 /// Returns the first documents of a space whose last change is in `commits`, each with that commit. There are about
 /// `limit`, because a commit is never split.
-pub(super) fn changed_between(
+pub(crate) fn changed_between(
     store: &dyn StoreRead,
     space: SpaceIndex,
     commits: Range<u64>,

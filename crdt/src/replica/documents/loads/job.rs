@@ -1,5 +1,5 @@
 //! The job that a background thread runs for the replica, and its result: a slow document load, or the store reads for
-//! one page of pruning. A job only reads, and its result returns to the replica as an event.
+//! one page of pruning or of value rows. A job only reads, and its result returns to the replica as an event.
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -7,6 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use crate::history::{Loaded, Source, Start};
 use crate::id::SpaceId;
 use crate::incarnation::VerifiedIncarnation;
+use crate::replica::documents::values::job::ValueJob;
 use crate::replica::interface::event::Event;
 use crate::replica::retention::job::{Job, JobResult};
 use crate::replica::state::space::stored_incarnation;
@@ -33,6 +34,7 @@ pub struct Load(pub(super) Task<DocumentLoad, Job>);
 pub(super) enum Task<D, R> {
     Document(D),
     Retention(R),
+    Values(Box<ValueJob>),
 }
 
 #[derive(Clone, Debug)]
@@ -56,6 +58,7 @@ impl std::fmt::Debug for LoadResult {
         match &self.0 {
             Task::Document((load, _)) => load.fmt(formatter),
             Task::Retention(result) => result.fmt(formatter),
+            Task::Values(job) => job.fmt(formatter),
         }
     }
 }
@@ -69,6 +72,7 @@ impl Load {
                 Task::Document((load, finished.map(Box::new)))
             }
             Task::Retention(job) => Task::Retention(Box::new(job.run(store))),
+            Task::Values(job) => Task::Values(Box::new(job.run(store))),
         }))
     }
 }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::job::{DocumentLoad, Load, Task};
 use crate::document::Annotation;
 use crate::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
+use crate::replica::documents::values::job::ValueJob;
 use crate::replica::interface::input::RequestTicket;
 use crate::replica::interface::part::Part;
 use crate::replica::retention::job::Job;
@@ -50,6 +51,7 @@ pub(crate) struct Loads {
     /// At most one retention job runs, so that it never delays the load that a write waits for.
     jobs: VecDeque<Load>,
     is_job_running: bool,
+    values: Option<Load>,
     running: usize,
 }
 
@@ -61,13 +63,22 @@ impl Loads {
         self.running += count;
         let job = if self.is_job_running { None } else { self.jobs.pop_front() };
         self.is_job_running |= job.is_some();
-        self.queued.drain(..count).chain(job).collect()
+        self.queued.drain(..count).chain(job).chain(self.values.take()).collect()
     }
 
     /// Queues a retention job. Returns false if the shell runs no loads, so that the step must run it.
     pub(crate) fn start_job(&mut self, job: &Job) -> bool {
         self.jobs.extend(self.is_enabled.then(|| Load(Task::Retention(job.clone()))));
         self.is_enabled
+    }
+
+    /// Queues the one job for value rows. Gives it back if the shell runs no loads, so that the step must run it.
+    pub(crate) fn start_values(&mut self, job: ValueJob) -> Option<ValueJob> {
+        if !self.is_enabled {
+            return Some(job);
+        }
+        self.values = Some(Load(Task::Values(Box::new(job))));
+        None
     }
 
     pub(crate) fn finish_job(&mut self) {

@@ -1,12 +1,14 @@
 //! Estimates the memory of a parsed edit. `Edit::weight` is far lower for small maps, and cannot change, because it
 //! also limits input.
 
-use starling_crdt::document::{Edit, Json, PatchStep};
+use super::{Edit, Json, PatchStep};
 
 /// A B-tree allocates a node for eleven entries at once.
 const MAP_BYTES: usize = 11 * size_of::<(String, Json)>();
 
-pub(super) fn of(edit: &Edit) -> usize {
+/// Estimated memory of an edit, in bytes.
+#[must_use]
+pub fn edit_bytes(edit: &Edit) -> usize {
     let maps = match edit {
         Edit::Put { value, .. }
         | Edit::Set { value, .. }
