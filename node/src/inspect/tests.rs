@@ -33,7 +33,9 @@ impl StoreRead for Counted {
     }
 
     fn rows(&self, table: Table, range: KeyRange<'_>, limit: usize) -> Result<Vec<Row>, StoreError> {
-        self.store.rows(table, range, limit)
+        let rows = self.store.rows(table, range, limit)?;
+        self.deltas.fetch_add(if table == Table::Deltas { rows.len() } else { 0 }, Ordering::Relaxed);
+        Ok(rows)
     }
 
     fn last_row(&self, table: Table, range: KeyRange<'_>) -> Result<Option<Row>, StoreError> {
@@ -143,4 +145,40 @@ fn history_blame_and_old_versions_reach_across_snapshots() {
         let (value, _) = inspector.read(&name, Some(&item.rests_on[0][..12]), None).expect("it is known");
         assert_eq!(value.to_text(), format!(r#"{{"text":"{}"}}"#, item.seq - 1));
     }
+}
+
+#[test]
+fn stored_values_serve_reads_and_the_conflict_count_without_history() {
+    use crate::service::read;
+
+    let mut mesh = starling_testkit::mesh::Mesh::new(2, 1);
+    let space = mesh.shared_space();
+    for node in 0..2 {
+        mesh.put(node, space, "disputed", &format!(r#"{{"owner":{node}}}"#));
+        mesh.put(node, space, "merged", &format!(r#"{{"{node}":{{"$counter":1}}}}"#));
+    }
+    mesh.run(Duration::from_secs(10));
+    let store =
+        Arc::new(Counted { store: mesh.nodes[0].replica.store_reader(), deltas: AtomicUsize::new(0) });
+    let reader = Reader::new(store.clone(), 1 << 30);
+    let mut inspector = Inspector::new(&reader, space, BTreeMap::new());
+
+    let mut census = Census::default();
+    let now = std::time::Instant::now();
+    inspector.update_census(&mut census, now).expect("sound");
+    assert!(census.is_partial());
+    inspector.update_census(&mut census, now + Duration::from_secs(3_600)).expect("sound");
+    assert_eq!((census.is_partial(), census.count()), (false, 1));
+
+    let mut query = starling_api::listing::ListingQuery::default();
+    query.values = true;
+    let listed = read::list(&reader, space, &query).expect("sound").items;
+    assert_eq!(listed.len(), 2);
+    for (item, (name, text, heads)) in listed.into_iter().zip(mesh.contents(0, space)) {
+        let found =
+            read::get(&mut inspector, &name.parse().expect("a name"), &Default::default()).expect("sound");
+        assert_eq!(item.value.expect("a value").to_string(), text);
+        assert_eq!((found.value.to_text(), found.heads), (text, heads));
+    }
+    assert_eq!(store.deltas.load(Ordering::Relaxed), 0);
 }
