@@ -69,6 +69,15 @@ class Starling:
     def get(self, name: str) -> object:
         return self.client.call("GET", f"{SPACE}/docs/{name}")
 
+    def values(self, prefix: str) -> dict[str, object]:
+        found: dict[str, object] = {}
+        after = ""
+        while after is not None:
+            page = self.client.call("GET", f"{SPACE}/docs?prefix={prefix}&values=true&after={after}")
+            found.update((item["name"], item["value"]) for item in page["items"])
+            after = page.get("next")
+        return found
+
     def put(self, name: str, value: object) -> None:
         self.client.call("PUT", f"{SPACE}/docs/{name}", value)
 
@@ -110,6 +119,11 @@ class Etcd:
     def get(self, name: str) -> object:
         found = self.client.call("POST", "/v3/kv/range", {"key": etcd.encoded(name), "serializable": True})
         return decoded_value(found["kvs"][0])
+
+    def values(self, prefix: str) -> dict[str, object]:
+        keys = {"key": etcd.encoded(prefix), "range_end": etcd.encoded(f"{prefix}\x7f"), "serializable": True}
+        pairs = self.client.call("POST", "/v3/kv/range", keys)["kvs"]
+        return {base64.b64decode(pair["key"]).decode(): decoded_value(pair) for pair in pairs}
 
     def put(self, name: str, value: object) -> None:
         self.client.call("POST", "/v3/kv/put", {"key": etcd.encoded(name), "value": etcd.encoded(to_json(value))})
