@@ -169,19 +169,22 @@ async fn print_all(
     let (to, mut deliveries) = mpsc::channel(DELIVERIES_MAX);
     let mut follow = pin!(follower.run(to));
     loop {
+        if deliveries.is_empty() {
+            out.flush()?;
+        }
         let save_due = place.as_ref().and_then(SavedPosition::save_due);
         tokio::select! {
             deliveries = deliveries.recv() => match deliveries {
-                Some(Delivery::Change(event)) => {
-                    print(&event, names, out)?;
-                    out.flush()?;
-                }
+                Some(Delivery::Change(event)) => print(&event, names, out)?,
                 Some(Delivery::Synced(position)) => print_marker(&position, out)?,
                 Some(Delivery::Reached(position)) => if let Some(place) = &mut place { place.keep(position) },
                 Some(Delivery::Reset { .. }) | None => {}
             },
             refused = &mut follow => return refused.map(|()| Exit::Done),
-            () = until(save_due), if save_due.is_some() => place.as_mut().map_or(Ok(()), SavedPosition::save)?,
+            () = until(save_due), if save_due.is_some() => {
+                out.flush()?;
+                place.as_mut().map_or(Ok(()), SavedPosition::save)?;
+            }
         }
     }
 }
@@ -209,7 +212,7 @@ fn print_marker(position: &Position, out: &mut Output) -> io::Result<()> {
 
 fn print(event: &Change, names: &BTreeMap<String, String>, out: &mut Output) -> io::Result<()> {
     if out.is_json() {
-        return out.json_line(event);
+        return out.json_text(&serde_json::to_string(event)?);
     }
     let what = match (event.deleted, event.ttl_ms) {
         (false, _) => "changed",
