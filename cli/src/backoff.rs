@@ -1,46 +1,9 @@
-//! Exponential backoff with jitter.
-//!
-//! The delay doubles with each failure up to a maximum. Jitter reduces it by up to half, so clients that failed
-//! together do not retry together.
-
-use std::hash::{BuildHasher as _, Hasher as _, RandomState};
-use std::time::Duration;
+//! Retries with backoff, for commands that outlast a restart of their node.
 
 use starling_api::ClientError;
+pub(crate) use starling_api::internal::backoff::{Backoff, RECONNECT, random};
 
 use crate::output::note;
-
-/// Backoff between attempts to reach the node.
-pub(crate) const RECONNECT: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
-
-/// The core's backoff, with jitter.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Backoff(starling_crdt::internal::Backoff);
-
-impl Backoff {
-    /// Sets the upper bounds of the first delay and of any delay.
-    pub(crate) const fn new(first: Duration, max: Duration) -> Self {
-        Self(starling_crdt::internal::Backoff::new(first, max))
-    }
-
-    /// The upper bound of the first delay.
-    pub(crate) fn first(self) -> Duration {
-        self.0.delay(0)
-    }
-
-    /// Returns the delay after `failures` consecutive failures, jittered by `random`.
-    pub(crate) fn pause(self, failures: u32, random: u64) -> Duration {
-        let whole = self.0.delay(failures.saturating_sub(1));
-        let half = whole / 2;
-        let nanos = u64::try_from((whole - half).as_nanos()).unwrap_or(u64::MAX);
-        half + Duration::from_nanos(random % nanos.max(1))
-    }
-}
-
-/// Returns a random number that is good enough for jitter only.
-pub(crate) fn random() -> u64 {
-    RandomState::new().build_hasher().finish()
-}
 
 /// Repeats a request for as long as a proxy answers in place of the node. `command` names the caller in the log.
 pub(crate) async fn past_proxy<T>(
@@ -59,31 +22,5 @@ pub(crate) async fn past_proxy<T>(
             }
             outcome => return outcome,
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Backoff, random};
-    use std::time::Duration;
-
-    const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
-
-    #[test]
-    fn pauses_double_up_to_the_bound_and_keep_within_their_half() {
-        for (failures, whole) in [(1, 200), (2, 400), (3, 800), (8, 25_600), (9, 30_000), (u32::MAX, 30_000)]
-        {
-            let whole = Duration::from_millis(whole);
-            for random in [0, 1, u64::MAX / 3, u64::MAX, random()] {
-                let pause = BACKOFF.pause(failures, random);
-                assert!(pause >= whole / 2 && pause <= whole, "{failures} {random}: {pause:?}");
-            }
-        }
-    }
-
-    #[test]
-    fn pauses_differ() {
-        let pauses: std::collections::BTreeSet<_> = (0..16).map(|_| BACKOFF.pause(5, random())).collect();
-        assert!(pauses.len() > 8, "{pauses:?}");
     }
 }

@@ -13,13 +13,13 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use starling_api::compare::{Compare, Compared, DifferenceKind, Outcome, UnaskedCode};
+use starling_api::internal::follow::may_pass;
 use starling_api::listing::ListingQuery;
 use starling_api::member::{Holder, Member, MemberState, Nodes};
 use starling_api::{Client, ClientError, Code, ExitCode as Exit, Heads, Position, fleet};
 
 use super::members::health::is_written_off;
 use super::pages::PAGE_ITEMS;
-use super::watch::follow::may_pass;
 use super::write::names;
 use crate::args::ConfirmArgs;
 use crate::backoff::{Backoff, random};

@@ -27,7 +27,6 @@ use crate::failure::{Failure, Outcome};
 use crate::import::{Fault, FileFormat, Item, Naming, Origin, Reader, Record, Sources, rules};
 use crate::output::{Output, Printed, note, progress};
 pub(crate) use large::LargePut;
-pub(crate) use verify::have_one_value;
 
 /// Maximum records and bytes per batch request. These bound an import's memory.
 pub(super) const BATCH_RECORDS_MAX: usize = 500;

@@ -8,6 +8,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use clap::Args;
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
+use starling_api::internal::follow::may_pass;
 use starling_api::{ClientError, Code, ExitCode as Exit};
 use tokio::process::{Child, Command};
 use tokio::runtime::Runtime;
@@ -15,7 +16,6 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::args::{Global, duration};
 use crate::commands::input;
-use crate::commands::watch::follow::may_pass;
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::note;

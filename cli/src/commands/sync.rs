@@ -1,6 +1,6 @@
 //! `starling sync`: keeps files equal to the documents and entries under a prefix.
 //!
-//! A `Follower` delivers the node's complete state, then `Synced`, then each change. A `Mirror` keeps the values in
+//! A `Subscription` delivers the node's complete state, then `Synced`, then each change. A `Mirror` keeps the values in
 //! memory, and a pass writes them to the files and runs the command. In a failover, the watch has reconnected to
 //! another node, which may be behind. The mirror then holds back that node's older versions, and reviews them
 //! periodically until the node has caught up or a time limit passes.
@@ -9,7 +9,6 @@ mod access;
 mod files;
 mod mirror;
 mod template;
-mod versions;
 
 use std::path::PathBuf;
 use std::pin::pin;
@@ -19,13 +18,13 @@ use std::time::{Duration, Instant};
 use clap::{ArgGroup, Args};
 use starling_api::ExitCode as Exit;
 use starling_api::feed::FeedQuery;
+use starling_api::internal::follow::{DELIVERIES_MAX, Delivery, Feed, OtherStore, Subscription};
 use starling_api::member::MemberState;
 use tokio::sync::{mpsc, watch};
 
 use super::sql;
-use super::watch::follow::{DELIVERIES_MAX, Delivery, Feed, Follower, OtherStore};
 use super::watch::hook::{Ending, Hook, Input, stopped};
-use super::watch::until;
+use super::watch::{subscribe, until};
 use crate::across;
 use crate::args::{Global, duration};
 use crate::backoff::{Backoff, past_proxy, random};
@@ -151,8 +150,15 @@ pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
     query.initial = true;
     query.entries = !args.bundle;
     let other_store = OtherStore::StartOver;
-    let follower =
-        Feed { session: &session, command: "sync", space: space.clone(), query, other_store }.open().await?;
+    let feed = Feed {
+        client: &session.client,
+        log: note,
+        command: "sync",
+        space: space.clone(),
+        query,
+        other_store,
+    };
+    let follower = subscribe(feed).await?;
 
     let existing = if args.adopt { Existing::Adopt } else { Existing::Keep };
     let name = past_proxy("sync", async || session.client.space(&space).await).await?.name;
@@ -176,7 +182,7 @@ pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
     files.is_bundle = args.bundle;
     // This keeps a new node that has not synced with any member from replacing the files with its empty state.
     let follower = match files.position() {
-        Some(position) => follower.replacing(position).await?,
+        Some(position) => subscribe(follower.replacing(position)).await?,
         None => follower,
     };
     let hook = |command| Hook {
@@ -226,7 +232,7 @@ struct Job<'a> {
 }
 
 impl Job<'_> {
-    async fn run(mut self, follower: Follower<'_>, stop: watch::Receiver<bool>) -> Outcome {
+    async fn run(mut self, follower: Subscription<'_>, stop: watch::Receiver<bool>) -> Outcome {
         let (to, mut deliveries) = mpsc::channel(DELIVERIES_MAX);
         let mut follow = pin!(follower.run(to));
         let mut is_synced = false;
@@ -280,9 +286,9 @@ impl Job<'_> {
                         due = None;
                         report_at = Some(Instant::now() + WAIT_SILENT_MAX);
                     }
-                    Delivery::Reached(_) => {}
+                    Delivery::Reached(_) | Delivery::Disconnected | Delivery::Resumed => {}
                 },
-                refused = &mut follow => return refused.map(|()| Exit::Done),
+                refused = &mut follow => return Ok(refused.map(|()| Exit::Done)?),
                 () = until(due), if due.is_some() => {}
                 () = until(review_at), if review_at.is_some() => {
                     let has_released = self.mirror.review(&self.session.client, &self.space).await;

@@ -1,8 +1,6 @@
 //! `starling watch`: prints changes, or runs a command for each.
 
 mod exec;
-pub(super) mod failover;
-pub(crate) mod follow;
 pub(super) mod hook;
 mod place;
 mod queue;
@@ -16,9 +14,10 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use starling_api::Position;
 use starling_api::feed::{Change, FeedQuery};
 use starling_api::fleet::is_pattern;
+use starling_api::internal::follow::{DELIVERIES_MAX, Delivery, Feed, OtherStore, Subscription};
+use starling_api::{ClientError, Position};
 use tokio::sync::mpsc;
 
 use crate::args::{Global, duration};
@@ -26,7 +25,6 @@ use crate::backoff::past_proxy;
 use crate::connect::Session;
 use crate::failure::Outcome;
 use crate::output::{Output, note};
-use follow::{DELIVERIES_MAX, Delivery, Feed, Follower, OtherStore};
 use hook::Hook;
 use place::SavedPosition;
 use queue::Bounds;
@@ -128,8 +126,15 @@ pub(crate) async fn run(global: &Global, args: WatchArgs, out: &mut Output) -> O
         place = Some(opened);
     }
     let other_store = if place.is_some() { OtherStore::ResendAll } else { OtherStore::End };
-    let follower =
-        Feed { session: &session, command: "watch", space: space.clone(), query, other_store }.open().await?;
+    let feed = Feed {
+        client: &session.client,
+        log: note,
+        command: "watch",
+        space: space.clone(),
+        query,
+        other_store,
+    };
+    let follower = subscribe(feed).await?;
     let Some(command) = args.exec else {
         let names = if out.is_terminal() { names(&session, &space).await } else { BTreeMap::new() };
         return print_all(follower, place, &names, out).await;
@@ -147,6 +152,11 @@ pub(crate) async fn run(global: &Global, args: WatchArgs, out: &mut Output) -> O
     exec::run(follower, place, &hook, bounds, marker_space, out).await
 }
 
+/// Starts a watch. Waits for a node behind a proxy, and fails without retrying if nothing answers.
+pub(super) async fn subscribe(feed: Feed<'_>) -> Result<Subscription<'_>, ClientError> {
+    past_proxy(feed.command, async || feed.clone().open().await).await
+}
+
 /// Returns the members' names by key.
 async fn names(session: &Session, space: &str) -> BTreeMap<String, String> {
     // If the request fails, keys are printed instead.
@@ -161,7 +171,7 @@ async fn names(session: &Session, space: &str) -> BTreeMap<String, String> {
 
 /// Prints each change. A position is saved only after all earlier changes have been flushed.
 async fn print_all(
-    follower: Follower<'_>,
+    follower: Subscription<'_>,
     mut place: Option<SavedPosition>,
     names: &BTreeMap<String, String>,
     out: &mut Output,
@@ -178,9 +188,9 @@ async fn print_all(
                 Some(Delivery::Change(event)) => print(&event, names, out)?,
                 Some(Delivery::Synced(position)) => print_marker(&position, out)?,
                 Some(Delivery::Reached(position)) => if let Some(place) = &mut place { place.keep(position) },
-                Some(Delivery::Reset { .. }) | None => {}
+                Some(Delivery::Reset { .. } | Delivery::Disconnected | Delivery::Resumed) | None => {}
             },
-            refused = &mut follow => return refused.map(|()| Exit::Done),
+            refused = &mut follow => return Ok(refused.map(|()| Exit::Done)?),
             () = until(save_due), if save_due.is_some() => {
                 out.flush()?;
                 place.as_mut().map_or(Ok(()), SavedPosition::save)?;

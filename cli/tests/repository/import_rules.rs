@@ -154,9 +154,8 @@ const CLI_ON_THE_CORE: &[&str] = &[
     "cli/src/commands/offline/",
 ];
 
-/// `CLI_ON_THE_CORE` plus the file readers, which check documents by the core's rules without a node, and the backoff.
+/// `CLI_ON_THE_CORE` plus the file readers, which check documents by the core's rules without a node.
 const CLI_ON_DOCUMENT_RULES: &[&str] = &[
-    "cli/src/backoff.rs",
     "cli/src/commands/up.rs",
     "cli/src/commands/demo",
     "cli/src/commands/doctor/files.rs",

@@ -42,6 +42,8 @@ pub mod feed;
 pub mod filter;
 pub mod fleet;
 pub mod heads;
+#[doc(hidden)]
+pub mod internal;
 #[doc(alias = "maintenance")]
 pub mod keep;
 pub mod listing;

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use starling_api::client::{Read, ReadOptions};
-use starling_api::{Client, ClientError, ExitCode as Exit, Heads};
+use starling_api::internal::failover::have_one_value;
+use starling_api::{Client, ExitCode as Exit, Heads};
 
 use super::AGAIN;
 use crate::args::ConfirmArgs;
@@ -50,20 +50,4 @@ pub(super) async fn verify(
     }
     hint(&format!("confirmed by {}", few_names(&agreement.holders())));
     Ok(())
-}
-
-pub(crate) async fn have_one_value(
-    client: &Client,
-    space: &str,
-    name: &str,
-    versions: [&Heads; 2],
-) -> Result<bool, ClientError> {
-    let mut values = Vec::new();
-    for heads in versions {
-        let options = ReadOptions { at: Some(heads.to_string()), ..ReadOptions::default() };
-        if let Read::Found(document) = client.read(space, name, &options).await? {
-            values.push(document.value);
-        }
-    }
-    Ok(matches!(&values[..], [first, second] if first == second))
 }

@@ -11,6 +11,8 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use starling_api::feed::{Change, FeedQuery};
+use starling_api::internal::failover::{Failover, absence};
+use starling_api::internal::follow::{DELIVERIES_MAX, Delivery, Feed, OtherStore, may_pass};
 use starling_api::listing::ListingQuery;
 use starling_api::{ClientError, Code};
 use tokio::sync::mpsc;
@@ -18,9 +20,7 @@ use tokio::sync::mpsc;
 use super::database::{Database, Key};
 use crate::backoff::{RECONNECT, past_proxy, random};
 use crate::commands::counted;
-use crate::commands::watch::failover::{Failover, absence};
-use crate::commands::watch::follow::{DELIVERIES_MAX, Delivery, Feed, OtherStore, may_pass};
-use crate::commands::watch::until;
+use crate::commands::watch::{subscribe, until};
 use crate::connect::Session;
 use crate::failure::Failure;
 use crate::output::note;
@@ -86,7 +86,7 @@ impl<'a> Copy<'a> {
             reached: None,
             commit_at: None,
             truncate_at: None,
-            failover: Failover::new(None, None),
+            failover: Failover::new(None, None, note),
         };
         copy.begin().await?;
         copy.database.prepare(&source, may_adopt)?;
@@ -108,13 +108,20 @@ impl<'a> Copy<'a> {
         let session = self.session;
         let command = self.command;
         let space = self.space.clone();
-        let follower =
-            Feed { session, command, space, query, other_store: OtherStore::StartOver }.open().await?;
+        let feed = Feed {
+            client: &session.client,
+            log: note,
+            command,
+            space,
+            query,
+            other_store: OtherStore::StartOver,
+        };
+        let follower = subscribe(feed).await?;
         if self.database.position()?.is_none() || follower.has_started_over() {
-            self.failover = Failover::new(self.database.node()?, self.selection.filter.clone());
+            self.failover = Failover::new(self.database.node()?, self.selection.filter.clone(), note);
             self.begin_state(follower.node())?;
         } else {
-            self.failover = Failover::new(follower.node(), self.selection.filter.clone());
+            self.failover = Failover::new(follower.node(), self.selection.filter.clone(), note);
         }
         let (to, mut deliveries) = mpsc::channel(DELIVERIES_MAX);
         let mut follow = pin!(follower.run(to));
@@ -145,7 +152,7 @@ impl<'a> Copy<'a> {
                     self.database.check_not_replaced()?;
                     check_at = Instant::now() + FILE_CHECK_PERIOD;
                 }
-                refused = &mut follow => return refused,
+                refused = &mut follow => return Ok(refused?),
                 () = until(commit_at), if commit_at.is_some() => self.commit()?,
                 () = until(self.truncate_at), if self.truncate_at.is_some() && is_between => {
                     self.truncate_at = (!self.database.truncate_wal()?).then(|| Instant::now() + TRUNCATE_DELAY);
@@ -173,7 +180,7 @@ impl<'a> Copy<'a> {
     fn begin_state(&mut self, node: Option<String>) -> Result<(), Failure> {
         match self.database.node()? {
             Some(_) => self.failover.begin_state(node),
-            None => self.failover = Failover::new(node, self.selection.filter.clone()),
+            None => self.failover = Failover::new(node, self.selection.filter.clone(), note),
         }
         Ok(())
     }
@@ -212,8 +219,11 @@ impl<'a> Copy<'a> {
     }
 
     async fn take(&mut self, delivery: Delivery) -> Result<(), Failure> {
-        self.begin().await?;
+        if !matches!(delivery, Delivery::Disconnected | Delivery::Resumed) {
+            self.begin().await?;
+        }
         match delivery {
+            Delivery::Disconnected | Delivery::Resumed => {}
             Delivery::Change(change) => {
                 self.reached = None;
                 let space_name =

@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, ErrorCode, OptionalExtension as _, params};
+use starling_api::internal::failover::{DELETIONS_MAX, Failover};
 
 use super::index::{self, Index};
 use super::lock::Lock;
-use crate::commands::watch::failover::{DELETIONS_MAX, Failover};
 use crate::failure::Failure;
 
 /// A file without this setting is from release 0.4.0, and is loaded again.

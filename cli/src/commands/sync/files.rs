@@ -15,9 +15,9 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, mkdirat, openat, statat, unlinkat};
 use serde::{Deserialize, Serialize};
 use starling_api::ExitCode as Exit;
+use starling_api::internal::versions::Versions;
 
 use super::access::Access;
-use super::versions::Versions;
 use crate::bundle::{Content, directories};
 use crate::commands::counted;
 use crate::failure::Failure;

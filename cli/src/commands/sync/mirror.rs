@@ -14,16 +14,17 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 use starling_api::feed::Change;
+use starling_api::internal::failover::{Failover, absence};
+use starling_api::internal::versions::Versions;
 use starling_api::{Client, Code};
 
 use super::access::with_execute_bits;
 use super::files::{Files, Wanted};
 use super::template::Template;
-use super::versions::Versions;
 use crate::bundle::Bundle;
 use crate::commands::export::files::components;
-use crate::commands::watch::failover::{Failover, absence};
 use crate::failure::Failure;
+use crate::output::note;
 
 pub(super) enum Layout {
     /// One JSON file for each name.
@@ -57,7 +58,7 @@ impl Mirror {
         let folder = prefix.rfind('/').map_or("", |at| &prefix[..=at]).to_owned();
         let versions = files.versions();
         Self {
-            failover: Failover::new(versions.node.clone(), filter),
+            failover: Failover::new(versions.node.clone(), filter, note),
             versions,
             files,
             layout,

@@ -13,9 +13,9 @@ use futures::stream::FuturesUnordered;
 use serde::Serialize;
 use starling_api::ExitCode as Exit;
 use starling_api::feed::Change;
+use starling_api::internal::follow::{DELIVERIES_MAX, Delivery, Subscription};
 use tokio::sync::{mpsc, watch};
 
-use super::follow::{DELIVERIES_MAX, Delivery, Follower};
 use super::hook::{Ending, Hook, Input};
 use super::place::SavedPosition;
 use super::queue::{Bounds, Queue, Run, Verdict, is_marker, key, marker};
@@ -61,7 +61,7 @@ struct Work<'a> {
 /// Runs the command for each change. Ends on a signal, on a permanent error from the node, or when a change exhausts
 /// its attempts under `--resume`.
 pub(super) async fn run(
-    follower: Follower<'_>,
+    follower: Subscription<'_>,
     place: Option<SavedPosition>,
     hook: &Hook,
     bounds: Bounds,
@@ -82,7 +82,7 @@ pub(super) async fn run(
         let save_due = work.place.as_ref().and_then(SavedPosition::save_due);
         tokio::select! {
             change = deliveries.recv(), if !work.queue.is_full() => work.take(change),
-            refused = &mut follow => break refused.map(|()| Exit::Done),
+            refused = &mut follow => break refused.map(|()| Exit::Done).map_err(Failure::from),
             Some(done) = running.next() => if let Err(failure) = work.end(done) { break Err(failure) },
             () = until(wakeup), if wakeup.is_some() => {}
             () = until(save_due), if save_due.is_some() => work.save()?,
@@ -140,7 +140,7 @@ impl Work<'_> {
                     self.queue.push(marker(space.clone(), position));
                 }
             }
-            Some(Delivery::Reset { .. }) | None => {}
+            Some(Delivery::Reset { .. } | Delivery::Disconnected | Delivery::Resumed) | None => {}
         }
         self.keep();
     }

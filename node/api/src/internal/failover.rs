@@ -1,4 +1,4 @@
-//! Failover for `starling sync` and `starling sql`: keeps their copy of the documents from going back in time when the
+//! Failover for followers: keeps their copy of the documents from going back in time when the
 //! watch reconnects to a node that is behind.
 //!
 //! Where the new node's version differs from the copy's, its change is held back until it includes the copy's heads.
@@ -11,23 +11,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use starling_api::document::WatchEvent;
-use starling_api::feed::Change;
-use starling_api::listing::ListingQuery;
-use starling_api::{Client, ClientError, Code, Heads, Position};
+use crate::client::{Read, ReadOptions};
+use crate::document::WatchEvent;
+use crate::feed::Change;
+use crate::listing::ListingQuery;
+use crate::{Client, ClientError, Code, Heads, Position};
 
-use crate::backoff::{RECONNECT, random};
-use crate::commands::counted;
-use crate::commands::import::have_one_value;
-use crate::output::note;
+use super::backoff::{RECONNECT, random};
 
 /// Longest wait for the new node.
 const HOLD_TIME_MAX: Duration = Duration::from_secs(5 * 60);
 /// Most deletions whose heads a copy remembers. The oldest are dropped.
-pub(crate) const DELETIONS_MAX: usize = 10_000;
+pub const DELETIONS_MAX: usize = 10_000;
 
 /// `Key` identifies a document in the copy.
-pub(crate) struct Failover<Key> {
+pub struct Failover<Key> {
     filter: Option<String>,
     /// The key of the node that is followed. It is `None` or empty if that is unknown.
     node: Option<String>,
@@ -40,11 +38,13 @@ pub(crate) struct Failover<Key> {
     held_since: Option<Instant>,
     review_at: Instant,
     reviews: u32,
+    /// Writes one line of the log.
+    log: fn(&str),
 }
 
 impl<Key: Ord + Clone> Failover<Key> {
     /// `source` is the last result of [`Self::source`] for the same copy.
-    pub(crate) fn new(source: Option<String>, filter: Option<String>) -> Self {
+    pub fn new(source: Option<String>, filter: Option<String>, log: fn(&str)) -> Self {
         Self {
             filter,
             node: source,
@@ -54,29 +54,30 @@ impl<Key: Ord + Clone> Failover<Key> {
             held_since: None,
             review_at: Instant::now(),
             reviews: 0,
+            log,
         }
     }
 
     /// The node that the whole copy comes from, if there is one.
-    pub(crate) fn source(&self) -> Option<&str> {
+    pub fn source(&self) -> Option<&str> {
         self.node.as_deref().filter(|_| !self.is_active())
     }
 
-    pub(crate) fn is_active(&self) -> bool {
+    pub fn is_active(&self) -> bool {
         self.is_switching || !self.held.is_empty()
     }
 
-    pub(crate) fn is_switching(&self) -> bool {
+    pub fn is_switching(&self) -> bool {
         self.is_switching
     }
 
     /// The documents for which the copy keeps its own version.
-    pub(crate) fn held(&self) -> impl Iterator<Item = &Key> {
+    pub fn held(&self) -> impl Iterator<Item = &Key> {
         self.held.keys()
     }
 
     /// Begins an initial state that replaces the copy.
-    pub(crate) fn begin_state(&mut self, node: Option<String>) {
+    pub fn begin_state(&mut self, node: Option<String>) {
         self.is_switching = node.is_none() || node.as_deref() != self.source();
         self.previous =
             self.previous.take().or(self.node.take()).filter(|key| self.is_switching && !key.is_empty());
@@ -86,7 +87,7 @@ impl<Key: Ord + Clone> Failover<Key> {
     }
 
     /// Returns the change unless it is held back. `shown` are the copy's heads for the document or its deletion.
-    pub(crate) fn admit(&mut self, key: &Key, shown: Option<Heads>, change: Change) -> Option<Change> {
+    pub fn admit(&mut self, key: &Key, shown: Option<Heads>, change: Change) -> Option<Change> {
         let held = self.held.remove(key).map(|(heads, _)| heads);
         // A further change to a held document may be the one that catches up, so the next review comes soon.
         if held.is_some() && !self.is_switching {
@@ -102,12 +103,12 @@ impl<Key: Ord + Clone> Failover<Key> {
     }
 
     /// The time for the next [`Self::review`].
-    pub(crate) fn review_at(&self) -> Option<Instant> {
+    pub fn review_at(&self) -> Option<Instant> {
         (!self.is_switching && self.held_since.is_some()).then_some(self.review_at)
     }
 
     /// Ends the initial state, and returns the changes that need no longer be held back.
-    pub(crate) async fn review(&mut self, client: &Client) -> Vec<(Key, Change)> {
+    pub async fn review(&mut self, client: &Client) -> Vec<(Key, Change)> {
         self.is_switching = false;
         let is_late = self.held_since.is_some_and(|since| since.elapsed() >= HOLD_TIME_MAX);
         let unrelated = self.unrelated_spaces(client).await;
@@ -158,16 +159,16 @@ impl<Key: Ord + Clone> Failover<Key> {
     fn report(&mut self, given_up: u64) {
         let minutes = HOLD_TIME_MAX.as_secs() / 60;
         match (self.held.values().next(), self.held_since) {
-            _ if given_up > 0 => note(&format!(
+            _ if given_up > 0 => (self.log)(&format!(
                 "sync: warning: after {minutes} minutes, taking the node's older version of {}",
-                counted(given_up, "document")
+                documents(given_up)
             )),
-            (Some((_, first)), None) => note(&format!(
+            (Some((_, first)), None) => (self.log)(&format!(
                 "sync: this node is behind the last one; keeping {}, such as {}, for up to {minutes} minutes",
-                counted(self.held.len() as u64, "document"),
+                documents(self.held.len() as u64),
                 first.name
             )),
-            (None, Some(_)) => note("sync: the node has caught up"),
+            (None, Some(_)) => (self.log)("sync: the node has caught up"),
             _ => {}
         }
         self.held_since = (!self.held.is_empty()).then(|| self.held_since.unwrap_or_else(Instant::now));
@@ -196,11 +197,13 @@ impl<Key: Ord + Clone> Failover<Key> {
     /// The heads of a document that the watch omits because it is deleted or does not match the filter.
     async fn heads_of_absent(&self, client: &Client, change: &Change) -> Result<Option<Heads>, ClientError> {
         let find = async |filter: Option<String>| {
-            let mut query = ListingQuery::default();
-            query.prefix = Some(change.name.clone());
-            query.limit = Some(1);
-            query.deleted = true;
-            query.filter = filter;
+            let query = ListingQuery {
+                prefix: Some(change.name.clone()),
+                limit: Some(1),
+                deleted: true,
+                filter,
+                ..ListingQuery::default()
+            };
             let items = client.list(&change.space, &query).await?.items;
             Ok::<_, ClientError>(
                 items.into_iter().map(|item| item.document).find(|item| item.name == change.name),
@@ -214,7 +217,7 @@ impl<Key: Ord + Clone> Failover<Key> {
 }
 
 /// The change for a document that an initial state lacks.
-pub(crate) fn absence(space: &str, name: String) -> Change {
+pub fn absence(space: &str, name: String) -> Change {
     let position = Position(String::new());
     WatchEvent {
         space: space.to_owned(),
@@ -225,4 +228,25 @@ pub(crate) fn absence(space: &str, name: String) -> Change {
         deleted: true,
     }
     .into()
+}
+
+/// Returns true if two versions of a document have the same value.
+pub async fn have_one_value(
+    client: &Client,
+    space: &str,
+    name: &str,
+    versions: [&Heads; 2],
+) -> Result<bool, ClientError> {
+    let mut values = Vec::new();
+    for heads in versions {
+        let options = ReadOptions { at: Some(heads.to_string()), ..ReadOptions::default() };
+        if let Read::Found(document) = client.read(space, name, &options).await? {
+            values.push(document.value);
+        }
+    }
+    Ok(matches!(&values[..], [first, second] if first == second))
+}
+
+fn documents(count: u64) -> String {
+    format!("{count} document{}", if count == 1 { "" } else { "s" })
 }

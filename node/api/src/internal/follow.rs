@@ -1,30 +1,27 @@
-//! A reconnecting watch for `watch`, `sync` and `sql`: follows a space's change feed across node restarts.
+//! A reconnecting watch that follows a space's change feed across node restarts. Every follower in Rust uses it.
 //!
 //! Delivery is at least once: no change is missed while the node keeps the same store. Each disconnect and reconnect is
-//! logged once. If the store was replaced, the follower reports this and can send every document again.
+//! logged once. If the store was replaced, the subscription reports this and can send every document again.
 //!
 //! A position has the form `STORE-COMMIT`, and is valid only in that store. A watch may begin with an initial state:
 //! all current documents, followed by the marker `Synced`.
 
-use starling_api::client::{ClientError, Watch};
-use starling_api::feed::{Change, FeedQuery, Update};
-use starling_api::{Code, Position};
+use crate::client::{Client, ClientError, Watch};
+use crate::feed::{Change, FeedQuery, Update};
+use crate::{Code, Position};
 use tokio::sync::mpsc::Sender;
 
-use crate::backoff::{RECONNECT, past_proxy, random};
-use crate::connect::Session;
-use crate::failure::Failure;
-use crate::output::note;
+use super::backoff::{RECONNECT, random};
 
 /// Updates buffered ahead of the consumer. When the buffer is full, reading pauses and the node holds further changes.
-pub(crate) const DELIVERIES_MAX: usize = 64;
+pub const DELIVERIES_MAX: usize = 64;
 
 /// Most spaces that a message names.
 const SPACES_NAMED_MAX: usize = 5;
 
 /// An update for the consumer.
 #[derive(Debug)]
-pub(crate) enum Delivery {
+pub enum Delivery {
     /// A document changed, or is being resent.
     Change(Change),
     /// The initial state is complete. Sent once for each initial state, and again after every document has been resent.
@@ -33,11 +30,15 @@ pub(crate) enum Delivery {
     Reached(Position),
     /// A new initial state follows from this node, and replaces everything sent so far. See [`OtherStore::StartOver`].
     Reset { node: Option<String> },
+    /// The connection is lost, and the watch is reconnecting.
+    Disconnected,
+    /// The changes that were missed without a connection have been sent.
+    Resumed,
 }
 
 /// The action to take when the position belongs to another store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum OtherStore {
+pub enum OtherStore {
     /// Fail with the node's error.
     End,
     /// Resend every document, including deleted ones, then continue.
@@ -46,56 +47,58 @@ pub(crate) enum OtherStore {
     StartOver,
 }
 
-/// The subject of a [`Follower`].
-pub(crate) struct Feed<'session> {
-    pub(crate) session: &'session Session,
+/// The subject of a [`Subscription`].
+#[derive(Clone)]
+pub struct Feed<'client> {
+    pub client: &'client Client,
     /// The command's name, for the log.
-    pub(crate) command: &'static str,
-    pub(crate) space: String,
-    pub(crate) query: FeedQuery,
-    pub(crate) other_store: OtherStore,
+    pub command: &'static str,
+    /// Writes one line of the log.
+    pub log: fn(&str),
+    pub space: String,
+    pub query: FeedQuery,
+    pub other_store: OtherStore,
 }
 
 /// A watch that reconnects.
-pub(crate) struct Follower<'session> {
-    feed: Feed<'session>,
-    watch: Watch<'session>,
+pub struct Subscription<'client> {
+    feed: Feed<'client>,
+    watch: Watch<'client>,
     /// True if the watch could not resume from the query's position, and began with the current state.
     has_started_over: bool,
 }
 
-impl<'session> Feed<'session> {
-    /// Starts the watch. Waits for a node behind a proxy, and fails without retrying if nothing answers.
-    pub(crate) async fn open(mut self) -> Result<Follower<'session>, Failure> {
+impl<'client> Feed<'client> {
+    /// Makes one attempt to start the watch.
+    pub async fn open(mut self) -> Result<Subscription<'client>, ClientError> {
         let mut has_started_over = false;
         // The node holds the marker back until its own first sync. This asks it to name the spaces that it waits for.
         self.query.waiting = self.query.initial;
-        let watch = past_proxy(self.command, async || match self.watch(self.query.clone()).await {
+        let watch = match self.watch(self.query.clone()).await {
             Err(error) if self.other_store == OtherStore::ResendAll && is_of_another_store(&error) => {
                 self.report(&error);
                 let mut query = self.query.clone();
                 query.since = Some(self.first_position().await?.0);
-                self.watch(query).await
+                self.watch(query).await?
             }
             Err(error) if self.other_store == OtherStore::StartOver && is_of_another_store(&error) => {
                 self.report(&error);
                 has_started_over = true;
-                self.watch_current_state().await
+                self.watch_current_state().await?
             }
-            outcome => outcome,
-        });
-        let watch = watch.await?;
-        Ok(Follower { watch, feed: self, has_started_over })
+            outcome => outcome?,
+        };
+        Ok(Subscription { watch, feed: self, has_started_over })
     }
 
-    async fn watch_current_state(&self) -> Result<Watch<'session>, ClientError> {
+    async fn watch_current_state(&self) -> Result<Watch<'client>, ClientError> {
         let mut query = self.query.clone();
         query.since = None;
         self.watch(query).await
     }
 
-    async fn watch(&self, query: FeedQuery) -> Result<Watch<'session>, ClientError> {
-        let mut watch = self.session.client.follow(&self.space, query).await?;
+    async fn watch(&self, query: FeedQuery) -> Result<Watch<'client>, ClientError> {
+        let mut watch = self.client.follow(&self.space, query).await?;
         // Disable the client's own retries, so that a disconnect is reported immediately.
         watch.set_patience(std::time::Duration::ZERO);
         Ok(watch)
@@ -122,29 +125,28 @@ impl<'session> Feed<'session> {
     }
 
     fn note(&self, text: &str) {
-        note(&format!("{}: {text}", self.command));
+        (self.log)(&format!("{}: {text}", self.command));
     }
 }
 
-impl Follower<'_> {
+impl<'client> Subscription<'client> {
     /// The key of the node, if it names it.
-    pub(crate) fn node(&self) -> Option<String> {
+    pub fn node(&self) -> Option<String> {
         self.watch.node().map(str::to_owned)
     }
 
-    pub(crate) fn has_started_over(&self) -> bool {
+    pub fn has_started_over(&self) -> bool {
         self.has_started_over
     }
 
-    /// Starts again for a consumer that holds the state at `position` from an earlier run.
-    pub(crate) async fn replacing(mut self, position: String) -> Result<Self, Failure> {
+    /// Ends the watch, and returns its feed for a consumer that holds the state at `position` from an earlier run.
+    pub fn replacing(mut self, position: String) -> Feed<'client> {
         self.feed.query.replaces = Some(position);
-        drop(self.watch);
-        self.feed.open().await
+        self.feed
     }
 
     /// Sends updates until the receiver closes or the node returns a permanent error.
-    pub(crate) async fn run(mut self, to: Sender<Delivery>) -> Result<(), Failure> {
+    pub async fn run(mut self, to: Sender<Delivery>) -> Result<(), ClientError> {
         let mut marker_due = self.feed.query.initial;
         let mut has_data = false;
         let mut deliveries =
@@ -169,7 +171,9 @@ impl Follower<'_> {
                     deliveries.push(Delivery::Change(event));
                     deliveries.extend(reached.map(Delivery::Reached));
                 }
-                Ok(Update::Synced(position)) => deliveries.push(Delivery::Reached(position)),
+                Ok(Update::Synced(position)) => {
+                    deliveries.extend([Delivery::Reached(position), Delivery::Resumed])
+                }
                 Ok(Update::Waiting(waiting)) if !waiting.spaces.is_empty() => {
                     let more = waiting.spaces.len().saturating_sub(SPACES_NAMED_MAX);
                     let more = if more > 0 { format!(" and {more} more spaces") } else { String::new() };
@@ -182,6 +186,9 @@ impl Follower<'_> {
                     // member from declaring its own state complete.
                     if has_data && !marker_due {
                         self.feed.query.replaces = self.watch.position().map(ToString::to_string);
+                    }
+                    if may_pass(&error) && to.send(Delivery::Disconnected).await.is_err() {
+                        return Ok(());
                     }
                     if self.reconnect_with_backoff(error).await? {
                         marker_due = self.feed.query.initial;
@@ -196,7 +203,7 @@ impl Follower<'_> {
     }
 
     /// Reconnects with backoff until it succeeds or the error is permanent. Returns true if it had to begin again.
-    async fn reconnect_with_backoff(&mut self, mut error: ClientError) -> Result<bool, Failure> {
+    async fn reconnect_with_backoff(&mut self, mut error: ClientError) -> Result<bool, ClientError> {
         let mut failures = 0_u32;
         let mut is_other_store = false;
         loop {
@@ -204,7 +211,7 @@ impl Follower<'_> {
                 self.feed.report(&error);
                 is_other_store = true;
             } else if !may_pass(&error) {
-                return Err(error.into());
+                return Err(error);
             } else if failures == 0 {
                 let after = self.watch.position().map_or_else(|| "now".to_owned(), ToString::to_string);
                 self.feed.note(&format!("{error}; reconnecting to resume after {after}"));
@@ -215,7 +222,7 @@ impl Follower<'_> {
                 if is_other_store { self.begin_again().await } else { self.watch.reconnect().await };
             match attempt {
                 Ok(()) => {
-                    self.feed.note(&format!("reconnected to {}", self.feed.session.address));
+                    self.feed.note(&format!("reconnected to {}", self.feed.client.address()));
                     return Ok(is_other_store);
                 }
                 Err(refused) => error = refused,
@@ -234,7 +241,7 @@ impl Follower<'_> {
 }
 
 /// Returns true if a node that has answered before may answer again. While it restarts, a proxy may send any of these.
-pub(crate) fn may_pass(error: &ClientError) -> bool {
+pub fn may_pass(error: &ClientError) -> bool {
     error.is_transient()
         || matches!(error, ClientError::NotUnderstood { status: 404 | 408 | 429 | 500.., .. })
 }

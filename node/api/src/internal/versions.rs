@@ -1,31 +1,31 @@
-//! Records which node and document versions the files of `starling sync` come from.
+//! Records which node and document versions a follower's copy comes from.
 //!
-//! The record is saved with the files, so that a failover to a node that is behind is also noticed after a restart.
+//! `starling sync` saves it with its files, so that it also notices a failover after a restart.
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::Heads;
+use crate::feed::Change;
 use serde::{Deserialize, Serialize};
-use starling_api::Heads;
-use starling_api::feed::Change;
 
-use crate::commands::watch::failover::DELETIONS_MAX;
+use super::failover::DELETIONS_MAX;
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Versions {
+pub struct Versions {
     /// The key of the node that all of them come from.
-    pub(super) node: Option<String>,
+    pub node: Option<String>,
     /// The heads of each document, and whether they are a deletion.
-    pub(super) documents: BTreeMap<String, (Heads, bool)>,
+    pub documents: BTreeMap<String, (Heads, bool)>,
     /// The names of the deletions, oldest first.
     deletions: VecDeque<String>,
 }
 
 impl Versions {
-    pub(super) fn is_live(&self, name: &str) -> bool {
+    pub fn is_live(&self, name: &str) -> bool {
         self.documents.get(name).is_some_and(|(_, is_deleted)| !is_deleted)
     }
 
-    pub(super) fn record(&mut self, name: &str, change: &Change) {
+    pub fn record(&mut self, name: &str, change: &Change) {
         if self.documents.remove(name).is_some_and(|(_, is_deleted)| is_deleted) {
             self.deletions.retain(|other| other != name);
         }

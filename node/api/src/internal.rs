@@ -1,0 +1,6 @@
+//! Code that this crate shares with the CLI and the node. It is outside the compatibility guarantees.
+
+pub mod backoff;
+pub mod failover;
+pub mod follow;
+pub mod versions;
