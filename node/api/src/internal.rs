@@ -4,3 +4,5 @@ pub mod backoff;
 pub mod failover;
 pub mod follow;
 pub mod versions;
+
+pub use crate::typed::SharedClient;

@@ -2,7 +2,10 @@
 //!
 //! This crate depends on no other Starling crate, and is all that a program needs to use a node. [`Client`] and the
 //! node's router share these types and [`route`]s, so they always agree. Absent fields are omitted, never `null`. Times
-//! are RFC 3339 strings. Document values are plain JSON, which this crate does not interpret.
+//! are RFC 3339 strings.
+//!
+//! Start with [`SpaceClient`], which reads, writes and follows serde types in one space. [`Client`] has a method for
+//! every route, and takes values as plain JSON:
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -62,6 +65,7 @@ pub mod status;
 pub mod text;
 pub mod token;
 pub mod transaction;
+mod typed;
 pub mod undo;
 pub mod warning;
 
@@ -70,3 +74,4 @@ pub use client::{Client, ClientError};
 pub use exit::ExitCode;
 pub use heads::{Heads, HeadsError, Position};
 pub use problem::{Code, Problem};
+pub use typed::{Counter, Follower, SpaceClient, SpaceError, Text, Transaction};

@@ -36,7 +36,7 @@ impl Backoff {
     }
 }
 
-/// Returns a random number that is good enough for jitter only.
+/// Returns a random number for jitter and unique names. It is not fit for secrets.
 pub fn random() -> u64 {
     RandomState::new().build_hasher().finish()
 }

@@ -1,0 +1,18 @@
+//! A client for one space that reads, writes and follows serde types. Other calls are left to [`crate::Client`].
+
+mod error;
+mod follower;
+mod local_copy;
+mod pairing;
+mod rebase;
+mod shared;
+mod space;
+mod transaction;
+mod values;
+
+pub use error::SpaceError;
+pub use follower::Follower;
+pub use shared::SharedClient;
+pub use space::SpaceClient;
+pub use transaction::Transaction;
+pub use values::{Counter, Text};

@@ -1,0 +1,79 @@
+//! The errors of typed calls.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::document::Confirmed;
+use crate::{ClientError, Problem};
+
+/// An error from a [`SpaceClient`](crate::SpaceClient) or a [`Follower`](crate::Follower).
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum SpaceError {
+    /// The node refused the request, or gave no answer within the retry timeout.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    /// The document to update does not exist.
+    #[error("cannot update {name}, because there is no such document; put it first")]
+    #[non_exhaustive]
+    NotFound {
+        /// The document.
+        name: String,
+    },
+    /// The stored value does not deserialise.
+    #[error("{name} does not fit the requested type; check it with `starling get` and `starling conflicts`")]
+    #[non_exhaustive]
+    Decode {
+        /// The document.
+        name: String,
+        /// Serde's error.
+        source: serde_json::Error,
+    },
+    /// The new value does not serialise, or could not be read back. Nothing was written.
+    #[error("{name} was not written, because its new value does not convert to and from JSON")]
+    #[non_exhaustive]
+    Encode {
+        /// The document.
+        name: String,
+        /// Serde's error.
+        source: serde_json::Error,
+    },
+    /// Too few nodes confirmed in time. The write is stored on the node and still replicates, so do not repeat it.
+    #[error("the write is stored, but too few other nodes confirmed it ({} of {}); check `starling members`", .0.count, .0.asked)]
+    Unconfirmed(Box<Confirmed>),
+    /// The node sent no more of a follower's initial state for this long.
+    #[error(
+        "the initial state is incomplete after a wait of {0:?}; `starling status` shows whether the node runs and has synced"
+    )]
+    NotSynced(Duration),
+    /// The follower has stopped for good, for example because its token was revoked. There is no cause if its runtime
+    /// has shut down.
+    #[error("the follower has stopped, and keeps its last values; call `follow` again")]
+    FollowerStopped(#[source] Option<Arc<ClientError>>),
+}
+
+impl SpaceError {
+    /// The node's problem document, with a stable code and a hint, if the node sent one.
+    #[must_use]
+    pub fn problem(&self) -> Option<&Problem> {
+        match self {
+            Self::Client(error) => error.problem(),
+            Self::FollowerStopped(error) => error.as_ref()?.problem(),
+            Self::Unconfirmed(confirmed) => confirmed.problem.as_ref(),
+            _ => None,
+        }
+    }
+}
+
+/// Turns a confirmation that fell short into an error, so that `?` cannot pass over it.
+pub(super) fn require_confirmed(confirmed: Confirmed) -> Result<Confirmed, SpaceError> {
+    // An older node counts `all` as satisfied while every other member is away.
+    let is_alone = confirmed.asked == crate::member::Nodes::All
+        && confirmed.count == 0
+        && !confirmed.not_waited_for.is_empty();
+    if confirmed.satisfied && !is_alone {
+        Ok(confirmed)
+    } else {
+        Err(SpaceError::Unconfirmed(Box::new(confirmed)))
+    }
+}

@@ -1,0 +1,102 @@
+//! The reading side of a follower. A task keeps its values current: see [`super::local_copy`].
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::local_copy::{self, State};
+use super::values::decode;
+use super::{SpaceClient, SpaceError};
+
+/// The documents and expiring entries under a prefix, held in memory and kept current. Created by [`SpaceClient::follow`].
+///
+/// While its node is down, it keeps its values and reconnects. If it reaches another node that is behind, it keeps its
+/// newer values for up to five minutes. A document that does not fit `T` keeps its last good value, and is listed in
+/// [`Self::errors`]. The follower stops when its last clone is dropped.
+pub struct Follower<T> {
+    state: watch::Receiver<State>,
+    /// Values are kept as JSON, so that `T` need not be `Clone` or `Send`.
+    value_type: PhantomData<fn() -> T>,
+}
+
+impl<T: DeserializeOwned> Follower<T> {
+    pub(super) async fn start(
+        space: SpaceClient,
+        prefix: String,
+        idle_timeout: Duration,
+    ) -> Result<Self, SpaceError> {
+        let (sender, state) = watch::channel(State::default());
+        tokio::spawn(local_copy::run(
+            space,
+            prefix,
+            |name, value| decode::<T>(name, value).map(drop),
+            sender,
+        ));
+        let mut follower = Self { state, value_type: PhantomData };
+        while !follower.state.borrow_and_update().has_initial_state {
+            timeout(idle_timeout, follower.changed())
+                .await
+                .map_err(|_| SpaceError::NotSynced(idle_timeout))??;
+        }
+        Ok(follower)
+    }
+
+    /// The value of a document, by its whole name. It makes no request.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<T> {
+        T::deserialize(self.state.borrow().values.get(name)?).ok()
+    }
+
+    /// All values, by their whole names.
+    #[must_use]
+    pub fn snapshot(&self) -> BTreeMap<String, T> {
+        let state = self.state.borrow();
+        state
+            .values
+            .iter()
+            .filter_map(|(name, value)| Some((name.clone(), T::deserialize(value).ok()?)))
+            .collect()
+    }
+
+    /// The documents whose current value cannot be read as `T`, each with the reason.
+    #[must_use]
+    pub fn errors(&self) -> BTreeMap<String, Arc<SpaceError>> {
+        self.state.borrow().errors.clone()
+    }
+
+    /// Waits until a value or an error has changed since `follow` or this method last returned. Several changes can
+    /// arrive as one. It is safe to cancel.
+    ///
+    /// # Errors
+    /// [`SpaceError::FollowerStopped`] after a final refusal by the node.
+    pub async fn changed(&mut self) -> Result<(), SpaceError> {
+        self.state
+            .changed()
+            .await
+            .map_err(|_| SpaceError::FollowerStopped(self.state.borrow().stopped_by.clone()))
+    }
+
+    /// Returns true while the follower is connected and has caught up with its node. That node may itself be cut off.
+    #[must_use]
+    pub fn is_current(&self) -> bool {
+        self.state.has_changed().is_ok() && self.state.borrow().is_current
+    }
+}
+
+impl<T> Clone for Follower<T> {
+    fn clone(&self) -> Self {
+        Self { state: self.state.clone(), value_type: PhantomData }
+    }
+}
+
+impl<T> fmt::Debug for Follower<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Follower").field("values", &self.state.borrow().values.len()).finish_non_exhaustive()
+    }
+}

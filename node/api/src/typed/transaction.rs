@@ -1,0 +1,88 @@
+//! Builds and commits a transaction of typed writes.
+
+use std::time::Duration;
+
+use serde::Serialize;
+
+use super::error::require_confirmed;
+use super::space::idempotent;
+use super::values::encode;
+use super::{SpaceClient, SpaceError};
+use crate::client::{Confirm, WriteOptions};
+use crate::document::BatchLine;
+use crate::member::Nodes;
+use crate::transaction::{Committed, Line};
+
+/// Writes that one node stores whole or not at all. Created by [`SpaceClient::transaction`].
+///
+/// Each document may be named once. Other nodes can receive the writes one by one.
+#[derive(Debug)]
+#[must_use = "nothing is written before `commit`"]
+pub struct Transaction<'a> {
+    space: &'a SpaceClient,
+    lines: Vec<Result<Line, SpaceError>>,
+    options: WriteOptions,
+}
+
+impl<'a> Transaction<'a> {
+    pub(super) fn new(space: &'a SpaceClient) -> Self {
+        Self { space, lines: Vec::new(), options: idempotent() }
+    }
+
+    /// Creates or replaces a document.
+    pub fn put<T: Serialize + ?Sized>(mut self, name: &str, value: &T) -> Self {
+        self.lines.push(put_line(name, value));
+        self
+    }
+
+    /// Creates a document. The transaction fails if the node already has it.
+    pub fn create<T: Serialize + ?Sized>(mut self, name: &str, value: &T) -> Self {
+        self.lines.push(put_line(name, value).map(|line| Line { if_absent: true, ..line }));
+        self
+    }
+
+    /// Adds to the counter at a JSON Pointer.
+    pub fn increment(self, name: &str, pointer: &str, by: i64) -> Self {
+        self.line(BatchLine::Increment { doc: name.to_owned(), pointer: pointer.to_owned(), by })
+    }
+
+    /// Deletes a document.
+    pub fn delete(self, name: &str) -> Self {
+        self.line(BatchLine::Delete { doc: name.to_owned() })
+    }
+
+    /// Adds any other write, such as a patch or a write with `if_heads`.
+    pub fn line(mut self, line: impl Into<Line>) -> Self {
+        self.lines.push(Ok(line.into()));
+        self
+    }
+
+    /// Sets the idempotency key, so that the program can repeat the transaction on the same node within 24 hours.
+    pub fn request_id(mut self, id: impl Into<String>) -> Self {
+        self.options.request_id = Some(id.into());
+        self
+    }
+
+    /// Makes [`Self::commit`] wait until `nodes` other nodes have every write.
+    pub fn confirm(mut self, nodes: Nodes, timeout: Duration) -> Self {
+        self.options.confirm = Some(Confirm { nodes, timeout });
+        self
+    }
+
+    /// Stores the writes.
+    ///
+    /// # Errors
+    /// After a refusal nothing is written, and [`Problem::line`](crate::Problem::line) names the write at fault. A node
+    /// before 0.6.0 refuses with `unknown-route`. After [`SpaceError::Unconfirmed`], everything is written.
+    pub async fn commit(self) -> Result<Committed, SpaceError> {
+        let Self { space, lines, options } = self;
+        let lines = lines.into_iter().collect::<Result<Vec<_>, _>>()?;
+        let mut committed = space.retry(|| space.client().transact(space.space(), &lines, &options)).await?;
+        committed.confirmed = committed.confirmed.map(require_confirmed).transpose()?;
+        Ok(committed)
+    }
+}
+
+fn put_line(name: &str, value: &(impl Serialize + ?Sized)) -> Result<Line, SpaceError> {
+    Ok(BatchLine::Put { doc: name.to_owned(), value: encode(name, value)?, base: None }.into())
+}
