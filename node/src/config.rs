@@ -15,6 +15,7 @@ mod provenance;
 mod size;
 
 use std::{
+    collections::BTreeMap,
     ffi::OsString,
     io,
     path::{Path, PathBuf},
@@ -25,6 +26,7 @@ use serde::Deserialize;
 use starling_api::address::{SOCKET_FILE, User, default_data_dir};
 use starling_crdt::limits::DOCUMENTS_BYTES_MAX;
 
+pub(crate) use address::Protection;
 pub use address::{HttpAddress, HttpAddressError};
 pub use cors::Origins;
 pub use drain::DrainTimeout;
@@ -250,14 +252,49 @@ pub struct Config {
 impl Config {
     /// Merges `overrides` (flags and environment) with the configuration file.
     ///
+    /// It drops the keys of [`Extras`], and turns the profiles `leaf` and `metered` into `wan`, with a warning in the log.
+    /// A node refuses to start if its API would lose its tokens or TLS that way. [`Explained::load`] keeps every setting.
+    ///
     /// # Errors
     /// A [`ConfigError`] that names the source of the invalid value and the expected form.
     pub fn load(
         overrides: ConfigOverrides,
         environment: impl Fn(&str) -> Option<OsString>,
     ) -> Result<Self, ConfigError> {
-        let (file, data_dir) = file_and_directory(&overrides, environment)?;
-        Self::combine(overrides, file, data_dir)
+        let (file, data_dir) = file_and_directory(&overrides, &environment)?;
+        let variable =
+            |name| Some(environment(name).filter(|value| !value.is_empty())?.to_string_lossy().into_owned());
+        let mut dropped = file.extras.clone();
+        dropped.extend(Extras::KEYS.iter().filter_map(|key| Some((key.name, variable(key.variable)?))));
+        let profile = if overrides.profile.is_some() {
+            variable("STARLING_PROFILE")
+        } else {
+            file.profile_name.clone()
+        };
+        let leaf_profile = profile.filter(|name| profile::LEAF_PROFILES.contains(&name.as_str()));
+        dropped.extend(leaf_profile.map(|name| ("profile", name)));
+        let mut config = Self::combine(overrides, file, data_dir)?;
+        config.record_protection(&dropped);
+        if !dropped.is_empty() {
+            tracing::warn!(
+                event = "settings_dropped",
+                keys = Vec::from_iter(dropped.into_keys()).join(", "),
+                "Config::load drops these settings; start the node with Embedded, or pass them to NodeBuilder::extras"
+            );
+        }
+        Ok(config)
+    }
+
+    /// Records the protection that the extra keys ask for, so that a node cannot start without it.
+    fn record_protection(&mut self, extras: &BTreeMap<&'static str, String>) {
+        let Some(http) = &mut self.http else { return };
+        http.protection = if extras.contains_key("tls_cert") || extras.contains_key("tls_key") {
+            Protection::TokensAndTls
+        } else if extras.get("behind_proxy").is_some_and(|text| text != "false") {
+            Protection::Tokens
+        } else {
+            Protection::None
+        };
     }
 
     fn combine(flags: ConfigOverrides, file: ConfigFile, data_dir: PathBuf) -> Result<Self, ConfigError> {

@@ -84,8 +84,10 @@ impl Http {
             origins: Origins::default(),
             config: config.clone(),
         };
-        if let Some(address) = config.http.map(|http| http.socket_addr()) {
+        if let Some(configured) = config.http {
+            let address = configured.socket_addr();
             http.exposure = Exposure::of(config, extras)
+                .and_then(|exposure| exposure.require(configured.protection))
                 .map_err(|(_, message)| ListenError::Tcp { address, source: io::Error::other(message) })?;
             http.origins = extras.allow_origin.clone().unwrap_or_default();
             http.tcp = Some(listen::tcp(address).await?);

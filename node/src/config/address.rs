@@ -8,9 +8,27 @@ use std::{
 use serde::Deserialize;
 
 /// An address for the API on TCP. `FromStr` accepts only loopback addresses.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Eq, Deserialize)]
 #[serde(try_from = "String")]
-pub struct HttpAddress(SocketAddr);
+pub struct HttpAddress {
+    address: SocketAddr,
+    /// What the settings beside the address ask for. The released `Config` has no other room for it.
+    pub(crate) protection: Protection,
+}
+
+/// The protection of the API's TCP listener.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Protection {
+    None,
+    Tokens,
+    TokensAndTls,
+}
+
+impl PartialEq for HttpAddress {
+    fn eq(&self, other: &Self) -> bool {
+        self.address == other.address
+    }
+}
 
 /// Error for an unusable API address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -38,7 +56,7 @@ impl HttpAddress {
             }
             None => text.parse().map_err(|_| wrong())?,
         };
-        Ok(Self(address))
+        Ok(Self { address, protection: Protection::None })
     }
 
     pub(super) fn deserialize_any<'de, D: serde::Deserializer<'de>>(
@@ -50,7 +68,7 @@ impl HttpAddress {
     /// The socket address.
     #[must_use]
     pub const fn socket_addr(self) -> SocketAddr {
-        self.0
+        self.address
     }
 }
 
@@ -58,11 +76,11 @@ impl FromStr for HttpAddress {
     type Err = HttpAddressError;
 
     fn from_str(text: &str) -> Result<Self, HttpAddressError> {
-        let Self(address) = Self::parse_any(text)?;
-        if address.ip().is_loopback() {
-            Ok(Self(address))
+        let parsed = Self::parse_any(text)?;
+        if parsed.address.ip().is_loopback() {
+            Ok(parsed)
         } else {
-            Err(HttpAddressError::NotLoopback(address))
+            Err(HttpAddressError::NotLoopback(parsed.address))
         }
     }
 }

@@ -140,7 +140,8 @@ impl Explained {
             Origin::Environment(variable) => environment(&variable).and_then(|name| name.into_string().ok()),
             Origin::Flag(_) | Origin::Default => None,
         };
-        let config = Config::combine(overrides, file, data_dir)?;
+        let mut config = Config::combine(overrides, file, data_dir)?;
+        config.record_protection(&extras);
         let mut explained = Self { config, origins, extras, leaf_profile: None };
         explained.refine_profile(profile.as_deref().unwrap_or_default());
         for key in Extras::KEYS {
@@ -169,6 +170,7 @@ impl Explained {
     pub fn set_extra(&mut self, key: &'static str, text: &str, origin: Origin) {
         self.extras.insert(key, text.to_owned());
         self.origins.insert(key, origin);
+        self.config.record_protection(&self.extras);
     }
 
     /// The extra settings. Invalid values are left out, so check [`Self::faults`] first.

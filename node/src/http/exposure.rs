@@ -20,7 +20,7 @@ use tokio::{
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 use super::serve::{Handshake, Listener};
-use crate::config::{Config, Extras, HttpAddressError};
+use crate::config::{Config, Extras, HttpAddressError, Protection};
 use crate::monitoring::certificate_expiry::ChainStatus;
 use crate::monitoring::metrics::Metrics;
 use crate::service::TokenStore;
@@ -62,6 +62,17 @@ impl Exposure {
         }
         TokenStore::open(&config.data_dir).list().map_err(|error| ("http", error.into_problem().detail))?;
         Ok(exposure)
+    }
+
+    /// Fails if the loaded settings asked for more protection, and the program did not pass them on.
+    pub(super) fn require(self, asked: Protection) -> Result<Self, Fault> {
+        let (key, lost) = match (asked, &self) {
+            (Protection::TokensAndTls, Self::Loopback | Self::BehindProxy) => ("tls_cert", "TLS"),
+            (Protection::Tokens, Self::Loopback) => ("behind_proxy", "tokens"),
+            _ => return Ok(self),
+        };
+        let advice = "start the node with Embedded, or pass the setting to NodeBuilder::extras";
+        Err((key, format!("the API would run without {lost}, because Config does not carry {key}; {advice}")))
     }
 }
 
