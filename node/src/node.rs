@@ -22,7 +22,7 @@ use zeroize::Zeroizing;
 
 use crate::bootstrap::Secrets;
 use crate::config::memory_budget::MemoryBudget;
-use crate::config::{ByteSize, Config, Extras};
+use crate::config::{ByteSize, Config, ConfigFault, Explained, Extras};
 use crate::driver::handle::{AskError, NodeHandle};
 use crate::driver::{self, Inbox, Intake, Outlet, Screening, Shared, TimedStore};
 use crate::http::{Http, ListenError};
@@ -105,7 +105,9 @@ pub enum StartError {
 #[error("the node stopped after an internal error; acknowledged writes are durable; see the log")]
 pub struct NodeDied;
 
-/// A running node.
+/// A running node. It must run on [`runtime`](crate::runtime), whose stacks fit long histories.
+///
+/// [`Embedded`](crate::Embedded) is simpler, and works under any tokio runtime.
 pub struct Node {
     handle: NodeHandle,
     network: NetworkHandle,
@@ -344,7 +346,7 @@ impl NodeBuilder {
             http,
             service,
             stop_service,
-            drain_timeout: self.extras.drain_timeout.map_or(Duration::ZERO, |timeout| timeout.0),
+            drain_timeout: self.extras.drain_timeout.unwrap_or_default().0,
             _directory: directory,
         };
         tokio::join!(
@@ -379,6 +381,19 @@ impl NodeBuilder {
 }
 
 impl Node {
+    /// Prepares a node with all of its settings. `starling up`, `starlingd` and [`Embedded`](crate::Embedded) start here.
+    ///
+    /// # Errors
+    /// Every invalid setting.
+    pub fn from_settings(settings: &Explained) -> Result<NodeBuilder, Vec<ConfigFault>> {
+        let faults = settings.faults();
+        if faults.is_empty() {
+            Ok(Self::builder(settings.config.clone()).extras(settings.extras()))
+        } else {
+            Err(faults)
+        }
+    }
+
     /// Prepares a node that by default changes nothing process-wide: no limits, signal handlers or logger.
     pub fn builder(config: Config) -> NodeBuilder {
         NodeBuilder {
@@ -459,7 +474,7 @@ impl Node {
     }
 
     /// Serves until shutdown is requested. Then sends a leave announcement and closes everything, within five seconds
-    /// plus any [`Extras::drain_timeout`].
+    /// plus the [`Extras::drain_timeout`].
     ///
     /// # Errors
     /// [`NodeDied`] if a component failed. A service manager should restart the node.

@@ -10,7 +10,7 @@ use clap::Args;
 use starling_api::{Client, ExitCode as Exit, NodeAddress};
 use starling_node::config::Explained;
 use starling_node::identity::IdentityError;
-use starling_node::node::{Node, NodeDied, StartError};
+use starling_node::node::{NodeBuilder, NodeDied, StartError};
 use starling_node::shutdown::{self, ShutdownTrigger};
 use starling_node::telemetry::{self, LogLevel};
 use starling_store::OpenError;
@@ -37,13 +37,13 @@ pub(crate) struct UpArgs {
 }
 
 pub(crate) fn run(global: &Global, args: UpArgs, out: &mut Output) -> Outcome {
-    let explained = config::usable(global, &args.settings)?;
+    let (explained, builder) = config::usable(global, &args.settings)?;
     let config = &explained.config;
     let failed = |error: &dyn Error| Failure::failed("the node cannot start").caused_by(error);
     let (level, _log) = telemetry::install_non_blocking(&config.log_level, config.log_format)
         .map_err(|error| failed(&error))?;
     let runtime = starling_node::runtime().map_err(|error| failed(&error))?;
-    let outcome = runtime.block_on(serve(&explained, level, args.exit_with_parent, out));
+    let outcome = runtime.block_on(serve(builder, &explained, level, args.exit_with_parent, out));
     // The node has shut down. Do not wait for tasks that may still hang, for example on a disk.
     runtime.shutdown_background();
     if let Err(failure) = &outcome {
@@ -53,17 +53,20 @@ pub(crate) fn run(global: &Global, args: UpArgs, out: &mut Output) -> Outcome {
 }
 
 /// Runs the node until a signal arrives or, with `exit_with_parent`, standard input closes.
-async fn serve(explained: &Explained, level: LogLevel, exit_with_parent: bool, out: &mut Output) -> Outcome {
+async fn serve(
+    builder: NodeBuilder,
+    explained: &Explained,
+    level: LogLevel,
+    exit_with_parent: bool,
+    out: &mut Output,
+) -> Outcome {
     let (trigger, shutdown) = shutdown::channel();
     trigger.clone().on_signals()?;
     if exit_with_parent {
         stop_at_end_of_input(trigger.clone());
     }
     let config = &explained.config;
-    let mut extras = explained.extras();
-    extras.drain_timeout.get_or_insert_default();
-    let builder = Node::builder(config.clone()).extras(extras).raise_file_limit();
-    let node = match builder.wait_for_store(shutdown.clone()).start().await {
+    let node = match builder.raise_file_limit().wait_for_store(shutdown.clone()).start().await {
         Err(StartError::Store(OpenError::AlreadyOpen { .. })) if shutdown.is_requested() => {
             return Ok(Exit::Done);
         }

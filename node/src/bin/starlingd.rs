@@ -6,8 +6,8 @@
 use std::process::ExitCode;
 
 use mimalloc::MiMalloc;
-use starling_node::config::{Config, ConfigError, ConfigOverrides, Explained, Extras, Origin};
-use starling_node::node::{Node, StartError};
+use starling_node::config::{Config, ConfigError, ConfigOverrides, Explained, Origin};
+use starling_node::node::{Node, NodeBuilder, StartError};
 use starling_node::{shutdown, telemetry};
 use starling_store::OpenError;
 
@@ -45,11 +45,13 @@ fn main() -> ExitCode {
         Ok(explained) => explained,
         Err(error) => return fail(&error, USAGE),
     };
-    let faults = explained.faults();
-    for fault in &faults {
-        eprintln!("starlingd: {fault}");
+    match Node::from_settings(&explained) {
+        Ok(builder) => run(&explained.config, builder),
+        Err(faults) => {
+            faults.iter().for_each(|fault| eprintln!("starlingd: {fault}"));
+            ExitCode::from(USAGE)
+        }
     }
-    if faults.is_empty() { run(&explained.config, explained.extras()) } else { ExitCode::from(USAGE) }
 }
 
 fn explain() -> Result<Explained, ConfigError> {
@@ -59,7 +61,7 @@ fn explain() -> Result<Explained, ConfigError> {
     Explained::load(overrides, variable, environment)
 }
 
-fn run(config: &Config, extras: Extras) -> ExitCode {
+fn run(config: &Config, builder: NodeBuilder) -> ExitCode {
     let (level, _log) = match telemetry::install_non_blocking(&config.log_level, config.log_format) {
         Ok(installed) => installed,
         Err(error) => return fail(&error, USAGE),
@@ -73,8 +75,7 @@ fn run(config: &Config, extras: Extras) -> ExitCode {
         if let Err(error) = trigger.clone().on_signals() {
             return fail(&error, FAILED);
         }
-        let builder = Node::builder(config.clone()).extras(extras).raise_file_limit();
-        let started = builder.wait_for_store(shutdown.clone()).start().await;
+        let started = builder.raise_file_limit().wait_for_store(shutdown.clone()).start().await;
         match started.inspect(|_| starling_node::notify_started()) {
             Ok(node) => match node.with_log_level(level).with_watchdog().run(shutdown).await {
                 Ok(()) => ExitCode::SUCCESS,

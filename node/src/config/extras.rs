@@ -91,7 +91,7 @@ extras! {
     ignore_certificate_dates: bool = "STARLING_IGNORE_CERTIFICATE_DATES", "BOOL";
     /// Dial only these transports: tcp, quic, websocket (default: all; with the profile metered, all but quic).
     dial_transports: Transports = "STARLING_DIAL_TRANSPORTS", "LIST";
-    /// At a stop, wait up to this long for a reachable member to confirm this node's writes; 0 turns it off (default of `up`: 5s).
+    /// At a stop, wait up to this long for a reachable member to confirm this node's writes; 0 turns it off (default: 5s).
     drain_timeout: super::DrainTimeout = "STARLING_DRAIN_TIMEOUT", "TIME";
 }
 

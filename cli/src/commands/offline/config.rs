@@ -7,6 +7,7 @@ use serde::Serialize;
 use starling_api::ExitCode as Exit;
 use starling_api::address::SOCKET_FILE;
 use starling_node::config::{ConfigError, ConfigOverrides, Explained, Origin, Setting};
+use starling_node::node::{Node, NodeBuilder};
 
 use super::settings::Settings;
 use super::stopped::is_locked_by_node;
@@ -73,7 +74,8 @@ fn show(explained: &Explained, out: &mut Output) -> Outcome {
 }
 
 fn check(global: &Global, settings: &Settings, out: &mut Output) -> Outcome {
-    if let Some(fault) = usable(global, settings)?.unusable_seeds() {
+    let (explained, _) = usable(global, settings)?;
+    if let Some(fault) = explained.unusable_seeds() {
         return Err(bad_config().because(fault.to_string()));
     }
     if out.is_json() {
@@ -84,14 +86,15 @@ fn check(global: &Global, settings: &Settings, out: &mut Output) -> Outcome {
     Ok(Exit::Done)
 }
 
-/// Loads and validates the configuration. The error lists every invalid setting.
-pub(crate) fn usable(global: &Global, settings: &Settings) -> Result<Explained, Failure> {
+/// Loads and validates the configuration, and prepares a node with it. The error lists every invalid setting.
+pub(crate) fn usable(global: &Global, settings: &Settings) -> Result<(Explained, NodeBuilder), Failure> {
     let explained = explain(global, settings)?;
-    let faults = explained.faults();
-    if faults.is_empty() {
-        return Ok(explained);
+    match Node::from_settings(&explained) {
+        Ok(builder) => Ok((explained, builder)),
+        Err(faults) => {
+            Err(faults.iter().fold(bad_config(), |failure, fault| failure.because(fault.to_string())))
+        }
     }
-    Err(faults.iter().fold(bad_config(), |failure, fault| failure.because(fault.to_string())))
 }
 
 fn explain(global: &Global, settings: &Settings) -> Result<Explained, Failure> {
