@@ -33,6 +33,7 @@ pub use drain::DrainTimeout;
 pub use error::ConfigError;
 pub use extras::{ExtraKey, Extras};
 use file::ConfigFile;
+pub(crate) use file::{keys, unknown_key_message};
 pub use profile::{LISTEN_DEFAULT, LISTEN_LOCAL, PROFILE_METERED, Profile};
 pub use provenance::{ConfigFault, Explained, Origin, Setting};
 pub use size::{ByteSize, ByteSizeError};

@@ -41,6 +41,7 @@ pub use listen::ListenError;
 use crate::config::{Config, Extras, Origins};
 use crate::driver::handle::NodeHandle;
 use crate::monitoring::metrics::Metrics;
+use crate::process::Owner;
 use crate::process::clock::Clock;
 use crate::process::shutdown::Shutdown;
 pub use crate::service::verified;
@@ -61,6 +62,7 @@ pub struct Http {
     origins: Origins,
     monitoring: Option<TcpListener>,
     config: Config,
+    owner: Owner,
 }
 
 impl Http {
@@ -69,13 +71,17 @@ impl Http {
     /// # Errors
     /// [`ListenError`] if a listener cannot be bound.
     pub async fn bind(config: &Config) -> Result<Self, ListenError> {
-        let mut http = Self::bind_tcp(config, &Extras::default()).await?;
+        let mut http = Self::bind_tcp(config, &Extras::default(), Owner::Node).await?;
         http.bind_socket().await?;
         Ok(http)
     }
 
     /// Opens the TCP listeners. Changes nothing on disk.
-    pub(crate) async fn bind_tcp(config: &Config, extras: &Extras) -> Result<Self, ListenError> {
+    pub(crate) async fn bind_tcp(
+        config: &Config,
+        extras: &Extras,
+        owner: Owner,
+    ) -> Result<Self, ListenError> {
         let mut http = Self {
             unix: None,
             tcp: None,
@@ -83,6 +89,7 @@ impl Http {
             exposure: Exposure::Loopback,
             origins: Origins::default(),
             config: config.clone(),
+            owner,
         };
         if let Some(configured) = config.http {
             let address = configured.socket_addr();
@@ -186,7 +193,7 @@ impl Http {
                 let listener = exposure::TlsListener(listener, certificate);
                 tokio::select! {
                     () = serve::serve(&listener, routes, shutdown) => {}
-                    () = certificate.reload_on_hangup(metrics) => {}
+                    () = certificate.reload_on_hangup(metrics), if self.owner == Owner::Node => {}
                 }
             }
         }

@@ -29,6 +29,7 @@ use crate::http::{Http, ListenError};
 use crate::monitoring::logging::LogLevel;
 use crate::monitoring::metrics::Metrics;
 use crate::network::{self, Link, NetworkConfig, NetworkError, NetworkHandle, Patience};
+use crate::process::Owner;
 use crate::process::clock::Clock;
 use crate::process::runtime::raise_open_file_limit;
 use crate::process::shutdown::{self, Shutdown, ShutdownTrigger};
@@ -118,6 +119,7 @@ pub struct Node {
     /// Ends the service's watches and batches, also when the node is dropped.
     stop_service: ShutdownTrigger,
     drain_timeout: Duration,
+    owner: Owner,
     _directory: DirectoryLock,
 }
 
@@ -199,6 +201,7 @@ pub struct NodeBuilder {
     api_socket: bool,
     raise_file_limit: bool,
     wait_for_store: Option<Shutdown>,
+    owner: Owner,
 }
 
 impl NodeBuilder {
@@ -229,6 +232,12 @@ impl NodeBuilder {
         self
     }
 
+    /// Leaves SIGHUP and systemd to the application.
+    pub(crate) fn embedded(mut self) -> Self {
+        self.owner = Owner::Application;
+        self
+    }
+
     /// Opens the store and starts replicating. [`Node::run`] serves HTTP and shuts down cleanly.
     ///
     /// # Errors
@@ -240,12 +249,14 @@ impl NodeBuilder {
             raise_open_file_limit();
         }
         // Detect configuration errors before writing anything.
-        let mut http = Http::bind_tcp(config, &self.extras).await?;
+        let mut http = Http::bind_tcp(config, &self.extras, self.owner).await?;
         let unusable = |reason| StartError::Seed { text: "bootstrap".to_owned(), reason };
         let paths = self.extras.bootstrap_paths();
         let directories = Vec::from_iter(paths.iter().filter(|path| path.is_dir()).cloned());
         // Listen first, so that no file is missed that arrives during the start.
-        let hangups = (!directories.is_empty()).then(|| signal(SignalKind::hangup())).transpose();
+        let hangups = (self.owner == Owner::Node && !directories.is_empty())
+            .then(|| signal(SignalKind::hangup()))
+            .transpose();
         let hangups = hangups.map_err(|source| StartError::System { what: "signal handler", source })?;
         let mut secrets = Secrets::read(&paths).map_err(unusable)?;
         // Skip the probe if the store exists, so that a second node on the directory reports the lock, not a port
@@ -259,8 +270,9 @@ impl NodeBuilder {
         identity::load_or_make(&config.data_dir)?;
         let memory = MemoryBudget::new(self.extras.memory_limit, config.documents_memory);
         let options = StoreOptions { cache_bytes: memory.pages, ..StoreOptions::create(StoreId(random()?)) };
-        let (mut store, directory) = store_lock::open(config, options, self.wait_for_store).await?;
-        crate::storage::scrub::finish_at_start(&mut store, &config.data_dir);
+        let (mut store, directory) =
+            store_lock::open(config, options, self.wait_for_store, self.owner).await?;
+        crate::storage::scrub::finish_at_start(&mut store, &config.data_dir, self.owner);
         // The command that had the store open may have rotated the key.
         let author = identity::load_or_make(&config.data_dir)?;
         let clock = Clock::start();
@@ -347,6 +359,7 @@ impl NodeBuilder {
             service,
             stop_service,
             drain_timeout: self.extras.drain_timeout.unwrap_or_default().0,
+            owner: self.owner,
             _directory: directory,
         };
         tokio::join!(
@@ -402,6 +415,7 @@ impl Node {
             api_socket: true,
             raise_file_limit: false,
             wait_for_store: None,
+            owner: Owner::Node,
         }
     }
 
@@ -503,7 +517,7 @@ impl Node {
         }
         tracing::info!(event = "stopping", "stopping");
         if !self.drain_timeout.is_zero() {
-            systemd::notify_draining(self.drain_timeout);
+            systemd::notify_draining(self.owner, self.drain_timeout);
         }
         let drain_deadline = tokio::time::Instant::now() + self.drain_timeout;
         // Finish requests in progress, then let the replica announce its departure, then close the network.

@@ -5,3 +5,12 @@ pub(crate) mod platform;
 pub(crate) mod runtime;
 pub mod shutdown;
 pub(crate) mod systemd;
+
+/// Whom the process belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Owner {
+    /// The node may listen for SIGHUP and notify systemd.
+    Node,
+    /// The node leaves signals and systemd to the application that embeds it.
+    Application,
+}

@@ -1,7 +1,7 @@
 //! The typed API of a node: reads, writes, watches, confirmation, maintenance and health.
 //!
-//! The HTTP API decodes a request, calls a [`Service`] and encodes the result. A program that embeds a node calls the
-//! same methods (see `node/examples/embedded.rs`). Commands on a stopped node use [`read`], as the service does.
+//! The HTTP API decodes a request, calls a [`Service`] and encodes the result. A program that runs a `Node` can call
+//! the same methods. Commands on a stopped node use [`read`], as the service does.
 //!
 //! Every method is authorized in one place against the service's [`Scope`], and fails with a [`ServiceError`] that
 //! carries the HTTP API's stable code. A `space` argument is a name, an ID, or at least four digits of an ID.

@@ -266,6 +266,8 @@ fn a_planted_name_is_found() {
 type Layers = &'static [&'static [&'static str]];
 
 const NODE_LAYERS: Layers = &[
+    &["testing"],
+    &["embedded"],
     &["node"],
     &["http"],
     &["service"],

@@ -16,7 +16,7 @@ use super::{ByteSize, ConfigError, Extras, HttpAddress, LogFormat, NodeName, Pro
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// Every key a file may hold.
-pub(super) fn keys() -> impl Iterator<Item = &'static str> {
+pub(crate) fn keys() -> impl Iterator<Item = &'static str> {
     KEYS.into_iter().chain(Extras::KEYS.iter().map(|key| key.name))
 }
 
@@ -127,7 +127,7 @@ impl ConfigFile {
 }
 
 /// The error message for an unknown key, with a suggestion if a known key is close.
-fn unknown_key_message(name: &str) -> String {
+pub(crate) fn unknown_key_message(name: &str) -> String {
     let nearest = keys().map(|key| (edit_distance(name, key), key)).min();
     match nearest {
         Some((distance, key)) if distance <= TYPO_EDITS_MAX && distance < name.chars().count() => {

@@ -11,6 +11,8 @@ use std::{env, io, process};
 
 use tokio::time::{Instant, sleep};
 
+use super::Owner;
+
 /// The released log target, which filters depend on.
 const TARGET: &str = "starling_node::systemd";
 
@@ -32,18 +34,18 @@ pub fn notify_started() {
 }
 
 /// Shows in `systemctl status` why the node has not started yet, and restarts systemd's startup timeout.
-pub(crate) fn notify_waiting(status: &str) {
-    notify(&format!("STATUS={status}\nEXTEND_TIMEOUT_USEC={}\n", START_TIMEOUT.as_micros()));
+pub(crate) fn notify_waiting(owner: Owner, status: &str) {
+    notify_if_owned(owner, &format!("STATUS={status}\nEXTEND_TIMEOUT_USEC={}\n", START_TIMEOUT.as_micros()));
 }
 
 /// Asks systemd for enough time to stop after a drain of this length.
-pub(crate) fn notify_draining(timeout: Duration) {
-    notify(&format!("EXTEND_TIMEOUT_USEC={}\n", (timeout + STOP_TIME).as_micros()));
+pub(crate) fn notify_draining(owner: Owner, timeout: Duration) {
+    notify_if_owned(owner, &format!("EXTEND_TIMEOUT_USEC={}\n", (timeout + STOP_TIME).as_micros()));
 }
 
 /// Removes the status that [`notify_waiting`] set.
-pub(crate) fn notify_wait_ended() {
-    notify("STATUS=\n");
+pub(crate) fn notify_wait_ended(owner: Owner) {
+    notify_if_owned(owner, "STATUS=\n");
 }
 
 /// The service's watchdog (`WatchdogSec`).
@@ -83,6 +85,12 @@ impl Watchdog {
             }
             sleep(self.timeout / CHECKS_PER_TIMEOUT).await;
         }
+    }
+}
+
+fn notify_if_owned(owner: Owner, message: &str) {
+    if owner == Owner::Node {
+        notify(message);
     }
 }
 

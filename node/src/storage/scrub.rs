@@ -11,6 +11,7 @@ use starling_crdt::store::tables::REWRITE_KEY;
 use starling_crdt::store::{StoreError, StoreRead, Table};
 use starling_store::RedbStore;
 
+use crate::process::Owner;
 use crate::process::systemd::{notify_wait_ended, notify_waiting};
 use crate::storage::data_dir::STORE_FILE;
 
@@ -37,13 +38,13 @@ pub fn finish(store: &mut RedbStore) -> Result<bool, StoreError> {
 }
 
 /// Runs [`finish`] if an erasure is pending, and logs the result. After a failure the node uses the old file.
-pub(crate) fn finish_at_start(store: &mut RedbStore, directory: &Path) {
+pub(crate) fn finish_at_start(store: &mut RedbStore, directory: &Path, owner: Owner) {
     if is_pending(store) == Ok(false) {
         store.discard_unfinished_rewrite();
         return;
     }
     let began = Instant::now();
-    notify_waiting("removing erased data from the store file");
+    notify_waiting(owner, "removing erased data from the store file");
     match finish(store) {
         Ok(_) => tracing::info!(target: TARGET,
             event = "store_rewritten",
@@ -57,7 +58,7 @@ pub(crate) fn finish_at_start(store: &mut RedbStore, directory: &Path) {
             "erased data is still in the store file; the next start tries again"
         ),
     }
-    notify_wait_ended();
+    notify_wait_ended(owner);
 }
 
 /// Lists the files of a data directory that may hold documents besides the store: those kept by a repair, and those

@@ -17,6 +17,7 @@ use tokio::net::UnixStream;
 use tokio::time::{Instant, timeout};
 
 use crate::config::Config;
+use crate::process::Owner;
 use crate::process::shutdown::Shutdown;
 use crate::process::systemd::{notify_wait_ended, notify_waiting};
 use crate::storage::data_dir::STORE_FILE;
@@ -52,6 +53,7 @@ pub(crate) async fn open(
     config: &Config,
     options: StoreOptions,
     mut wait_until: Option<Shutdown>,
+    owner: Owner,
 ) -> Result<(RedbStore, DirectoryLock), OpenError> {
     let directory = &config.data_dir;
     let mut lock = DirectoryLock(None);
@@ -66,7 +68,7 @@ pub(crate) async fn open(
                 // A stopping node releases the store before the directory.
                 lock.acquire(directory);
                 if next_reminder > began {
-                    notify_wait_ended();
+                    notify_wait_ended(owner);
                 }
                 return opened.map(|store| (store, lock));
             }
@@ -77,7 +79,7 @@ pub(crate) async fn open(
                 return Err(in_use);
             }
         } else if Instant::now() >= next_reminder {
-            report_waiting(directory, began.elapsed());
+            report_waiting(directory, began.elapsed(), owner);
             next_reminder = Instant::now() + REMINDER_PERIOD;
         }
         if timeout(delay, shutdown.requested()).await.is_ok() {
@@ -92,12 +94,12 @@ async fn socket_answers(config: &Config) -> bool {
         || UnixStream::connect(config.data_dir.join(SOCKET_FILE)).await.is_ok()
 }
 
-fn report_waiting(directory: &Path, waited: Duration) {
+fn report_waiting(directory: &Path, waited: Duration, owner: Owner) {
     tracing::warn!(target: TARGET,
         event = "store_in_use",
         path = %directory.join(STORE_FILE).display(),
         waited_s = waited.as_secs(),
         "waiting for a command that has the store open, such as `backup` or `verify`; the node starts when it ends"
     );
-    notify_waiting("waiting for a command that has the store open");
+    notify_waiting(owner, "waiting for a command that has the store open");
 }
