@@ -15,7 +15,8 @@ fn lies_in(path: &str, places: &[&str]) -> bool {
 // Manifests
 
 /// The workspace members and the crates beside them, each with the members that it may depend on.
-const MEMBERS: [(&str, &str, &[&str]); 10] = [
+const MEMBERS: [(&str, &str, &[&str]); 11] = [
+    ("examples/rust/Cargo.toml", "till", &["starling-node"]),
     ("crdt/Cargo.toml", "starling-crdt", &["starling-testkit"]),
     ("crdt/testkit/Cargo.toml", "starling-testkit", &["starling-crdt"]),
     ("tools/bench/Cargo.toml", "starling-bench", &["starling-crdt", "starling-store"]),

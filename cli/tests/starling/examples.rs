@@ -149,3 +149,17 @@ fn the_curl_lines_of_the_api_guide_do_what_they_say() {
         assert!(ran.stdout.contains(message), "{message} is not in {}", ran.stdout);
     }
 }
+
+#[test]
+fn the_cli_inspects_an_embedded_node() {
+    let home = tempfile::tempdir().expect("a directory");
+    let runtime = runtime();
+    let node = runtime
+        .block_on(starling_node::Embedded::builder(home.path()).set("profile", "local").start())
+        .expect("a node");
+    let shop = runtime.block_on(node.open_or_create("shop")).expect("a space");
+    let flags = serde_json::json!({"dark": true});
+    runtime.block_on(shop.put("flags", &flags)).expect("a write");
+    let directory = home.path().to_str().expect("UTF-8");
+    assert_eq!(crate::support::run(["--data-dir", directory, "get", "flags"]).expect(0).json(), flags);
+}

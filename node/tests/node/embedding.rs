@@ -1,55 +1,45 @@
-//! Runs the embedding example.
+//! Starling as a library, used as an application would use it.
 
-use starling_node::{
-    api::space::CreateInvite,
-    config::{Config, ConfigOverrides},
-    node::Node,
-    shutdown,
-};
-
-#[path = "../../examples/embedded.rs"]
-#[expect(dead_code, reason = "the example's `main` only parses arguments")]
+#[path = "../../../examples/rust/src/main.rs"]
+#[expect(dead_code, reason = "the release check runs the example's `main`")]
 mod example;
+mod following;
+mod lifecycle;
+mod service;
+mod typed;
 
-#[test]
-fn an_embedded_node_writes_and_watches_without_an_api_socket() {
-    let directory = tempfile::tempdir().expect("a directory");
-    // A node that tried to open its socket would fail to start.
-    std::fs::write(directory.path().join("api.sock"), "").expect("a file");
-    for visits in 1..=2 {
-        let seen = example::count_visit(directory.path(), None).expect("it runs");
-        assert_eq!(seen, format!(r#"stats/door is now {{"visits":{{"$counter":{visits}}}}}"#));
-    }
+use std::path::Path;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use starling_node::api::space::{CreateInvite, Role};
+use starling_node::{Embedded, EmbeddedBuilder, SpaceClient};
+
+type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
+
+/// Ends a test that hangs.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct Number {
+    n: u64,
 }
 
-#[test]
-fn an_embedded_node_joins_and_counts_on_from_the_founders_value() {
-    let [founder, joiner] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
-    example::count_visit(founder.path(), None).expect("it runs");
-    let overrides = ConfigOverrides {
-        data_dir: Some(founder.path().to_owned()),
-        listen: vec!["/ip4/127.0.0.1/tcp/0".to_owned()],
-        mdns: Some(false),
-        ..ConfigOverrides::default()
-    };
-    let runtime = starling_node::runtime().expect("a runtime");
-    let builder = Node::builder(Config::load(overrides, |_| None).expect("valid")).without_api_socket();
-    let node = runtime.block_on(builder.start()).expect("it starts");
-    let service = node.service();
-    let (stop, stopping) = shutdown::channel();
-    let running = runtime.spawn(node.run(stopping));
-    // A ticket carries the addresses that the node has when it is made.
-    let listens = async {
-        while service.status().await.expect("a status").status.listen.is_empty() {
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+fn local(directory: impl AsRef<Path>) -> EmbeddedBuilder {
+    Embedded::builder(directory).set("profile", "local")
+}
+
+/// A ticket for one writer.
+async fn ticket(space: &SpaceClient) -> Outcome<String> {
+    let invite = CreateInvite { role: Role::Writer, prefix: None, uses: Some(1), expires_in_s: None };
+    Ok(space.client().invite(space.space(), &invite).await?.ticket)
+}
+
+async fn until(mut holds: impl FnMut() -> bool) -> Outcome {
+    let polling = async {
+        while !holds() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    runtime.block_on(listens);
-    let request: CreateInvite = serde_json::from_str(r#"{"role": "writer"}"#).expect("valid");
-    let ticket = runtime.block_on(service.invite("shop", request)).expect("an invite").ticket;
-
-    let seen = example::count_visit(joiner.path(), Some(ticket)).expect("it joins");
-    assert_eq!(seen, r#"stats/door is now {"visits":{"$counter":2}}"#);
-    stop.request();
-    runtime.block_on(running).expect("no panic").expect("it stops");
+    Ok(tokio::time::timeout(TIMEOUT, polling).await?)
 }
