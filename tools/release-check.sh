@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks this checkout against every release. Run it after changing a format or a public type, and before a release.
 #
-#     tools/release-check.sh [upgrade|semver|rustdoc|lint|install|deploy|systemd|arm|macos|proxies|clients|recipes|console|lab|drill|torture]...    # default: all
+#     tools/release-check.sh [upgrade|semver|rustdoc|lint|install|library|deploy|systemd|arm|macos|proxies|clients|recipes|console|lab|drill|torture]...    # default: all
 #
 # Needs git, cargo, python3, Node.js 20 with npm, and chromium. The tools are cached in STARLING_RELEASE_CACHE (default:
 # target/release-check), and so are each release's binary (COMMIT.starling) and API description (COMMIT.api).
@@ -116,6 +116,11 @@ check_install() {
     done
     install_afresh --root "$scratch/packaged" --path "$scratch/starling-cli" "${patches[@]}"
     (cd "$scratch" && packaged/bin/starling demo)
+}
+
+# An application that embeds a node builds with the newest dependencies and cargo's default profiles.
+check_library() {
+    tools/release/library.sh "$cache/library"
 }
 
 run_web_script() { # SCRIPT [ARGUMENT]...
@@ -257,10 +262,10 @@ check_torture() {
     simulations/planted.sh
 }
 
-(($#)) || set -- upgrade semver rustdoc lint install deploy systemd arm macos proxies clients recipes console lab drill torture
+(($#)) || set -- upgrade semver rustdoc lint install library deploy systemd arm macos proxies clients recipes console lab drill torture
 for check; do
     if ! declare -F "check_$check" >/dev/null; then
-        echo "unknown check '$check': expected upgrade, semver, rustdoc, lint, install, deploy, systemd, arm, macos, proxies, clients, recipes, console, lab, drill or torture" >&2
+        echo "unknown check '$check': expected upgrade, semver, rustdoc, lint, install, library, deploy, systemd, arm, macos, proxies, clients, recipes, console, lab, drill or torture" >&2
         exit 2
     fi
     # Playwright refuses an older one. Say so before the other checks have run for an hour.
