@@ -4,6 +4,7 @@
 //! later by the network layer, and tickets by the core.
 
 mod address;
+pub(crate) mod allocator;
 mod cors;
 mod drain;
 mod error;

@@ -48,6 +48,8 @@ mod driver;
 mod embedded;
 pub mod http;
 pub mod inspect;
+#[doc(hidden)]
+pub mod internal;
 mod monitoring;
 pub mod network;
 pub mod node;

@@ -37,7 +37,9 @@ pub(crate) struct UpArgs {
 }
 
 pub(crate) fn run(global: &Global, args: UpArgs, out: &mut Output) -> Outcome {
-    let (explained, builder) = config::usable(global, &args.settings)?;
+    let explained = config::explain(global, &args.settings)?;
+    starling_node::internal::configure_allocator(&explained);
+    let builder = config::usable(&explained)?;
     let config = &explained.config;
     let failed = |error: &dyn Error| Failure::failed("the node cannot start").caused_by(error);
     let (level, _log) = telemetry::install_non_blocking(&config.log_level, config.log_format)

@@ -267,7 +267,7 @@ fn a_planted_name_is_found() {
 type Layers = &'static [&'static [&'static str]];
 
 const NODE_LAYERS: Layers = &[
-    &["testing"],
+    &["testing", "internal"],
     &["embedded"],
     &["node"],
     &["http"],

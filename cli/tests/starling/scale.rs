@@ -74,3 +74,14 @@ fn a_first_sync_is_shown_until_it_has_finished() {
     second.run(&["get", "doc"]).expect(0);
     assert_eq!(status(&second)["first_syncs"], Value::Null);
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn only_a_low_memory_limit_makes_the_allocator_free_pages_at_once() {
+    for (limit, is_set) in [("128MiB", true), ("1GiB", false)] {
+        let home = tempfile::tempdir().expect("a directory");
+        let mut node = Node::start(&home.path().join("data"), &["--memory-limit", limit]);
+        let variables = std::fs::read(format!("/proc/{}/environ", node.process().id())).expect("it runs");
+        assert_eq!(variables.split(|byte| *byte == 0).any(|pair| pair == b"MIMALLOC_PURGE_DELAY=0"), is_set);
+    }
+}

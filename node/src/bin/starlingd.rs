@@ -45,6 +45,7 @@ fn main() -> ExitCode {
         Ok(explained) => explained,
         Err(error) => return fail(&error, USAGE),
     };
+    starling_node::internal::configure_allocator(&explained);
     match Node::from_settings(&explained) {
         Ok(builder) => run(&explained.config, builder),
         Err(faults) => {

@@ -74,7 +74,8 @@ fn show(explained: &Explained, out: &mut Output) -> Outcome {
 }
 
 fn check(global: &Global, settings: &Settings, out: &mut Output) -> Outcome {
-    let (explained, _) = usable(global, settings)?;
+    let explained = explain(global, settings)?;
+    usable(&explained).map(drop)?;
     if let Some(fault) = explained.unusable_seeds() {
         return Err(bad_config().because(fault.to_string()));
     }
@@ -86,18 +87,14 @@ fn check(global: &Global, settings: &Settings, out: &mut Output) -> Outcome {
     Ok(Exit::Done)
 }
 
-/// Loads and validates the configuration, and prepares a node with it. The error lists every invalid setting.
-pub(crate) fn usable(global: &Global, settings: &Settings) -> Result<(Explained, NodeBuilder), Failure> {
-    let explained = explain(global, settings)?;
-    match Node::from_settings(&explained) {
-        Ok(builder) => Ok((explained, builder)),
-        Err(faults) => {
-            Err(faults.iter().fold(bad_config(), |failure, fault| failure.because(fault.to_string())))
-        }
-    }
+/// Validates the configuration, and prepares a node with it. The error lists every invalid setting.
+pub(crate) fn usable(explained: &Explained) -> Result<NodeBuilder, Failure> {
+    Node::from_settings(explained).map_err(|faults| {
+        faults.iter().fold(bad_config(), |failure, fault| failure.because(fault.to_string()))
+    })
 }
 
-fn explain(global: &Global, settings: &Settings) -> Result<Explained, Failure> {
+pub(crate) fn explain(global: &Global, settings: &Settings) -> Result<Explained, Failure> {
     let origin_of = |key: &str| origin(global, key);
     let explained = settings
         .overrides(global)
