@@ -1,6 +1,6 @@
 //! `starling restore`: creates a data directory from a backup.
 //!
-//! The whole backup is validated first, and the directory appears completely or not at all. An existing directory that
+//! The backup is read once, and the directory appears only if all of it is valid. An existing directory that
 //! is empty except for a configuration file is kept, because it may be a mount point, a link or the only place this
 //! user can write. It is filled from a staging directory inside it, with the store moved last.
 //!
@@ -19,7 +19,7 @@ use starling_api::keep::Repaired;
 use starling_crdt::backup::{BackupError, BackupReader, Header, HostFile, Part};
 use starling_crdt::id::AuthorKey;
 use starling_crdt::identity::Identity;
-use starling_crdt::store::{Store, WriteBatch};
+use starling_crdt::store::{Row, Store, StoreError, Table, WriteBatch};
 use starling_crdt::verify::Report;
 use starling_node::config::CONFIG_FILE;
 use starling_node::http::verified;
@@ -57,7 +57,7 @@ const READ_BYTES: usize = 256 * 1024;
 /// the same time.
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
-    /// The file that `starling backup` wrote.
+    /// The file that `starling backup` wrote, or `-` for standard input.
     file: PathBuf,
 }
 
@@ -66,9 +66,10 @@ pub(crate) fn run(global: &Global, args: &RestoreArgs, out: &mut Output) -> Outc
     must_be_empty(&directory)?;
     // Report an unwritable location before reading the backup, which may take a long time.
     let unfinished = Unfinished::make(&directory)?;
-    // Validate the whole backup before writing any row.
-    let Checked { header, identity, mut files } = check(&args.file)?;
-    let (rows, damage) = fill(&args.file, &unfinished.path)?;
+    let mut store = RedbStore::open(&store_path(&unfinished.path), StoreOptions::create(new_store_id()?))
+        .map_err(|error| Failure::failed("cannot create the store").caused_by(&error))?;
+    let Checked { header, identity, mut files, rows } = fill(&args.file, &mut store)?;
+    let damage = repair(store, &unfinished.path)?;
     if let Some(pem) = &identity {
         write_identity(&unfinished.path, pem).map_err(|error| not_made(&directory, &error))?;
     }
@@ -147,7 +148,11 @@ fn read(
             .next("nothing was changed; restore another backup")
     };
     let _working = activity_indicator("reading the backup");
-    let mut file = File::open(path).map_err(|error| unreadable(&error))?;
+    let mut file: Box<dyn Read> = if path == Path::new("-") {
+        Box::new(io::stdin())
+    } else {
+        Box::new(File::open(path).map_err(|error| unreadable(&error))?)
+    };
     let mut reader = BackupReader::new();
     let mut piece = vec![0; READ_BYTES];
     loop {
@@ -162,22 +167,28 @@ fn read(
     }
 }
 
-/// A valid backup, without its rows.
+/// A valid backup, with the number of its rows.
 struct Checked {
+    rows: u64,
     header: Header,
     identity: Option<String>,
     files: Option<Vec<HostFile>>,
 }
 
-/// Validates the whole backup.
-fn check(path: &Path) -> Result<Checked, Failure> {
+/// Writes the backup's rows into a new store, and validates the whole backup.
+fn fill(path: &Path, store: &mut RedbStore) -> Result<Checked, Failure> {
+    let mut rows = 0;
     let mut header = None;
     let mut identity = None;
     let files = read(path, |part| {
         match part {
             Part::Header(parsed) => header = Some(parsed),
             Part::Identity(pem) => identity = Some(pem),
-            Part::Rows(..) | Part::End { .. } => {}
+            Part::Rows(table, page) => {
+                rows += page.len() as u64;
+                write_rows(store, table, page)?;
+            }
+            Part::End { .. } => {}
         }
         Ok(())
     })?;
@@ -197,7 +208,7 @@ fn check(path: &Path) -> Result<Checked, Failure> {
     if let Some(file) = files.iter().flatten().find(|file| !host_files::is_safe_name(&file.name)) {
         return Err(damaged(&format!("it has a file with the forbidden name {:?}", file.name)));
     }
-    Ok(Checked { header, identity, files })
+    Ok(Checked { rows, header, identity, files })
 }
 
 /// Damage found in a backup that was taken from a damaged store.
@@ -223,29 +234,23 @@ impl Damage {
     }
 }
 
-/// Writes the rows into a new store and repairs it. Returns the row count and any damage found.
-fn fill(path: &Path, directory: &Path) -> Result<(u64, Option<Damage>), Failure> {
-    let mut store = RedbStore::open(&store_path(directory), StoreOptions::create(new_store_id()?))
-        .map_err(|error| Failure::failed("cannot create the store").caused_by(&error))?;
-    let mut count = 0;
-    read(path, |part| {
-        let Part::Rows(table, rows) = part else { return Ok(()) };
-        let mut batch = WriteBatch::default();
-        count += rows.len() as u64;
-        rows.into_iter().for_each(|(key, value)| batch.put(table, key, value));
-        store.commit(&batch).map_err(|error| {
-            let exit =
-                if error == starling_crdt::store::StoreError::Full { Exit::TryLater } else { Exit::Failed };
-            Failure::new(exit, "store-failed", "cannot write the store; nothing was restored")
-                .caused_by(&error)
-        })
-    })?;
+fn write_rows(store: &mut RedbStore, table: Table, rows: Vec<Row>) -> Result<(), Failure> {
+    let mut batch = WriteBatch::default();
+    rows.into_iter().for_each(|(key, value)| batch.put(table, key, value));
+    store.commit(&batch).map_err(|error| {
+        let exit = if error == StoreError::Full { Exit::TryLater } else { Exit::Failed };
+        Failure::new(exit, "store-failed", "cannot write the store; nothing was restored").caused_by(&error)
+    })
+}
+
+/// Repairs and closes the new store. Returns any damage found.
+fn repair(mut store: RedbStore, directory: &Path) -> Result<Option<Damage>, Failure> {
     let (found, aside) = verify::repair(&mut store, directory)?;
     if found.is_sound() {
-        return Ok((count, None));
+        return Ok(None);
     }
     let left = starling_crdt::verify::verify(store.reader().as_ref(), None).map_err(stopped::damaged)?;
-    Ok((count, Some(Damage { found, aside, left })))
+    Ok(Some(Damage { found, aside, left }))
 }
 
 fn write_identity(directory: &Path, pem: &str) -> io::Result<()> {
