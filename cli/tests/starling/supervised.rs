@@ -73,6 +73,7 @@ fn a_node_restarts_after_fs_group_widened_its_files() {
     for change in [&["-R", "g+rwX"][..], &["g+s"]] {
         assert!(Command::new("chmod").args(change).arg(directory.path()).status().expect("chmod").success());
     }
+    crate::support::run(["--data-dir", directory.path().to_str().expect("UTF-8"), "id"]).expect(0);
     Node::start(directory.path(), &[]).run(&["put", "a", "{}"]).expect(0);
     for file in ["identity.pem", "store.redb"] {
         assert_eq!(directory.path().join(file).metadata().expect("a file").mode() & 0o777, 0o600, "{file}");

@@ -76,20 +76,25 @@ pub(crate) fn replace_file(
     replace().inspect_err(|_| drop(fs::remove_file(&temporary)))
 }
 
+/// Returns true if `fsGroup` has given the group access to a file that this user can protect again. It is recognized by
+/// the setgid bit that it puts on the directory.
+pub(crate) fn is_widened_by_fs_group(directory: &Path, file: &fs::Metadata) -> bool {
+    const SETGID: u32 = 0o2000;
+    let user = rustix::process::geteuid();
+    file.is_file()
+        && file.mode() & 0o777 == 0o660
+        && (user.is_root() || user.as_raw() == file.uid())
+        && fs::metadata(directory)
+            .is_ok_and(|volume| volume.mode() & SETGID != 0 && volume.gid() == file.gid())
+}
+
 /// Removes the group access that Kubernetes' `fsGroup` adds to every file whenever it mounts a volume.
 ///
-/// It is recognized by the setgid bit that it puts on the directory. A key that is exposed in any other way, or cannot
-/// be protected here, is still refused when it is loaded.
+/// A key that is exposed in any other way, or belongs to another user, is still refused when it is loaded.
 pub(crate) fn undo_fs_group(directory: &Path) {
-    const SETGID: u32 = 0o2000;
-    let Some(volume) = fs::metadata(directory).ok().filter(|found| found.mode() & SETGID != 0) else {
-        return;
-    };
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
-        let widened =
-            |file: fs::Metadata| file.is_file() && file.gid() == volume.gid() && file.mode() & 0o777 == 0o660;
         let path = entry.path();
-        if entry.metadata().is_ok_and(widened)
+        if entry.metadata().is_ok_and(|file| is_widened_by_fs_group(directory, &file))
             && fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).is_ok()
         {
             tracing::info!(target: TARGET, event = "file_mode_restored", path = %path.display(), "removed group access");

@@ -86,8 +86,14 @@ pub fn load_file(path: PathBuf) -> Result<Option<Identity>, IdentityError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(failed("open", &path)(error)),
     };
-    let mode = file.metadata().map_err(failed("examine", &path))?.mode() & 0o7777;
-    if mode & OTHERS_MODE != 0 {
+    let found = file.metadata().map_err(failed("examine", &path))?;
+    let mode = found.mode() & 0o7777;
+    // The node's next start removes that access from the keys in its data directory.
+    let is_on_volume = |directory: &Path| {
+        directory.join(IDENTITY_FILE).exists()
+            && crate::storage::data_dir::is_widened_by_fs_group(directory, &found)
+    };
+    if mode & OTHERS_MODE != 0 && !path.parent().is_some_and(is_on_volume) {
         return Err(IdentityError::OpenToOthers { path, mode });
     }
     let mut bytes = Vec::with_capacity(FILE_BYTES_MAX as usize);

@@ -69,11 +69,12 @@ impl<'a> Directory<'a> {
             Err(error) => return DIRECTORY.failed(format!("{shown}: {error}")).with_fix(look),
         };
         let own = rustix::process::geteuid();
-        if owner != own.as_raw() && !own.is_root() {
+        let writable = access(self.path, Access::WRITE_OK | Access::EXEC_OK);
+        if writable.is_err() && owner != own.as_raw() && !own.is_root() {
             let message = format!("{shown} belongs to user {owner}, so its contents cannot be checked");
             return DIRECTORY.warning(message).with_fix("run this as that user, or with sudo");
         }
-        match access(self.path, Access::WRITE_OK | Access::EXEC_OK) {
+        match writable {
             Ok(()) => DIRECTORY.ok(format!("{shown} is writable")),
             Err(error) => {
                 DIRECTORY.failed(format!("{shown} is not writable: {}", io::Error::from(error))).with_fix(
@@ -118,6 +119,9 @@ impl<'a> Directory<'a> {
                     "keep the node running, because its key may exist only in memory; restore its \
                      identity.pem, or first add another admin with starling invite --role admin",
                 ),
+            _ if fs::metadata(&file).is_ok_and(|found| found.mode() & 0o070 != 0) => {
+                IDENTITY.ok(format!("{key}; the next start removes the access of the volume's group"))
+            }
             _ => IDENTITY
                 .ok(format!("{key}, readable by its owner only"))
                 .on_terminal("valid, and readable by its owner only"),
