@@ -18,6 +18,7 @@ mod failure;
 mod heads;
 mod help;
 mod import;
+mod init;
 mod output;
 mod plain;
 mod replace;
@@ -71,6 +72,13 @@ fn run() -> ExitCode {
             return u8::try_from(error.exit_code()).map_or_else(|_| Exit::Usage.into(), ExitCode::from);
         }
     };
+    // A node handles its signals, and starts no process.
+    if std::process::id() == 1
+        && !matches!(cli.command, dispatch::Command::Up(_))
+        && let Some(exit) = init::supervise()
+    {
+        return exit;
+    }
     let format = cli.global.output;
     suggest::select_space(cli.global.typed_space());
     match dispatch::run(&cli.global, cli.command, command_line::command) {
