@@ -1,5 +1,6 @@
 //! `starling join`: joins a space with a ticket.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -107,6 +108,7 @@ async fn follow_first_sync(
     let began = Instant::now();
     let indicator = activity_indicator("syncing");
     let mut next_line = LINE_INTERVAL;
+    let mut explained = BTreeSet::new();
     loop {
         let asked = Instant::now();
         let full = session.client.full_status().await?;
@@ -131,6 +133,9 @@ async fn follow_first_sync(
                 ))
                 .next("restart the node with a larger --space-quota; it then continues"));
         }
+        if unfinished.total.is_none() && (joined.state == JoinState::Joining || full.status.peers == 0) {
+            indicator.suspend(|| explain_failed_dials(&full, &mut explained));
+        }
         let line = format!("syncing: {}", describe_progress(unfinished));
         if indicator.is_hidden() && began.elapsed() >= next_line {
             note(&line);
@@ -139,6 +144,22 @@ async fn follow_first_sync(
         indicator.set_message(format!("{line};"));
         // The status of a hub with many spaces is costly.
         tokio::time::sleep(POLL_INTERVAL.max(asked.elapsed() * PAUSE_FACTOR)).await;
+    }
+}
+
+/// Prints why each seed cannot be reached, except those that were already `explained`.
+fn explain_failed_dials(full: &FullStatus, explained: &mut BTreeSet<Vec<String>>) {
+    let is_first = explained.is_empty();
+    for dial in full.network.iter().flat_map(|network| &network.dial_failures) {
+        if dial.seed && explained.insert(dial.addresses.clone()) {
+            note(&format!("cannot connect: {}", dial.reason));
+        }
+    }
+    if is_first && !explained.is_empty() {
+        note(
+            "if the ticket's node is in a container or behind NAT, set `advertise` there to an address that this \
+             host can reach, and make a new ticket; this node keeps trying",
+        );
     }
 }
 
