@@ -6,6 +6,7 @@
 mod removal;
 
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -21,15 +22,17 @@ use starling_node::identity;
 use starling_node::service::requested_policy;
 
 use self::removal::{Removable, is_named};
+use crate::commands::input;
 use crate::connect::Session;
 use crate::failure::Failure;
 
 /// Statements per request. This many of the largest statements fit the body limit.
 const REQUEST_STATEMENTS: usize = 64;
+const PIPED_KEY_BYTES_MAX: u64 = 64 * 1024;
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct AdminKeyArgs {
-    /// Sign with the admin key in this file instead of the node's key. The key is not sent to the node.
+    /// Sign with the admin key in this file (`-`: standard input) instead of the node's key. The key is not sent to the node.
     #[arg(long, value_name = "FILE")]
     admin_key: Option<PathBuf>,
 }
@@ -60,6 +63,22 @@ impl AdminKeyArgs {
 impl AdminKey {
     pub(super) fn load(path: &Path) -> Result<Self, Failure> {
         let unusable = Failure::usage(format!("cannot use the admin key {}", path.display()));
+        if path == Path::new("-") {
+            // A command for several spaces loads the key for each.
+            static PIPED: OnceLock<String> = OnceLock::new();
+            let pem = match PIPED.get() {
+                Some(pem) => pem,
+                None => {
+                    let pem = input::text(std::io::stdin(), "standard input", PIPED_KEY_BYTES_MAX)?;
+                    PIPED.get_or_init(|| pem)
+                }
+            };
+            return Identity::from_pem(pem).map(Self).map_err(|error| {
+                unusable
+                    .because(error.to_string())
+                    .next("pipe the key file in; `docker exec` and `kubectl exec` need -i for that")
+            });
+        }
         match identity::load_file(path.to_owned()) {
             Ok(Some(identity)) => Ok(Self(identity)),
             Ok(None) => Err(unusable.because("the file does not exist")),

@@ -17,7 +17,8 @@ use crate::commands::offline::stopped::{LOCKED, is_locked_by_node};
 use crate::commands::reader::Target;
 use crate::commands::{about, counted};
 use crate::failure::Outcome;
-use crate::output::Output;
+use crate::output::{Output, note};
+use crate::suggest;
 
 /// A suspicion is usually refuted or confirmed within ten seconds. One that lasts this long is an outage.
 const SUSPICION_MS_MAX: u64 = 30_000;
@@ -39,6 +40,7 @@ struct Cause {
 }
 
 pub(super) async fn run(global: &Global, out: &mut Output) -> Outcome {
+    let mut advice = Vec::new();
     let (causes, failed) = match Target::find(global)? {
         Target::Stopped(directory) if is_locked_by_node(directory) => {
             (vec![Cause { code: "not-ready", message: LOCKED.to_owned() }], Exit::Unreachable)
@@ -56,7 +58,9 @@ pub(super) async fn run(global: &Global, out: &mut Output) -> Outcome {
                 full.status.spaces.retain(|space| space.id == id);
             }
             let mut causes = own_causes(&session.client, &full).await?;
-            causes.extend(absences(&session.client, &full).await?);
+            let absent;
+            (absent, advice) = absences(&session.client, &full).await?;
+            causes.extend(absent);
             (causes, Exit::CheckFailed)
         }
     };
@@ -67,6 +71,10 @@ pub(super) async fn run(global: &Global, out: &mut Output) -> Outcome {
     } else {
         causes.iter().try_for_each(|cause| out.fields([(cause.code, Some(cause.message.clone()))]))
     };
+    if !out.is_json() && !advice.is_empty() {
+        out.flush().ok();
+        advice.iter().for_each(|line| note(line));
+    }
     // A closed pipe must not turn an outage into a success.
     if causes.is_empty() { Ok(printed.map(|()| Exit::Done)?) } else { Ok(failed) }
 }
@@ -111,8 +119,8 @@ async fn own_causes(client: &Client, full: &FullStatus) -> Result<Vec<Cause>, Cl
     Ok(causes)
 }
 
-/// One cause for each absent host, however many spaces it is in.
-async fn absences(client: &Client, full: &FullStatus) -> Result<Vec<Cause>, ClientError> {
+/// One cause for each absent host, however many spaces it is in, and the advice for them.
+async fn absences(client: &Client, full: &FullStatus) -> Result<(Vec<Cause>, Vec<String>), ClientError> {
     let joined = Vec::from_iter(full.status.spaces.iter().filter(|space| space.state == JoinState::Joined));
     let mut absent = BTreeMap::new();
     for spaces in joined.chunks(SPACES_AT_ONCE_MAX) {
@@ -130,13 +138,29 @@ async fn absences(client: &Client, full: &FullStatus) -> Result<Vec<Cause>, Clie
             }
         }
     }
+    let advice = match Vec::from_iter(absent.keys())[..] {
+        [] => Vec::new(),
+        [(_, _, key)] if key.bytes().all(|byte| byte.is_ascii_hexdigit()) => removal_advice(key),
+        _ => removal_advice("KEY"),
+    };
     let causes = absent.into_iter().map(|(((code, state), name, key), (since_ms, spaces))| {
         let since = since_ms.map(|ms| format!(" for {}", about(ms))).unwrap_or_default();
         let place =
             if let [only] = spaces[..] { only.to_owned() } else { counted(spaces.len() as u64, "space") };
         Cause { code, message: format!("{place}: {name} ({key:.8}) has been {state}{since}") }
     });
-    Ok(causes.collect())
+    Ok((causes.collect(), advice))
+}
+
+/// A node cannot tell why a member is gone, so each cause gets its command.
+fn removal_advice(key: &str) -> Vec<String> {
+    [
+        ("if it was scaled down and may return", format!("starling dismiss members-away --member {key}")),
+        ("if its volume or disk is lost", format!("starling revoke {key} --keep-invite")),
+        ("if it was stolen (this also closes its secret)", format!("starling revoke {key}")),
+    ]
+    .map(|(cause, line)| format!("{cause}: {}", suggest::command(line)))
+    .into()
 }
 
 /// The code and the words for a member that counts as absent.
