@@ -131,6 +131,7 @@ impl Http {
             handle,
             Host::new(
                 &self.config,
+                None,
                 crate::config::memory_budget::MemoryBudget::new(None, self.config.documents_memory),
                 crate::storage::sync_record::SyncRecord::default(),
                 metrics.clone(),
@@ -193,7 +194,7 @@ impl Http {
                 let listener = exposure::TlsListener(listener, certificate);
                 tokio::select! {
                     () = serve::serve(&listener, routes, shutdown) => {}
-                    () = certificate.reload_on_hangup(metrics), if self.owner == Owner::Node => {}
+                    () = certificate.keep_current(metrics, self.owner) => {}
                 }
             }
         }

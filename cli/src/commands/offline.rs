@@ -19,6 +19,7 @@ pub(crate) mod restore;
 pub(crate) mod rotate;
 pub(crate) mod settings;
 pub(super) mod stopped;
+pub(crate) mod token_file;
 pub(crate) mod verify;
 
 use std::fs::{self, File};

@@ -1,24 +1,30 @@
 //! `starling token`: manages bearer tokens for the remote API.
 
+use std::path::{Path, PathBuf};
+
 use clap::{Args, Subcommand, ValueEnum};
 use starling_api::ExitCode as Exit;
 use starling_api::space::Role;
 use starling_api::token::{CreateToken, Token};
 
 use crate::args::{Global, duration};
-use crate::commands::when;
+use crate::commands::offline::token_file;
+use crate::commands::{input, when};
 use crate::connect::{Session, read_token};
 use crate::failure::{Failure, Outcome};
-use crate::output::{Output, hint};
+use crate::output::{Output, hint, note};
 
 /// Manage bearer tokens for the remote API.
 ///
-/// A token is valid only on the nodes where it was created. The API socket and a plain loopback listener do not check
-/// tokens.
+/// A token is valid only on the nodes where it was created, or whose `declared_tokens` file has it. The API socket and
+/// a plain loopback listener do not check tokens.
 #[derive(Debug, Args)]
 pub(crate) struct TokenArgs {
     #[command(subcommand)]
     command: TokenCommand,
+    /// Use this file of declared tokens instead of a node. It holds only their hashes.
+    #[arg(long, global = true, value_name = "FILE")]
+    file: Option<PathBuf>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -53,9 +59,12 @@ struct CreateArgs {
     /// Its lifetime, such as 12h or 30d, or `never`.
     #[arg(long, value_name = "TIME|never", default_value = "90d", value_parser = lifetime)]
     expires: Lifetime,
-    /// Use the token in this file, which another node created, so that both accept it. It is not printed.
+    /// Use the token in this file (`-`: standard input), which another node created, so that both accept it. It is not printed.
     #[arg(long, value_name = "FILE")]
-    secret_file: Option<std::path::PathBuf>,
+    secret_file: Option<PathBuf>,
+    /// With --file: limit it to the space of this bootstrap secret.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["whole_node", "spaces"])]
+    bootstrap: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -84,8 +93,13 @@ fn lifetime(text: &str) -> Result<Lifetime, String> {
 }
 
 pub(crate) async fn run(global: &Global, args: TokenArgs, out: &mut Output) -> Outcome {
-    let session = Session::open(global)?;
+    let file = args.file.as_deref();
     match args.command {
+        TokenCommand::Create(args)
+            if args.bootstrap.is_some() && (file.is_none() || global.given.contains("space")) =>
+        {
+            return Err(Failure::usage("--bootstrap needs --file, and cannot be combined with --space"));
+        }
         TokenCommand::Create(args) if args.whole_node && global.given.contains("space") => {
             return Err(Failure::usage("--whole-node cannot be combined with --space"));
         }
@@ -93,20 +107,31 @@ pub(crate) async fn run(global: &Global, args: TokenArgs, out: &mut Output) -> O
             return Err(Failure::usage("--spaces cannot be combined with --space"));
         }
         TokenCommand::Create(args) => {
-            let token = create(&session, args).await?;
+            let token = create(global, file, args).await?;
             if out.is_json() {
                 out.json(&token)?;
             } else if let Some(secret) = &token.secret {
                 out.line(secret)?;
                 let expires = when(token.expires.as_deref().unwrap_or("never"), out);
                 out.flush()?;
-                hint(&format!("save the token now, it cannot be shown again; expires: {expires}"));
+                // A declared token is usually redirected into a file, and its expiry must still show.
+                let say = if file.is_some() { note } else { hint };
+                say(&format!("save the token now, it cannot be shown again; expires: {expires}"));
+            } else if file.is_some() {
+                note(&format!(
+                    "declared {}; expires: {}",
+                    token.name,
+                    when(token.expires.as_deref().unwrap_or("never"), out)
+                ));
             } else {
                 hint(&format!("created {}; to end its access, revoke it on each node", token.name));
             }
         }
         TokenCommand::List => {
-            let list = session.client.tokens().await?;
+            let list = match file {
+                Some(file) => token_file::list(file)?,
+                None => Session::open(global)?.client.tokens().await?,
+            };
             if out.is_json() {
                 out.json(&list)?;
             } else {
@@ -115,9 +140,14 @@ pub(crate) async fn run(global: &Global, args: TokenArgs, out: &mut Output) -> O
             }
         }
         TokenCommand::Revoke { name } => {
-            let token = session.client.revoke_token(&name).await?;
+            let token = match file {
+                Some(file) => token_file::revoke(file, &name)?,
+                None => Session::open(global)?.client.revoke_token(&name).await?,
+            };
             if out.is_json() {
                 out.json(&token)?;
+            } else if file.is_some() {
+                hint(&format!("removed {name}; a node revokes it once it has the new file"));
             } else {
                 hint(&format!("revoked {name}"));
             }
@@ -126,22 +156,41 @@ pub(crate) async fn run(global: &Global, args: TokenArgs, out: &mut Output) -> O
     Ok(Exit::Done)
 }
 
-async fn create(session: &Session, args: CreateArgs) -> Result<Token, Failure> {
+async fn create(global: &Global, file: Option<&Path>, args: CreateArgs) -> Result<Token, Failure> {
     let role = match args.role {
         TokenRole::Reader => Role::Reader,
         TokenRole::Writer => Role::Writer,
         TokenRole::Admin => Role::Admin,
     };
     let mut asked = CreateToken::new(args.name, role);
-    asked.space = if args.whole_node || args.spaces.is_some() { None } else { Some(session.space().await?) };
+    let is_for_one_space = !args.whole_node && args.spaces.is_none();
     asked.spaces = args.spaces;
     asked.prefix = args.prefix;
     asked.expires_in_s = args.expires.seconds;
     asked.secret =
-        args.secret_file.as_deref().map(read_token).transpose()?.map(|text| text.trim().to_owned());
-    let mut token = session.client.create_token(&asked).await?;
+        args.secret_file.as_deref().map(read_secret).transpose()?.map(|text| text.trim().to_owned());
+    let mut token = if let Some(file) = file {
+        if is_for_one_space {
+            asked.space = Some(token_file::space_id(global.space.as_deref(), args.bootstrap.as_deref())?);
+        }
+        token_file::create(file, asked.clone())?
+    } else {
+        let session = Session::open(global)?;
+        if is_for_one_space {
+            asked.space = Some(session.space().await?);
+        }
+        session.client.create_token(&asked).await?
+    };
     token.secret.take_if(|_| asked.secret.is_some());
     Ok(token)
+}
+
+fn read_secret(path: &Path) -> Result<String, Failure> {
+    if path == Path::new("-") {
+        input::text(std::io::stdin(), "standard input", starling_api::text::TOKEN_BYTES_MAX)
+    } else {
+        read_token(path)
+    }
 }
 
 fn row(token: Token, out: &Output) -> Vec<String> {

@@ -18,6 +18,7 @@ mod certificates;
 mod compare;
 mod compat;
 mod console;
+mod containers;
 mod crash;
 mod demo;
 mod deploying;

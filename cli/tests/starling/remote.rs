@@ -4,8 +4,6 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
-
 use crate::support::{Node, Ran, run_with_input, starling, until, wait_for};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -23,7 +21,7 @@ fn run_in(directory: &Path, line: &str) -> Ran {
 }
 
 #[test]
-fn a_token_works_over_tls_and_sighup_reloads_the_certificate() {
+fn a_token_works_over_tls_and_a_renewed_certificate_needs_no_signal() {
     let home = tempfile::tempdir().expect("a directory");
     let path = |name: &str| home.path().join(name).display().to_string();
     write_certificate(home.path(), "api");
@@ -37,7 +35,7 @@ fn a_token_works_over_tls_and_sighup_reloads_the_certificate() {
 
     let tls = ["--tls-cert", &path("api.crt"), "--tls-key", &path("api.key")];
     let flags = [tls, ["--http", "127.0.0.1:0", "--log-level", "starling_node=trace"]].concat();
-    let mut node = Node::start(&data, &flags);
+    let node = Node::start(&data, &flags);
     until("it prints its URL", TIMEOUT, || node.log().contains("https://"));
     let log = node.log();
     let url = log.split_whitespace().find(|word| word.starts_with("https://")).expect("a URL");
@@ -46,10 +44,9 @@ fn a_token_works_over_tls_and_sighup_reloads_the_certificate() {
     assert!(remote("api.crt get a").expect(4).stderr.contains("requires a bearer token"));
     assert!(remote("next.crt --token-file token get a").expect(7).stderr.contains("--ca-cert"));
 
-    let pid = Pid::from_child(node.process());
     for (file, event, trusted) in [("key", "tls_reload_failed", "api"), ("crt", "tls_reloaded", "next")] {
         fs::copy(path(&format!("next.{file}")), path(&format!("api.{file}"))).expect("a copy");
-        kill_process(pid, Signal::HUP).expect("a signal");
+
         until(event, TIMEOUT, || node.log().contains(event));
         remote(&format!("{trusted}.crt --token-file token get a")).expect(0);
     }

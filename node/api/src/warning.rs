@@ -76,7 +76,7 @@ warnings! {
     CERTIFICATE_INVALID "certificate-invalid"
         "A certificate in the API's TLS chain has expired or is not valid yet.",
         "Remote clients refuse to connect. Replication and the API socket still work. Check this host's clock, \
-         then replace the certificate and send SIGHUP.",
+         then replace the certificate.",
         "systemctl reload starling";
     SAME_IDENTITY "same-identity"
         "Two processes are using the same identity, either this node's or another member's.",
@@ -170,6 +170,10 @@ warnings! {
         "This node has not joined that file's space. Its other spaces are unaffected. Fix or remove the file, and \
          send SIGHUP.",
         "systemctl reload starling";
+    BAD_TOKEN_FILE "bad-token-file"
+        "The file of declared tokens cannot be used.",
+        "The node keeps the tokens that it last read, and has none of them after a restart. Fix the file.",
+        "starling token list";
     NOT_JOINED "not-joined"
         "No member has approved this node's join yet.",
         "This node cannot receive or write documents until a member approves its join.",
@@ -204,11 +208,11 @@ warnings! {
         "starling charter";
     CERTIFICATE_NOT_RELOADED "certificate-not-reloaded"
         "The last reload of the API's TLS files failed.",
-        "The node serves the previous certificate, but cannot start with these files. Fix them and send SIGHUP.",
+        "The node serves the previous certificate, but cannot start with these files. Fix them.",
         "systemctl reload starling";
     CERTIFICATE_EXPIRING "certificate-expiring"
         "A certificate in the API's TLS chain expires within 30 days, and within a fifth of its lifetime.",
-        "Remote clients will then refuse to connect. Renew the certificate and send SIGHUP.",
+        "Remote clients will then refuse to connect. Renew the certificate.",
         "systemctl reload starling";
     NO_PEERS "no-peers"
         "No other node is connected.",

@@ -67,12 +67,14 @@ extras! {
     /// Join the space of this secret file from `starling space init`, or those of all files in this directory, which
     /// SIGHUP reads again. Needs no other node. Repeatable.
     bootstrap: PathBuf = "STARLING_BOOTSTRAP", "FILE";
-    /// Serve --http with TLS, using this PEM certificate chain. SIGHUP reloads it. Requests then need a token.
+    /// Serve --http with TLS, using this PEM certificate chain. A change reloads it. Requests then need a token.
     tls_cert: PathBuf = "STARLING_TLS_CERT", "FILE";
     /// The PEM private key for --tls-cert.
     tls_key: PathBuf = "STARLING_TLS_KEY", "FILE";
     /// A proxy terminates TLS: serve --http unencrypted on any address. Requests then need a token.
     behind_proxy: bool = "STARLING_BEHIND_PROXY", "BOOL";
+    /// Also accept the tokens in this file from `starling token create --file`. A change reloads it.
+    declared_tokens: PathBuf = "STARLING_DECLARED_TOKENS", "FILE";
     /// Let web pages of this exact origin call --http, such as `https://app.example.org`. It needs a listener that
     /// requires tokens. Repeatable.
     allow_origin: super::Origins = "STARLING_ALLOW_ORIGIN", "ORIGIN";

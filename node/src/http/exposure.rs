@@ -4,6 +4,7 @@ use std::{
     io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
 };
 
 use futures::FutureExt as _;
@@ -11,6 +12,7 @@ use rustls::{
     CertificateError, ServerConfig,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
 };
+use sha2::{Digest as _, Sha256};
 use starling_api::text;
 use starling_crdt::internal::lock;
 use tokio::{
@@ -23,7 +25,12 @@ use super::serve::{Handshake, Listener};
 use crate::config::{Config, Extras, HttpAddressError, Protection};
 use crate::monitoring::certificate_expiry::ChainStatus;
 use crate::monitoring::metrics::Metrics;
+use crate::process::Owner;
 use crate::service::TokenStore;
+
+const NEEDS_TOKENS: &str = "it needs a listener that requires tokens; set http, and tls_cert or behind_proxy";
+/// Interval at which the TLS files are compared with those that were loaded.
+const POLL_PERIOD: Duration = Duration::from_secs(2);
 
 /// A configuration key, and what is wrong with its value.
 type Fault = (&'static str, String);
@@ -34,7 +41,7 @@ pub(crate) enum Exposure {
     /// Tokens over plain HTTP.
     BehindProxy,
     /// Tokens over TLS.
-    Tls(Certificate),
+    Tls(Box<Certificate>),
 }
 
 impl Exposure {
@@ -42,13 +49,15 @@ impl Exposure {
     pub(crate) fn of(config: &Config, extras: &Extras) -> Result<Self, Fault> {
         let address = config.http.map(|http| http.socket_addr());
         let (key, exposure) = match (&extras.tls_cert, &extras.tls_key) {
-            (Some(chain), Some(key)) => ("tls_cert", Self::Tls(Certificate::load(chain, key)?)),
+            (Some(chain), Some(key)) => ("tls_cert", Self::Tls(Box::new(Certificate::load(chain, key)?))),
             (Some(_), None) => return Err(("tls_cert", "tls_key must also be set".to_owned())),
             (None, Some(_)) => return Err(("tls_key", "tls_cert must also be set".to_owned())),
             (None, None) if extras.behind_proxy == Some(true) => ("behind_proxy", Self::BehindProxy),
             (None, None) if extras.allow_origin.as_ref().is_some_and(|origins| !origins.0.is_empty()) => {
-                let why = "it needs a listener that requires tokens; set http, and tls_cert or behind_proxy";
-                return Err(("allow_origin", why.to_owned()));
+                return Err(("allow_origin", NEEDS_TOKENS.to_owned()));
+            }
+            (None, None) if extras.declared_tokens.is_some() => {
+                return Err(("declared_tokens", NEEDS_TOKENS.to_owned()));
             }
             (None, None) => {
                 return match address.filter(|address| !address.ip().is_loopback()) {
@@ -80,6 +89,8 @@ pub(crate) struct Certificate {
     chain: PathBuf,
     key: PathBuf,
     loaded: Mutex<Loaded>,
+    /// The digests of the files just before they were first loaded.
+    first: Digests,
 }
 
 struct Loaded {
@@ -89,7 +100,12 @@ struct Loaded {
 
 impl Certificate {
     fn load(chain: &Path, key: &Path) -> Result<Self, Fault> {
-        Ok(Self { loaded: Mutex::new(load(chain, key)?), chain: chain.to_owned(), key: key.to_owned() })
+        Ok(Self {
+            first: digests(chain, key),
+            loaded: Mutex::new(load(chain, key)?),
+            chain: chain.to_owned(),
+            key: key.to_owned(),
+        })
     }
 
     fn loaded(&self) -> MutexGuard<'_, Loaded> {
@@ -101,17 +117,27 @@ impl Certificate {
         self.loaded().status.clone()
     }
 
-    /// Reloads the files at each SIGHUP, and never returns. Open connections are not affected.
-    pub(super) async fn reload_on_hangup(&self, metrics: &Metrics) {
-        match signal(SignalKind::hangup()) {
-            Ok(mut hangups) => {
-                while hangups.recv().await.is_some() {
-                    self.replace(load(&self.chain, &self.key).map_err(|(_, error)| error), metrics);
-                }
+    /// Reloads the files when they change or SIGHUP arrives, and never returns. Open connections are not affected.
+    pub(super) async fn keep_current(&self, metrics: &Metrics, owner: Owner) {
+        let mut hangups = (owner == Owner::Node).then(|| signal(SignalKind::hangup()).ok()).flatten();
+        let mut tried = self.first;
+        let mut previous = self.first;
+        loop {
+            let is_asked = tokio::select! {
+                Some(()) = async { hangups.as_mut()?.recv().await } => true,
+                () = tokio::time::sleep(POLL_PERIOD) => false,
+            };
+            let (chain, key) = (self.chain.clone(), self.key.clone());
+            let Ok(found) = tokio::task::spawn_blocking(move || digests(&chain, &key)).await else {
+                continue;
+            };
+            // The files are replaced one after the other, so a change must last for one period.
+            if is_asked || (found != tried && found == previous) {
+                tried = found;
+                self.replace(load(&self.chain, &self.key).map_err(|(_, error)| error), metrics);
             }
-            Err(error) => self.replace(Err(format!("cannot listen for SIGHUP: {error}")), metrics),
+            previous = found;
         }
-        std::future::pending().await
     }
 
     fn replace(&self, reloaded: Result<Loaded, String>, metrics: &Metrics) {
@@ -128,6 +154,13 @@ impl Certificate {
             }
         }
     }
+}
+
+/// The hashes of the chain and the key; `None` for one that is unreadable, or is a pipe and can be read only once.
+type Digests = [Option<[u8; 32]>; 2];
+
+fn digests(chain: &Path, key: &Path) -> Digests {
+    [chain, key].map(|path| Some(Sha256::digest(path.is_file().then(|| read_pem(path))?.ok()?).into()))
 }
 
 /// Loads a chain whatever its dates: replication must not depend on the API's certificate.

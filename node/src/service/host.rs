@@ -36,6 +36,7 @@ pub(crate) struct Host {
 impl Host {
     pub(crate) fn new(
         config: &Config,
+        declared_tokens: Option<PathBuf>,
         memory: MemoryBudget,
         sync_record: SyncRecord,
         metrics: Metrics,
@@ -44,7 +45,9 @@ impl Host {
     ) -> Self {
         Self {
             advertise: config.advertise.clone(),
-            tokens: Arc::new(TokenStore::open(&config.data_dir)),
+            tokens: Arc::new(
+                TokenStore::open(&config.data_dir).with_declared(declared_tokens, stopping.clone()),
+            ),
             sync_record,
             bad_secrets: watch::Sender::default(),
 

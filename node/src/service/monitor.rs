@@ -81,6 +81,7 @@ pub(super) async fn node_snapshot(node: &Backend) -> Result<NodeSnapshot, Servic
             .memory
             .shortage(node.host.metrics.index_bytes(), memory_budget::resident()),
         bad_secrets: node.host.bad_secrets.borrow().clone(),
+        bad_token_file: node.host.tokens.declared_fault(),
         certificate: node.host.metrics.certificate(),
         built,
         version,

@@ -6,6 +6,8 @@
 //! A change replaces the file. If that fails, as on a full disk, a revocation overwrites one byte of the token's hash
 //! in place. That is atomic, needs no new block on most file systems, and disables the token in every release.
 
+pub(crate) mod declared;
+
 use std::{
     collections::BTreeMap,
     fs, io,
@@ -25,6 +27,7 @@ use starling_crdt::internal::lock;
 use starling_crdt::{id::SpaceId, limits::REQUEST_ID_BYTES_MAX};
 use tokio::{sync::watch, task::spawn_blocking, time::timeout};
 
+use self::declared::DeclaredTokens;
 use super::{
     backend::allowance::Allowances,
     error::{ServiceError, refused, unauthenticated},
@@ -132,6 +135,7 @@ pub(crate) struct TokenStore {
     current: Mutex<Result<Arc<Credentials>, ServiceError>>,
     /// Serializes changes, so that authentication never waits for the disk.
     writing: Mutex<()>,
+    declared: Option<Arc<DeclaredTokens>>,
 }
 
 impl TokenStore {
@@ -141,7 +145,44 @@ impl TokenStore {
             let advice = "restore it, or delete it to revoke all tokens, then restart";
             refused(Code::StoreFailed, format!("cannot read {}: {error}; {advice}", path.display()))
         });
-        Self { directory: directory.to_owned(), current: Mutex::new(current), writing: Mutex::default() }
+        Self {
+            directory: directory.to_owned(),
+            current: Mutex::new(current),
+            writing: Mutex::default(),
+            declared: None,
+        }
+    }
+
+    /// Also accepts the tokens that a file declares.
+    pub(super) fn with_declared(self, path: Option<PathBuf>, stopping: Shutdown) -> Self {
+        Self { declared: path.map(|path| DeclaredTokens::follow(path, stopping)), ..self }
+    }
+
+    fn declared(&self) -> Arc<Credentials> {
+        self.declared.as_ref().map(|declared| declared.tokens()).unwrap_or_default()
+    }
+
+    /// The reason why the file of declared tokens cannot be used, if there is one.
+    pub(super) fn declared_fault(&self) -> Option<String> {
+        self.declared.as_ref()?.fault()
+    }
+
+    /// Fails if a declared token has this name or hash, because only its file can revoke it.
+    fn refuse_declared(&self, name: &str, hash: Option<&str>) -> Result<(), ServiceError> {
+        let Some(declared) = &self.declared else { return Ok(()) };
+        let all = declared.tokens();
+        let Some(found) = all.values().find(|known| known.token.name == name || Some(&*known.hash) == hash)
+        else {
+            return Ok(());
+        };
+        let detail = format!(
+            "token {:?} is declared in {}, and stays valid",
+            found.token.name,
+            declared.path.display()
+        );
+        Err(Problem::new(Code::PreconditionFailed, detail)
+            .with_hint("remove it with `starling token revoke NAME --file FILE`, and deploy that file")
+            .into())
     }
 
     fn current(&self) -> Result<Arc<Credentials>, ServiceError> {
@@ -149,13 +190,12 @@ impl TokenStore {
     }
 
     pub(crate) fn list(&self) -> Result<Vec<Token>, ServiceError> {
-        let mut tokens: Vec<_> = self.current()?.values().map(|known| known.token.clone()).collect();
-        tokens.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(tokens)
+        Ok(sorted(self.current()?.values().chain(self.declared().values())))
     }
 
     pub(super) fn find(&self, secret: &str) -> Result<Arc<Credential>, ServiceError> {
-        let found = self.current()?.get(&hash(secret)).cloned();
+        let hash = hash(secret);
+        let found = self.declared().get(&hash).or(self.current()?.get(&hash)).cloned();
         let found =
             found.ok_or_else(|| unauthenticated("the token is unknown to this node, or was revoked"))?;
         found.check()?;
@@ -166,22 +206,8 @@ impl TokenStore {
     pub(super) fn insert(&self, token: Token, secret: &str) -> Result<(), ServiceError> {
         let _writing = lock(&self.writing);
         let mut all = Arc::unwrap_or_clone(self.current()?);
-        if all.values().any(|known| known.token.name == token.name) {
-            let problem =
-                Problem::new(Code::PreconditionFailed, format!("token {:?} already exists", token.name));
-            return Err(problem.with_hint("choose another name, or revoke it first").into());
-        }
-        if let Some(known) = all.get(&hash(secret)) {
-            let problem = Problem::new(
-                Code::PreconditionFailed,
-                format!("token {:?} already has this secret", known.token.name),
-            );
-            return Err(problem.with_hint("revoke it first").into());
-        }
-        if all.len() >= TOKENS_MAX {
-            let problem = Problem::new(Code::LimitReached, format!("this node has {TOKENS_MAX} tokens"));
-            return Err(problem.with_hint("revoke unused and expired tokens").into());
-        }
+        self.refuse_declared(&token.name, Some(&hash(secret)))?;
+        check_new(&all, &token, secret)?;
         all.insert(hash(secret), Credential::new(hash(secret), token).map_err(|error| unsaved(&error))?);
         Ok(self.save(all).map_err(|error| unsaved(&error))?)
     }
@@ -189,8 +215,12 @@ impl TokenStore {
     /// Disables a token, and blocks until that is durable. If it cannot be stored, a task retries until `stopping`.
     pub(super) fn revoke(self: &Arc<Self>, name: &str, stopping: Shutdown) -> Result<Token, ServiceError> {
         let all = self.current()?;
+        let found = all.values().find(|known| known.token.name == name).cloned();
+        if found.is_none() {
+            self.refuse_declared(name, None)?;
+        }
         // The error omits the name, because it is logged and the name may be a secret pasted by mistake.
-        let found = all.values().find(|known| known.token.name == name).cloned().ok_or_else(|| {
+        let found = found.ok_or_else(|| {
             Problem::new(Code::WithoutEffect, "no token has this name")
                 .with_hint("`starling token list` shows the names")
         })?;
@@ -204,6 +234,7 @@ impl TokenStore {
                         disk, and the node stores the revocation and drops the token from `starling token list`";
             return Err(unsaved(&error).with_hint(hint).into());
         }
+        self.refuse_declared(name, Some(&found.hash))?;
         Ok(found.token.clone())
     }
 
@@ -238,9 +269,7 @@ impl TokenStore {
     }
 
     fn save(&self, all: Credentials) -> io::Result<()> {
-        let valid = all.iter().filter(|(_, known)| !known.is_revoked());
-        let tokens = valid.map(|(hash, known)| (hash.clone(), stored_form(known.token.clone()))).collect();
-        let bytes = serde_json::to_vec_pretty(&Stored { version: FORMAT_VERSION, tokens })?;
+        let bytes = encode(&all)?;
         data_dir::replace_file(&self.directory, FILE, |file| io::Write::write_all(file, &bytes))?;
         self.publish(all);
         Ok(())
@@ -249,6 +278,32 @@ impl TokenStore {
     fn publish(&self, all: Credentials) {
         *lock(&self.current) = Ok(Arc::new(all));
     }
+}
+
+fn check_new(all: &Credentials, token: &Token, secret: &str) -> Result<(), ServiceError> {
+    if all.values().any(|known| known.token.name == token.name) {
+        let problem =
+            Problem::new(Code::PreconditionFailed, format!("token {:?} already exists", token.name));
+        return Err(problem.with_hint("choose another name, or revoke it first").into());
+    }
+    if let Some(known) = all.get(&hash(secret)) {
+        let problem = Problem::new(
+            Code::PreconditionFailed,
+            format!("token {:?} already has this secret", known.token.name),
+        );
+        return Err(problem.with_hint("revoke it first").into());
+    }
+    if all.len() >= TOKENS_MAX {
+        let problem = Problem::new(Code::LimitReached, format!("there are already {TOKENS_MAX} tokens"));
+        return Err(problem.with_hint("revoke unused and expired tokens").into());
+    }
+    Ok(())
+}
+
+fn sorted<'a>(all: impl Iterator<Item = &'a Arc<Credential>>) -> Vec<Token> {
+    let mut tokens = Vec::from_iter(all.map(|known| known.token.clone()));
+    tokens.sort_by(|a, b| a.name.cmp(&b.name));
+    tokens
 }
 
 /// Gives a token with a pattern the ID of no space. A release without patterns would otherwise accept it for all.
@@ -268,10 +323,20 @@ fn mark_revoked(path: &Path, hash: &str) -> io::Result<()> {
 }
 
 fn load(path: &Path) -> io::Result<Credentials> {
-    let stored: Stored = match fs::read(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Credentials::new()),
-        bytes => serde_json::from_slice(&bytes?)?,
-    };
+    match fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Credentials::new()),
+        bytes => decode(&bytes?),
+    }
+}
+
+fn encode(all: &Credentials) -> io::Result<Vec<u8>> {
+    let valid = all.iter().filter(|(_, known)| !known.is_revoked());
+    let tokens = valid.map(|(hash, known)| (hash.clone(), stored_form(known.token.clone()))).collect();
+    Ok(serde_json::to_vec_pretty(&Stored { version: FORMAT_VERSION, tokens })?)
+}
+
+fn decode(bytes: &[u8]) -> io::Result<Credentials> {
+    let stored: Stored = serde_json::from_slice(bytes)?;
     if stored.version != FORMAT_VERSION {
         return Err(io::Error::other(format!("format version {} needs a newer release", stored.version)));
     }

@@ -11,6 +11,7 @@ use starling_api::{
 };
 use starling_crdt::charter::{Label, Prefix};
 
+use super::token_store::declared::TokenFile;
 use super::{Service, ServiceError, TokenStore, access::Target, backend::random, refused};
 
 const NAME_BYTES_MAX: usize = 64;
@@ -26,29 +27,12 @@ impl Service {
     /// Creates a token. Only this result contains its secret.
     pub async fn create_token(&self, request: CreateToken) -> Result<Token, ServiceError> {
         let node = self.authorize(Role::Admin, Target::Node)?;
-        let mut token = Token::new(valid_name(request.name)?, request.role);
-        if let Some(space) = &request.space {
-            token.space = Some(self.space(space).await?.id);
+        let (mut token, secret) = prepare(request)?;
+        let names = node.space_names()?;
+        let exact = token.spaces.take_if(|pattern| names.values().any(|name| name == pattern));
+        if let Some(space) = token.space.take().or(exact) {
+            token.space = Some(self.space(&space).await?.id);
         }
-        if let Some(pattern) = request.spaces {
-            if request.space.is_some() {
-                return Err(refused(
-                    Code::BadRequest,
-                    "a token is limited by `space` or by `spaces`, not both",
-                ));
-            }
-            Label::new(&pattern).map_err(|error| refused(Code::BadSpaceName, error.to_string()))?;
-            match node.space_names()?.values().any(|name| *name == pattern) {
-                true => token.space = Some(self.space(&pattern).await?.id),
-                false => token.spaces = Some(pattern),
-            }
-        }
-        if let Some(prefix) = &request.prefix {
-            Prefix::new(prefix).map_err(|error| refused(Code::BadRequest, error.to_string()))?;
-        }
-        token.prefix = request.prefix;
-        token.expires = request.expires_in_s.map(expiry).transpose()?;
-        let secret = request.secret.map_or_else(new_secret, valid_secret)?;
         let owner = node.clone();
         node.run_blocking(move |_| {
             owner.host.tokens.insert(token.clone(), &secret)?;
@@ -74,6 +58,33 @@ impl Service {
         let name = name.to_owned();
         node.run_blocking(move |_| owner.host.tokens.revoke(&name, owner.host.stopping.clone())).await?
     }
+}
+
+/// Adds a token to a file, and returns it with its secret. The request must name its space by the whole ID.
+pub fn declare_token(file: &TokenFile<'_>, request: CreateToken) -> Result<Token, ServiceError> {
+    let (mut token, secret) = prepare(request)?;
+    file.insert(token.clone(), &secret)?;
+    token.secret = Some(secret);
+    Ok(token)
+}
+
+/// Validates a request, and returns the token and its secret. The space is not resolved.
+fn prepare(request: CreateToken) -> Result<(Token, String), ServiceError> {
+    let mut token = Token::new(valid_name(request.name)?, request.role);
+    if let Some(pattern) = &request.spaces {
+        if request.space.is_some() {
+            return Err(refused(Code::BadRequest, "a token is limited by `space` or by `spaces`, not both"));
+        }
+        Label::new(pattern).map_err(|error| refused(Code::BadSpaceName, error.to_string()))?;
+    }
+    if let Some(prefix) = &request.prefix {
+        Prefix::new(prefix).map_err(|error| refused(Code::BadRequest, error.to_string()))?;
+    }
+    token.space = request.space;
+    token.spaces = request.spaces;
+    token.prefix = request.prefix;
+    token.expires = request.expires_in_s.map(expiry).transpose()?;
+    Ok((token, request.secret.map_or_else(new_secret, valid_secret)?))
 }
 
 fn new_secret() -> Result<String, ServiceError> {

@@ -17,10 +17,10 @@ use starling_api::{
     duration,
     status::{SyncProgress, Warning},
     warning::{
-        self, BAD_BOOTSTRAP, BEHIND, BUSY, CLOCK_UNSET, CONFLICTS, DIVERGED, DOCUMENT_FILLING,
-        DOCUMENTS_MEMORY, ERASE_PENDING, FORK, LARGE_DOCUMENT, LOW_MEMORY, LOW_ROOM, NO_ROOM, NOT_JOINED,
-        QUARANTINE, RULES_IGNORED, SAME_IDENTITY, SLOW_PEER, SLOW_WATCH, SPACE_FILLING, SPACE_FULL,
-        STORE_FAULT, TURNED_AWAY, UNSAFE_NAME,
+        self, BAD_BOOTSTRAP, BAD_TOKEN_FILE, BEHIND, BUSY, CLOCK_UNSET, CONFLICTS, DIVERGED,
+        DOCUMENT_FILLING, DOCUMENTS_MEMORY, ERASE_PENDING, FORK, LARGE_DOCUMENT, LOW_MEMORY, LOW_ROOM,
+        NO_ROOM, NOT_JOINED, QUARANTINE, RULES_IGNORED, SAME_IDENTITY, SLOW_PEER, SLOW_WATCH, SPACE_FILLING,
+        SPACE_FULL, STORE_FAULT, TURNED_AWAY, UNSAFE_NAME,
     },
 };
 use starling_crdt::{
@@ -127,6 +127,8 @@ pub(crate) struct NodeSnapshot {
     pub(crate) memory_shortage: Option<Shortage>,
     /// The unusable files in the bootstrap directories, each with the reason.
     pub(crate) bad_secrets: Vec<String>,
+    /// The reason why the file of declared tokens cannot be used.
+    pub(crate) bad_token_file: Option<String>,
     /// The API's certificate chain, if it serves TLS.
     pub(crate) certificate: Option<ChainStatus>,
     /// Statistics of the built documents.
@@ -173,6 +175,7 @@ impl NodeSnapshot {
                 .extend(self.space_warnings(space, scope).into_iter().map(|warning| scope.select(warning)));
         }
         warnings.extend(self.bad_secrets.iter().map(|fault| BAD_BOOTSTRAP.warn(fault.as_str())));
+        warnings.extend(self.bad_token_file.as_deref().map(|fault| BAD_TOKEN_FILE.warn(fault)));
         let current = self.spaces.iter().filter(|space| revoked(&space.report).is_none());
         warnings.extend(hosts::partly_revoked(current.clone(), self.time));
         warnings.extend(hosts::partly_rotated(current.clone()));

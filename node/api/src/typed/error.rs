@@ -21,7 +21,9 @@ pub enum SpaceError {
         name: String,
     },
     /// The stored value does not deserialise.
-    #[error("{name} does not fit the requested type ({source}); check it with `starling get` and `starling conflicts`")]
+    #[error(
+        "{name} does not fit the requested type ({source}); check it with `starling get` and `starling conflicts`"
+    )]
     #[non_exhaustive]
     Decode {
         /// The document.

@@ -181,7 +181,7 @@ metric_table! {
         "status 503 (overload), 507 (disk or quota full) or 500 (disk error or bug)";
     "starling_certificate_expiry_timestamp_seconds" Gauge "seconds" []
         "Unix time of the earliest expiry in the API's TLS certificate chain; 0 without TLS",
-        "less than 30 days away: renew the certificate and send SIGHUP";
+        "less than 30 days away: renew the certificate";
     "starling_store_bytes" Gauge "bytes" []
         "Size of the store file",
         "growing faster than planned";

@@ -136,6 +136,7 @@ fn troubled_node() -> NodeSnapshot {
         erase_pending: true,
         memory_shortage: Some(Shortage { limit: 1, index: 2, needed: 3 }),
         bad_secrets: vec!["a file".to_owned()],
+        bad_token_file: Some("a file".to_owned()),
         time: WallTime(0),
         ..node_snapshot(troubled_spaces())
     };

@@ -84,6 +84,7 @@ pub(super) fn node_snapshot(spaces: Vec<SpaceSnapshot>) -> NodeSnapshot {
     };
     NodeSnapshot {
         bad_secrets: Vec::new(),
+        bad_token_file: None,
         certificate: None,
         status,
         spaces,

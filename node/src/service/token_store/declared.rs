@@ -1,0 +1,188 @@
+//! Declared tokens: a file in the format of `tokens.json` that nodes only read, so that a deployment can give all its
+//! nodes the same tokens. The CLI edits it without a node.
+
+use std::{
+    fs::{self, File, Permissions},
+    io::{self, Write as _},
+    os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown},
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use serde_json::Value;
+use starling_api::{Code, Problem, text, token::Token};
+use starling_crdt::internal::lock;
+use tokio::{task::spawn_blocking, time::timeout};
+
+use super::{Credential, Credentials, TOKENS_MAX, check_new, decode, encode, hash, sorted};
+use crate::process::shutdown::Shutdown;
+use crate::service::{ServiceError, refused};
+use crate::storage::data_dir;
+
+const RELOAD_PERIOD: Duration = Duration::from_secs(2);
+const FILE_BYTES_MAX: u64 = 4 << 20;
+/// A new file holds only hashes, and a container's user must be able to read it.
+const NEW_FILE_MODE: u32 = 0o644;
+/// A misspelt field would silently lift a limit, so no others are accepted.
+const FIELDS: [&str; 6] = ["name", "role", "space", "spaces", "prefix", "expires"];
+
+/// A node's copy of the file.
+pub(crate) struct DeclaredTokens {
+    pub(super) path: PathBuf,
+    /// The tokens of the last good file.
+    tokens: Mutex<Arc<Credentials>>,
+    fault: Mutex<Option<String>>,
+}
+
+impl DeclaredTokens {
+    /// Reads the file now, and then periodically until the node stops.
+    pub(crate) fn follow(path: PathBuf, mut stopping: Shutdown) -> Arc<Self> {
+        let declared = Arc::new(Self { path, tokens: Mutex::default(), fault: Mutex::default() });
+        declared.reload();
+        let followed = Arc::downgrade(&declared);
+        tokio::spawn(async move {
+            while timeout(RELOAD_PERIOD, stopping.requested()).await.is_err()
+                && let Some(declared) = followed.upgrade()
+            {
+                spawn_blocking(move || declared.reload()).await.ok();
+            }
+        });
+        declared
+    }
+
+    pub(super) fn tokens(&self) -> Arc<Credentials> {
+        lock(&self.tokens).clone()
+    }
+
+    pub(super) fn fault(&self) -> Option<String> {
+        lock(&self.fault).clone()
+    }
+
+    /// An unchanged token keeps its requests. Those of a changed or removed one end.
+    fn reload(&self) {
+        let found = read(&self.path);
+        *lock(&self.fault) = found.as_ref().err().cloned();
+        let Ok(mut found) = found else { return };
+        let mut tokens = lock(&self.tokens);
+        for (hash, old) in tokens.iter() {
+            match found.get_mut(hash).filter(|new| new.token == old.token) {
+                Some(same) => *same = old.clone(),
+                None => {
+                    old.revoke();
+                    tracing::info!(
+                        event = "token_revoked",
+                        name = old.token.name,
+                        "declared API token removed or changed"
+                    );
+                }
+            }
+        }
+        *tokens = Arc::new(found);
+    }
+}
+
+/// A missing or empty file declares no token. The error never quotes the file, which may be a secret given by mistake.
+fn read(path: &Path) -> Result<Credentials, String> {
+    let unusable =
+        |why: &dyn std::fmt::Display| format!("cannot use the token file {}: {why}", path.display());
+    let text = match text::read_file(path, FILE_BYTES_MAX) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+        text => text.map_err(|error| unusable(&error))?,
+    };
+    if text.trim().is_empty() {
+        return Ok(Credentials::new());
+    }
+    let json: Value =
+        serde_json::from_str(&text).map_err(|error| unusable(&format!("it is not JSON: {error}")))?;
+    let tokens = json["tokens"].as_object().ok_or_else(|| unusable(&"it has no map of tokens"))?;
+    if tokens
+        .values()
+        .filter_map(Value::as_object)
+        .flatten()
+        .any(|(field, _)| !FIELDS.contains(&field.as_str()))
+    {
+        return Err(unusable(&format!("a token has a field other than {}", FIELDS.join(", "))));
+    }
+    if tokens.len() > TOKENS_MAX {
+        return Err(unusable(&format!("it has over {TOKENS_MAX} tokens")));
+    }
+    decode(text.as_bytes()).map_err(|_| unusable(&"a token is invalid, or the format needs a newer release"))
+}
+
+/// A token file, for commands that need no node.
+pub struct TokenFile<'a>(pub &'a Path);
+
+impl TokenFile<'_> {
+    /// Lists the tokens by name.
+    pub fn list(&self) -> Result<Vec<Token>, ServiceError> {
+        Ok(sorted(self.read()?.values()))
+    }
+
+    pub(in crate::service) fn insert(&self, token: Token, secret: &str) -> Result<(), ServiceError> {
+        self.edit(|all| {
+            check_new(all, &token, secret)?;
+            all.insert(
+                hash(secret),
+                Credential::new(hash(secret), token).map_err(|error| self.unsaved(error))?,
+            );
+            Ok(())
+        })
+    }
+
+    /// Removes a token, and returns it.
+    pub fn remove(&self, name: &str) -> Result<Token, ServiceError> {
+        self.edit(|all| {
+            let found = all.values().find(|known| known.token.name == name).map(|known| known.token.clone());
+            all.retain(|_, known| known.token.name != name);
+            found.ok_or_else(|| {
+                refused(Code::WithoutEffect, format!("no token in {} has this name", self.0.display()))
+            })
+        })
+    }
+
+    fn read(&self) -> Result<Credentials, ServiceError> {
+        read(self.0).map_err(|why| {
+            Problem::new(Code::BadRequest, why)
+                .with_hint("nothing was changed; correct the file, or name another")
+                .into()
+        })
+    }
+
+    /// Replaces the file atomically. A lock on its directory makes concurrent commands take turns.
+    fn edit<T>(
+        &self,
+        change: impl FnOnce(&mut Credentials) -> Result<T, ServiceError>,
+    ) -> Result<T, ServiceError> {
+        let unsaved = |error| self.unsaved(error);
+        let path = self.0.canonicalize().or_else(|_| std::path::absolute(self.0)).map_err(unsaved)?;
+        let parts = path.parent().zip(path.file_name().and_then(|name| name.to_str()));
+        let found = fs::metadata(&path).ok();
+        let (directory, name) = parts
+            .filter(|_| found.as_ref().is_none_or(fs::Metadata::is_file))
+            .ok_or_else(|| unsaved(io::Error::other("it is not a regular file")))?;
+        let held = File::open(directory).map_err(unsaved)?;
+        held.lock().map_err(unsaved)?;
+        let mut all = self.read()?;
+        let result = change(&mut all)?;
+        data_dir::replace_file(directory, name, |file| {
+            if let Some(found) = &found {
+                // Only root can give a file away. A node that cannot read the result warns.
+                fchown(&*file, None, Some(found.gid()))
+                    .and_then(|()| fchown(&*file, Some(found.uid()), None))
+                    .ok();
+            }
+            file.set_permissions(
+                found.map_or(Permissions::from_mode(NEW_FILE_MODE), |found| found.permissions()),
+            )?;
+            file.write_all(&encode(&all)?)
+        })
+        .map_err(unsaved)?;
+        Ok(result)
+    }
+
+    fn unsaved(&self, error: io::Error) -> ServiceError {
+        let problem = Problem::new(Code::BadRequest, format!("cannot write {}: {error}", self.0.display()));
+        problem.with_hint("name a file in a directory that you can write").into()
+    }
+}
