@@ -74,6 +74,10 @@ def measure_starling(binary: str, rewrites: int, is_merged: bool) -> Figures:
         peak = max(node.server.peak_memory_kib() for node in nodes)
         for node in nodes:
             node.server.stop(signal.SIGTERM)
+        if is_merged:
+            # The pause for the merge let the node store values. It replaces those after ten minutes, or after a start.
+            nodes[0].restart()
+            cpu_seconds_once_idle([nodes[0].server.pid])
         figures = cold_reads(nodes[0], documents(rewrites))
         return {**figures, "write_peak_mib": peak // 1024, "read_peak_mib": nodes[0].server.peak_memory_kib() // 1024}
 
