@@ -1,5 +1,16 @@
-# Three nodes in one space. docs/operate/install.md shows how to build the image and create the secret.
-# Use `kubectl apply --server-side`: a client-side apply confuses the TCP and UDP entries of port 4710.
+---
+# Source: starling/templates/disruption-budget.yaml
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: starling
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: starling}
+
+---
+# Source: starling/templates/services.yaml
 apiVersion: v1
 kind: Service
 metadata:
@@ -14,6 +25,23 @@ spec:
     - {name: peers-quic, port: 4710, protocol: UDP}
     - {name: metrics, port: 4712}
 ---
+# Source: starling/templates/services.yaml
+# For applications. It leads only to ready pods.
+apiVersion: v1
+kind: Service
+metadata:
+  name: starling
+spec:
+  # Idempotency keys, preconditions and expiring entries belong to one node.
+  sessionAffinity: ClientIP
+  selector: {app.kubernetes.io/name: starling}
+  ports:
+    - {name: api, port: 4711}
+
+---
+# Source: starling/templates/statefulset.yaml
+# Use `kubectl apply --server-side`: a client-side apply confuses the TCP and UDP entries of port 4710.
+# serviceName, podManagementPolicy, selector and volumeClaimTemplates cannot change in an existing fleet.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -36,19 +64,31 @@ spec:
         runAsUser: 10001
         runAsGroup: 10001
         fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: starling}
       containers:
         - name: starling
-          image: starling:0.6.0 # Replace with the image in your registry.
-          args: [up, --log-format, json]
+          image: starling:0.6.0
+          args: [up, --log-format, json, --output, json]
           env:
             - {name: STARLING_BOOTSTRAP, value: /run/secrets/starling/bootstrap}
             # A new fleet is ready once all of these have answered. Any pod would answer for the service's name.
             - name: STARLING_JOIN
-              value: starling-0.starling-peers,starling-1.starling-peers,starling-2.starling-peers
+              value: "starling-0.starling-peers,starling-1.starling-peers,starling-2.starling-peers"
+            - {name: STARLING_HTTP, value: "0.0.0.0:4711"}
+            - {name: STARLING_DECLARED_TOKENS, value: /run/secrets/tokens/tokens.json}
+            # Every request needs a token, but is not encrypted.
+            - {name: STARLING_BEHIND_PROXY, value: "true"}
           ports:
             - {name: peers-tcp, containerPort: 4710, protocol: TCP}
             - {name: peers-quic, containerPort: 4710, protocol: UDP}
+            - {name: api, containerPort: 4711}
             - {name: metrics, containerPort: 4712}
           # Startup reads the whole store to verify its checksums.
           startupProbe:
@@ -63,14 +103,18 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 5
           resources:
-            requests: {cpu: 100m, memory: 256Mi}
+            requests:
+              cpu: 100m
+              memory: 256Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
+          # Secrets are mounted whole, because a subPath receives no updates.
           volumeMounts:
             - {name: data, mountPath: /var/lib/starling}
             - {name: bootstrap, mountPath: /run/secrets/starling, readOnly: true}
+            - {name: tokens, mountPath: /run/secrets/tokens, readOnly: true}
             - {name: tmp, mountPath: /tmp}
       volumes:
         # Commands such as `export --format csv` use temporary files.
@@ -78,6 +122,8 @@ spec:
           emptyDir: {}
         - name: bootstrap
           secret: {secretName: starling-bootstrap, defaultMode: 0440}
+        - name: tokens
+          secret: {secretName: starling-tokens, defaultMode: 0440, optional: true}
   volumeClaimTemplates:
     - metadata:
         name: data

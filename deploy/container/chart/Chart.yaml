@@ -1,0 +1,5 @@
+# After a change, run in deploy/container: helm template starling chart > kubernetes.yaml
+apiVersion: v2
+name: starling
+description: A fleet of Starling nodes in one space
+version: 0.6.0
