@@ -174,13 +174,23 @@ build_packages() {
     touch "$scratch/packaged.done"
 }
 
-# The packages install, and the container and monitoring files work. Needs root and Debian's dpkg-dev, iproute2,
-# prometheus, python3-yaml and systemd.
+# The packages install, and the container and monitoring files work. Needs root, micromamba, and Debian's bubblewrap,
+# dnsmasq-base, dpkg-dev, etcd-server, iproute2, mmdebstrap, netavark, openssl, podman, prometheus, python3-yaml and systemd.
 check_deploy() {
+    local last=${releases[-1]} base=$cache/bookworm.tar
     promtool test rules deploy/monitoring/alerts.test.yml
     build_packages
     tools/release/packages.sh
-    python3 tools/release/deployment.py "${package_binary:-$target/dist/starling}"
+    [[ -x $cache/$last.starling ]] || build_release "$last"
+    if [[ ! -e $base ]]; then
+        mmdebstrap --variant=minbase --include=ca-certificates bookworm "$scratch/base.tar"
+        mv "$scratch/base.tar" "$base"
+    fi
+    if [[ ! -x $cache/kubernetes/bin/helm ]]; then
+        micromamba create --yes --quiet --prefix "$cache/kubernetes" --override-channels --channel conda-forge \
+            kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 docker-compose=5
+    fi
+    PATH=$cache/kubernetes/bin:$PATH python3 tools/release/deployment.py "$base" dist/starling-*.tar.gz "$cache/$last.starling" "$last"
 }
 
 # The Debian package and its unit in a booted system. Needs root on Debian, debootstrap, dpkg-dev and systemd-container.

@@ -1,11 +1,12 @@
 """Runs the Compose, Kubernetes and monitoring files against real nodes.
 
-Usage, as root: deployment.py BINARY
+Usage, as root: deployment.py BASE TARBALL OLD_BINARY OLD_COMMIT [CHECK]...
 
+BASE is a tar file of Debian with ca-certificates, and TARBALL is the package to test.
+The upgrades start from OLD_BINARY, with the files of OLD_COMMIT.
 Everything runs in private network, mount and PID namespaces.
 """
 
-import http.client
 import json
 import os
 import shutil
@@ -13,39 +14,18 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
+import container_guide as guide
 import yaml
-from containers import DEPLOY, Container, create_bridge, shell
+from cluster import get
+from containers import DATA, Container, Spec, set_up, shell, succeeds, until, volume
 
+DEPLOY = guide.ROOT / "deploy"
 FLEET_CONFIG = 'bootstrap = "/run/secrets/bootstrap"\njoin = ["fleet.test"]\n'
 FORMATION_SECONDS_MAX = 15
-# A command that needs a temporary file.
-EXPORT_CSV = ["starling", "export", "--format", "csv"]
-
-
-def until(what: str, condition: Callable[[], bool], seconds: float = 90) -> None:
-    start = time.monotonic()
-    while not condition():
-        assert time.monotonic() - start < seconds, f"not within {seconds} s: {what}"
-        time.sleep(0.5)
-    print(f"ok after {time.monotonic() - start:.1f} s: {what}", flush=True)
-
-
-def get(host: str, port: int, path: str) -> str:
-    """Returns the body of a 200 response, or an empty string."""
-    connection = http.client.HTTPConnection(host, port, timeout=5)
-    try:
-        connection.request("GET", path)
-        response = connection.getresponse()
-        return response.read().decode() if response.status == 200 else ""
-    except OSError:
-        return ""
-    finally:
-        connection.close()
 
 
 def is_formed(nodes: list[Container]) -> bool:
@@ -62,7 +42,7 @@ def start(nodes: list[Container], what: str, seconds: float = 90) -> None:
         node.start()
     until(f"{what} form a fleet", lambda: is_formed(nodes), seconds)
     write = f"starling inc visits /count --confirm {len(nodes) - 1} --timeout 30s"
-    assert nodes[0].succeeds(write.split())
+    assert succeeds(nodes[0].inside(write.split()))
 
 
 def stop(nodes: list[Container]) -> None:
@@ -70,58 +50,22 @@ def stop(nodes: list[Container]) -> None:
         node.stop()
 
 
-def check_compose(shared: Path) -> None:
-    compose = yaml.safe_load((DEPLOY / "container/compose.yaml").read_text())
-    nodes = []
-    for number, (name, service) in enumerate(compose["services"].items(), 1):
-        nodes.append(
-            Container(shared, service["hostname"], number, service["environment"])
-        )
-        nodes[-1].writable_tmp = any(x.split(":")[0] == "/tmp" for x in service["tmpfs"])
-        nodes[-1].publish(name)
-    assert not nodes[0].is_healthy()
-    start(nodes, "the Compose services")
-    assert all(node.is_healthy() for node in nodes)
-    assert nodes[0].succeeds(EXPORT_CSV)
-    stop(nodes)
-
-
-def check_kubernetes(shared: Path) -> None:
-    text = (DEPLOY / "container/kubernetes.yaml").read_text()
-    service, stateful_set = yaml.safe_load_all(text)
-    pod = stateful_set["spec"]["template"]["spec"]
-    [spec] = pod["containers"]
-    environment = {variable["name"]: variable["value"] for variable in spec["env"]}
-    ports = {port["name"]: port["containerPort"] for port in spec["ports"]}
-    nodes = [
-        Container(shared, f"starling-{index}", 11 + index, environment, spec["args"])
-        for index in range(stateful_set["spec"]["replicas"])
-    ]
+def identical_hosts(numbers: range) -> list[Container]:
+    shell("starling space init shops --out secrets; chmod 644 secrets/bootstrap")
+    image = shell("docker-compose config --images").split()[0]
+    nodes = [Container(f"shop-{number}") for number in numbers]
     for node in nodes:
-        node.writable_tmp = any(x["mountPath"] == "/tmp" for x in spec["volumeMounts"])
-        node.publish(f"{node.name}.{service['metadata']['name']}")
-        os.chown(node.volume, 0, pod["securityContext"]["fsGroup"])
-    for what in ["new pods", "restarted pods"]:
-        for node in nodes:
-            shell(f"chmod -R g+rwX '{node.volume}'; chmod g+s '{node.volume}'")
-        start(nodes, what)
-        for kind in ["startupProbe", "livenessProbe", "readinessProbe"]:
-            probe = spec[kind]["httpGet"]
-            assert get(nodes[0].address, ports[probe["port"]], probe["path"]), kind
-        assert nodes[0].succeeds(EXPORT_CSV)
-        stop(nodes)
-
-
-def identical_hosts(shared: Path, numbers: range) -> list[Container]:
-    nodes = [Container(shared, f"shop-{number}", number) for number in numbers]
-    for node in nodes:
-        node.publish("fleet.test")
-        (node.volume / "starling.toml").write_text(FLEET_CONFIG)
+        spec = Spec(image)
+        spec.read_only["/run/secrets/bootstrap"] = Path("secrets/bootstrap").resolve()
+        spec.writable[DATA] = volume(node.name, spec.image)
+        (spec.writable[DATA] / "starling.toml").write_text(FLEET_CONFIG)
+        node.create(spec)
+        node.publish(["fleet.test"])
     return nodes
 
 
-def check_islands(shared: Path) -> None:
-    nodes = identical_hosts(shared, range(21, 25))
+def check_islands() -> None:
+    nodes = identical_hosts(range(21, 25))
     block = "ip -n {} route {} blackhole {}"
     pairs = [(a.name, b.address) for a in nodes[:2] for b in nodes[2:]]
     for name, address in pairs:
@@ -159,8 +103,8 @@ def until_alerts(what: str, expected: set[tuple[str, str, str]]) -> None:
     until(what, matches, 300)
 
 
-def check_monitoring(shared: Path) -> None:
-    nodes = identical_hosts(shared, range(31, 41))
+def check_monitoring() -> None:
+    nodes = identical_hosts(range(31, 41))
     start(nodes, "ten hosts with one configuration file", FORMATION_SECONDS_MAX)
     targets = [f"{node.address}:4712" for node in nodes]
     config = {
@@ -170,9 +114,9 @@ def check_monitoring(shared: Path) -> None:
             {"job_name": "starling", "static_configs": [{"targets": targets}]}
         ],
     }
-    (shared / "prometheus.yml").write_text(yaml.safe_dump(config))
+    Path("prometheus.yml").write_text(yaml.safe_dump(config))
     flags = "--config.file=prometheus.yml --storage.tsdb.path=tsdb --log.level=error"
-    prometheus = subprocess.Popen(["prometheus", *flags.split()], cwd=shared)
+    prometheus = subprocess.Popen(["prometheus", *flags.split()])
     until("all are scraped", lambda: len(query("up == 1")) == len(nodes))
     until_alerts("no alert is pending", set())
 
@@ -196,27 +140,70 @@ def check_monitoring(shared: Path) -> None:
     stop(nodes)
 
 
-def main(binary: str) -> None:
+def install_commands(work: Path) -> None:
+    """Puts the packaged `starling` on PATH, with stand-ins for what needs an engine."""
+    imitate = f'exec {sys.executable} -B {guide.ROOT}/tools/release/containers.py "$@"'
+    kubectl = f'[ "$1" = exec ] && {imitate}\nexec {shutil.which("kubectl")} "$@"'
+    (work / "bin").mkdir()
+    for name, script in [("docker", imitate), ("kubectl", kubectl)]:
+        (work / "bin" / name).write_text(f"#!/bin/sh\n{script}\n")
+        (work / "bin" / name).chmod(0o755)
+    os.environ["PATH"] = f"{work}/bin:{work}/new/dist/package/bin:{os.environ['PATH']}"
+
+
+def build_image(directory: Path, tarball: str) -> None:
+    shell(f"""install -D -t {directory}/dist '{tarball}'
+        install -D -t {directory}/deploy/container {DEPLOY}/container/Dockerfile
+        cp {guide.ROOT}/.dockerignore {directory}
+        cd {directory}
+        {guide.blocks("Container image", "install.md")[0]}""")
+
+
+def build_old_image(directory: Path, binary: str, commit: str) -> None:
+    # It gets a tag of its own, because this checkout may still have the same version.
+    shell(f"""install -D '{binary}' {directory}/bin/starling
+        cd {directory}
+        git -C {guide.ROOT} archive {commit}:deploy/container | tar -x
+        sed -i 's/image: starling:.*/image: starling:old/' *.yaml
+        docker build --build-context package=$PWD -t starling:old {DEPLOY}/container""")
+
+
+CHECKS = {
+    "chart": guide.check_chart,
+    "compose": guide.check_compose,
+    "compose-upgrade": guide.check_compose_upgrade,
+    "kubernetes": guide.check_kubernetes,
+    "kubernetes-upgrade": guide.check_kubernetes_upgrade,
+    "islands": check_islands,
+    "monitoring": check_monitoring,
+}
+
+
+def main(
+    base: str, tarball: str, old_binary: str, old_commit: str, *names: str
+) -> None:
     os.umask(0o022)
-    create_bridge()
-    for check in [check_compose, check_kubernetes, check_islands, check_monitoring]:
-        shared = Path(tempfile.mkdtemp(prefix="starling-deployment-"))
-        print(f"{check.__name__}: logs are kept in {shared} on failure", flush=True)
-        (shared / "bin").mkdir()
-        shutil.copy(binary, shared / "bin/starling")
-        init = [binary, "space", "init", "shops", "--out", str(shared / "secrets")]
-        subprocess.run(init, check=True, stdout=subprocess.DEVNULL)
-        check(shared)
-        shutil.rmtree(shared)
+    work = Path(tempfile.mkdtemp(prefix="starling-deployment-"))
+    print(f"logs are kept in {work} on failure", flush=True)
+    set_up(work, Path(base).resolve())
+    install_commands(work)
+    build_image(work / "new", tarball)
+    build_old_image(work / "old", old_binary, old_commit)
+    for name in names or CHECKS:
+        print("---", name, flush=True)
+        guide.enter_copy(work / name)
+        CHECKS[name]()
+    shell("umount --recursive /var/lib")
+    shutil.rmtree(work)
 
 
 if __name__ == "__main__":
-    if sys.argv[2:] == ["--in-namespaces"] and os.getpid() == 1:
-        main(sys.argv[1])
-    elif len(sys.argv) == 2:
+    if sys.argv[-1] == "--in-namespaces" and os.getpid() == 1:
+        main(*sys.argv[1:-1])
+    elif len(sys.argv) >= 5 and set(sys.argv[5:]) <= CHECKS.keys():
         unshare = ["unshare", "--net", "--pid", "--kill-child", "--mount-proc"]
         os.execvp(
             "unshare", [*unshare, sys.executable, "-B", *sys.argv, "--in-namespaces"]
         )
     else:
-        sys.exit(__doc__)
+        sys.exit(f"{__doc__}\nChecks: {', '.join(CHECKS)}")
