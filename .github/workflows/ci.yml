@@ -104,6 +104,22 @@ jobs:
           save-if: ${{ github.ref == 'refs/heads/main' }}
       - run: tools/release-check.sh rustdoc lint
 
+  containers:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: sudo apt-get -q update && sudo apt-get -qy install python3-yaml
+      - name: Build the image from source, and install its binary
+        run: |
+          image=$(docker compose -f deploy/container/compose.yaml config --images | sort -u)
+          docker build -f deploy/container/Dockerfile -t "$image" .
+          sudo docker cp "$(docker create "$image"):/usr/local/bin/starling" /usr/local/bin/
+      - name: Compare the chart with its manifest, and run the manual's Compose commands
+        run: python3 tools/release/container_guide.py
+
   deploy-files:
     runs-on: ubuntu-24.04
     timeout-minutes: 10
@@ -111,7 +127,6 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: docker compose -f deploy/container/compose.yaml config --quiet
-      - run: pipx run kubernetes-validate --strict deploy/container/kubernetes.yaml
+      - run: pipx run kubernetes-validate --strict deploy/container/kubernetes*.yaml
       - run: shellcheck deploy/package.sh deploy/debian/*
       - run: docker run --rm -v "$PWD/deploy/monitoring:/rules:ro" --entrypoint promtool prom/prometheus:v2.42.0 test rules /rules/alerts.test.yml

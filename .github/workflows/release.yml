@@ -21,6 +21,8 @@ jobs:
     container:
       image: rust:1-bookworm
       options: --privileged --init
+      # Podman's overlay storage cannot lie on the job container's own.
+      volumes: [/tmp]
     steps:
       - uses: actions/checkout@v5
         with:
@@ -33,12 +35,50 @@ jobs:
           node-version: 22
       - name: Check that the tag matches the version
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - run: apt-get update && apt-get install -y --no-install-recommends chromium debootstrap iproute2 prometheus python3-venv python3-yaml systemd-container
+      - run: >-
+          apt-get update && apt-get install -y --no-install-recommends bubblewrap chromium debootstrap dnsmasq-base
+          etcd-server iproute2 mmdebstrap netavark podman prometheus python3-venv python3-yaml systemd-container
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
       - run: tools/release-check.sh upgrade semver deploy systemd clients console
+        env:
+          # Debian 12's etcd refuses to start on ARM64 without this.
+          ETCD_UNSUPPORTED_ARCH: arm64
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.runner }}
           path: dist/starling*
+
+  images:
+    needs: packages
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v4
+        with:
+          name: ${{ matrix.runner }}
+          path: dist
+      - name: Build the image from the tarball, and run the demo in it
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          mkdir dist/package
+          tar -xzf dist/starling-*-linux-*.tar.gz --strip-components=1 -C dist/package
+          docker build -f deploy/container/Dockerfile --build-context package=dist/package -t "starling:$version" .
+          docker run --rm "starling:$version" demo
+          docker save -o "starling-$version-image-$(uname -m).tar" "starling:$version"
+          gzip starling-*-image-*.tar
+      - uses: actions/upload-artifact@v4
+        with:
+          name: image-${{ matrix.runner }}
+          path: starling-*-image-*.tar.gz
 
   macos-archive:
     runs-on: macos-15
@@ -58,7 +98,7 @@ jobs:
           path: dist/starling*
 
   draft:
-    needs: [ci, packages, macos-archive]
+    needs: [ci, packages, images, macos-archive]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
