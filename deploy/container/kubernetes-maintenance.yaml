@@ -21,6 +21,10 @@ spec:
         capabilities: {drop: [ALL]}
       volumeMounts:
         - {name: data, mountPath: /var/lib/starling}
+        # `restore` checks that the node will find this.
+        - {name: bootstrap, mountPath: /run/secrets/starling, readOnly: true}
   volumes:
+    - name: bootstrap
+      secret: {secretName: starling-bootstrap, defaultMode: 0440}
     - name: data
       persistentVolumeClaim: {claimName: data-starling-0}

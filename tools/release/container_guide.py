@@ -99,11 +99,11 @@ class Fleet:
         exits(f"{self.cli(0)} status --check", UNHEALTHY)
         follow(heading, 1)
 
-    def restore(self, heading: str) -> None:
-        keys = self.keys()
+    def restore(self, heading: str, index: int) -> None:
+        key = self.keys()[index]
         follow(heading)
         follow(heading, 1)
-        assert self.keys() == keys
+        assert self.keys()[index] == key
         self.token_gets(0)
         self.application_works()
 
@@ -149,7 +149,7 @@ def check_compose() -> None:
     # The second new node shows that the revocation left the secret open.
     for _ in range(2):
         SERVICES.replace_volume("Replace a service's volume")
-    SERVICES.restore("Back up and restore a service")
+    SERVICES.restore("Back up and restore a service", 1)
     shell("docker compose rm --stop --force app")
     shell("starling token revoke app --file secrets/tokens/tokens.json")
     SERVICES.token_gets(DENIED)
@@ -187,8 +187,10 @@ def check_kubernetes() -> None:
         PODS.application_works()
         shell(f"{APPLY} -f kubernetes.yaml; {ROLLOUT}")
         PODS.replace_volume("Replace a pod's volume")
-        PODS.restore("Back up and restore a pod")
         run_sidecar()
+        # Only the backup will have the data. The pods keep these volumes until they stop.
+        shell("kubectl delete pvc data-starling-1 data-starling-2 --wait=false")
+        PODS.restore("Back up and restore a pod", 0)
         shell("kubectl scale deployment/starling-app --replicas=0")
         renew_certificate()
 
