@@ -5,7 +5,7 @@ mod files;
 mod online;
 mod reach;
 mod remote;
-mod targets;
+pub(super) mod targets;
 mod terminal;
 
 use std::io;

@@ -9,6 +9,7 @@ use starling_api::space::{JoinState, Joined};
 use starling_api::status::{FreshnessState, FullStatus, SyncProgress};
 
 use crate::args::Global;
+use crate::commands::doctor::targets::join_targets;
 use crate::commands::input;
 use crate::commands::status::describe_progress;
 use crate::connect::Session;
@@ -66,10 +67,10 @@ pub(crate) async fn run(global: &Global, args: JoinArgs, out: &mut Output) -> Ou
     check_refusal(refused)?;
     let is_watched = joined.state == JoinState::Joined && out.is_terminal() && !out.is_json();
     let progress = if args.wait {
-        Some(follow_first_sync(&session, &mut joined, None).await?)
+        Some(follow_first_sync(&session, &ticket, &mut joined, None).await?)
     } else if is_watched {
         // The join has succeeded, even if its progress cannot be shown.
-        follow_first_sync(&session, &mut joined, Some(PROGRESS_TIME_MAX)).await.ok()
+        follow_first_sync(&session, &ticket, &mut joined, Some(PROGRESS_TIME_MAX)).await.ok()
     } else {
         None
     };
@@ -102,6 +103,7 @@ fn check_refusal(reason: Option<String>) -> Result<(), Failure> {
 /// Shows the progress of the first sync on stderr, for at most `time_max`. Returns it if the sync has not finished.
 async fn follow_first_sync(
     session: &Session,
+    ticket: &str,
     joined: &mut Joined,
     time_max: Option<Duration>,
 ) -> Result<Option<SyncProgress>, Failure> {
@@ -134,7 +136,7 @@ async fn follow_first_sync(
                 .next("restart the node with a larger --space-quota; it then continues"));
         }
         if unfinished.total.is_none() && (joined.state == JoinState::Joining || full.status.peers == 0) {
-            indicator.suspend(|| explain_failed_dials(&full, &mut explained));
+            indicator.suspend(|| explain_failed_dials(&full, ticket, &mut explained));
         }
         let line = format!("syncing: {}", describe_progress(unfinished));
         if indicator.is_hidden() && began.elapsed() >= next_line {
@@ -148,11 +150,18 @@ async fn follow_first_sync(
 }
 
 /// Prints why each seed cannot be reached, except those that were already `explained`.
-fn explain_failed_dials(full: &FullStatus, explained: &mut BTreeSet<Vec<String>>) {
+fn explain_failed_dials(full: &FullStatus, ticket: &str, explained: &mut BTreeSet<Vec<String>>) {
     let is_first = explained.is_empty();
     for dial in full.network.iter().flat_map(|network| &network.dial_failures) {
         if dial.seed && explained.insert(dial.addresses.clone()) {
             note(&format!("cannot connect: {}", dial.reason));
+        }
+    }
+    // Containers on different hosts often have the same private address. The node takes such a seed for itself.
+    for address in join_targets(ticket).unwrap_or_default().into_iter().map(|target| target.address) {
+        let is_own = full.status.listen.iter().any(|own| own.split("/p2p/").next() == Some(address.as_str()));
+        if is_own && explained.insert(vec![address.clone()]) {
+            note(&format!("cannot connect: {address}: this is the node's own address"));
         }
     }
     if is_first && !explained.is_empty() {

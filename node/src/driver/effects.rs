@@ -496,17 +496,10 @@ impl Intake {
             let all = network::address::parse(text).unwrap_or_default();
             all.iter().any(|found| self.link.egress.refusal(&found.address).is_none())
         };
-        // Containers on different hosts often have the same private address.
-        let is_shared_address =
-            is_seed && matches!(reason, DialFailure::ToSelf) && peer.is_some_and(|peer| peer != self.own);
-        let failure = match reason {
-            _ if is_shared_address => Some(format!("{}: {reason}", addresses.join(", "))),
-            DialFailure::Unreachable(_) | DialFailure::WrongPeer { .. } => Some(reason.to_string()),
-            _ => None,
-        };
-        match failure {
-            None if found.is_some() => self.link.diagnostics.forget_dials(addresses),
-            Some(reason) => {
+        match reason {
+            _ if found.is_some() => self.link.diagnostics.forget_dials(addresses),
+            DialFailure::Unreachable(_) | DialFailure::WrongPeer { .. } => {
+                let reason = reason.to_string();
                 let is_allowed = addresses.iter().any(is_allowed);
                 let addresses = addresses.to_vec();
                 self.link.diagnostics.dial_failed(FailedDial {

@@ -6,7 +6,7 @@ use starling_node::network::address;
 use super::reach::Target;
 
 /// Resolves a `join` value, an address or a ticket, to probe targets.
-pub(super) fn join_targets(text: &str) -> Result<Vec<Target>, String> {
+pub(crate) fn join_targets(text: &str) -> Result<Vec<Target>, String> {
     let texts = if text.contains("starling-ticket") {
         let ticket = Ticket::parse(text).map_err(|error| error.to_string())?;
         ticket.addresses.iter().map(|address| address.as_str().to_owned()).collect()
