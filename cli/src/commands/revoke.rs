@@ -243,7 +243,7 @@ fn lines(change: &CharterChange, out: &Output) -> Vec<String> {
     }
     for id in change.open_invites.iter().filter(|_| change.open_invites.len() <= INVITES_NAMED_MAX) {
         lines.push(format!(
-            "invite {0} stays open: anyone with its ticket can join under a new key; if the host had it, run \
+            "invite {0} stays open: anyone with its ticket can join under a new key; if it was stolen, run \
              `{1}`",
             out.id(id),
             suggest("invite close").operand(out.id(id))

@@ -22,8 +22,13 @@ use crate::output::{Output, hint, note};
 pub(crate) struct TokenArgs {
     #[command(subcommand)]
     command: TokenCommand,
+}
+
+// It is on each subcommand, because on `token` its variable would be that of `--token-file`.
+#[derive(Debug, Args)]
+struct FileArgs {
     /// Use this file of declared tokens instead of a node. It holds only their hashes.
-    #[arg(long, global = true, value_name = "FILE")]
+    #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
 }
 
@@ -32,11 +37,13 @@ enum TokenCommand {
     /// Create a token, by default for one space, and print it. It cannot be shown again.
     Create(CreateArgs),
     /// List tokens with their scope and expiry time.
-    List,
+    List(FileArgs),
     /// Revoke a token and end its open requests.
     Revoke {
         /// The token's name.
         name: String,
+        #[command(flatten)]
+        target: FileArgs,
     },
 }
 
@@ -62,6 +69,8 @@ struct CreateArgs {
     /// Use the token in this file (`-`: standard input), which another node created, so that both accept it. It is not printed.
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
+    #[command(flatten)]
+    target: FileArgs,
     /// With --file: limit it to the space of this bootstrap secret.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["whole_node", "spaces"])]
     bootstrap: Option<PathBuf>,
@@ -93,7 +102,11 @@ fn lifetime(text: &str) -> Result<Lifetime, String> {
 }
 
 pub(crate) async fn run(global: &Global, args: TokenArgs, out: &mut Output) -> Outcome {
-    let file = args.file.as_deref();
+    let (TokenCommand::Create(CreateArgs { target, .. })
+    | TokenCommand::List(target)
+    | TokenCommand::Revoke { target, .. }) = &args.command;
+    let file = target.file.clone();
+    let file = file.as_deref();
     match args.command {
         TokenCommand::Create(args)
             if args.bootstrap.is_some() && (file.is_none() || global.given.contains("space")) =>
@@ -127,7 +140,7 @@ pub(crate) async fn run(global: &Global, args: TokenArgs, out: &mut Output) -> O
                 hint(&format!("created {}; to end its access, revoke it on each node", token.name));
             }
         }
-        TokenCommand::List => {
+        TokenCommand::List(_) => {
             let list = match file {
                 Some(file) => token_file::list(file)?,
                 None => Session::open(global)?.client.tokens().await?,
@@ -139,7 +152,7 @@ pub(crate) async fn run(global: &Global, args: TokenArgs, out: &mut Output) -> O
                 out.rows(&["name", "role", "space", "prefix", "expires"], rows)?;
             }
         }
-        TokenCommand::Revoke { name } => {
+        TokenCommand::Revoke { name, .. } => {
             let token = match file {
                 Some(file) => token_file::revoke(file, &name)?,
                 None => Session::open(global)?.client.revoke_token(&name).await?,

@@ -61,6 +61,10 @@ fn declared_tokens_follow_their_file() {
     node.run(&["token", "create", "own", "--whole-node"]).expect(0);
     assert!(!text(path("data/tokens.json")).contains("first"));
 
+    let mut list = node.command(&["token", "list"]);
+    list.env("STARLING_TOKEN_FILE", path("first"));
+    assert!(run_with_input(list, "").expect(0).stdout.contains("own"));
+
     let output = File::create(path("output")).expect("a file");
     let mut watch = command(home, &remote("first watch --initial")).stdout(output).spawn().expect("a watch");
     until("it watches", TIMEOUT, || text(path("output")).contains("a/1"));

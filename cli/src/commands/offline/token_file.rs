@@ -13,6 +13,8 @@ pub(crate) fn create(file: &Path, request: CreateToken) -> Result<Token, Failure
 }
 
 pub(crate) fn list(file: &Path) -> Result<TokenList, Failure> {
+    file.metadata()
+        .map_err(|error| Failure::usage(format!("cannot read {}", file.display())).caused_by(&error))?;
     let mut list = TokenList::default();
     list.items = TokenFile(file).list()?;
     Ok(list)

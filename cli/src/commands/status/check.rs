@@ -104,7 +104,7 @@ async fn own_causes(client: &Client, full: &FullStatus) -> Result<Vec<Cause>, Cl
             answer => _ = answer?,
         }
     }
-    for code in [warning::NO_ROOM.code, warning::SPACE_FULL.code] {
+    for code in [warning::NO_ROOM.code, warning::SPACE_FULL.code, warning::BAD_TOKEN_FILE.code] {
         let raised = full.status.warnings.iter().filter(|it| it.code == code);
         causes.extend(raised.map(|it| Cause { code, message: it.message.clone() }));
     }
