@@ -369,7 +369,10 @@ fn a_damaged_base_is_fetched_again_after_a_repair() {
     wait(&mut mesh, 3 * PERIOD);
     let backup = mesh.nodes[1].backup();
     let is_base = |value: &[u8]| value.windows(6).any(|part| part == b"marker");
-    let (table, key, _) = backup.iter().find(|(_, _, value)| value.is_some_and(is_base)).unwrap();
+    let (table, key, _) = backup
+        .iter()
+        .find(|(_, key, value)| !key.starts_with(b"cache/") && value.is_some_and(is_base))
+        .unwrap();
     mesh.nodes[1].damage(table, key.to_vec());
 
     let mut repairs = starling_crdt::store::WriteBatch::default();

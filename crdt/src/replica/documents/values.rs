@@ -90,6 +90,10 @@ impl ValueWriter {
             self.reply(step);
         }
         self.waiting.extend(replies);
+        // After a failed commit the disk may be full, and rows would take the room that compaction has made.
+        if self.retry_delay > QUIET {
+            return self.reply(step);
+        }
         self.pass = spaces.values().map(|space| (space.index, 0..step.commit + 1)).collect();
         self.reset_at = Some(step.now.wall);
         self.paused_until = Some(step.now.monotonic + PAUSE_MIN);
