@@ -115,7 +115,7 @@ pub fn get(
     selection: &Selection,
 ) -> Result<Found, ServiceError> {
     if selection.is_whole() {
-        return Found::parse(current_text(inspector, &ValueCache::default(), name)?);
+        return Found::parse(current_text(inspector, &ValueCache::default(), Access::Offline, name)?);
     }
     let read = inspector.read(name, selection.at.as_deref(), selection.pointer.as_ref());
     read.map(|(value, heads)| Found { value, heads }).map_err(ServiceError)
@@ -125,10 +125,11 @@ pub fn get(
 pub(super) fn current_text(
     inspector: &mut Inspector<'_>,
     cache: &ValueCache,
+    access: Access,
     name: &DocumentName,
 ) -> Inspected<Rendered> {
     let (reader, space) = inspector.source();
-    match (CurrentValues::new(reader, cache, space, Access::Single), reader.document(space, name)) {
+    match (CurrentValues::new(reader, cache, space, access), reader.document(space, name)) {
         (Ok(values), Ok(record)) => values.get(name, &record, || render(inspector, name)),
         // The inspector explains what is missing.
         _ => render(inspector, name),

@@ -46,7 +46,7 @@ impl Backend {
         }
         let node = self.clone();
         self.inspect((space, Some(name.clone())), BTreeMap::new(), move |inspector| {
-            read::current_text(inspector, node.handle.values(), &name)
+            read::current_text(inspector, node.handle.values(), read::Access::Single, &name)
         })
         .await
     }

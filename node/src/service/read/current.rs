@@ -17,6 +17,8 @@ use crate::driver::value_cache::{Rendered, ValueCache};
 pub(in crate::service) enum Access {
     /// One document, which is likely to be read again after it changes.
     Single,
+    /// One document of a stopped node. Its store explains damage only once, so no replay may come before the build.
+    Offline,
     /// Many documents, repeatedly. Their text is cached.
     Filter,
     /// Many documents, once. They must not evict those that are in use.
@@ -74,6 +76,9 @@ impl<'a> CurrentValues<'a> {
 
     fn read(&self, name: &DocumentName, record: &DocumentRecord) -> Option<String> {
         let store = self.reader.store();
+        if self.access == Access::Offline {
+            return ValueRow::current(store, self.index, name, record)?.text;
+        }
         // Most tiny documents have no row to look for.
         if ValueRow::is_tiny(record)
             && let Some(value) = peek_short(store, self.index, name, record)
