@@ -19,6 +19,8 @@ pub(super) use collect::{Collected, present};
 pub(super) use restore::{Restored, write};
 
 const TOKENS_FILE: &str = "tokens.json";
+/// The one setting whose file may be missing.
+const DECLARED_TOKENS: &str = "declared_tokens";
 
 /// Suffix of a restored file that cannot have its original name.
 const DISPLACED: &str = ".restored";
@@ -42,10 +44,11 @@ fn configured(directory: &Path) -> Result<Vec<Configured>, Failure> {
     let overrides = ConfigOverrides { data_dir: Some(directory.to_owned()), ..overrides };
     let extras = Explained::load(overrides, |_| Origin::Default, environment).map_err(unusable)?.extras();
     let secrets = extras.bootstrap_paths().into_iter().map(|path| ("bootstrap", Some(path)));
-    let settings = [("config", config)]
-        .into_iter()
-        .chain(secrets)
-        .chain([("tls_cert", extras.tls_cert), ("tls_key", extras.tls_key)]);
+    let settings = [("config", config)].into_iter().chain(secrets).chain([
+        ("tls_cert", extras.tls_cert),
+        ("tls_key", extras.tls_key),
+        (DECLARED_TOKENS, extras.declared_tokens),
+    ]);
     let named = |(setting, path): (&str, _)| Some(Configured { setting: setting.to_owned(), path: path? });
     Ok(settings.filter_map(named).collect())
 }

@@ -20,7 +20,7 @@ use crate::network::FailingSync;
 const AWKWARD: &str = "-a b'$c*";
 
 /// The subcommands that need no space.
-const NODE_COMMANDS: [&str; 7] = ["compact", "config", "doctor", "id", "peers", "top", "verify"];
+const NODE_COMMANDS: [&str; 8] = ["compact", "config", "doctor", "id", "peers", "token", "top", "verify"];
 
 /// The suggested subcommands that take a space pattern.
 const PATTERN_COMMANDS: [&str; 3] = ["charter", "dismiss", "members"];

@@ -10,7 +10,7 @@ use starling_crdt::backup::{HOST_FILES_BYTES_MAX, HostFile};
 use starling_node::bootstrap::files_in;
 use starling_node::config::CONFIG_FILE;
 
-use super::{Configured, DISPLACED, TOKENS_FILE, configured, is_safe_name};
+use super::{Configured, DECLARED_TOKENS, DISPLACED, TOKENS_FILE, configured, is_safe_name};
 use crate::output::note;
 
 /// The files for a backup, and those that could not be read.
@@ -75,6 +75,9 @@ fn candidates(directory: &Path) -> Vec<Candidate> {
     let mut files = Vec::from_iter(fixed.into_iter().filter(|file| file.path.symlink_metadata().is_ok()));
     let named = configured(directory).inspect_err(|failure| note(&failure.summary())).unwrap_or_default();
     for (at, Configured { setting, path }) in named.iter().enumerate() {
+        if setting == DECLARED_TOKENS && matches!(path.try_exists(), Ok(false)) {
+            continue;
+        }
         let root = absolute(path.clone());
         let earlier = named[..at].iter().filter(|other| other.setting == *setting).count();
         let top = if earlier == 0 {

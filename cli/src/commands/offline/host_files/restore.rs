@@ -15,7 +15,7 @@ use starling_crdt::backup::HostFile;
 use starling_node::config::CONFIG_FILE;
 use starling_node::service::read::stored_tokens;
 
-use super::{Configured, DISPLACED, TOKENS_FILE, configured};
+use super::{Configured, DECLARED_TOKENS, DISPLACED, TOKENS_FILE, configured};
 use crate::commands::offline::give_to_owner;
 use crate::failure::Failure;
 use crate::output::note;
@@ -138,6 +138,11 @@ impl Restored {
         let copy = exact.or_else(|| copies.next().filter(|_| !is_in_place).map(|file| Path::new(&file.name)));
         let copy = copy.map(|name| directory.join(name));
         let found = needed.path.canonicalize().ok();
+        if found.is_none() && setting == DECLARED_TOKENS {
+            return self.notes.extend(copy.map(|copy| {
+                format!("{path} is missing, so no token is declared; the backup's copy is {}", copy.display())
+            }));
+        }
         if found.is_none() {
             self.missing.push(path.to_string());
         }
