@@ -58,6 +58,7 @@ impl Core {
                 self.arrival,
                 &self.anti_entropy,
                 self.documents.values(),
+                self.loads.is_enabled(),
             )
         });
         self.validation_tick(step);

@@ -17,7 +17,7 @@ use std::time::Duration;
 use self::pass::{CompactedRecord, Pass};
 use crate::limits::WAITERS_MAX;
 use crate::replica::documents::values::ValueWriter;
-use crate::replica::interface::effect::{Compacted, Refusal};
+use crate::replica::interface::effect::{Compacted, Refusal, Reply};
 use crate::replica::interface::input::RequestTicket;
 use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
@@ -130,6 +130,7 @@ impl Compaction {
         arrival: u64,
         anti_entropy: &AntiEntropy,
         values: &mut ValueWriter,
+        has_background_threads: bool,
     ) -> Result<(), StoreError> {
         let now = step.now.monotonic;
         if !self.finished.is_empty() {
@@ -153,6 +154,13 @@ impl Compaction {
                 self.last_pass = pass.start_point;
                 step.transaction.put(Table::Meta, COMPACTED_KEY.to_vec(), &pass.start_point);
                 self.finished = pass.waiting.into_iter().map(|ticket| (ticket, pass.stats)).collect();
+                // A program that steps the replica by hand gets its reply in this step, and the value rows follow.
+                if !has_background_threads && !self.finished.is_empty() {
+                    self.finished
+                        .drain(..)
+                        .for_each(|(ticket, stats)| step.reply(ticket, Ok(Reply::Compacted(stats))));
+                    values.refresh_all(step, spaces, Vec::new());
+                }
             }
             Err(error) => {
                 self.end_pass(now);

@@ -81,6 +81,10 @@ impl Loads {
         None
     }
 
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.is_enabled
+    }
+
     pub(crate) fn finish_job(&mut self) {
         self.is_job_running = false;
     }
