@@ -130,6 +130,10 @@ impl ValueWriter {
             self.pass = std::mem::take(&mut self.due);
         }
         self.paused_until = Some(now + PAUSE_MIN);
+        // A job that runs in the step would delay the step's writes, and fail them if only they fit on the disk.
+        if !loads.is_enabled() && !step.touched.is_empty() {
+            return Ok(());
+        }
         let Some((space, names)) = self.next_page(step)? else {
             self.reply(step);
             self.paused_until.take_if(|_| self.due.is_empty());
