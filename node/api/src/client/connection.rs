@@ -17,6 +17,7 @@ use hyper_util::rt::TokioIo;
 use tokio::{
     net::{TcpStream, UnixStream},
     sync::mpsc,
+    time::Instant,
 };
 
 use super::batch::LINES_WAITING_MAX;
@@ -26,6 +27,10 @@ use crate::NodeAddress;
 /// Maximum number of idle connections. Further ones are closed after their response. Each connection serves one caller
 /// at a time.
 pub(super) const IDLE_CONNECTIONS_MAX: usize = 8;
+
+/// A connection that has been idle for longer is not reused. A node closes it after 60 s, and a request that crosses
+/// that close is lost.
+const IDLE_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Timeout for opening a connection.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
@@ -80,7 +85,8 @@ impl Body for RequestBody {
 /// The connections of one client.
 pub(super) struct Connections {
     address: NodeAddress,
-    idle: Mutex<Vec<Connection>>,
+    /// Each with the time at which it became idle.
+    idle: Mutex<Vec<(Connection, Instant)>>,
     #[cfg(feature = "tls")]
     pub(super) tls: Option<std::sync::Arc<super::tls::Tls>>,
 }
@@ -117,6 +123,8 @@ impl Connections {
         mut request: Request<RequestBody>,
     ) -> Result<(Response<Incoming>, Connection), ClientError> {
         while let Some(mut connection) = self.take_idle() {
+            // If the caller has kept the runtime busy, the connection's task has not yet seen a close.
+            tokio::task::yield_now().await;
             if connection.ready().await.is_err() {
                 continue;
             }
@@ -146,7 +154,7 @@ impl Connections {
     pub(super) fn keep(&self, connection: Connection) {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
         if !connection.is_closed() && idle.len() < IDLE_CONNECTIONS_MAX {
-            idle.push(connection);
+            idle.push((connection, Instant::now()));
         }
     }
 
@@ -155,7 +163,9 @@ impl Connections {
     }
 
     fn take_idle(&self) -> Option<Connection> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop()
+        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        idle.retain(|(_, since)| since.elapsed() < IDLE_TIME_MAX);
+        idle.pop().map(|(connection, _)| connection)
     }
 }
 

@@ -144,6 +144,30 @@ async fn a_connection_that_the_node_closed_is_replaced() {
 }
 
 #[tokio::test]
+async fn a_connection_that_closed_while_the_caller_was_busy_is_replaced() {
+    use std::io::{BufRead as _, BufReader, Write as _};
+    let directory = tempfile::tempdir().expect("a directory");
+    let listener =
+        std::os::unix::net::UnixListener::bind(directory.path().join("api.sock")).expect("a socket");
+    let (answered, streams) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().take(2).flatten() {
+            BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty).expect("a request");
+            stream
+                .write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 12\r\n\r\n{\"items\":[]}")
+                .expect("an answer");
+            answered.send(stream).expect("the test waits");
+        }
+    });
+    let client = Client::new(socket_in(directory.path()));
+    for _ in 0..2 {
+        client.spaces().await.expect("an answer");
+        // Nothing is awaited between the close and the next request.
+        drop(streams.recv().expect("a stream"));
+    }
+}
+
+#[tokio::test]
 async fn a_refusal_arrives_as_the_problem_the_node_wrote() {
     let problem =
         Problem::new(Code::AmbiguousSpace, "two match").with_candidates(vec!["a".into(), "b".into()]);
