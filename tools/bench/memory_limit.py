@@ -89,9 +89,7 @@ def main() -> int:
         for kilobytes in options.kilobytes:
             fields = SHAPES[shape](kilobytes * 1000)
             numbers = range(options.megabytes * 1000 // kilobytes)
-            # `apply` refuses a text of 50 kB as too large for one write.
-            kinds = [kind for kind in options.writes if (kind, shape) != ("apply", "text") or kilobytes < 50]
-            peaks = measure(options.binary, {f"d/{n}": {"number": n, **fields} for n in numbers}, kinds)
+            peaks = measure(options.binary, {f"d/{n}": {"number": n, **fields} for n in numbers}, options.writes)
             highest = max(highest, *peaks.values())
             print(json.dumps({"shape": shape, "kilobytes": kilobytes, **peaks}), flush=True)
     return int(highest >= LIMIT_MIB)

@@ -79,7 +79,7 @@ impl Directory {
     }
 
     fn add(&mut self, Record { name, body, size, origin }: Record) {
-        let checked = if size.is_large() {
+        let checked = if !size.fits_one_write() {
             Err("too large for one write; split the file, or use `starling import`".to_owned())
         } else if FileFormat::of(&origin.file) == Some(FileFormat::Toml) && body == serde_json::json!({}) {
             Err(EMPTY.to_owned())

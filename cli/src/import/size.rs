@@ -79,6 +79,12 @@ impl Size {
         Ok(size)
     }
 
+    /// Returns true if one write can replace a value of this size with another. A character is cheaper than a value: it
+    /// needs at most a removal and an insertion, which take almost no bytes.
+    pub(super) fn fits_one_write(&self) -> bool {
+        !Self { characters: self.characters.div_ceil(2), ..*self }.is_large()
+    }
+
     /// Returns true if writing the value may exceed a limit of one batch line.
     pub(crate) fn is_large(&self) -> bool {
         self.bytes > CHANGE_BYTES_MAX / 4

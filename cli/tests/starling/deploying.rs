@@ -105,3 +105,14 @@ fn a_typo_a_manifest_and_a_repeated_prefix_write_nothing() {
     );
     assert_eq!(contents(&node), before);
 }
+
+#[test]
+fn a_long_text_is_applied_and_replaced_whole() {
+    let (_home, node) = node_with_shop("one");
+    let text = |line: &str, lines| json!({"body": {"$text": line.repeat(lines)}});
+    for value in [text("abcdefghi\n", 4_900), text("123456789\n", 4_900)] {
+        Checkout::with(&[("web.json", &value.to_string())]).run(&node, "apply").expect(0);
+        assert_eq!(contents(&node), json!({"c/web": value}));
+    }
+    Checkout::with(&[("web.json", &text("abcdefghi\n", 5_001).to_string())]).run(&node, "apply").expect(2);
+}
