@@ -10,6 +10,7 @@ use starling_crdt::replica::LocalRequest;
 use starling_crdt::store::{KeyRange, Row, Table, WriteBatch};
 use starling_crdt::verify::verify;
 use starling_testkit::mesh::Mesh;
+use starling_testkit::mesh::failing::How;
 
 use crate::retention::holds;
 
@@ -80,6 +81,20 @@ fn a_stale_row_is_ignored_and_replaced_after_ten_minutes_or_by_compaction() {
     assert_eq!(text(&mesh, 0, space).unwrap(), "{}");
     mesh.write(0, space, "doc", Edit::Remove).unwrap();
     assert_eq!(stored(&mesh), None);
+}
+
+#[test]
+fn compaction_stores_rows_again_once_the_disk_has_recovered() {
+    let (mut mesh, space) = written(1);
+    mesh.nodes[0].store_now(How::Loses);
+    wait(&mut mesh, 6);
+    mesh.nodes[0].store_now(How::Works);
+    assert_eq!(stored(&mesh), None);
+    wait(&mut mesh, 120);
+    assert_eq!(text(&mesh, 0, space).unwrap(), FIRST);
+    mesh.put(0, space, "doc", "{}");
+    mesh.request_later(0, LocalRequest::Compact, Duration::from_secs(1)).unwrap();
+    assert_eq!(text(&mesh, 0, space).unwrap(), "{}");
 }
 
 #[test]

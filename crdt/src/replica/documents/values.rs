@@ -99,6 +99,14 @@ impl ValueWriter {
         self.paused_until = Some(step.now.monotonic + PAUSE_MIN);
     }
 
+    fn end_pass(&mut self, step: &mut Step<'_>) {
+        self.reply(step);
+        // The backoff ends once the pass over all commits, which a failed commit schedules, has succeeded.
+        if self.scheduled.values().chain(self.due.values()).all(|commits| commits.start > 0) {
+            self.retry_delay = QUIET;
+        }
+    }
+
     fn reply(&mut self, step: &mut Step<'_>) {
         self.waiting.drain(..).for_each(|(ticket, result)| step.reply(ticket, Ok(Reply::Compacted(result))));
     }
@@ -126,7 +134,7 @@ impl ValueWriter {
             return Ok(());
         }
         if self.page.is_none() && self.pass.is_empty() {
-            self.reply(step);
+            self.end_pass(step);
             self.pass = std::mem::take(&mut self.due);
         }
         self.paused_until = Some(now + PAUSE_MIN);
@@ -135,7 +143,7 @@ impl ValueWriter {
             return Ok(());
         }
         let Some((space, names)) = self.next_page(step)? else {
-            self.reply(step);
+            self.end_pass(step);
             self.paused_until.take_if(|_| self.due.is_empty());
             return Ok(());
         };
