@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Takes every figure of docs/reference/performance.md, with one build of the profile that `cargo install` uses. It takes two to four hours.
+# Takes every figure of docs/reference/performance.md, with one build of the profile that `cargo install` uses. It takes four to six hours.
 #
 #     docs/performance.sh [SECTION...]
 #
