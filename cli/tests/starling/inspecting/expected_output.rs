@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 const HASH_DIGITS_MIN: usize = 8;
 
 /// Units that mark the preceding number as variable.
-const UNITS: [&str; 8] = ["ms", "s", "min", "h", "d", "bytes", "MiB", "ago"];
+const UNITS: [&str; 14] =
+    ["µs", "ms", "s", "min", "h", "d", "B", "bytes", "kB", "KiB", "MB", "MiB", "GiB", "ago"];
 
 /// Words that mark the following number as variable.
 const PLACES: [&str; 2] = ["commit", "at"];
@@ -17,11 +18,14 @@ const PLACES: [&str; 2] = ["commit", "at"];
 /// A tokenised line.
 type Line = Vec<Piece>;
 
+/// A word as printed, and its tokens.
+type Word<'a> = (&'a str, Vec<Piece>);
+
 /// Minimum indentation of a block's continuation lines.
 const DEEPER: usize = 2;
 
 /// Maps the guide's hashes to those of this run.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Hashes(BTreeMap<String, String>);
 
 /// A token of output.
@@ -63,6 +67,34 @@ impl Hashes {
             None => Ok(()),
             Some(block) => Err(format!("{block:?} is shown and was not printed")),
         }
+    }
+
+    /// Like [`Self::compare`], but also accepts other line breaks, because paths and ports move them, and output that
+    /// the guide shortens with `…`. On a mismatch the hash mapping is unchanged.
+    pub fn matches(&mut self, shown: &str, printed: &str) -> bool {
+        let mut tried = self.clone();
+        let matched = tried.compare(shown, printed).ok().map(|()| tried);
+        matched
+            .or_else(|| self.clone().match_words(&words(shown), &words(printed)))
+            .map(|hashes| *self = hashes)
+            .is_some()
+    }
+
+    /// A lone `…` stands for any words, and one inside a word for any characters.
+    fn match_words(mut self, shown: &[Word<'_>], printed: &[Word<'_>]) -> Option<Self> {
+        for (place, (text, pieces)) in shown.iter().enumerate() {
+            if *text == "…" {
+                return (place..=printed.len())
+                    .find_map(|next| self.clone().match_words(&shown[place + 1..], &printed[next..]));
+            }
+            let (printed_text, printed_pieces) = printed.get(place)?;
+            if text.contains('…') {
+                fits_pattern(text, printed_text).then_some(())?;
+            } else {
+                self.line(pieces, printed_pieces).ok()?;
+            }
+        }
+        (shown.len() == printed.len()).then_some(self)
     }
 
     /// Compares one block. On a mismatch the hash mapping is rolled back.
@@ -113,14 +145,23 @@ impl Hashes {
     }
 }
 
+/// The ID of a unit is a hash with the prefix `u`.
 fn is_hash(word: &str) -> bool {
-    word.len() >= HASH_DIGITS_MIN
-        && word.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
-        && word.bytes().any(|byte| byte.is_ascii_digit())
+    let digits = word.strip_prefix('u').unwrap_or(word);
+    digits.len() >= HASH_DIGITS_MIN && digits.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+}
+
+/// Returns true if `text` equals `pattern`, in which `…` stands for any characters.
+fn fits_pattern(pattern: &str, text: &str) -> bool {
+    let Some((start, rest)) = pattern.split_once('…') else { return pattern == text };
+    text.strip_prefix(start).is_some_and(|text| {
+        (0..=text.len()).filter_map(|at| text.get(at..)).any(|tail| fits_pattern(rest, tail))
+    })
 }
 
 fn is_number(word: &str) -> bool {
-    !word.is_empty() && word.trim_start_matches(['+', '-', '<']).bytes().all(|byte| byte.is_ascii_digit())
+    !word.is_empty()
+        && word.trim_start_matches(['+', '-', '<']).bytes().all(|byte| byte.is_ascii_digit() || byte == b'.')
 }
 
 fn is_time(word: &str) -> bool {
@@ -139,23 +180,28 @@ fn blocks(text: &str) -> Vec<Vec<Line>> {
     all
 }
 
-/// Tokenises a line into words. A duration or a commit range becomes one token.
-fn pieces(line: &str) -> Vec<Piece> {
-    let mut all = Vec::new();
-    let words: Vec<&str> = line.split(' ').filter(|word| !word.is_empty()).collect();
+fn pieces(line: &str) -> Line {
     // Spacing between columns varies with their content, but indentation does not.
-    all.push(Piece::Literal(" ".repeat(line.len() - line.trim_start().len())));
+    let indentation = Piece::Literal(" ".repeat(line.len() - line.trim_start().len()));
+    [indentation].into_iter().chain(words(line).into_iter().flat_map(|(_, pieces)| pieces)).collect()
+}
+
+/// Tokenises a text. A duration or a commit range becomes one word.
+fn words(text: &str) -> Vec<Word<'_>> {
+    let mut all: Vec<Word<'_>> = Vec::new();
+    let words: Vec<&str> = text.split_whitespace().collect();
     for (place, word) in words.iter().enumerate() {
         let nearby = |steps: usize| place.checked_sub(steps).map_or("", |place| words[place]);
         let around = Around {
             before: [nearby(1), nearby(2)],
             after: words.get(place + 1).copied().unwrap_or_default(),
         };
-        for piece in word_pieces(word, &around) {
-            let again = matches!(piece, Piece::Varies(_)) && all.last() == Some(&piece);
-            if !again {
-                all.push(piece);
+        let pieces = word_pieces(word, &around);
+        match (all.last_mut(), &pieces[..]) {
+            (Some((_, last)), [first @ Piece::Varies(_), rest @ ..]) if last.last() == Some(first) => {
+                last.extend_from_slice(rest)
             }
+            _ => all.push((word, pieces)),
         }
     }
     all
@@ -169,7 +215,7 @@ struct Around<'a> {
 }
 
 fn word_pieces(word: &str, around: &Around<'_>) -> Vec<Piece> {
-    const MARKS: [char; 6] = ['(', ')', ',', ';', ':', '.'];
+    const MARKS: [char; 8] = ['(', ')', ',', ';', ':', '.', '"', '`'];
     let plain = |word: &'_ str| word.trim_matches(MARKS).to_owned();
     let core = word.trim_matches(MARKS);
     let (open, close) = word.split_once(core).unwrap_or(("", ""));
@@ -220,5 +266,16 @@ fn what_differs_from_run_to_run_is_masked_and_nothing_else() {
         ("one two", "one"),
     ] {
         assert!(hashes.compare(shown, printed).is_err(), "{shown}");
+    }
+}
+
+#[test]
+fn an_ellipsis_stands_only_for_what_is_left_out() {
+    let printed = "one two\n{\"heads\":[\"0123\"],\"n\":4}\nlast";
+    for shown in ["one\n…\nlast", "…\n{\"heads\":[\"…\"],\"n\":4} last …"] {
+        assert!(Hashes::default().matches(shown, printed), "{shown}");
+    }
+    for shown in ["", "two …", "… two", "… {\"heads\":[\"…\"],\"n\":5} …", "… last one …"] {
+        assert!(!Hashes::default().matches(shown, printed), "{shown}");
     }
 }
