@@ -183,7 +183,11 @@ fn read_pairs(scenario: &mut Scenario, merged: &Node, base: Option<&Path>, found
         return;
     }
     let place = &merged.at(&["topology", "path"]).place;
-    let file = base.and_then(Path::parent).unwrap_or(Path::new("")).join(&*path);
+    let beside = |file: Option<&Path>| file.and_then(Path::parent).unwrap_or(Path::new("")).join(&*path);
+    // A file beside the loaded scenario overrides the one beside an extended scenario that names it.
+    let nearest = beside(base);
+    let inherited = beside(Some(Path::new(&*place.file)));
+    let file = if !nearest.exists() && inherited.exists() { inherited } else { nearest };
     let label = file.to_string_lossy().into_owned();
     let text = match read_file(&file, &label) {
         Ok(text) => text,
@@ -341,6 +345,27 @@ converges_within = "30s"
         std::fs::remove_dir_all(&directory).expect("the directory goes");
         assert!(found[0].words.contains("cycle"), "{found:?}");
         assert!(found[0].place.file.ends_with("b.toml") && found[0].place.line == 2, "{found:?}");
+    }
+
+    #[test]
+    fn an_inherited_topology_is_found_beside_the_scenario_and_then_beside_its_base() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let write =
+            |name: &str, text: &str| std::fs::write(directory.path().join(name), text).expect("a file");
+        let pairs = || match load(&directory.path().join("own.toml")).expect("it loads").scenario.topology {
+            Topology::File { pairs, .. } => pairs,
+            other => panic!("{other:?}"),
+        };
+        std::fs::create_dir(directory.path().join("base")).expect("a directory");
+        write(
+            "base/base.toml",
+            &WHOLE.replacen("[[fault]]", "[topology]\nkind = \"file\"\npath = \"pairs\"\n\n[[fault]]", 1),
+        );
+        write("own.toml", "extends = \"base/base.toml\"\n");
+        write("base/pairs", "east-0 east-1\n");
+        assert_eq!(pairs(), [("east-0".to_owned(), "east-1".to_owned())]);
+        write("pairs", "east-1 east-0\n");
+        assert_eq!(pairs(), [("east-1".to_owned(), "east-0".to_owned())]);
     }
 
     #[cfg(unix)]
