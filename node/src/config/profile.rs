@@ -141,7 +141,7 @@ mod tests {
         ]
         .concat();
         assert!(
-            include_str!("../../../docs/operate/operating.md").contains(&table),
+            include_str!("../../../docs/reference/configuration.md").contains(&table),
             "the guide lacks\n{table}"
         );
         for profile in Profile::ALL {

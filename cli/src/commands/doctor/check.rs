@@ -184,10 +184,10 @@ mod tests {
     fn check_codes_are_unique_and_documented() {
         let codes: BTreeSet<&str> = ALL.iter().map(|kind| kind.code).collect();
         assert_eq!(codes.len(), ALL.len());
-        let document = include_str!("../../../../docs/operate/operating.md");
+        let document = include_str!("../../../../docs/reference/commands.md");
         for kind in ALL {
             let row = format!("| `{}` | {} | `{}` |", kind.code, kind.looks_at, kind.command);
-            assert!(document.contains(&row), "docs/operate/operating.md lacks: {row}");
+            assert!(document.contains(&row), "docs/reference/commands.md lacks: {row}");
         }
     }
 
