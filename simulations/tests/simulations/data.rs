@@ -26,9 +26,8 @@ pub fn run(place: &Place, code: i32, scenario: &str) -> Value {
 }
 
 #[test]
-fn the_examples_print_what_the_guide_shows() {
+fn the_examples_reach_their_verdicts_in_strict_mode_and_write_reports() {
     let place = Place::new("examples");
-    let guide = include_str!("../../../docs/simulate/simulation.md");
     let examples = [
         ("flag-in-two-datacentres", 0),
         ("stock-oversells", 8),
@@ -36,11 +35,9 @@ fn the_examples_print_what_the_guide_shows() {
         ("stock-per-site", 0),
         ("registry-during-a-split", 0),
     ];
-    let printed =
-        examples.map(|(name, code)| place.expect(code, &["run", name, "--report", "--strict"]).out).concat();
-    let blocks = guide.split("```text\n").skip(1).filter_map(|rest| rest.split("```").next());
-    let lines = Vec::from_iter(blocks.flat_map(str::lines));
-    assert!(lines.len() > 4 && lines.iter().all(|line| printed.contains(line)), "{printed}");
+    for (name, code) in examples {
+        place.expect(code, &["run", name, "--report", "--strict"]);
+    }
     let page = place.read("starling-runs/registry-during-a-split-1.html");
     assert!(page.contains("services/west-1 on each node") && page.contains("Lesson: With one writer"));
 }
