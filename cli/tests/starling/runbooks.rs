@@ -1,4 +1,4 @@
-//! Runs the runbooks of `docs/operate/recovery.md` exactly as printed, in order, on one fleet.
+//! Runs the manual's recovery runbooks exactly as printed, one after another, on one fleet.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,7 +12,11 @@ use crate::schema::fits;
 use crate::support::{Node, Ran, run_with_input, starling, until, wait_for};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-const GUIDE: &str = include_str!("../../../docs/operate/recovery.md");
+const GUIDE: &str = concat!(
+    include_str!("../../../docs/operate/recovery.md"),
+    include_str!("../../../docs/operate/backup.md"),
+    include_str!("../../../docs/reference/recovery-cases.md"),
+);
 
 /// Hosts with the configuration that the guide assumes. They share one working directory.
 struct Fleet {
