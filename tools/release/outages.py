@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from code_blocks import code_blocks
 from nodes import Node, free_loopback_address, free_loopback_port, until
 from two_sites import EAST, LOAD_PREFIX, WEST, Fleet
 
@@ -81,8 +82,7 @@ class Site:
 
     def recipe(self, page: str, text: str) -> str:
         """Returns the page's only code block with this text."""
-        blocks: list[str] = re.findall(r"```\w*\n(.*?)```", (DOCS / page).read_text(), re.DOTALL)
-        (block,) = (block for block in blocks if text in block)
+        (block,) = (block for block in code_blocks(DOCS / page) if text in block)
         return re.sub("|".join(map(re.escape, self.local)), lambda found: self.local[found[0]], block)
 
     def _environment(self, node: Node | str) -> dict[str, str]:
@@ -126,7 +126,7 @@ def git(site: Site) -> None:
     site.run(site.east, "git init && git add config && git -c user.name=ci -c user.email=ci@example.org commit -m good")
     site.run(site.east, "starling token create ci --role writer --prefix config/ > app.token")
     url = f"https://{site.local['10.0.0.1:4711']}"
-    deploy = site.recipe("build/flags.md", "starling apply").strip()
+    deploy = site.recipe("build/deploying.md", "git rev-parse").strip()
     site.run(url, deploy)
     site.partition()
     for name in ["config/web", "config/extra"]:
@@ -152,7 +152,7 @@ def nginx(site: Site) -> None:
     site.spawn(site.west, f"{sys.executable} -m http.server --bind {backend.replace(':', ' ')} >&2")
     site.spawn(site.west, site.recipe("build/files.md", "starling register"))
     expect("the service registers", lambda: bool(site.east.run("ls", "svc/")))
-    site.spawn(site.east, site.recipe("build/files.md", "starling sync svc/web/"))
+    site.spawn(site.east, site.recipe("build/files.md", "nginx -s reload"))
     expect("the upstream is written", lambda: has("web.conf", backend))
     site.spawn(site.east, program)
     site.partition()
@@ -165,7 +165,8 @@ def nginx(site: Site) -> None:
 
 
 def haproxy(site: Site) -> None:
-    tokens = site.recipe("operate/remote-api.md", "--secret-file").splitlines()
+    commands = site.recipe("operate/remote-api.md", "--secret-file").splitlines()
+    tokens = [command for command in commands if "token create" in command]
     for node, command in zip([site.east, site.west], tokens, strict=True):
         site.run(node, command)
     Path("haproxy.cfg").write_text(site.recipe("operate/remote-api.md", "listen starling"))
@@ -191,7 +192,7 @@ def openfeature(site: Site) -> None:
     site.east.run("put", "flags/checkout", '{"enabled": true}')
     site.east.run("put", 'flags/"odd"', "{}")
     Path("flagd.j2").write_text(site.recipe(page, "defaultVariant"))
-    site.spawn(site.east, site.recipe(page, "--template flagd.j2"))
+    site.spawn(site.east, site.recipe(page, "exec starling sync"))
     expect("the file is written", lambda: has("flags.json", "checkout"))
     program: dict[str, Any] = {}
     source = site.recipe(page, "FlagdProvider")
@@ -207,7 +208,7 @@ def openfeature(site: Site) -> None:
     for node in [site.west, site.east]:
         site.run(node, site.recipe(page, "openssl rand"))
     expect("the local stop applies", lambda: shows("off"))
-    site.run(site.east, site.recipe(page, "starling rm"))
+    site.run(site.east, site.recipe(page, "starling rm").splitlines()[0])
     expect("the local stop is lifted", lambda: shows("on"))
     site.heal_and_restart()
     expect("the other side's stop wins", lambda: shows("off"))

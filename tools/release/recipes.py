@@ -20,6 +20,7 @@ from threading import Thread
 from urllib.request import ProxyHandler, Request, build_opener
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from code_blocks import code_blocks
 from nodes import ANY_LOOPBACK_PORT, Node, free_loopback_port, until
 from two_sites import Fleet
 
@@ -56,7 +57,7 @@ class Site:
         start = self._start_in_busy_fleet if options.busy else self._start_alone
         self.node = start(options.binary, flags)
         self.first, self.second = self.serve("first"), self.serve("second")
-        self.guide = "".join(page.read_text() for page in GUIDES).replace("\\\n", "")
+        self.guide = "```\n".join(block for page in GUIDES for block in code_blocks(page)).replace("\\\n", "")
         for example, real in {
             r"hub\.example\.org:4711": api,
             r"10\.0\.0\.5:\d+": self.first,
