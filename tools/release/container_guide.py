@@ -30,9 +30,11 @@ UNHEALTHY = 8
 
 
 def blocks(heading: str, page: str = "containers.md") -> list[str]:
+    """Returns a section's code blocks, without the `console` ones that the CLI's tests run."""
     text = (ROOT / "docs/operate" / page).read_text()
     section = text.split(f"# {heading}\n")[1].split("\n##")[0]
-    return re.findall(r"```\w*\n(.*?)```", section, re.DOTALL)
+    found = re.findall(r"```(\w*)\n(.*?)```", section, re.DOTALL)
+    return [block for language, block in found if language != "console"]
 
 
 def attempt(command: str) -> subprocess.CompletedProcess[str]:
