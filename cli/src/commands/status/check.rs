@@ -18,7 +18,6 @@ use crate::commands::reader::Target;
 use crate::commands::{about, counted};
 use crate::failure::Outcome;
 use crate::output::{Output, note};
-use crate::suggest;
 
 /// A suspicion is usually refuted or confirmed within ten seconds. One that lasts this long is an outage.
 const SUSPICION_MS_MAX: u64 = 30_000;
@@ -159,7 +158,7 @@ fn removal_advice(key: &str) -> Vec<String> {
         ("if its volume or disk is lost", format!("starling revoke {key} --keep-invite")),
         ("if it was stolen (this also closes its secret)", format!("starling revoke {key}")),
     ]
-    .map(|(cause, line)| format!("{cause}: {}", suggest::command(line)))
+    .map(|(cause, line)| format!("{cause}: `{line}`"))
     .into()
 }
 

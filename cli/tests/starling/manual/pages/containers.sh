@@ -21,7 +21,7 @@ start_service node-3
 #: settles members
 #: settles status --check
 old_key=$(on node-3 --output json id | grep -o '"key": *"[0-9a-f]*' | cut -d'"' -f4)
-stop node-3
+stop node-3 KILL
 #: settles members
 rm -r "$ROOT/hosts/node-3"
 start_service node-3
