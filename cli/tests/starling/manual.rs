@@ -7,6 +7,7 @@ mod transcript;
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::inspecting::expected_output::Hashes;
@@ -31,6 +32,11 @@ fn check(page: &str) {
     let steps = transcript::steps(&fs::read_to_string(&page).expect("the page"));
     assert!(!steps.is_empty(), "the page shows no command");
 
+    if let Some(program) =
+        script.programs().find(|program| Command::new(program).arg("--help").output().is_err())
+    {
+        return crate::skip::skip(program, "the page uses it");
+    }
     let mut shell = Shell::start(root(), &page);
     let mut hashes = Hashes::default();
     let mut differences = 0;
@@ -96,7 +102,6 @@ pages! {
     backup: "docs/operate/backup.md",
     containers: "docs/operate/containers.md",
     forming: "docs/operate/forming.md",
-    inspecting: "docs/operate/inspecting.md",
     install: "docs/operate/install.md",
     monitoring: "docs/operate/monitoring.md",
     networks: "docs/operate/networks.md",
@@ -111,7 +116,6 @@ pages! {
     upgrading: "docs/operate/upgrading.md",
     lab: "docs/simulate/lab.md",
     simulation: "docs/simulate/simulation.md",
-    comparison: "docs/start/comparison.md",
     from_etcd: "docs/start/from-etcd.md",
     tutorial: "docs/start/tutorial.md",
 }

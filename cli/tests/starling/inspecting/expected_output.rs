@@ -165,7 +165,7 @@ fn is_number(word: &str) -> bool {
 }
 
 fn is_time(word: &str) -> bool {
-    word.len() == 20 && word.ends_with('Z') && word.as_bytes()[10] == b'T'
+    matches!(word.len(), 20 | 24) && word.ends_with('Z') && word.as_bytes()[10] == b'T'
 }
 
 fn blocks(text: &str) -> Vec<Vec<Line>> {

@@ -8,7 +8,7 @@ pub(super) struct Hook {
     /// A part of that command.
     text: String,
     pub(super) commands: String,
-    /// The page's command only reads, and is polled until the fleet has reached the state that it shows.
+    /// The page's command is safe to repeat, and is polled until the fleet has reached the state that it shows.
     pub(super) settles: bool,
 }
 
@@ -31,6 +31,11 @@ impl Script {
             Hook { text: text.to_owned(), commands: commands.to_owned(), settles: kind == "settles" }
         });
         Self { setup, hooks: hooks.collect(), end: end.to_owned() }
+    }
+
+    /// The programs that the page needs and a machine may lack.
+    pub(super) fn programs(&self) -> impl Iterator<Item = &str> {
+        self.setup.lines().filter_map(|line| line.strip_prefix("# needs: ")).flat_map(str::split_whitespace)
     }
 
     /// Returns the next hook if it belongs to this command.

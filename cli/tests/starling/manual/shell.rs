@@ -15,6 +15,9 @@ const SEPARATOR: u8 = 0x1e;
 /// The data directory as the manual shows it.
 const DATA_DIR: &str = "/var/lib/starling";
 
+/// Lines that a command prints only if the machine is slow.
+const PROGRESS_NOTES: [&str; 3] = ["waiting for ", "sync: waiting for ", "syncing: "];
+
 pub(super) struct Shell {
     terminal: Child,
     /// Output and exit codes, in turn.
@@ -71,9 +74,7 @@ impl Shell {
         writeln!(self.terminal.stdin.as_mut().expect("piped"), "{function}").expect("the shell runs");
         let printed = self.record(commands).replace('\r', "");
         let code = self.record(&format!("{commands}\n{printed}")).parse().expect("an exit code");
-        // A terminal erases the progress bars.
-        let printed =
-            printed.split_inclusive('\n').filter_map(|line| line.rsplit("\u{1b}[2K").next()).collect();
+        let printed = without_progress(&printed);
         (code, self.aliases().iter().fold(printed, |text: String, (shown, real)| text.replace(real, shown)))
     }
 
@@ -116,4 +117,18 @@ impl Drop for Shell {
         let _ = self.terminal.kill();
         let _ = self.terminal.wait();
     }
+}
+
+/// Drops the progress bars, which a terminal erases, and the notes about progress.
+fn without_progress(printed: &str) -> String {
+    // In a table, two spaces follow the same words.
+    let is_note = |line: &str| {
+        PROGRESS_NOTES.iter().filter_map(|note| line.strip_prefix(note)).any(|rest| !rest.starts_with(' '))
+    };
+    let printed = printed.replace("\u{1b}[2K", "\u{1b}[K");
+    printed
+        .split_inclusive('\n')
+        .filter_map(|line| line.rsplit("\u{1b}[K").next())
+        .filter(|line| !is_note(line))
+        .collect()
 }

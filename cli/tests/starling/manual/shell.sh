@@ -71,6 +71,20 @@ fleet() { # SPACE HOST...
     done
 }
 
+cut_link() { # HOST HOST
+    on "$1" peers block "$2"
+    on "$2" peers block "$1"
+    await "! on $2 members --state alive | grep $1"
+}
+
+# Reconnects a fleet of two, and waits until both have everything.
+heal_link() { # HOST HOST
+    on "$1" peers unblock "$2"
+    on "$2" peers unblock "$1"
+    await "on $1 peers add $(address "$2")"
+    await "on $1 wait --nodes 2 && on $2 wait --nodes 2"
+}
+
 # Prints the page's first code block that contains a text.
 block() { # TEXT
     awk -v wanted="$1" '/^ *```/ { if (inside && index(text, wanted)) { printf "%s", text; found = 1; exit }
@@ -109,8 +123,11 @@ show() { # [HOST]
 
 follow() { # [HOST]
     select_host "${1:-$default}"
+    # The next request overwrites the file, so the background job must not read it.
+    local command
+    command=$(<"$ROOT/commands")
     : >"$ROOT/followed"
-    script -qefc "stty cols 100 rows 50; echo \$\$ >'$ROOT/followed.pid'; $(<"$ROOT/commands")" /dev/null >"$ROOT/followed" &
+    script -qefc "stty cols 100 rows 50; echo \$\$ >'$ROOT/followed.pid'; $command" /dev/null >"$ROOT/followed" &
     followed=$!
 }
 

@@ -1,5 +1,6 @@
 # shellcheck shell=bash
 # One node with flags and hosts. The example addresses are values, which nothing dials.
+# needs: curl
 fleet shop hub
 shown_as /etc/prometheus/starling.token "$HOME/starling.token"
 starling put flags/checkout '{"enabled": true}'

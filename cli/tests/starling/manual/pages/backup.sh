@@ -1,5 +1,6 @@
 # shellcheck shell=bash
 # A hub and a shop. The shop is restored beside the running hub, and again after both have lost their disks.
+# needs: curl
 
 configure() { # HOST [SETTING]
     mkdir -m 700 "$ROOT/hosts/$1"

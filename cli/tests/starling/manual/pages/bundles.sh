@@ -12,8 +12,6 @@ echo 'port = 443' >web/web.conf
 cp -r web/tls edge
 block '# edge/nginx.conf' >edge/nginx.conf
 #: before sync bundles/web
-# A node that has just started delays its first complete state.
-on web-1 sync '' --to first-pass --once
 #: before apply web
 : >web/web.conf
 #: end

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # Two nodes, and the page's Python programs with the client from this checkout.
-# needs: python3
+# needs: curl python3
 fleet app east-1 west-1
 export PYTHONPATH=$REPOSITORY/clients/python/src PYTHONDONTWRITEBYTECODE=1
 for program in edit.py follow.py sell.py; do

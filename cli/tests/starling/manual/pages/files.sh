@@ -9,8 +9,6 @@ PATH=$HOME/bin:$PATH
 block 'docs|items' >web.j2
 starling put svc/web/host-1 '{"address": "10.0.0.5:80"}' --ttl 1h
 starling put svc/web/host-2 '{"address": "10.0.0.6:80", "weight": 2}' --ttl 1h
-# A node that has just started delays its first complete state.
-starling sync '' --to first-pass --once
 #: before --min
 starling rm svc/web/host-1
 starling rm svc/web/host-2

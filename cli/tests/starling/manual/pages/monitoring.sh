@@ -1,5 +1,6 @@
 # shellcheck shell=bash
 # Three hosts that serve metrics on free ports.
+# needs: curl
 export STARLING_METRICS_LISTEN=127.0.0.1:0
 fleet prod east-1 west-1
 name_metrics_port() { # HOST
@@ -16,9 +17,4 @@ name_metrics_port west-2
 #: settles east-1:4712/readyz
 #: settles status --check
 #: settles status --check
-# On a busy machine, a node can stop before it has announced that.
-until [[ $(starling status --check) == shut-down* ]]; do
-    start west-1
-    await 'starling compare west-1'
-    stop west-1
-done
+stop west-1 KILL
