@@ -61,7 +61,7 @@ starling completions fish | put share/fish/vendor_completions.d/starling.fish
 starling completions zsh | put share/zsh/site-functions/_starling
 starling man $stage/share/man/man1 >/dev/null
 gzip -9n $stage/share/man/man1/*
-install -m 644 README.md CHANGELOG.md LICENSE-* cli/data/mime-db.LICENSE $stage/share/doc/starling
+install -m 644 README.md CHANGELOG.md SECURITY.md LICENSE-* cli/data/mime-db.LICENSE $stage/share/doc/starling
 cp -R docs $stage/share/doc/starling/
 install -m 644 deploy/monitoring/{alerts.yml,dashboard.json} $stage/share/starling
 "$tar" -czf "$out/$name.tar.gz" --owner=0 --group=0 --sort=name --transform "s,^stage,$name," -C dist stage

@@ -35,7 +35,7 @@ const CANDIDATES_MAX: usize = 8;
 /// Piped columns: document, effect.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct UndoArgs {
-    /// Change hashes from `history` (at least four digits), or unit IDs as printed by `import`, `batch` and
+    /// Change hashes from `history` (at least four digits), or unit IDs as printed by `apply`, `import`, `batch` and
     /// `rm --prefix`. Units are undone one after another, so name the newest first.
     #[arg(value_name = "CHANGE|UNIT", required_unless_present = "author", conflicts_with = "author", value_parser = changes)]
     changes: Vec<String>,

@@ -69,7 +69,7 @@ pub(super) struct Partition {
     pub(super) state: State,
 }
 
-/// The knowledge that a command needs, by `docs/operate/recovery.md`.
+/// The knowledge that a command needs, by `docs/reference/recovery-cases.md`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Needs {
     Nothing,
