@@ -37,7 +37,7 @@ const CONSEQUENCES: [&str; 4] = [
 /// applies them again. Each node removes the bytes from its store file when it next starts.
 ///
 /// Old backups and exports, revoked hosts, hosts that never return, and the disk blocks of a replaced store file are
-/// out of reach. The first erasure or retention policy ends the way back to release 0.2.0.
+/// out of reach. After the first erasure or retention policy, no member can downgrade to 0.2.0.
 #[derive(Debug, Args)]
 pub(crate) struct EraseArgs {
     /// The document's name. It may be deleted.

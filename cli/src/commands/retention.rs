@@ -29,9 +29,9 @@ const PERIOD_ADVISED_MIN_S: u64 = 24 * 60 * 60;
 /// Show or set how long history is kept.
 ///
 /// With a retention, a keeper prunes older changes and deleted documents, and every member follows. Values, open
-/// conflicts and ETags do not change. Pruning waits for an absent member until its grace period ends, and for
-/// an absent keeper until it is written off. Settings that you omit keep their values. The first policy or erasure
-/// ends the way back to release 0.2.0.
+/// conflicts and ETags do not change. Pruning waits for an absent member until its grace period ends. An absent
+/// keeper must also be written off. Settings that you omit keep their values. After the first policy or erasure, no
+/// member can downgrade to 0.2.0.
 ///
 /// Without PERIOD, shows the policy, the last prune, the members that hold up the next, and the last erasure.
 #[derive(Debug, Clone, Args)]

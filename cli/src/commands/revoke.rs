@@ -37,7 +37,7 @@ pub(crate) struct RevokeArgs {
     /// Name, key or key prefix.
     #[arg(value_name = "MEMBER", required_unless_present = "away_for", conflicts_with = "away_for")]
     members: Vec<String>,
-    /// Revoke every member that this node has seen away or gone for this long, such as 30d.
+    /// Revoke every member that this node has listed as away or left for this long, such as 30d.
     ///
     /// It skips keys that this node has never heard from, and admins that are senior to the signing key.
     #[arg(long, value_name = "TIME", value_parser = duration)]
