@@ -189,7 +189,7 @@ fn precondition(detail: &str, heads: &[starling_crdt::id::ChangeHash]) -> Proble
         }
     };
     Problem::new(Code::PreconditionFailed, format!("{detail}: {now}"))
-        .with_hint("read it again, then write with the heads you read as base")
+        .with_hint("read it again; if the write still applies, retry with the heads that you read")
 }
 
 fn edit(error: &EditError) -> Problem {
