@@ -56,6 +56,8 @@ struct Operation {
     removed: Vec<Item>,
     has_created: bool,
     undoes: Option<usize>,
+    /// True if `readmit --force` wrote it, on top of the operations that were concurrent with it.
+    is_forced: bool,
     /// The operations that its node had.
     past: BTreeSet<usize>,
 }
@@ -187,7 +189,16 @@ impl Log {
         version.items.extend(added.iter().cloned());
         version.exists = effect != Effect::Delete;
         version.seen.insert(number);
-        self.0.push(Operation { effect, places, added, removed, has_created, undoes, past });
+        self.0.push(Operation {
+            effect,
+            places,
+            added,
+            removed,
+            has_created,
+            undoes,
+            is_forced: false,
+            past,
+        });
         number
     }
 }

@@ -90,6 +90,7 @@ impl Record {
         }
         if stage == Stage::Forced {
             let forced = &self.heal.listed - &listed;
+            self.log.force(&forced);
             self.heal.overruled.extend(self.log.overwritten(&forced, &apart));
             self.authors.retain(|number, _| !forced.contains(number));
             let erased =

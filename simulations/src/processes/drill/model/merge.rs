@@ -49,6 +49,14 @@ impl Log {
         });
         let mut items = BTreeSet::from_iter(one.items.iter().chain(&other.items).cloned());
         items.retain(|item| own.iter().flatten().all(|operation| !operation.removed.contains(item)));
+        for (this, that) in [(one, other), (other, one)] {
+            let applied = &that.beyond(this) - excused;
+            for undo in this.beyond(that).into_iter().map(|number| &self.0[number]) {
+                if self.is_needless(undo, that, &applied) {
+                    items.retain(|item| !undo.added.contains(item));
+                }
+            }
+        }
         let exists =
             if own[0].is_empty() { other.exists } else { one.exists || !own[1].is_empty() && other.exists };
         let mut merged = Version { seen: &one.seen | &other.seen, items: Vec::from_iter(items), exists };
@@ -68,6 +76,20 @@ impl Log {
             self.observe(&mut merged, evidence.shown.as_ref());
         }
         (merged, faults.into_iter().flatten().collect())
+    }
+
+    /// Returns true for the undo of an increment that the other side has discarded, by setting or removing the counter
+    /// in one of the `concurrent` operations. To count the undo would subtract the increment twice.
+    fn is_needless(&self, undo: &Operation, other: &Version, concurrent: &BTreeSet<usize>) -> bool {
+        let Some(target) = undo.undoes.map(|number| &self.0[number]) else { return false };
+        let discards = |number: &usize| {
+            let write = &self.0[*number];
+            write.effect == Effect::Replace
+                && write.undoes.is_none()
+                && !self.is_undone(other, *number)
+                && target.added.iter().any(|item| write.removed.contains(item))
+        };
+        target.effect == Effect::Add && !undo.is_forced && concurrent.iter().any(discards)
     }
 }
 

@@ -52,6 +52,10 @@ impl Log {
             && met.all(|other| only_adds(operation) && only_adds(other))
     }
 
+    pub(crate) fn force(&mut self, forced: &BTreeSet<usize>) {
+        forced.iter().for_each(|number| self.0[*number].is_forced = true);
+    }
+
     /// The operations whose values `--force` may replace. An addition and its undo replace nothing.
     pub(crate) fn overwritten(&self, forced: &BTreeSet<usize>, apart: &BTreeSet<usize>) -> BTreeSet<usize> {
         let replaces =

@@ -131,6 +131,26 @@ fn different_undos_add_up_and_the_same_undo_counts_once() {
 }
 
 #[test]
+fn an_undo_does_not_subtract_an_increment_that_the_other_side_discarded() {
+    let removal = Edit::Set(vec![(Place::Counter, None)]);
+    for repair in [vec![removal, inc(2)], vec![set(Place::Counter, Atom::Amount(2))]] {
+        let mut log = Log::default();
+        let start = after(&mut log, Version::default(), &[inc(100), inc(5)]);
+        let mut undone = start.clone();
+        assert!(log.undo(&mut undone, 1));
+        let repaired = after(&mut log, start, &repair);
+        let is_right = |log: &Log, count: i64| {
+            let shown = Some(Content::of(&json!({ "count": count })));
+            let evidence = Evidence { shown, conflicts: Vec::new() };
+            log.clone().merge([&undone, &repaired], &BTreeSet::new(), &evidence).1.is_empty()
+        };
+        assert_eq!([2, -3].map(|count| is_right(&log, count)), [true, false]);
+        log.force(&[2].into());
+        assert_eq!([2, -3].map(|count| is_right(&log, count)), [false, true]);
+    }
+}
+
+#[test]
 fn a_listed_edit_excuses_no_other() {
     let edits: [&[Edit]; 3] = [&[name(1)], &[name(2), inc(5)], &[name(3)]];
     let count = |count: i64| judge(edits, &[1], &json!({ "name": "value-00003", "count": count }), &[]);
