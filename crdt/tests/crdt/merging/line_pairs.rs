@@ -34,6 +34,14 @@ fn histories(base: &Lines, pool: &[&'static str]) -> BTreeSet<Vec<Lines>> {
     all
 }
 
+/// Returns true if a text has `line` and another line of the base in the opposite order.
+fn has_moved(base: &str, text: &str, line: &str) -> bool {
+    let position = |text: &str, line: &str| text.lines().position(|other| other == line);
+    let precedes = |text, other| Some(position(text, line)? < position(text, other)?);
+    base.lines()
+        .any(|other| precedes(base, other).zip(precedes(text, other)).is_some_and(|(old, new)| old != new))
+}
+
 /// Names the fault of a merge, if it has one. `found` are the shown text and the hidden ones.
 fn fault(base: &str, sides: [&str; 2], found: &[String]) -> Option<&'static str> {
     let shown = found[0].as_str();
@@ -45,12 +53,16 @@ fn fault(base: &str, sides: [&str; 2], found: &[String]) -> Option<&'static str>
         return LINES.into_iter().any(is_lost).then_some("lost").or(is_garbled.then_some("garbled"));
     }
     let only_edit = (0..2).find(|side| [base, sides[*side]].contains(&sides[1 - side]));
+    // As in git, a moved line is a new one, which stays even if the other side removed the old one.
+    let is_moved =
+        |line| has_moved(base, shown, line) && sides.iter().any(|side| has_moved(base, side, line));
     if !is_ungarbled(shown, &sides) {
         Some("garbled and unlisted")
     } else if three_way(base, sides).as_deref() == Some(shown) {
         // Like git, a merge keeps equal lines that were added on both sides of an unchanged one.
         None
-    } else if LINES.into_iter().any(|line| count(shown, line) != usize::from(is_owed(line))) {
+    } else if LINES.into_iter().any(|line| count(shown, line) != usize::from(is_owed(line) || is_moved(line)))
+    {
         Some("wrong lines")
     } else {
         only_edit.is_some_and(|side| sides[side] != shown).then_some("wrong order")
@@ -112,6 +124,34 @@ fn the_oracle_sees_joined_and_missing_lines() {
     let judge = |shown: &str| fault("p 80;\n", sides, &[shown.to_owned()]);
     assert_eq!(judge("p 8080;p 4 s;\n\n"), Some("garbled and unlisted"));
     assert_eq!(sides.map(judge), [Some("wrong lines"), None]);
+}
+
+#[test]
+fn the_oracle_accepts_a_removed_line_only_where_the_other_side_moved_it() {
+    let [base, moved] = ["p 80;\nr;\n", "r;\np 80;\n"];
+    let judge = |other, shown: &str| fault(base, ["p 80;\n", other], &[shown.to_owned()]);
+    assert_eq!(judge(moved, moved), None);
+    assert_eq!([judge(moved, base), judge(base, moved)], [Some("wrong lines"); 2]);
+}
+
+#[test]
+fn removing_a_last_line_without_a_newline_leaves_whole_lines() {
+    let base = "top\np 80;\np 4 s;";
+    let cases: [[&[&str]; 2]; 2] = [
+        [&["top\np 80;"], &["top\np 4 s;", "top\np 4 s;\np 8080;"]],
+        [&["top\np 80;", "top\np 80;\np 8080;"], &["top\np 8080;\np 4 s;", "top\np 8080;\np 80;"]],
+    ];
+    for histories in cases.into_iter().flat_map(|[one, other]| [[one, other], [other, one]]) {
+        let mut nodes = super::lines::merge([1, 2].map(Node::new), base, [base; 2]);
+        for (node, versions) in nodes.iter_mut().zip(histories) {
+            versions.iter().for_each(|text| set(node, text));
+        }
+        heal(&mut nodes);
+        let found = texts(&nodes[0]);
+        let sides = histories.map(|versions| versions[versions.len() - 1]);
+        assert_eq!(fault(base, sides, &found), None, "{histories:?} give {found:?}");
+        assert!(sides.iter().all(|side| found.iter().any(|text| text == side)), "{found:?}");
+    }
 }
 
 #[test]

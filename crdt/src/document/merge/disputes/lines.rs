@@ -125,7 +125,7 @@ pub(super) fn disputes(
             }
         }
         if is_edited_by_both(items) {
-            found.extend(Region { comparison, items, lines: cut_into_lines(items) }.disputes(losers));
+            found.extend(Region::new(comparison, items).disputes(losers));
         }
     }
     // The sides may have matched a repeated line differently, and so put a new one on both sides of it.
@@ -133,7 +133,7 @@ pub(super) fn disputes(
         let Some((last, rest)) = pair[0].split_last() else { continue };
         if last.at == pair[1][0].at {
             let items = &[rest, &pair[1]].concat();
-            let region = Region { comparison, items, lines: cut_into_lines(items) };
+            let region = Region::new(comparison, items);
             found.extend(region.doubled(&region.blocks(), Some(rest.len()), losers));
         }
     }
@@ -153,7 +153,13 @@ struct Region<'a> {
     lines: Vec<Range<usize>>,
 }
 
-impl Region<'_> {
+impl<'a> Region<'a> {
+    fn new(comparison: &'a Comparison<'a>, items: &'a [Item]) -> Self {
+        let mut ops = items.iter().flat_map(|item| item.ops).flatten();
+        let is_marked = ops.any(|op| comparison.sequence.scope.is_in_marked_line(op));
+        Self { comparison, items, lines: cut_into_lines(items, is_marked) }
+    }
+
     fn disputes(&self, losers: &mut Losers<'_>) -> Vec<Dispute> {
         let may_hide = losers.may_hide(self.items);
         let mut found = Vec::new();
@@ -343,7 +349,7 @@ impl Region<'_> {
     }
 }
 
-fn cut_into_lines(items: &[Item]) -> Vec<Range<usize>> {
+fn cut_into_lines(items: &[Item], is_marked: bool) -> Vec<Range<usize>> {
     let last_shown = [0, 1].map(|side| items.iter().rposition(|item| item.is_shown_by(side)));
     let mut cuts = vec![0];
     // For each side and for the base, whether it is inside a line.
@@ -359,7 +365,9 @@ fn cut_into_lines(items: &[Item]) -> Vec<Range<usize>> {
             let line = &items[cuts[cuts.len() - 1]..at];
             let is_shared =
                 (0..2).all(|side| has(line, Status::Added(side))) || added(line, ended).any(Item::ends_line);
-            cuts.extend((!is_shared).then_some(at));
+            // If neither side can win the line, it disappears, and this newline must go with it.
+            let may_vanish = is_marked && (0..2).all(|side| has(line, Status::Removed(side)));
+            cuts.extend((!is_shared && !may_vanish).then_some(at));
         }
         for (is_inside, has_item) in
             is_inside.iter_mut().zip([item.is_shown_by(0), item.is_shown_by(1), !item.is_added()])

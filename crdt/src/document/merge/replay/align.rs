@@ -85,7 +85,9 @@ pub(super) fn lines(sides: &[Vec<u64>; 2], last: LastLine) -> Vec<[usize; 2]> {
     let mut pairs = Vec::from_iter(
         matched.into_iter().flat_map(|(from, to)| run([starts[0][from], starts[1][to]], one[from].len())),
     );
-    if sides[0][ends[0]..] == sides[1][ends[1]..] {
+    // A line that is appended with a leading newline is no copy of the new content of the line before it.
+    let only_one_appends = bytes[0].starts_with(b"\n") != bytes[1].starts_with(b"\n");
+    if sides[0][ends[0]..] == sides[1][ends[1]..] && !(only_one_appends && last == LastLine::Rewritten) {
         pairs.extend(run(ends, sides[0].len() - ends[0]));
     }
     pairs
