@@ -15,7 +15,7 @@ use super::rivals::Rivals;
 use crate::document::index::{ChangeRef, Effect, Index, Kind, OpRef};
 use crate::document::merge::Scope;
 use crate::document::saved::{Later, Located, Matching, Rewrite, Rule, SavedEdit};
-use crate::document::tag::Intent;
+use crate::document::tag::{Intent, Settlement};
 use crate::document::{Annotation, Document, EditError, EditId, Json, Pointer, ReadError, record};
 use crate::id::ChangeHash;
 
@@ -77,7 +77,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// The heads of everything that had not seen a run, with and without it. Rivals that were undone since are left out.
+    /// The heads of everything that had not seen a run, with and without it. Rivals that were undone since are left out,
+    /// and so are edits of a deleted document that a `resolve` has given up for the one that the run created.
     fn versions(&mut self, run: &[ChangeRef]) -> Result<[Vec<ChangeHash>; 2], ReadError> {
         let scope = self.scope;
         let index = self.scope.index;
@@ -89,11 +90,23 @@ impl<'a> Planner<'a> {
                 self.selection.undone.get(&index.node(rival).hash).and_then(|undo| index.node_of(undo));
             undo.is_some_and(|undo| scope.has_seen(undo, run[0]))
         };
+        let deletions = match index.starts_afresh(run[0]) {
+            true => scope
+                .latest(index.deletions().filter(|deletion| !scope.has_seen(*deletion, run[0])).collect()),
+            false => Vec::new(),
+        };
+        let is_given_up = |rival| {
+            !deletions.is_empty()
+                && !deletions
+                    .iter()
+                    .any(|deletion| scope.has_seen(rival, *deletion) || scope.has_seen(*deletion, rival))
+                && scope.is_settled(Settlement::Document, &[rival, run[0]])
+        };
         let mut unaware = self.unaware.clone();
         for rival in BTreeSet::from_iter(
             run.iter()
-                .filter(|_| !self.selection.undone.is_empty())
-                .flat_map(|change| self.rivals.of(*change, is_undone)),
+                .filter(|_| !self.selection.undone.is_empty() || !deletions.is_empty())
+                .flat_map(|change| self.rivals.of(*change, |rival| is_undone(rival) || is_given_up(rival))),
         ) {
             for changes in &mut unaware {
                 *changes = &changes[..changes.partition_point(|change| !scope.has_seen(*change, rival))];

@@ -28,7 +28,7 @@ const STORIES: &str = r#"
 {} | 0 inc /n 500; split; 1 inc /n 2; 0 undo 1 | {} | !'/n'
 {"n":#1} | 0 rm; 0 inc /n 500; 1 inc /n 2; 0 undo 2 | {"n":#2} |
 {"n":#1} | 0 rm; 0 inc /n 500; 0 undo 2 | none |
-{"n":#1} | split; 0 rm; 0 inc /n 500; 1 inc /n 20; heal; 0 resolve; 1 inc /n 3; 0 undo 2 | {"n":#23} | '/n'
+{"n":#1} | split; 0 rm; 0 inc /n 500; 1 inc /n 20; heal; 0 resolve; 1 inc /n 3; 0 undo 2 | {"n":#23} |
 {"n":#1} | 0 rm; 0 inc /n 500; 0 undo 2; 0 undo 1 | {"n":#1} |
 {"n":#100} | 0 rm; split; 0 undo 1; 1 inc /n 2 | {"n":#102} |
 {"a":1,"n":#100} | 0 rm; split; 0 undo 1; 1 inc /n 2 | {"a":1,"n":#102} |
@@ -45,6 +45,12 @@ const STORIES: &str = r#"
 {"l":[{"id":1}]} | split; 0 rm /l/0; 1 set /l/0/a 1; heal; split; 0 resolve /l; 1 resolve /l [{"a":1,"id":1}] | {"l":[{"a":1,"id":1}]} | !'/l'
 {"a":1,"l":[1],"n":#1} | 0 rm; split; 0 undo 1; 1 undo 1 | {"a":1,"l":[1],"n":#1} |
 {"a":1,"l":[1],"n":#1} | split; 0 rm; 0 undo 1; 1 set /a 2; 1 insert /l/- 2; 2 inc /n 1 | {"a":2,"l":[1,2],"n":#2} | !''
+{"a":1,"l":[1]} | split; 0 rm; 0 set /b 1; 1 insert /l/- 2; heal; 2 undo 2 | {"a":1,"l":[1,2]} | !''
+{"a":1,"l":[1]} | split; 0 rm; 0 set /b 1; 1 insert /l/- 2; heal; 2 resolve /l; 2 resolve; 2 undo 2 | {"b":1} | ''
+{"a":1,"l":[1]} | split; 0 rm; 0 inc /n 1; 1 set /c 2; heal; 2 resolve; 2 undo 2 | {"c":2,"n":#0} |
+{"a":1,"l":[1]} | 0 rm; 0 inc /n 1; 1 set /c 2; 2 undo 2 | {"c":2,"n":#0} |
+{"a":1} | split; 0 rm; 0 set /b 1; 1 set /c 2; heal; 2 resolve; 2 undo 2 | {"b":1,"c":2} | ''
+{"a":1} | split; 0 rm; 0 set /b 1; 1 set /c 2; 2 rm; 2 set /d 3; heal; 2 resolve; 2 undo 2 | {"c":2,"d":3} |
 {"a":1} | 0 rm; 1 put {"a":2}; 1 rm; 0 undo 1 | none | ''
 {"a":1} | 0 rm; 0 undo 1; 1 undo 2 | none |
 {"a":1} | 0 set /a 2; 1 rm; 0 undo 1 | none | ''
