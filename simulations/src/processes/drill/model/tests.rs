@@ -151,6 +151,19 @@ fn an_undo_does_not_subtract_an_increment_that_the_other_side_discarded() {
 }
 
 #[test]
+fn undoing_a_removal_may_bring_back_the_increments_that_it_hid() {
+    let mut log = Log::default();
+    let start = after(&mut log, Version::default(), &[inc(100)]);
+    let removed = after(&mut log, start.clone(), &[Edit::Set(vec![(Place::Counter, None)])]);
+    let counted = after(&mut log, start, &[inc(-2)]);
+    let evidence = Evidence { shown: removed.content(), conflicts: Vec::new() };
+    let (merged, _) = log.merge([&removed, &counted], &BTreeSet::new(), &evidence);
+    let is_right =
+        |count: i64| log.undo_fault(&merged, 1, Some(&Content::of(&json!({ "count": count })))).is_none();
+    assert_eq!([98, 96, 102].map(is_right), [true, false, false]);
+}
+
+#[test]
 fn a_listed_edit_excuses_no_other() {
     let edits: [&[Edit]; 3] = [&[name(1)], &[name(2), inc(5)], &[name(3)]];
     let count = |count: i64| judge(edits, &[1], &json!({ "name": "value-00003", "count": count }), &[]);

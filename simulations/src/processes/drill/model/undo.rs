@@ -51,7 +51,13 @@ impl Log {
                 true
             } else if *place == Place::Counter {
                 let sum = |items: &[Item]| items.iter().map(|item| item.atom.amount()).sum::<i64>();
-                after.counter() - before.counter() == sum(&undone.removed) - sum(&undone.added)
+                // A removal hides all concurrent increments, and any other write hides those of undos.
+                let removes = undone.added.iter().all(|item| item.place != Place::Counter);
+                let hidden = concurrent
+                    .iter()
+                    .filter(|other| undone.effect == Effect::Replace && (removes || other.undoes.is_some()));
+                let surplus = after.counter() - before.counter() - sum(&undone.removed) + sum(&undone.added);
+                [0, hidden.map(|other| sum(&other.added)).sum()].contains(&surplus)
             } else if after.count(*place, atom) < before.count(*place, atom) {
                 has(&undone.added, atom)
             } else {
