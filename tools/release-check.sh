@@ -254,7 +254,8 @@ check_drill() {
         "${drill[@]}" "$name" --jobs "$jobs" --seeds 1..50
         "${drill[@]}" "$name" --jobs "$jobs" --seeds 51..60 --old-binary "$cache/$last.starling"
     done
-    # The same under the load and the round trips of two-busy-sites. One such fleet can fill two cores.
+    "${drill[@]}" simulations/drills/rival-prunes.toml --jobs "$jobs" --seeds 1..4
+    # The drills under the load and the round trips of two-busy-sites. One such fleet can fill two cores.
     for name in simulations/drills/in-use/*.toml; do
         "${drill[@]}" "$name" --seeds 1..5
         "${drill[@]}" "$name" --seed 6 --old-binary "$cache/$last.starling"
@@ -262,12 +263,13 @@ check_drill() {
     python3 tools/release/effects.py "$drills"
 }
 
-# The long forms of the randomised tests, with the libraries' own debug assertions.
+# The long forms of the randomised tests, with the libraries' own debug assertions. Two tests run only without those:
+# redb's read every page when it opens, and automerge's scan the whole text for each insertion.
 check_torture() {
     STARLING_TEST_CRASH_ROUNDS=500 STARLING_TEST_MUTATIONS=10000 STARLING_TEST_FUZZ=15000 \
         STARLING_TEST_READ_ERRORS=1000000 STARLING_TEST_EXHAUSTIVE=1 MERGE_SEEDS=200 PROPTEST_CASES=768 \
         cargo test --locked --workspace --config 'profile.dev.package."*".debug-assertions=true' \
-        -- --skip fails_only_the_reads_that # With its assertions, redb reads every page when it opens.
+        -- --skip fails_only_the_reads_that --skip a_long_text_is_applied
     SMOKE_RUNS=440 simulations/smoke.sh
     simulations/planted.sh
 }

@@ -26,7 +26,8 @@ pub(crate) struct Rules {
     state: State,
     /// The member at which the operator finishes the replacement of an isolated host.
     helper: Option<usize>,
-    has_amended: bool,
+    /// The last action of this partition that changed members, keys or policies.
+    amendment: Option<Kind>,
 }
 
 impl Rules {
@@ -41,7 +42,7 @@ impl Rules {
             isolated: Vec::new(),
             state: State::Apart,
             helper: None,
-            has_amended: false,
+            amendment: None,
         }
     }
 
@@ -122,7 +123,7 @@ impl Rules {
             }
             _ if self.isolated.is_empty() => return Ok(()),
             _ if kind.needs_all() => "this needs a \"heal\" action first",
-            _ if kind.amends() && self.has_amended => {
+            _ if kind.amends() && self.amendment.is_some_and(|last| [last, kind] != [Kind::WriteOff; 2]) => {
                 "a partition has at most one action that changes members, keys or policies"
             }
             Kind::Revoke | Kind::Grant | Kind::WriteOff | Kind::Backup if is_unaware(on) => {
@@ -140,13 +141,15 @@ impl Rules {
     }
 
     fn apply(&mut self, &Step { kind, on, by, with, state, .. }: &Step) {
-        self.has_amended |= kind.amends();
+        if kind.amends() {
+            self.amendment = Some(kind);
+        }
         match kind {
             Kind::Revoke => drop(self.members.remove(&on)),
             Kind::Isolate => {
                 self.isolated = [on].into_iter().chain(with).collect();
                 self.state = state;
-                self.has_amended = false;
+                self.amendment = None;
                 self.helper = (state == State::Empty).then_some(by);
             }
             Kind::Heal => self.isolated.clear(),
