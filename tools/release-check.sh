@@ -81,7 +81,8 @@ check_rustdoc() {
     RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps -F starling-bench/drivers
 }
 
-# The crates outside the workspace. Needs protoc. A check does not link libFuzzer, and naming one skips its build.
+# The crates outside the workspace. Needs Debian's protobuf-compiler and libprotobuf-dev.
+# A check does not link libFuzzer, and naming one skips its build.
 check_lint() {
     for crate in fuzz tools/figures; do
         cargo fmt --check --manifest-path $crate/Cargo.toml
