@@ -46,39 +46,44 @@ fn has_moved(base: &str, text: &str, line: &str) -> bool {
 fn fault(base: &str, sides: [&str; 2], found: &[String]) -> Option<&'static str> {
     let shown = found[0].as_str();
     let holders = |line| sides.iter().map(|side| count(side, line)).sum::<usize>();
+    let mut lines = LINES.into_iter().chain([""]);
     let is_owed = |line| holders(line) > count(base, line);
     if found.len() > 1 {
         let is_lost = |line| is_owed(line) && found.iter().all(|text| count(text, line) == 0);
         let is_garbled = !found.iter().all(|text| is_ungarbled(text, &sides));
-        return LINES.into_iter().any(is_lost).then_some("lost").or(is_garbled.then_some("garbled"));
+        return lines.any(is_lost).then_some("lost").or(is_garbled.then_some("garbled"));
     }
     let only_edit = (0..2).find(|side| [base, sides[*side]].contains(&sides[1 - side]));
     // As in git, a moved line is a new one, which stays even if the other side removed the old one.
     let is_moved =
         |line| has_moved(base, shown, line) && sides.iter().any(|side| has_moved(base, side, line));
+    let is_miscounted = |line| match line {
+        // A blank line separates blocks, so each side may keep its own.
+        "" => !(usize::from(is_owed(line))..=holders(line)).contains(&count(shown, line)),
+        _ => count(shown, line) != usize::from(is_owed(line) || is_moved(line)),
+    };
     if !is_ungarbled(shown, &sides) {
         Some("garbled and unlisted")
     } else if three_way(base, sides).as_deref() == Some(shown) {
         // Like git, a merge keeps equal lines that were added on both sides of an unchanged one.
         None
-    } else if LINES.into_iter().any(|line| count(shown, line) != usize::from(is_owed(line) || is_moved(line)))
-    {
+    } else if lines.any(is_miscounted) {
         Some("wrong lines")
     } else {
         only_edit.is_some_and(|side| sides[side] != shown).then_some("wrong order")
     }
 }
 
-fn check_all_pairs(frame: fn(&Lines) -> String) {
+fn check_all_pairs(lines: [&'static str; 4], frame: fn(&Lines) -> String) {
     let bounds: &[_] = if is_exhaustive() { &[(1, 4), (2, 3)] } else { &[(1, 3)] };
     let mut wrong = Vec::new();
     for &(length, pool) in bounds {
-        let base = LINES[..length].to_vec();
+        let base = lines[..length].to_vec();
         let mut start = [1, 2].map(Node::new);
         set(&mut start[0], &frame(&base));
         heal(&mut start);
         let histories = Vec::from_iter(
-            histories(&base, &LINES[..pool])
+            histories(&base, &lines[..pool])
                 .iter()
                 .map(|versions| Vec::from_iter(versions.iter().map(frame))),
         );
@@ -110,12 +115,24 @@ fn check_all_pairs(frame: fn(&Lines) -> String) {
 
 #[test]
 fn edits_between_other_lines_merge_or_are_listed() {
-    check_all_pairs(|lines| [&["top"], &lines[..], &["end\n"]].concat().join("\n"));
+    check_all_pairs(LINES, |lines| [&["top"], &lines[..], &["end\n"]].concat().join("\n"));
 }
 
 #[test]
 fn edits_without_a_final_newline_merge_or_are_listed() {
-    check_all_pairs(|lines| [&["top"], &lines[..]].concat().join("\n"));
+    check_all_pairs(LINES, |lines| [&["top"], &lines[..]].concat().join("\n"));
+}
+
+#[test]
+fn edits_that_add_a_blank_line_merge_or_are_listed() {
+    let lines = [LINES[0], LINES[1], "", LINES[2]];
+    check_all_pairs(lines, |lines| [&["top"], &lines[..], &["end\n"]].concat().join("\n"));
+}
+
+#[test]
+fn edits_that_add_a_blank_line_or_a_final_newline_merge_or_are_listed() {
+    let lines = [LINES[0], LINES[1], "", LINES[2]];
+    check_all_pairs(lines, |lines| [&["top"], &lines[..]].concat().join("\n"));
 }
 
 #[test]
