@@ -93,13 +93,11 @@ check_lint() {
 
 # Cargo takes another checkout's build of the same version as current, and would install that.
 install_afresh() { # ARGUMENT...
-    local profile=${STARLING_INSTALL_PROFILE:-release}
-    cargo clean --profile "$profile" --target-dir "$target" "${libraries[@]/#/--package=}" --package=starling-cli
-    cargo install --locked --profile "$profile" --target-dir "$target" "$@"
+    cargo clean --release --target-dir "$target" "${libraries[@]/#/--package=}" --package=starling-cli
+    cargo install --locked --target-dir "$target" "$@"
 }
 
 # The demo passes outside the checkout, installed from git and installed from the packaged crates.
-# STARLING_INSTALL_PROFILE=dev reuses the libraries of the test build.
 check_install() {
     local repository patches=()
     repository=$(git rev-parse --path-format=absolute --git-common-dir)
