@@ -1,7 +1,7 @@
 # docs/operate/containers.md shows how to create the secrets.
 
 # Replace with the image in your registry.
-image: starling:0.6.0
+image: starling:0.7.0
 
 replicas: 3
 
