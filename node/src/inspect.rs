@@ -15,6 +15,7 @@ mod differences;
 mod evidence;
 mod history;
 mod moment;
+mod overtaken;
 mod people;
 mod pruned;
 mod undo;

@@ -59,7 +59,7 @@ impl Inspector<'_> {
             if self.reader.actors(self.space, &name).map_err(|fault| load_problem(&fault))? < 2 {
                 continue;
             }
-            for conflict in self.conflicts(&name)?.0 {
+            for conflict in self.if_still_listed(&name, |this| this.conflicts(&name))?.0 {
                 let values = conflict.values.iter().filter_map(|value| value.value.as_ref());
                 page_bytes += conflict.pointer.len();
                 page_bytes += values.map(|value| value.to_string().len()).sum::<usize>();

@@ -128,7 +128,9 @@ impl Inspector<'_> {
             history_filter.limit = per_document.unwrap_or(room);
             let bytes_max = if per_document.is_some() { PAGE_BYTES_MAX } else { PAGE_BYTES_MAX - bytes };
             let part = match name.as_str().starts_with(query.prefix.as_deref().unwrap_or_default()) {
-                true => self.part(&name, &history_filter, after, bytes_max)?,
+                true => {
+                    self.if_still_listed(&name, |this| this.part(&name, &history_filter, after, bytes_max))?
+                }
                 false => PagePart::default(),
             };
             room -= part.items.len();
@@ -240,16 +242,16 @@ impl Inspector<'_> {
             bytes: 0,
             ends_at_snapshot,
         };
-        while part.items.len() < matching_changes.len() && part.bytes < bytes_max {
-            let next =
-                matching_changes[part.items.len()..].chunks(CHANGES_PER_READ).next().unwrap_or_default();
-            let signed = witness.signed(name, next.iter().copied()).map_err(|error| store_problem(&error))?;
-            let bytes: Vec<&[u8]> =
-                next.iter().filter_map(|change| Some(signed.get(&change.hash)?.bytes.as_slice())).collect();
+        for next in matching_changes.chunks(CHANGES_PER_READ) {
+            if part.bytes >= bytes_max {
+                break;
+            }
+            let stored = witness.signed(name, next.iter().copied()).map_err(|error| store_problem(&error))?;
+            let signed = next.iter().map(|change| stored.get(&change.hash)).collect::<Option<Vec<_>>>();
+            let signed = signed.ok_or_else(|| problem(Code::Internal, "a listed change has been pruned"))?;
+            let bytes = Vec::from_iter(signed.iter().map(|signed| signed.bytes.as_slice()));
             let descriptions = document.tell(&bytes).map_err(|error| read_problem(&error))?;
-            for (change, description) in next.iter().zip(descriptions) {
-                let signed =
-                    signed.get(&change.hash).ok_or_else(|| problem(Code::Internal, "a change was lost"))?;
+            for ((change, signed), description) in next.iter().zip(signed).zip(descriptions) {
                 let mut item = AnnotatedChange::from(self.item(name, change, signed, description)?);
                 let annotation = match carrier_of(document, name, signed, witness)? {
                     Some(carrier) => {

@@ -261,7 +261,7 @@ impl Inspector<'_> {
                 break;
             }
             plan.page.examined += 1;
-            match target(self, name) {
+            match self.if_still_listed(name, |this| target(this, name)) {
                 Ok(None) => {}
                 Ok(Some(target)) => {
                     bytes += target.current.iter().chain(&target.wanted).map(Json::weight).sum::<usize>();

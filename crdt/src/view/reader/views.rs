@@ -101,8 +101,8 @@ impl Reader {
         {
             *view = BuiltView::before(changes);
         }
-        // Pruning keeps the heads and lowers the number of changes.
-        if view.document().changes() as u64 > record.changes && view.predates_prune(source)? {
+        // Pruning keeps the heads.
+        if view.document().changes() > 0 && view.predates_prune(source)? {
             view.clear();
         }
         let mut poison = Vec::new();

@@ -64,8 +64,10 @@ impl Backend {
         let document = name.clone();
         let target = ReadTarget::Historical(space, Some(name.clone()));
         let (file, poison) = self
-            .on_a_thread(Some(target), move |reader| read::automerge_file(reader, space, &document))
-            .await??;
+            .inspect(target, BTreeMap::new(), move |inspector| {
+                read::automerge_file(inspector.source().0, space, &document).map_err(|error| error.0)
+            })
+            .await?;
         self.quarantine(space, name, poison);
         Ok(file)
     }
@@ -80,11 +82,14 @@ impl Backend {
     ) -> Result<T, ServiceError> {
         let target = target.into();
         let (ReadTarget::Current(space, _) | ReadTarget::Historical(space, _)) = target;
+        let past_of = match &target {
+            ReadTarget::Historical(_, name) => name.clone(),
+            ReadTarget::Current(..) => None,
+        };
         let (result, unbuilt) = self
             .on_a_thread(Some(target), move |reader| {
                 let mut inspector = Inspector::new(reader, space, names);
-                let commit = || read::position(reader).ok().map(|position| position.commit);
-                let result = repeat_if_overtaken(commit, || look(&mut inspector));
+                let result = inspector.consistently(past_of.as_ref(), &mut look);
                 (result, inspector.take_unbuilt())
             })
             .await?;
@@ -166,24 +171,6 @@ impl Backend {
             _ => Err(refused(Code::Internal, "internal error during a read; see the node's log")),
         }
     }
-}
-
-/// Repeats a read that found the store inconsistent while a commit passed. A prune or an erasure can remove the changes of a
-/// document that the read has just built, which looks like damage.
-fn repeat_if_overtaken<T>(
-    commit: impl Fn() -> Option<u64>,
-    mut read: impl FnMut() -> Inspected<T>,
-) -> Inspected<T> {
-    const REPEATS_MAX: usize = 3;
-    for _ in 0..REPEATS_MAX {
-        let before = commit();
-        match read() {
-            Err(problem)
-                if matches!(problem.code, Code::StoreFailed | Code::Internal) && commit() != before => {}
-            outcome => return outcome,
-        }
-    }
-    read()
 }
 
 #[cfg(test)]
@@ -281,21 +268,5 @@ mod tests {
             timeout(Duration::from_secs(20), again).await.expect("its turn comes").expect("read");
         });
         assert_eq!(begun.load(Ordering::Relaxed), 1);
-    }
-
-    #[test]
-    fn a_failed_read_is_repeated_only_while_commits_pass() {
-        // The first `commits` reads each see a commit pass, and the first `failures` fail.
-        for (commits, failures, expected) in [(1, 1, (true, 2)), (0, 9, (false, 1)), (9, 9, (false, 4))] {
-            let reads = std::cell::Cell::new(0_u64);
-            let outcome = super::repeat_if_overtaken(
-                || Some(reads.get().min(commits)),
-                || {
-                    let problem = starling_api::Problem::new(super::Code::StoreFailed, "a delta is missing");
-                    if reads.replace(reads.get() + 1) < failures { Err(Box::new(problem)) } else { Ok(()) }
-                },
-            );
-            assert_eq!((outcome.is_ok(), reads.get()), expected);
-        }
     }
 }
