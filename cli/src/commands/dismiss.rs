@@ -1,17 +1,22 @@
 //! `starling dismiss`: clears a warning that the operator has dealt with.
 
+use std::io::{self, IsTerminal as _};
+
 use clap::Args;
 use starling_api::ExitCode as Exit;
+use starling_api::member::{Member, MemberState};
 use starling_api::recovery::Dismiss;
+use starling_api::space::Role;
 use starling_api::warning::{
     HIDDEN_CHANGES, LATE_CHANGES, NO_KEEPER, NOT_SYNCED, PRUNE_REFUSED, PRUNE_WITHDRAWN, STRUCK,
 };
 
 use crate::across;
 use crate::args::Global;
+use crate::commands::bulk;
 use crate::commands::compare::answers_to;
 use crate::commands::members::{health::is_written_off, overdue::Overdue};
-use crate::commands::offline::admin_key::{AdminKeyArgs, Intent};
+use crate::commands::offline::admin_key::{AdminKey, AdminKeyArgs, Intent};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::Layout;
@@ -41,6 +46,9 @@ pub(crate) struct DismissArgs {
     /// longer holds back the features of newer releases.
     #[arg(long)]
     force: bool,
+    /// Do not ask on a terminal before overdue edits are discarded.
+    #[arg(long)]
+    yes: bool,
     #[command(flatten)]
     key: AdminKeyArgs,
 }
@@ -53,6 +61,13 @@ async fn run_in_one(global: &Global, args: &DismissArgs, out: &mut Output) -> Ou
     let key = args.key.load()?;
     let session = Session::open(global)?;
     let space = session.space().await?;
+    if args.code == HIDDEN_CHANGES.code
+        && !args.yes
+        && io::stdin().is_terminal()
+        && io::stderr().is_terminal()
+    {
+        confirm_discarding(&session, &space, key.as_ref()).await?;
+    }
     let mut request = Dismiss::default();
     request.code = args.code.clone();
     request.force = args.force;
@@ -85,6 +100,19 @@ async fn run_in_one(global: &Global, args: &DismissArgs, out: &mut Output) -> Ou
         hint("overdue edits among them are discarded; `starling readmit` still restores the others");
     }
     Ok(Exit::Done)
+}
+
+/// Names the hosts whose overdue edits would be discarded, and fails unless the user agrees.
+async fn confirm_discarding(session: &Session, space: &str, key: Option<&AdminKey>) -> Result<(), Failure> {
+    let members = session.client.full_members(space).await?.items;
+    let is_own = |member: &Member| member.state == MemberState::Own;
+    let is_admin =
+        key.is_some() || members.iter().any(|full| is_own(&full.member) && full.member.role == Role::Admin);
+    let overdue = Overdue::of(&members).warn(|member| is_admin || is_own(member));
+    if overdue.is_empty() || bulk::ask("discard these edits, which may exist nowhere else")? == Some(true) {
+        return Ok(());
+    }
+    Err(Failure::usage("nothing was dismissed").next("to keep an edit, run `starling readmit` on its host"))
 }
 
 /// Warns of what is lost with the members that were written off.

@@ -2,6 +2,7 @@
 
 use crate::retention::{Fleet, TIMEOUT, ask, connect, json, text};
 use crate::support::until;
+use crate::terminal::typing;
 
 #[test]
 fn a_batch_with_a_held_edit_is_neither_confirmed_nor_half_undone() {
@@ -31,6 +32,11 @@ fn with_a_held_edit(command: &str, exit_once_discarded: i32) {
         json(&hub, "members").to_string().contains(r#""overdue":1"#)
     });
 
+    let dismiss = ["dismiss", "hidden-changes", "--admin-key", &fleet.path("admin.pem")];
+    let declined = typing("n\n", &dismiss, 80, &hub.directory, &hub.directory).expect(2).stdout;
+    assert!(declined.contains("till has 1 overdue edit") && declined.contains("[y/N]"), "{declined}");
+
+    ask(&till, &format!("{batch} --confirm-from hub")).expect(6);
     ask(&till, &format!("{batch} --confirm 1")).expect(6);
     text(&till, &format!("{command} {} --confirm 1 --timeout 60s", fleet.path("other")));
     assert!(ask(&till, &undo).expect(5).stderr.contains("quarantine"));

@@ -9,6 +9,12 @@ use crate::support::{Ran, run_with_input};
 /// removed from the output.
 #[track_caller]
 pub fn on_terminal(words: &[&str], columns: u16, directory: &Path, data: &Path) -> Ran {
+    typing("", words, columns, directory, data)
+}
+
+/// Like [`on_terminal`], with keyboard input.
+#[track_caller]
+pub fn typing(input: &str, words: &[&str], columns: u16, directory: &Path, data: &Path) -> Ran {
     let quoted: Vec<String> = words.iter().map(|word| format!("'{}'", word.replace('\'', r"'\''"))).collect();
     let program = env!("CARGO_BIN_EXE_starling");
     let line = format!("stty cols {columns} rows 50; exec '{program}' {}", quoted.join(" "));
@@ -23,7 +29,7 @@ pub fn on_terminal(words: &[&str], columns: u16, directory: &Path, data: &Path) 
         .env("STARLING_DATA_DIR", data)
         .env("TERM", "xterm")
         .env("NO_COLOR", "1");
-    let mut ran = run_with_input(command, "");
+    let mut ran = run_with_input(command, input);
     ran.stdout = ran.stdout.replace('\r', "");
     ran
 }

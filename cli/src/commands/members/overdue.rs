@@ -47,6 +47,10 @@ impl Overdue {
         members.map(|members| Self::of(&members.items)).unwrap_or_default()
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Keeps the members that a command concerns, and names them on stderr.
     pub(crate) fn warn(mut self, is_concerned: impl Fn(&Member) -> bool) -> Self {
         self.0.retain(|(member, _)| is_concerned(member));
