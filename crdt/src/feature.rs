@@ -29,6 +29,9 @@ impl Feature {
     /// The features of 0.6.0: a node that is leaving a space confirms nothing, and a node enforces validation rules.
     pub const RELEASE_0_6: Self = Self { since: [0, 6, 0] };
 
+    /// The features of 0.7.0: a node compares versions with members that it is not connected to.
+    pub const RELEASE_0_7: Self = Self { since: [0, 7, 0] };
+
     /// The same as [`Self::RELEASE_0_2`]. It does not follow later releases, because that would switch off the
     /// features of 0.2.0 during an upgrade.
     pub const ALL: Self = Self::RELEASE_0_2;

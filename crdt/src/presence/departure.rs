@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{BEACONS_MISSED, Presence, Reason, Seen, Sighting, State};
+use super::{BEACONS_MISSED, Beacon, Presence, Reason, Seen, Sighting, State};
 use crate::charter::ephemeral::Terms;
 use crate::id::AuthorKey;
 use crate::time::{Moment, Now};
@@ -24,6 +24,12 @@ pub(crate) enum Departure {
     Drained,
     /// The node has deleted its copy of the space.
     LeftSpace,
+}
+
+impl Beacon {
+    pub(super) fn is_final(&self) -> bool {
+        self.leaving && [DRAINED_PERIOD, LEFT_SPACE_PERIOD].contains(&self.period_ms)
+    }
 }
 
 impl Sighting {

@@ -5,7 +5,7 @@
 //! the summaries of a space. A leaf compares rosters with its hub, and fetches the heartbeats that differ. It
 //! asks for the members' liveness only while it waits for confirmations.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use minicbor::{Decode, Decoder, Encode};
 
@@ -58,9 +58,36 @@ impl Presence {
         Roster(self.summaries().map(|(key, summary)| (key.into(), summary)).take(ENTRIES_MAX).collect())
     }
 
-    /// Returns true if a heartbeat would change its author's summary.
+    /// The digest of the members that have left the space; zero if none has. It is apart from the roster's digest,
+    /// which older releases compute too.
+    pub(crate) fn departures_digest(&self) -> [u8; 8] {
+        let departed = self.members().filter(|(_, seen)| seen.has_left_space());
+        departed.fold([0; 8], |all, (key, _)| std::array::from_fn(|at| all[at] ^ key.0[at]))
+    }
+
+    /// Returns true if a heartbeat would change its author's summary, or is or follows its final departure.
     pub(crate) fn changes_roster(&self, heartbeat: &Beacon) -> bool {
-        self.member(heartbeat.author).is_none_or(|known| known.summary != Some(summary(heartbeat)))
+        heartbeat.is_final()
+            || self.member(heartbeat.author).is_none_or(|known| {
+                known.summary != Some(summary(heartbeat))
+                    || known.beacon.as_ref().is_some_and(|last| last.is_final())
+            })
+    }
+
+    /// Builds the request for the heartbeats that, by a hub's membership view, may be or follow a final departure.
+    pub(crate) fn request_departures(&self, view: &View) -> Option<View> {
+        let theirs = BTreeMap::from_iter(
+            view.entries.iter().map(|&(key, counter, liveness)| (key, (counter, liveness))),
+        );
+        let expected = BTreeSet::from_iter(self.members().map(|(key, _)| ShortKey::from(key)));
+        self.request(|key, own| match theirs.get(&key) {
+            Some(&(counter, liveness)) => {
+                counter > own.counter()
+                    && (liveness == Liveness::Down || own.beacon.as_ref().is_some_and(|last| last.is_final()))
+            }
+            // A view omits the ephemeral members that are gone.
+            None => own.is_ephemeral() && expected.contains(&key),
+        })
     }
 
     /// Builds the request for the heartbeats whose summaries differ in a hub's roster.
@@ -106,8 +133,12 @@ impl Presence {
 
     /// Takes the liveness of the members that are not connected from a hub's membership view.
     pub(crate) fn adopt_liveness(&mut self, now: Moment, hub: AuthorKey, view: &View) -> Vec<StateChange> {
-        let theirs: BTreeMap<_, _> =
-            view.entries.iter().map(|(key, _, liveness)| (*key, *liveness)).collect();
+        // The liveness of a member that the hub has heard from is unknown only while the hub suspects it.
+        let heard = view
+            .entries
+            .iter()
+            .filter(|(_, counter, liveness)| *counter > 0 || *liveness != Liveness::Unknown);
+        let theirs: BTreeMap<_, _> = heard.map(|(key, _, liveness)| (*key, *liveness)).collect();
         let remote = self
             .all_members()
             .filter(|(key, _)| theirs.contains_key(&(*key).into()) && !self.is_connected(*key));
@@ -116,6 +147,9 @@ impl Presence {
             (Liveness::Up, _) => self.set_state(key, now, State::Alive, Reason::Heard),
             (Liveness::Down, State::Alive | State::Suspect) => {
                 self.set_state(key, now, State::Away, Reason::ReportedLost(hub))
+            }
+            (Liveness::Unknown, State::Away | State::Suspect) => {
+                self.set_state(key, now, State::Suspect, Reason::ReportedLost(hub))
             }
             (Liveness::Down | Liveness::Unknown, _) => None,
         };

@@ -189,3 +189,33 @@ fn a_node_with_a_full_disk_downloads_nothing_again_until_it_has_room() {
     mesh.run(30 * SECOND);
     mesh.assert_converged(space);
 }
+
+#[test]
+fn a_leaf_learns_who_left_the_space_also_while_it_was_offline() {
+    let (mut mesh, space) = star(4);
+    mesh.restart_as(LEAF, starling_crdt::feature::VERSION);
+    mesh.nodes[LEAF].replica.set_metered();
+    for (member, is_offline) in [(2, false), (3, true)] {
+        mesh.connect_all();
+        mesh.run(60 * SECOND);
+        if is_offline {
+            mesh.partition(&[HUB], &[LEAF]);
+        }
+        mesh.request(member, LocalRequest::LeaveSpace { space, confirm: None }).unwrap();
+        mesh.run(10 * SECOND);
+        mesh.cut.remove(&(HUB, LEAF));
+        mesh.connect_all();
+        mesh.run(5 * SECOND);
+        assert!(mesh.recovery(LEAF, space).left_space.contains(&mesh.nodes[member].key), "{member}");
+    }
+}
+
+#[test]
+fn a_leaf_waits_for_a_member_that_its_hub_only_suspects() {
+    let (mut mesh, space) = star(3);
+    mesh.run(600 * SECOND);
+    mesh.partition(&[HUB], &[2]);
+    let wait = LocalRequest::Wait { space, document: None, nodes: Nodes::All, timeout: SECOND };
+    let Ok(Reply::Waited(waited)) = mesh.request_later(LEAF, wait, 2 * SECOND) else { panic!("refused") };
+    assert_eq!((waited.satisfied, waited.missing), (false, vec![mesh.nodes[2].key]));
+}

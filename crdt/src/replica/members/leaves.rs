@@ -2,7 +2,8 @@
 //!
 //! A leaf adds a *mark* to its sync greetings: a digest of its *roster*, the members' names, versions and addresses
 //! (see `presence::roster`). The hub then withholds the heartbeats that would not change the roster, and sends its own
-//! roster if the digests differ. Older releases ignore the mark and forward everything.
+//! roster if the digests differ. A second digest covers the members that have left the space.
+//! Older releases ignore the mark and forward everything.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use super::heartbeats::Membership;
 use crate::codec::Signable;
 use crate::exchange::Greeting;
 use crate::exchange::notice::Notice;
+use crate::feature::Feature;
 use crate::id::{AuthorKey, SpaceId};
 use crate::presence::{Beacon, Holdings, Presence, Roster, View, own_beacon_period};
 use crate::replica::state::space::Space;
@@ -28,16 +30,26 @@ fn mark_tag(tag: [u8; 16]) -> [u8; 16] {
 
 /// The extra greeting by which the leaf `own` marks the greeting with this `tag`.
 pub(crate) fn mark(tag: [u8; 16], space: &Space, own: AuthorKey) -> Greeting {
-    Greeting { tag: mark_tag(tag), statements: [0; 8], items: space.presence.roster_digest(own) }
+    Greeting {
+        tag: mark_tag(tag),
+        statements: space.presence.departures_digest(),
+        items: space.presence.roster_digest(own),
+    }
 }
 
 /// The connected leaves of one space.
 #[derive(Default)]
 pub(crate) struct LeafNeighbours {
-    /// Each with both roster digests at the time when it was last sent the roster.
-    neighbours: BTreeMap<AuthorKey, Option<(u64, u64)>>,
+    neighbours: BTreeMap<AuthorKey, Corrected>,
     /// The time and fingerprints of the last heartbeat of this node that they were sent.
     last_sent: Option<(Moment, Holdings)>,
+}
+
+/// Both nodes' digests at the time when a leaf was last sent a correction, which is not repeated.
+#[derive(Default)]
+struct Corrected {
+    roster: Option<[u64; 2]>,
+    departures: Option<[[u8; 8]; 2]>,
 }
 
 impl LeafNeighbours {
@@ -92,7 +104,7 @@ impl LeafNeighbours {
 impl Membership<'_> {
     /// Handles the mark of a leaf's greeting, if it has one.
     pub(crate) fn on_mark(&mut self, space: SpaceId, peer: AuthorKey, greeting: &Greeting, all: &Tagged) {
-        let Some(theirs) = all.get(&mark_tag(greeting.tag)).map(|mark| mark.items) else { return };
+        let Some(theirs) = all.get(&mark_tag(greeting.tag)) else { return };
         let Some(held) = self.spaces.get_mut(&space).filter(|held| held.charter.is_member(peer)) else {
             return;
         };
@@ -101,9 +113,16 @@ impl Membership<'_> {
         if self.peers.policy().is_leaf() || greeting.statements != held.charter.fingerprint() {
             return;
         }
-        let own = held.presence.roster_digest(peer);
-        if own != theirs && sent.replace((own, theirs)) != Some((own, theirs)) {
+        let roster = [held.presence.roster_digest(peer), theirs.items];
+        if roster[0] != roster[1] && sent.roster.replace(roster) != Some(roster) {
             self.notices.push(peer, Notice::Roster(space, held.presence.roster()));
+        }
+        let departures = [held.presence.departures_digest(), theirs.statements];
+        if departures[0] != departures[1]
+            && held.presence.lacking(Feature::RELEASE_0_7).all(|older| older != peer)
+            && sent.departures.replace(departures) != Some(departures)
+        {
+            self.notices.push(peer, Notice::View { space, view: held.presence.view().into_reply() });
         }
     }
 
@@ -136,12 +155,14 @@ impl Membership<'_> {
         }
     }
 
-    /// Handles a hub's membership view on a leaf. Only a hub on 0.2 sends one unasked.
+    /// Handles a hub's membership view on a leaf. Only a hub on 0.2 sends one that is no reply.
     pub(super) fn adopt_view(&mut self, step: &mut Step<'_>, space: SpaceId, hub: AuthorKey, view: &View) {
         let Some(held) = self.spaces.get_mut(&space) else { return };
         let changes = held.presence.adopt_liveness(step.now.monotonic, hub, view);
         if !view.is_reply() {
             self.request_heartbeats(space, hub, view);
+        } else if let Some(view) = held.presence.request_departures(view) {
+            self.notices.push(hub, Notice::View { space, view });
         }
         self.member_changes(step, space, changes);
     }

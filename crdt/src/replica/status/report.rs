@@ -193,7 +193,8 @@ impl Reporter<'_> {
         let sighting = space.presence.member(member.key);
         let is_gone = space.presence.is_gone(member.key);
         // A leaf tracks the liveness of only its neighbours and hubs.
-        let followed = sighting.filter(|_| is_gone || self.peers.policy().follows(member.key));
+        let followed = sighting
+            .filter(|seen| is_gone || seen.has_left_space() || self.peers.policy().follows(member.key));
         let is_written_off = is_gone || space.presence.write_off(member.key).is_some();
         // A connected member that omits this space from its sync sessions is reported as away.
         let lacking = self.connected.get(&member.key).filter(|peer| peer.lacking.contains(&space.id));
