@@ -14,6 +14,7 @@ pub(crate) mod notice;
 mod ranges;
 pub(crate) mod retention;
 mod tiles;
+pub(crate) mod versions;
 
 pub use confirm::{Ack, ConfirmRequest, Signed};
 pub use message::*;

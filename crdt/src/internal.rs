@@ -4,12 +4,13 @@ pub use crate::backoff::Backoff;
 pub use crate::charter::ephemeral::{charter_for_secret, lasting_members, mark_ephemeral};
 pub use crate::document::check::{RULES_DOCUMENT, Validator};
 pub use crate::document::memory::edit_bytes;
+pub use crate::exchange::versions::DocumentSet;
 pub use crate::identity::tables::accepts_with_new_table;
 pub use crate::locks::{lock, unpoisoned};
 pub use crate::replica::authority::selection::{Selected, Selection};
 pub use crate::replica::freshness::check::{CONFIRMATION_AGE_MAX, CheckRequest, Need, Shortfall};
 pub use crate::replica::freshness::{CopyState, FreshnessReport, Ready, SeedHost, WaitReason};
-pub use crate::replica::interface::command::{OwnWrites, WaitRequest};
+pub use crate::replica::interface::command::{OwnWrites, Subject, WaitRequest};
 pub use crate::replica::interface::event::WriteDetails;
 pub use crate::replica::interface::part::Part;
 pub use crate::store::retention::{DECISIONS_SUFFIX, replaced_base_hash};
@@ -44,6 +45,12 @@ pub fn has_had_name(charter: &crate::charter::Charter, key: crate::id::AuthorKey
 #[must_use]
 pub fn is_superseded(charter: &crate::charter::Charter, key: crate::id::AuthorKey) -> bool {
     !charter.is_member(key) && charter.has_rotated(key)
+}
+
+/// Returns the keepers that can prune or have yet to join, in the policy's order.
+#[must_use]
+pub fn expected_keepers(charter: &crate::charter::Charter) -> Vec<crate::id::AuthorKey> {
+    charter.expected_keepers()
 }
 
 /// Returns the members whose first admission one of `keys` granted, invited or witnessed, sorted.

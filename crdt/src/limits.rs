@@ -236,6 +236,10 @@ pub const FETCH_WANTS_MAX: usize = 1_024;
 pub const WAITERS_MAX: usize = 256;
 /// Concurrent comparisons with other nodes. Further ones are rejected.
 pub const COMPARISONS_MAX: usize = 64;
+/// Requests in flight to one peer, which the shell must allow.
+pub const REQUESTS_IN_FLIGHT_PER_PEER_MAX: usize = 16;
+/// Requests in flight to all peers, which the shell must allow.
+pub const REQUESTS_IN_FLIGHT_MAX: usize = 1_024;
 /// Differing items that one comparison reports, and item names resolved in one request. Beyond it the comparison ends
 /// and reports that there are more.
 pub const COMPARED_ITEMS_MAX: usize = 1_024;

@@ -82,8 +82,8 @@ pub(crate) async fn run(global: &Global, args: ApplyArgs, out: &mut Output) -> O
     let client = &session.client.clone();
     let quorum =
         &ConfirmArgs { confirm: args.confirm, confirm_from: args.confirm_from, timeout: Some(args.timeout) };
-    let selects = &|name: &str| args.prune || directory.documents.contains_key(name);
-    let catch_up = CatchUp { client, space, prefix, selects, reads_values: true, quorum, began };
+    let names = (!args.prune).then(|| directory.documents.keys().map(String::as_str).collect());
+    let catch_up = CatchUp { client, space, prefix, names, reads_values: true, quorum, began };
     let unwritten = |failure: Failure| failure.because("nothing was written");
 
     check_scope(client, space, prefix).await?;

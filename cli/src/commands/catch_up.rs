@@ -2,25 +2,33 @@
 //! known to hold exactly the same versions.
 //!
 //! `starling wait` shows only that others have this node's changes. A deployment must
-//! also know that they have no other changes. So this compares with each member, between two equal listings, until
-//! anti-entropy has removed the differences.
+//! also know that they have no other changes. So, between two equal listings, this waits until the members show the
+//! same versions. It then compares with the remaining ones, which may be ahead or run an older release.
 //!
 //! Behind a load balancer, each request may reach another node. The listings and comparisons must all come from one, so
 //! a request is repeated if its answer names another store.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod agreement;
+
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::Value;
 use starling_api::compare::{Compare, Compared, DifferenceKind, Outcome, UnaskedCode};
 use starling_api::internal::follow::may_pass;
 use starling_api::listing::ListingQuery;
-use starling_api::member::{Holder, Member, MemberState, Nodes};
-use starling_api::{Client, ClientError, Code, ExitCode as Exit, Heads, Position, fleet};
+use starling_api::member::{
+    DocumentSet, FullWait, FullWaited, Holder, Member, MemberState, Nodes, WAIT_DOCUMENTS_MAX, Wait,
+    WaitQuery,
+};
+use starling_api::{Client, ClientError, Code, Heads, Position, fleet};
 
+pub(crate) use self::agreement::Agreement;
+use self::agreement::{holder, is_older};
 use super::members::health::is_written_off;
 use super::pages::PAGE_ITEMS;
-use super::write::names;
+use super::write::{is_final, names};
 use crate::args::ConfirmArgs;
 use crate::backoff::{Backoff, random};
 use crate::failure::Failure;
@@ -30,9 +38,15 @@ use crate::output::note;
 const MEMBERS_PER_REQUEST: usize = 16;
 /// Timeout of the first round's comparisons. It doubles with each round, so a silent member delays the others little.
 const COMPARE_TIME_MIN: Duration = Duration::from_secs(1);
+/// Round trips that a comparison gets at least.
+const COMPARE_ROUND_TRIPS: u64 = 10;
+/// Longest wait of a round, so that no proxy times out. Members that have agreed are not needed again.
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(20);
+/// Most waits in progress at once, each for a page of names.
+const WAITS_MAX: usize = 16;
 /// Requests for one answer from a certain node behind a load balancer.
 const TRIES_MAX: usize = 8;
-const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
+const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(3));
 /// A wait is reported after this long.
 const WAIT_SILENT_MAX: Duration = Duration::from_secs(5);
 
@@ -43,98 +57,13 @@ pub(crate) struct CatchUp<'a> {
     pub(crate) client: &'a Client,
     pub(crate) space: &'a str,
     pub(crate) prefix: &'a str,
-    /// Selects among the documents under the prefix.
-    pub(crate) selects: &'a dyn Fn(&str) -> bool,
+    /// Sorted names under the prefix, or `None` for all documents there.
+    pub(crate) names: Option<Vec<&'a str>>,
     pub(crate) reads_values: bool,
     /// The members that must answer. Without a count or a name, all must.
     pub(crate) quorum: &'a ConfirmArgs,
     /// The start of the command. Nothing that a member said earlier counts.
     pub(crate) began: Instant,
-}
-
-#[derive(Default)]
-pub(crate) struct Agreement {
-    pub(crate) documents: Documents,
-    /// The other members that are expected to hold the space.
-    members: Vec<Member>,
-    /// The keys of those that hold `documents`.
-    equal: BTreeSet<String>,
-    /// The keys of those that hold something else, and whether that may include changes that this node lacks.
-    differing: BTreeMap<String, bool>,
-    /// The node whose documents are read: its key, and the ID of its store.
-    own_key: Option<String>,
-    store: Option<String>,
-    /// True once a comparison has succeeded. A node refuses to compare with itself, so the one that answered is taken
-    /// to have `own_key`. Until then, `store` may be that of another node, and can be replaced.
-    is_pinned: bool,
-}
-
-impl Agreement {
-    pub(crate) fn holders(&self) -> Vec<Holder> {
-        self.select(|key| self.equal.contains(key))
-    }
-
-    /// The members that are not known to hold `documents`, whether or not they have answered.
-    pub(crate) fn not_asked(&self) -> Vec<Holder> {
-        self.select(|key| !self.equal.contains(key))
-    }
-
-    fn silent(&self) -> Vec<Holder> {
-        self.select(|key| !self.equal.contains(key) && !self.differing.contains_key(key))
-    }
-
-    fn select(&self, is_selected: impl Fn(&String) -> bool) -> Vec<Holder> {
-        let selected = self.members.iter().filter(|member| is_selected(&member.key));
-        selected.map(|member| Holder { key: member.key.clone(), name: member.name.clone() }).collect()
-    }
-
-    /// Returns true if the quorum is met without the `missing` members.
-    fn has_quorum(&self, quorum: &ConfirmArgs, missing: &[Holder]) -> bool {
-        let (absent, present): (Vec<_>, Vec<_>) =
-            self.members.iter().partition(|member| missing.iter().any(|other| other.key == member.key));
-        let is_away = |member: &&Member| !matches!(member.state, MemberState::Alive | MemberState::Suspect);
-        let has_count = match quorum.confirm {
-            Some(Nodes::AtLeast(count)) => present.len() >= count as usize,
-            Some(Nodes::All) => absent.is_empty() || (!present.is_empty() && absent.iter().all(is_away)),
-            None => absent.is_empty() || !quorum.confirm_from.is_empty(),
-        };
-        let is_matched =
-            |pattern: &String| present.iter().any(|member| fleet::matches(pattern, &member.name));
-        has_count && quorum.confirm_from.iter().all(is_matched)
-    }
-
-    /// A member that may have changes which this node lacks blocks the agreement, even if the quorum is met without it.
-    fn is_reached(&self, quorum: &ConfirmArgs) -> bool {
-        self.own_key.is_some()
-            && !self.differing.values().any(|is_ahead| *is_ahead)
-            && self.has_quorum(quorum, &self.not_asked())
-    }
-
-    fn failure(&self, quorum: &ConfirmArgs) -> Failure {
-        let silent = self.silent();
-        if self.has_quorum(quorum, &silent) {
-            let differing = self.select(|key| self.differing.contains_key(key));
-            let why = match (&self.own_key, &differing[..]) {
-                (None, _) => "this node is not a member".to_owned(),
-                (_, []) => "the documents keep changing".to_owned(),
-                _ => format!("still different: {}", names(&differing)),
-            };
-            return Failure::new(
-                Exit::TryLater,
-                "not-caught-up",
-                "this node has not caught up with the others",
-            )
-            .because(why)
-            .next("try again with a longer --timeout; `starling status` shows the state of replication");
-        }
-        let why = match &silent[..] {
-            [] => "there are no more members to ask".to_owned(),
-            _ => format!("no answer from {}", names(&silent)),
-        };
-        Failure::new(Exit::Unconfirmed, "unconfirmed", "too few members answered")
-            .because(why)
-            .next("check `starling members`; --confirm N or --confirm-from NAME accepts fewer members")
-    }
 }
 
 impl CatchUp<'_> {
@@ -146,9 +75,7 @@ impl CatchUp<'_> {
         let mut rounds = 0;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
-            let time =
-                COMPARE_TIME_MIN.saturating_mul(2_u32.saturating_pow(rounds)).min(left).max(COMPARE_TIME_MIN);
-            match self.round(&mut state, time).await {
+            match self.round(&mut state, 2_u32.saturating_pow(rounds), deadline).await {
                 Ok(true) => return Ok(state),
                 Err(error) if left.is_zero() || !may_pass(&error) => return Err(error.into()),
                 Ok(false) if Instant::now() >= deadline => return Err(state.failure(self.quorum)),
@@ -158,18 +85,123 @@ impl CatchUp<'_> {
                 note(&format!("waiting for {}", names(&state.not_asked())));
             }
             rounds += 1;
-            tokio::time::sleep(RETRY.pause(rounds, random())).await;
+            tokio::time::sleep(
+                RETRY.pause(rounds, random()).min(deadline.saturating_duration_since(Instant::now())),
+            )
+            .await;
         }
     }
 
-    /// Asks the members that have not agreed yet. Returns true if enough of them have.
-    async fn round(&self, state: &mut Agreement, time: Duration) -> Result<bool, ClientError> {
+    fn selects(&self, name: &str) -> bool {
+        self.names.as_ref().is_none_or(|names| names.binary_search(&name).is_ok())
+    }
+
+    /// Asks the members, with timeouts that are `factor` times those of the first round. Returns true if enough agree.
+    async fn round(
+        &self,
+        state: &mut Agreement,
+        factor: u32,
+        deadline: Instant,
+    ) -> Result<bool, ClientError> {
+        let within = |time: Duration| {
+            time.saturating_mul(factor)
+                .min(deadline.saturating_duration_since(Instant::now()))
+                .max(COMPARE_TIME_MIN)
+        };
         self.read_documents(state).await?;
         self.read_members(state).await?;
         state.differing.clear();
-        let open = state.not_asked();
+        self.await_equal(state, within(WAIT_SILENT_MAX).min(REQUEST_TIME_MAX)).await?;
+        self.read_members(state).await?;
+        let round_trip = state.open().filter_map(|member| member.round_trip_ms).max().unwrap_or_default();
+        let is_needed = |member: &Member| !state.has_quorum(self.quorum, &[holder(member)]);
+        let time = if state.open().all(|member| member.connected && is_needed(member)) {
+            Duration::MAX
+        } else {
+            Duration::from_millis(round_trip.saturating_mul(COMPARE_ROUND_TRIPS)).max(COMPARE_TIME_MIN)
+        };
+        self.compare_rest(state, within(time).min(REQUEST_TIME_MAX)).await?;
+        // The answers may have brought news of another member.
+        self.read_members(state).await?;
+        Ok(self.read_documents(state).await? && state.is_reached(self.quorum))
+    }
+
+    /// Waits until the quorum shows the same versions as this node. It reaches members through any number of others.
+    async fn await_equal(&self, state: &mut Agreement, time: Duration) -> Result<(), ClientError> {
+        let requests = self.waits(time);
+        // Every member receives the names, so for very many a comparison is cheaper.
+        if state.members.is_empty()
+            || (requests.len() > WAITS_MAX && state.has_quorum(self.quorum, &state.unconnected()))
+        {
+            return Ok(());
+        }
+        let store = state.store.clone();
+        let asked = Instant::now();
+        let mut answers =
+            stream::iter(&requests).map(|request| self.wait(request, store.as_deref())).buffered(WAITS_MAX);
+        let mut holders = None::<Vec<Holder>>;
+        while let Some(answer) = answers.try_next().await? {
+            let Some(FullWaited { waited, .. }) = answer else {
+                state.needs_connections = true;
+                return Ok(());
+            };
+            state.own_key = waited.holders.first().map(|own| own.key.clone());
+            state.is_pinned = true;
+            state.needs_connections = !waited.satisfied && is_final(asked, time);
+            state.away = waited.not_waited_for.into_iter().map(|member| member.key).collect();
+            holders
+                .get_or_insert_with(|| waited.holders.clone())
+                .retain(|holder| waited.holders.contains(holder));
+        }
+        state.equal.extend(holders.into_iter().flatten().skip(1).map(|holder| holder.key));
+        Ok(())
+    }
+
+    fn waits(&self, time: Duration) -> Vec<FullWait> {
+        let nodes = if self.quorum.is_given() { self.quorum.nodes_with_own() } else { Nodes::All };
+        let request = |names: Option<&[&str]>| {
+            let mut compared = DocumentSet::default();
+            compared.names = names.map(|names| names.iter().map(|name| (*name).to_owned()).collect());
+            compared.prefix = names.is_none().then(|| self.prefix.to_owned());
+            let mut request = FullWait::from(Wait { doc: None, nodes, timeout_ms: time.as_millis() as u64 });
+            request.from.clone_from(&self.quorum.confirm_from);
+            request.equal = Some(compared);
+            request
+        };
+        match self.names.as_deref() {
+            None | Some([]) => vec![request(None)],
+            Some(names) => names.chunks(WAIT_DOCUMENTS_MAX).map(Some).map(request).collect(),
+        }
+    }
+
+    /// Returns `None` if the node with this store does not answer, or runs a release before 0.7.0.
+    async fn wait(&self, request: &FullWait, store: Option<&str>) -> Result<Option<FullWaited>, ClientError> {
+        for _ in 0..TRIES_MAX {
+            let answer = match self.client.wait_for(self.space, request, &WaitQuery::default()).await {
+                Err(ClientError::Refused(problem))
+                    if matches!(problem.code, Code::BadRequest | Code::UnknownPeer) =>
+                {
+                    continue;
+                }
+                answer => answer?,
+            };
+            if answer.position.clone().map(Position).as_ref().map(store_of).as_deref() == store {
+                return Ok(Some(answer));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Compares with the members that have not agreed yet, over connections.
+    async fn compare_rest(&self, state: &mut Agreement, time: Duration) -> Result<(), ClientError> {
+        // A leaf would try to connect to a distant member for the whole time.
+        let is_reached = state.is_reached(self.quorum);
+        let is_spared =
+            |member: &Member| member.state == MemberState::Unknown && (is_reached || state.is_away(member));
+        let open =
+            Vec::from_iter(state.open().filter(|member| !is_spared(member)).map(|member| member.key.clone()));
         for members in open.chunks(MEMBERS_PER_REQUEST) {
-            let nodes = members.iter().map(|member| member.key.clone()).collect();
+            let nodes = members.to_vec();
             let request = Compare { nodes, doc: None, timeout_ms: u64::try_from(time.as_millis()).ok() };
             for answer in self.compare(state, &request).await? {
                 self.take(state, answer);
@@ -178,9 +210,7 @@ impl CatchUp<'_> {
                 break;
             }
         }
-        // The answers may have brought news of another member.
-        self.read_members(state).await?;
-        Ok(self.read_documents(state).await? && state.is_reached(self.quorum))
+        Ok(())
     }
 
     async fn compare(&self, state: &mut Agreement, request: &Compare) -> Result<Vec<Compared>, ClientError> {
@@ -213,14 +243,19 @@ impl CatchUp<'_> {
             Outcome::Equal(found) | Outcome::Differs(found) => found,
             Outcome::Unasked { code, .. } => {
                 // A member that this node cannot dial still reports its state through the others.
-                let reports_equal = |member: &Member| member.key == key && member.in_sync == Some(true);
-                if code == UnaskedCode::NotConnected && state.members.iter().any(reports_equal) {
-                    state.equal.insert(key);
+                let Some(member) = state.members.iter().find(|member| member.key == key) else { return };
+                let has_compared = !(state.needs_connections || is_older(member) || state.is_away(member));
+                match (code, member.in_sync) {
+                    (UnaskedCode::NotConnected, Some(true)) => _ = state.equal.insert(key),
+                    (UnaskedCode::NotConnected, Some(false)) if has_compared => {
+                        _ = state.differing.insert(key, false)
+                    }
+                    _ => {}
                 }
                 return;
             }
         };
-        let is_selected = |doc: &String| doc.starts_with(self.prefix) && (self.selects)(doc);
+        let is_selected = |doc: &String| doc.starts_with(self.prefix) && self.selects(doc);
         // A run is a difference in one actor's changes to one document. One without a name may be selected too.
         let runs =
             Vec::from_iter(found.differences.iter().filter(|run| run.doc.as_ref().is_none_or(is_selected)));
@@ -288,7 +323,7 @@ impl CatchUp<'_> {
                 misses += 1;
                 continue;
             }
-            let selected = page.items.into_iter().filter(|item| (self.selects)(&item.document.name));
+            let selected = page.items.into_iter().filter(|item| self.selects(&item.document.name));
             documents.extend(selected.map(|item| (item.document.name, (item.document.heads, item.value))));
             if page.next.is_none() {
                 return Ok(Some(documents));

@@ -14,9 +14,10 @@ use starling_api::retention::{
     Awaited, ErasureProgress, ExpiryRule, Retention, RetentionChange, SetRetention, Usage,
 };
 
-use super::offline::admin_key::Intent;
+use super::offline::admin_key::{AdminKey, Intent};
 use crate::across;
 use crate::args::{Global, duration};
+use crate::backoff::{RECONNECT, random};
 use crate::commands::revoke::{RemovalArgs, confirm, names};
 use crate::commands::{age, bytes, counted};
 use crate::connect::Session;
@@ -25,6 +26,8 @@ use crate::output::{Layout, Output, hint, note};
 
 /// Periods below this get a warning.
 const PERIOD_ADVISED_MIN_S: u64 = 24 * 60 * 60;
+/// Retries of a request that a load balancer has sent to a node that lacks the new policy.
+const RETRIES_MAX: u32 = 4;
 
 /// Show or set how long history is kept.
 ///
@@ -185,8 +188,44 @@ async fn set(
     }
     if let Some(key) = key {
         change.applied = key.set_retention((session, space), &request, change.drafts.take()).await?;
+        if !change.unasked.is_empty()
+            && let Err(failure) = accept_last_prune((session, space), &key, &mut change).await
+        {
+            note(&format!("warning: cannot ask the former keepers: {}", failure.summary()));
+        }
+    }
+    if !change.unasked.is_empty() {
+        note(&format!(
+            "warning: no answer from former keeper {}; if it has pruned meanwhile, `starling status` there gives the repair",
+            names(&change.unasked)
+        ));
     }
     Ok(change)
+}
+
+/// Waits for the former keepers, and signs the acceptance of a prune that raced the end of the retention.
+async fn accept_last_prune(
+    (session, space): (&Session, &str),
+    key: &AdminKey,
+    change: &mut RetentionChange,
+) -> Result<(), Failure> {
+    let mut request = SetRetention::default();
+    request.former_keepers = change.unasked.iter().map(|keeper| keeper.key.clone()).collect();
+    request.issuer = Some(key.public());
+    let mut failures = 0;
+    let last = loop {
+        match session.client.set_retention(space, &request).await {
+            Err(error) if error.is_transient() && failures < RETRIES_MAX => failures += 1,
+            answer => break answer?,
+        }
+        tokio::time::sleep(RECONNECT.pause(failures, random())).await;
+    };
+    if let Some(id) = &last.accepted_prune {
+        key.submit(session, space, last.drafts, Intent::AcceptPrune(id)).await?;
+    }
+    change.unasked = last.unasked;
+    change.accepted_prune = last.accepted_prune;
+    Ok(())
 }
 
 fn lines(change: &RetentionChange) -> Vec<String> {

@@ -72,16 +72,18 @@ pub(crate) async fn run(global: &Global, args: WaitArgs, out: &mut Output) -> Ou
     .await
 }
 
+/// Each request asks about the changes up to its own start, so a socket gets as few as possible.
+pub(super) fn request_time_max(session: &Session) -> Duration {
+    if matches!(session.address, NodeAddress::Http { .. }) { REQUEST_TIME_MAX } else { WAIT_TIME_MAX }
+}
+
 async fn wait(
     session: &Session,
     space: &str,
     args: &WaitArgs,
     timeout: Duration,
 ) -> Result<FullWaited, Failure> {
-    // Each request asks about the changes up to its own start, so a socket gets as few as possible.
-    let is_remote = matches!(session.address, NodeAddress::Http { .. });
-    let (mut requests, timeout_ms) =
-        divided(timeout, if is_remote { REQUEST_TIME_MAX } else { WAIT_TIME_MAX });
+    let (mut requests, timeout_ms) = divided(timeout, request_time_max(session));
     let wait = Wait { doc: args.doc.clone(), nodes: args.nodes, timeout_ms };
     loop {
         let asked = Instant::now();

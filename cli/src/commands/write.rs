@@ -1,6 +1,7 @@
 //! The steps that all writes to one document share: preconditions, confirmation and output.
 
 mod confirm;
+mod delivery;
 mod own_writes;
 
 use std::io;
@@ -9,11 +10,10 @@ use starling_api::ExitCode as Exit;
 use starling_api::client::WriteOptions;
 use starling_api::command::suggest;
 use starling_api::document::{Operation, WriteResponse};
-use starling_api::member::WaitQuery;
+use starling_api::member::{DocumentVersion, WaitQuery};
 
-pub(crate) use self::confirm::{
-    await_named, few_names, is_final, judge, names, note_left_out, unconfirmed, undelivered,
-};
+pub(crate) use self::confirm::{few_names, is_final, names, note_left_out, unconfirmed, undelivered};
+pub(crate) use self::delivery::Delivery;
 pub(crate) use self::own_writes::OwnWrites;
 use crate::args::{Global, WriteArgs};
 use crate::commands::similar;
@@ -91,9 +91,13 @@ impl Write {
         let mut own = WaitQuery::default();
         own.since = Some(written.position.to_string());
         own.change = Some(written.heads.to_string()).filter(|heads| written.changed && !heads.contains(','));
-        own.heads = Some(written.heads.to_string()).filter(|heads| !heads.is_empty());
-        let named =
-            await_named(&session, &space, Some(&doc), &own, &args.confirm, &mut written.confirmed).await;
+        let mut named = Ok(());
+        if !args.confirm.confirm_from.is_empty() {
+            let versions = &[DocumentVersion::new(doc.clone(), written.heads.clone())];
+            let delivery =
+                Delivery { session: &session, space: &space, versions, own: &own, args: &args.confirm };
+            named = delivery.wait().await.map(|confirmed| written.confirmed = Some(confirmed));
+        }
         print(&doc, kind, &response, out)?;
         out.flush()?;
         let written = &response.written;
@@ -114,7 +118,7 @@ impl Write {
             ));
         }
         named?;
-        written.confirmed.iter().try_for_each(judge)?;
+        written.confirmed.iter().try_for_each(|confirmed| args.confirm.judge(confirmed))?;
         Ok(Exit::Done)
     }
 }

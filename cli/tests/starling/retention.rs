@@ -371,3 +371,52 @@ fn an_erasure_begins_with_the_members_that_it_could_not_ask() {
         assert_eq!(ran.stderr.contains("which turns --dry-run on"), warns, "{}", ran.stderr);
     }
 }
+
+#[test]
+fn a_new_period_keeps_a_keeper_that_has_not_joined() {
+    let fleet = Fleet { home: tempfile::tempdir().expect("a directory") };
+    let keys = ["standby", "hub"]
+        .map(|name| json(&Node::start(fleet.path(name).as_ref(), &[]), "status")["key"].take());
+    let [standby, own] = keys.each_ref().map(|key| key.as_str().expect("a key"));
+    run([
+        "space",
+        "init",
+        "shop",
+        "--out",
+        &fleet.path(""),
+        "--retention",
+        "30d",
+        "--keeper",
+        standby,
+        "--keeper",
+        own,
+    ])
+    .expect(0);
+    let hub = fleet.start("hub");
+    fleet.admin(&hub, "space retention 60d --yes --allow-stale").expect(0);
+    let policy = json(&hub, "space retention")["policy"].take();
+    assert_eq!(policy["period_s"], 60 * 86_400);
+    assert_eq!([0, 1].map(|at| policy["keepers"][at]["key"].clone()), keys);
+}
+
+#[test]
+fn turning_retention_off_accepts_a_prune_that_the_node_had_not_installed() {
+    let (fleet, hub, till) = Fleet::new();
+    fleet.admin(&hub, "space retention 5s --grace 5s --yes --allow-stale").expect(0);
+    text(&hub, "put first {} --confirm 1 --timeout 50s");
+    text(&hub, "wait --timeout 50s");
+    stop(till);
+    text(&hub, "put late {}");
+    until("the hub prunes", TIMEOUT, || text(&hub, "history late").is_empty());
+    // The quota keeps the prune out until the statement is signed.
+    let till = Node::start(fleet.path("till").as_ref(), &["--name", "till", "--space-quota", "1"]);
+    connect(&till, &hub);
+    until("a connection", TIMEOUT, || text(&till, "members").contains("alive"));
+    let change = fleet.admin(&till, "--output json space retention off --yes --allow-stale").expect(0).json();
+    assert!(change["accepted_prune"].is_string(), "{change}");
+    stop(till);
+    let till = fleet.start("till");
+    connect(&till, &hub);
+    until("the till has the pruned write", TIMEOUT, || ask(&till, "get late").code == Some(0));
+    assert_eq!(warning(&hub, "prune-invalid"), None);
+}

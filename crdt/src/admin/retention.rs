@@ -103,7 +103,8 @@ impl Planner<'_> {
         let may_keep = |key| {
             covers(&self.charter.rights_of(key), Role::Writer, None) && !self.charter.is_offline_key(key)
         };
-        if let Some(key) = policy.keepers().iter().find(|key| !may_keep(**key)) {
+        let unjoined = self.charter.unjoined_keepers();
+        if let Some(key) = policy.keepers().iter().find(|key| !may_keep(**key) && !unjoined.contains(key)) {
             return Err(PlanError::NotKeeper(*key));
         }
         if self.charter.retention_policy().cloned().unwrap_or_default() == policy {

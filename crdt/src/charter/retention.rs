@@ -196,18 +196,18 @@ impl Charter {
     #[must_use]
     pub fn keepers(&self) -> Vec<AuthorKey> {
         let named = self.retention_policy().map_or(&[][..], RetentionPolicy::keepers);
-        let holder = |named: &AuthorKey| match self.is_member(*named) {
-            true => Some(*named),
-            false => {
-                let mut heirs = self.with_successors([*named]).into_iter();
-                heirs.find(|key| self.is_member(*key) && self.lineage(*key).contains(named))
-            }
+        named.iter().filter_map(|named| self.keeper_named(*named)).collect()
+    }
+
+    /// The current key of a named keeper, if it can still prune.
+    fn keeper_named(&self, named: AuthorKey) -> Option<AuthorKey> {
+        let holder = if self.is_member(named) {
+            named
+        } else {
+            let mut heirs = self.with_successors([named]).into_iter();
+            heirs.find(|key| self.is_member(*key) && self.lineage(*key).contains(&named))?
         };
-        named
-            .iter()
-            .filter_map(holder)
-            .filter(|key| covers(&self.rights_of(*key), Role::Writer, None))
-            .collect()
+        covers(&self.rights_of(holder), Role::Writer, None).then_some(holder)
     }
 
     /// The named keepers that have neither joined nor been removed.
@@ -215,6 +215,15 @@ impl Charter {
         let named = self.retention_policy().into_iter().flat_map(RetentionPolicy::keepers).copied();
         named
             .filter(|key| !self.is_member(*key) && !self.is_removed(*key) && !self.has_rotated(*key))
+            .collect()
+    }
+
+    /// The keepers that a new policy inherits: [`Self::keepers`] and those that have not joined, in the policy's order.
+    pub(crate) fn expected_keepers(&self) -> Vec<AuthorKey> {
+        let unjoined = self.unjoined_keepers();
+        let named = self.retention_policy().into_iter().flat_map(RetentionPolicy::keepers);
+        named
+            .filter_map(|key| if unjoined.contains(key) { Some(*key) } else { self.keeper_named(*key) })
             .collect()
     }
 

@@ -8,6 +8,7 @@ use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Decoder, Encode};
 
 use super::DocumentHeads;
+use super::versions::Versions;
 use crate::bounded::decode_list;
 use crate::codec::{self, Signable};
 use crate::id::{AuthorKey, SpaceId, StatementId};
@@ -40,6 +41,9 @@ pub struct ConfirmRequest {
     /// Present from 0.6 on if the request covers the whole space.
     #[n(5)]
     pub(crate) question: Option<Box<Question>>,
+    /// Ignored before 0.7.
+    #[n(6)]
+    pub(crate) versions: Option<Box<Versions>>,
 }
 
 /// Asks whether a member has everything that the author had when a wait began. The member cannot compare with the
@@ -96,6 +100,27 @@ pub struct Ack {
     /// Present from 0.6 on if the request has a question.
     #[n(4)]
     pub(crate) answer: Option<Answer>,
+    /// Whether it shows the request's versions. Absent if it cannot tell.
+    #[n(5)]
+    pub(crate) is_equal: Option<bool>,
+    /// The member's own last prune, if it has lost the keeper's role and no admin has accepted that.
+    #[n(6)]
+    pub(crate) invalid_prune: Option<InvalidPrune>,
+}
+
+impl Ack {
+    pub(crate) fn new(to: AuthorKey, request: [u8; 32], held: Vec<bool>, progress: Progress) -> Self {
+        Self { to, request, held, progress, answer: None, is_equal: None, invalid_prune: None }
+    }
+}
+
+/// A baseline whose signer is no longer a keeper.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Encode, Decode)]
+pub(crate) struct InvalidPrune {
+    #[n(0)]
+    pub(crate) height: u64,
+    #[cbor(n(1), with = "minicbor::bytes")]
+    pub(crate) digest: [u8; 32],
 }
 
 /// A message that can be signed.
@@ -179,6 +204,7 @@ impl<T> Deref for Signed<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::exchange::versions::DocumentSet;
 
     #[test]
     fn bodies_are_encoded_as_the_protocol_says() {
@@ -190,13 +216,14 @@ mod tests {
             items: Some(7),
             everyone: None,
             question: None,
+            versions: None,
         };
         assert_eq!(
             codec::encode(&request),
             [&[0xa4, 0, 0x82, 1, 2, 1, 0x81, 0x1b][..], &[9; 8], &[2, 0x80, 3, 7]].concat()
         );
         let progress = Progress { fingerprint: 4, documents: 5, changes: 6 };
-        let ack = Ack { to, request: [8; 32], held: vec![true], progress, answer: None };
+        let ack = Ack::new(to, [8; 32], vec![true], progress);
         let parts = [
             &[0xa4, 0, 0x58, 32][..],
             &[9; 32],
@@ -205,6 +232,16 @@ mod tests {
             &[2, 0x81, 0xf5, 3, 0x83, 4, 5, 6],
         ];
         assert_eq!(codec::encode(&ack), parts.concat());
+
+        let versions = Versions { documents: DocumentSet::Under("a".to_owned()), digest: [5; 32] };
+        let added = [&[6, 0x82, 0x82, 1, 0x81, 0x61, b'a', 0x58, 32][..], &[5; 32]].concat();
+        assert!(
+            codec::encode(&ConfirmRequest { versions: Some(versions.into()), ..request.clone() })
+                .ends_with(&added)
+        );
+        let invalid_prune = Some(InvalidPrune { height: 2, digest: [5; 32] });
+        let added = [&[5, 0xf5, 6, 0x82, 2, 0x58, 32][..], &[5; 32]].concat();
+        assert!(codec::encode(&Ack { is_equal: Some(true), invalid_prune, ..ack.clone() }).ends_with(&added));
 
         let question = Question { id: 3, sources: vec![to.into()], tips: vec![StatementId([7; 32])] };
         let added = [&[5, 0x83, 3, 0x81, 0x1b][..], &[9; 8], &[0x81, 0x58, 32], &[7; 32]].concat();
@@ -221,7 +258,7 @@ mod tests {
         let space = SpaceId([1; 32]);
         let other = Identity::from_seed(&[2; 32]).key();
         let progress = Progress { fingerprint: 1, documents: 1, changes: 1 };
-        let ack = Ack { to: other, request: [3; 32], held: vec![false], progress, answer: None };
+        let ack = Ack::new(other, [3; 32], vec![false], progress);
         let sent = Signed::sign(&Identity::from_seed(&[1; 32]), space, ack.clone()).into_envelope();
         assert_eq!(*Signed::<Ack>::verify(space, sent.clone()).unwrap(), ack);
         let body = codec::encode(&Ack { held: vec![true], ..ack }).into();

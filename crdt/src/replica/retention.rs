@@ -25,6 +25,7 @@ mod decisions;
 mod delivery;
 mod erase;
 mod expiry;
+mod former_keepers;
 pub(super) mod job;
 mod keeper;
 mod links;
@@ -128,6 +129,8 @@ pub(crate) struct Retention {
     rivals: Vec<Candidate>,
     /// Baselines that this node will not install, newest first.
     ignored: VecDeque<BaselineId>,
+    /// The latest prune that each member made without being a keeper.
+    invalid_prunes: BTreeMap<AuthorKey, crate::exchange::confirm::InvalidPrune>,
     /// The last baseline that failed its check, with its signer and the first faulty document.
     refused: Option<(BaselineId, AuthorKey, crate::id::DocumentName)>,
     keeper: Option<Keeper>,

@@ -13,4 +13,5 @@ pub(super) mod requests;
 pub(super) mod responses;
 pub(super) mod server;
 pub(super) mod sessions;
+mod slots;
 pub(super) mod waits;

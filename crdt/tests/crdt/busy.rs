@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use starling_crdt::charter::Role;
 use starling_crdt::document::{Edit, Json};
-use starling_crdt::id::SpaceId;
-use starling_crdt::internal::{OwnWrites, WaitRequest};
+use starling_crdt::id::{DocumentName, SpaceId};
+use starling_crdt::internal::{DocumentSet, OwnWrites, Subject, WaitRequest};
+use starling_crdt::limits::REQUESTS_IN_FLIGHT_PER_PEER_MAX;
 use starling_crdt::replica::{
     Command, Input, LocalRequest, Nodes, Refusal, RefusalCause, Reply, RequestTicket, Waited,
 };
@@ -67,8 +68,24 @@ impl Fleet {
     }
 
     fn start_wait(&mut self, node: usize, own_writes: Option<OwnWrites>, timeout: Duration) -> u64 {
-        let request = WaitRequest { document: None, own_writes, nodes: Nodes::All, timeout };
+        let request = WaitRequest::new(Subject::Space(own_writes), Nodes::All, timeout);
         self.mesh.start_command(node, self.space, Command::Wait(request))
+    }
+
+    fn start(&mut self, subject: Subject, nodes: Nodes) -> u64 {
+        self.mesh.start_command(0, self.space, Command::Wait(WaitRequest::new(subject, nodes, 3 * SECOND)))
+    }
+
+    fn confirm(&mut self, subject: Subject, nodes: Nodes) -> (bool, Vec<usize>) {
+        let ticket = self.start(subject, nodes);
+        self.finish(0, ticket)
+    }
+
+    /// Writes documents whose names are so long that even a few need several requests.
+    fn put_many(&mut self, count: usize) -> Vec<DocumentName> {
+        let names = Vec::from_iter((0..count).map(|number| format!("many/{number:0500}")));
+        names.iter().for_each(|name| _ = self.mesh.put(0, self.space, name, "{}"));
+        names.iter().map(|name| name.parse().unwrap()).collect()
     }
 
     /// Returns whether a wait was satisfied, and its holders.
@@ -242,8 +259,7 @@ fn nodes_that_leave_together_confirm_nothing_and_keep_taking_writes() {
     fleet.writers = vec![0, 1];
     fleet.start_leaving(0);
     fleet.start_leaving(1);
-    let request =
-        WaitRequest { document: "first".parse().ok(), own_writes: None, nodes: Nodes::All, timeout: SECOND };
+    let request = WaitRequest::new(Subject::of("first".parse().ok(), None), Nodes::All, SECOND);
     let ticket = fleet.mesh.start_command(0, fleet.space, Command::Wait(request));
     assert_eq!(fleet.finish(0, ticket), (false, vec![]));
     for node in 0..2 {
@@ -306,7 +322,91 @@ fn a_member_that_missed_a_pruned_deletion_confirms_only_once_it_has_that() {
     fleet.mesh.run(60 * SECOND);
     fleet.mesh.heal();
     let own_writes = Some(OwnWrites { since: 0, change: None });
-    let request = WaitRequest { document: None, own_writes, nodes: Nodes::Count(3), timeout: 30 * SECOND };
+    let request = WaitRequest::new(Subject::Space(own_writes), Nodes::Count(3), 30 * SECOND);
     let ticket = fleet.mesh.start_command(0, fleet.space, Command::Wait(request));
     assert!(fleet.finish(0, ticket).0 && !fleet.has(3, "first"));
+}
+
+fn all_of(names: &[DocumentName]) -> Subject {
+    Subject::Documents(names.iter().map(|name| (name.clone(), None)).collect())
+}
+
+#[test]
+fn only_members_with_every_document_count_and_other_data_does_not() {
+    for mut fleet in [Fleet::full(3), Fleet::chain(3)] {
+        fleet.writers = vec![1];
+        let names = fleet.put_many(150);
+        assert_eq!(fleet.confirm(all_of(&names), Nodes::All), (true, vec![1, 2]));
+        fleet.fill(2);
+        fleet.mesh.put(0, fleet.space, names[149].as_str(), r#"{"n":1}"#);
+        assert_eq!(fleet.confirm(all_of(&names), Nodes::Count(2)), (false, vec![1]));
+        assert_eq!(fleet.confirm(all_of(&names[..149]), Nodes::Count(2)), (true, vec![1, 2]));
+    }
+}
+
+#[test]
+fn a_wait_lasts_until_a_member_of_each_group_has_confirmed() {
+    let mut fleet = Fleet::chain(4);
+    let mut request = WaitRequest::new(all_of(&fleet.put_many(2)), Nodes::Count(1), SECOND);
+    request.groups = vec![[fleet.mesh.nodes[3].key].into()];
+    let ticket = fleet.mesh.start_command(0, fleet.space, Command::Wait(request));
+    assert_eq!(fleet.finish(0, ticket), (true, vec![1, 2, 3]));
+}
+
+#[test]
+fn a_distant_member_with_further_changes_does_not_show_the_same_versions() {
+    let mut fleet = Fleet::chain(3);
+    (0..3).for_each(|node| fleet.mesh.restart_as(node, starling_crdt::feature::VERSION));
+    fleet.mesh.connect_all();
+    let names = fleet.put_many(150);
+    fleet.run(3 * SECOND);
+    let distant_agrees = |fleet: &mut Fleet| {
+        [DocumentSet::Named(names.clone()), DocumentSet::Under("many/".to_owned())]
+            .map(|compared| fleet.confirm(Subject::Versions(compared), Nodes::All).1.contains(&2))
+    };
+    assert_eq!(distant_agrees(&mut fleet), [true, true]);
+    fleet.fill(0);
+    fleet.mesh.put(2, fleet.space, "many/other", "{}");
+    assert_eq!(distant_agrees(&mut fleet), [true, false]);
+    fleet.mesh.put(2, fleet.space, names[149].as_str(), r#"{"n":1}"#);
+    assert_eq!(distant_agrees(&mut fleet), [false, false]);
+    assert_eq!(fleet.confirm(all_of(&names), Nodes::All), (true, vec![1, 2]));
+}
+
+#[test]
+fn more_waits_than_a_link_can_check_finish_and_leave_room_for_syncs() {
+    let mut fleet = Fleet::full(2);
+    fleet.writers = vec![0, 1];
+    fleet.mesh.distance = 100_000;
+    let mut tickets = Vec::new();
+    for _ in 0..150 {
+        tickets.extend([(); 3].map(|()| fleet.start(Subject::Space(None), Nodes::All)));
+        tickets.push(fleet.start(all_of(&["first".parse().unwrap()]), Nodes::All));
+        fleet.run(WRITE_INTERVAL);
+    }
+    assert_eq!(tickets.into_iter().filter(|ticket| !fleet.finish(0, *ticket).0).count(), 0);
+
+    // No response arrives in the time that this takes.
+    fleet.mesh.run(SECOND);
+    let sent = fleet.mesh.nodes[0].exchanged.requests_sent;
+    for _ in 0..50 {
+        fleet.start(Subject::Space(None), Nodes::All);
+        fleet.start(all_of(&["first".parse().unwrap()]), Nodes::All);
+        fleet.mesh.run(Duration::from_millis(3));
+    }
+    assert!(fleet.mesh.nodes[0].exchanged.requests_sent - sent < REQUESTS_IN_FLIGHT_PER_PEER_MAX);
+}
+
+#[test]
+fn large_waits_keep_finishing_under_a_lasting_overload() {
+    let mut fleet = Fleet::full(2);
+    fleet.writers = Vec::new();
+    let names = fleet.put_many(256);
+    fleet.mesh.distance = 200_000;
+    let tickets = [(); 80].map(|()| {
+        fleet.run(3 * WRITE_INTERVAL);
+        fleet.start(all_of(&names), Nodes::All)
+    });
+    let confirmed = tickets[50..70].iter().filter(|ticket| fleet.finish(0, **ticket).0).count();
+    assert!((5..20).contains(&confirmed), "{confirmed}");
 }

@@ -181,3 +181,37 @@ fn many_joins_leave_few_tips_and_a_small_secret_with_every_removal() {
     mesh.revoke(0, space, 1).unwrap();
     assert!(trimmed(&mesh).is_removed(mesh.nodes[1].key));
 }
+
+#[test]
+fn an_idle_host_waits_for_a_slow_confirmation_of_its_drain() {
+    let mut fleet = Fleet::new();
+    fleet.mesh.distance = 600_000;
+    let ticket = fleet.mesh.start_command(1, fleet.space, Command::Drain(GONE_AFTER));
+    fleet.mesh.run(SETTLE);
+    assert!(matches!(fleet.mesh.nodes[1].replies.remove(&ticket), Some(Ok(Reply::Done))));
+}
+
+#[test]
+fn a_leaf_learns_of_a_drain_at_once_or_in_its_next_wait() {
+    for is_offline in [false, true] {
+        let mut fleet = Fleet::new();
+        fleet.mesh.partition(&[3], &[1, 2]);
+        fleet.mesh.nodes[3].replica.set_metered();
+        fleet.join(3);
+        if is_offline {
+            fleet.mesh.partition(&[0], &[3]);
+        }
+        assert_eq!(fleet.drain([1]), [true]);
+        fleet.mesh.run(Duration::from_secs(1));
+        fleet.mesh.partition(&[1], &[0, 2]);
+        if is_offline {
+            fleet.mesh.cut.remove(&(0, 3));
+            fleet.mesh.connect(0, 3);
+            let wait =
+                LocalRequest::Wait { space: fleet.space, document: None, nodes: Nodes::All, timeout: SETTLE };
+            fleet.mesh.request_later(3, wait, SETTLE).unwrap();
+            fleet.mesh.run(Duration::from_secs(1));
+        }
+        assert_eq!(fleet.counted_by(3), [0, 2, 3], "{is_offline}");
+    }
+}

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::Heads;
 use crate::space::Role;
 
 /// Maximum time for which a request can wait for other nodes.
@@ -261,7 +262,7 @@ impl std::fmt::Display for Nodes {
     }
 }
 
-/// Body of `POST /v1/spaces/{space}/wait`.
+/// The fields of [`FullWait`] that every release has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -273,6 +274,75 @@ pub struct Wait {
     pub nodes: Nodes,
     /// Timeout. The node caps it at ten minutes.
     pub timeout_ms: u64,
+}
+
+/// Most documents, and most patterns, in one wait.
+pub const WAIT_DOCUMENTS_MAX: usize = crate::transaction::WRITES_MAX;
+
+/// Body of `POST /v1/spaces/{space}/wait`. It takes at most one of `doc`, `docs` and `equal`. Nodes before 0.7.0 refuse
+/// `docs`, `equal` and `from` with `bad-request`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Wait"))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct FullWait {
+    /// The document whose current heads must be replicated. Default: the whole space.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub doc: Option<String>,
+    /// Up to 1,024 documents. Only a node that has all of them counts.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub docs: Option<Vec<DocumentVersion>>,
+    /// Only a node that shows the same versions of these documents as this node counts, and none with further changes.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub equal: Option<DocumentSet>,
+    /// Required number of nodes, including this one.
+    pub nodes: Nodes,
+    /// Patterns of names, in which `*` stands for any text. Each must match another member that has confirmed.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub from: Vec<String>,
+    /// Timeout. The node caps it at ten minutes.
+    pub timeout_ms: u64,
+}
+
+impl From<Wait> for FullWait {
+    fn from(Wait { doc, nodes, timeout_ms }: Wait) -> Self {
+        Self { doc, docs: None, equal: None, nodes, from: Vec::new(), timeout_ms }
+    }
+}
+
+/// A document to wait for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct DocumentVersion {
+    /// Its name.
+    pub doc: String,
+    /// The node first waits until it has these heads itself.
+    #[serde(skip_serializing_if = "Heads::is_empty", default)]
+    pub heads: Heads,
+}
+
+impl DocumentVersion {
+    /// Empty heads stand for the node's current ones.
+    #[must_use]
+    pub fn new(doc: String, heads: Heads) -> Self {
+        Self { doc, heads }
+    }
+}
+
+/// The documents that a wait compares. It takes one of the two fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct DocumentSet {
+    /// Up to 1,024 names.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub names: Option<Vec<String>>,
+    /// The start of the names. With over 50,000 such documents, no member confirms.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub prefix: Option<String>,
 }
 
 /// A member, by key and name.

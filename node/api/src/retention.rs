@@ -40,6 +40,10 @@ pub struct SetRetention {
     /// Leave the policy as it is, and make the prune that a `prune-invalid` warning names count again.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub accept_prune: Option<String>,
+    /// After the drafts that turn retention off are submitted: the `unasked` keepers of that answer, by key. The node
+    /// waits for them, and accepts a prune that one of them made meanwhile.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub former_keepers: Vec<String>,
     /// Proceed although this node may be out of date.
     #[serde(default)]
     pub allow_stale: bool,
@@ -82,6 +86,12 @@ pub struct RetentionChange {
     /// The ID of the policy's statement; absent if that policy is already in force.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub statement: Option<String>,
+    /// After turning retention off: the former keepers that are not known to have stopped pruning.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub unasked: Vec<Holder>,
+    /// The ID of a prune that raced the end of the retention, and is accepted.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub accepted_prune: Option<String>,
     /// The resulting policy; absent if nothing is pruned.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub policy: Option<Policy>,

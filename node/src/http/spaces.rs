@@ -4,7 +4,7 @@ use axum::http::{StatusCode, request::Parts};
 use starling_api::{
     Code, Problem,
     compare::{Compare, CompareQuery, ComparedList},
-    member::{FullMemberList, FullWaited, MemberQuery, Wait, WaitQuery},
+    member::{FullMemberList, FullWait, FullWaited, MemberQuery, WaitQuery},
     space::{
         CreateInvite, CreateSpace, Invite, Join, JoinState, Joined, LeaveQuery, Space, SpaceLeft, SpaceList,
     },
@@ -74,9 +74,9 @@ pub(super) async fn wait(
     service: Service,
     PathParams(space): PathParams<String>,
     QueryParams(query): QueryParams<WaitQuery>,
-    JsonBody(request): JsonBody<Wait>,
+    JsonBody(request): JsonBody<FullWait>,
 ) -> JsonResult<FullWaited> {
-    let answer = service.full_wait(&space, request, query).await?;
+    let answer = service.wait_for(&space, request, query).await?;
     Ok(JsonResponse(if answer.waited.satisfied { StatusCode::OK } else { StatusCode::ACCEPTED }, answer))
 }
 

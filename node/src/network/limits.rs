@@ -65,9 +65,10 @@ pub(crate) const PUSH_SLOW_BACKLOG_BYTES_MAX: usize = 16 * 1024;
 pub(crate) const PUSH_BATCH_BYTES_MAX: usize = 2 * PUSH_BATCH_BYTES;
 
 /// Maximum outbound requests in flight to one peer. Further requests fail as busy.
-pub(crate) const OUTBOUND_REQUESTS_PER_PEER_MAX: usize = 16;
+pub(crate) const OUTBOUND_REQUESTS_PER_PEER_MAX: usize =
+    starling_crdt::limits::REQUESTS_IN_FLIGHT_PER_PEER_MAX;
 /// Maximum outbound requests in flight to all peers.
-pub(crate) const OUTBOUND_REQUESTS_MAX: usize = 1_024;
+pub(crate) const OUTBOUND_REQUESTS_MAX: usize = starling_crdt::limits::REQUESTS_IN_FLIGHT_MAX;
 /// Maximum inbound requests in progress from one peer. Further requests are dropped. It exceeds the outbound limit,
 /// because the requester can see a response before the responder has released its slot.
 pub(crate) const INBOUND_REQUESTS_PER_PEER_MAX: usize = 24;

@@ -143,6 +143,7 @@ impl Service {
 }
 
 /// Options for signing and applying a plan.
+#[derive(Clone, Copy)]
 struct Signing {
     /// The key that signs it, if not this node's.
     issuer: Option<AuthorKey>,

@@ -3,25 +3,29 @@
 //! The result counts only nodes that acknowledged the write themselves, and lists those that did not or were not waited
 //! for. A failed wait never turns a successful write into an error.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use starling_api::{
     Code, Heads,
     document::{Confirmed, WriteQuery},
-    duration,
-    member::{FullWaited, Nodes, Wait, WaitQuery, Waited},
+    duration, fleet,
+    member::{
+        self, DocumentVersion, FullWait, FullWaited, Nodes, WAIT_DOCUMENTS_MAX, Wait, WaitQuery, Waited,
+    },
     space::Role,
 };
 use starling_crdt::{
-    id::{DocumentName, Position, SpaceId},
-    internal::{OwnWrites, WaitRequest, is_of_store},
+    id::{AuthorKey, DocumentName, Position, SpaceId},
+    internal::{DocumentSet, OwnWrites, Subject, WaitRequest, is_of_store},
+    limits::DOCUMENT_NAME_BYTES_MAX,
     replica::{self, Written},
 };
 use tokio::time::{Instant, sleep_until};
 
 use super::{
     Service, ServiceError,
-    access::Part,
+    access::{Part, Target},
     backend::Backend,
     limits::{CONFIRM_TIME_DEFAULT, WAIT_TIME_MAX},
     read, refused, report,
@@ -77,43 +81,82 @@ impl Service {
         request: Wait,
         query: WaitQuery,
     ) -> Result<FullWaited, ServiceError> {
-        let (node, id) = self.authorize_space(Role::Reader, space, Part::of(request.doc.as_deref()))?;
-        let mut wait = WaitRequest {
-            document: request.doc.as_deref().map(read::document_name).transpose()?,
-            own_writes: own_writes(node, &query)?,
-            // The request counts this node, and the replica counts only the others.
-            nodes: others(request.nodes, 1),
-            timeout: Duration::from_millis(request.timeout_ms).min(WAIT_TIME_MAX),
+        self.wait_for(space, request.into(), query).await
+    }
+
+    pub(crate) async fn wait_for(
+        &self,
+        space: &str,
+        request: FullWait,
+        query: WaitQuery,
+    ) -> Result<FullWaited, ServiceError> {
+        let (node, id) = self.authorize_space(Role::Reader, space, Part::Summary)?;
+        let deadline = Instant::now() + Duration::from_millis(request.timeout_ms).min(WAIT_TIME_MAX);
+        let own_writes = own_writes(node, &query)?;
+        let subject = self.subject(id, &request, own_writes)?;
+        let groups = matching_members(node, id, &request.from).await?;
+        // The request counts this node, and the replica counts only the others.
+        let nodes = others(request.nodes, 1);
+        let mut has_heads = true;
+        for version in required_versions(request, &query, own_writes)? {
+            has_heads = has_heads && self.await_heads(space, &version, deadline).await?;
+            tokio::task::consume_budget().await;
+        }
+        let wait = WaitRequest {
+            subject,
+            nodes,
+            groups,
+            timeout: deadline.saturating_duration_since(Instant::now()),
         };
-        let deadline = Instant::now() + wait.timeout;
-        // This node's own change may have become overdue since, and is then delivered under other heads.
-        let is_own = wait.own_writes.as_ref().is_some_and(|own| own.change.is_some());
-        let has_heads = match (&request.doc, &query.heads) {
-            (None, Some(_)) => return Err(refused(Code::BadRequest, "heads requires doc")),
-            (Some(doc), Some(heads)) if !is_own => self.await_heads(space, doc, heads, deadline).await?,
-            _ => true,
-        };
-        wait.timeout = deadline.saturating_duration_since(Instant::now());
-        let mut answer =
-            if has_heads { wait_for(node, id, wait).await? } else { FullWaited::without_heads() };
+        let mut answer = if has_heads { ask(node, id, wait).await? } else { FullWaited::without_heads() };
         let last = read::position(node.reader())?;
         answer.position = Some(Position { commit: last.commit + 1, ..last }.to_string());
         Ok(answer)
+    }
+
+    /// Checks the documents that a wait names, and the caller's access to them.
+    fn subject(
+        &self,
+        space: SpaceId,
+        request: &FullWait,
+        own: Option<OwnWrites>,
+    ) -> Result<Subject, ServiceError> {
+        let authorize = |part| self.authorize(Role::Reader, Target::Space(space, part));
+        let name = |text| authorize(Part::Named(text)).and_then(|_| read::document_name(text));
+        Ok(match (&request.doc, &request.docs, &request.equal) {
+            (None, None, None) => authorize(Part::Whole).map(|_| Subject::Space(own))?,
+            (Some(doc), None, None) => Subject::of(Some(name(doc)?), own),
+            (None, Some(docs), None) => {
+                let named = listed("docs", docs)?.map(|version| name(&version.doc).map(|name| (name, own)));
+                Subject::Documents(named.collect::<Result<_, _>>()?)
+            }
+            (None, None, Some(member::DocumentSet { names: Some(names), prefix: None, .. })) => {
+                let names = listed("names", names)?.map(|text| name(text));
+                Subject::Versions(DocumentSet::Named(names.collect::<Result<_, _>>()?))
+            }
+            (None, None, Some(member::DocumentSet { names: None, prefix: Some(prefix), .. })) => {
+                authorize(Part::Named(prefix))?;
+                if prefix.len() > DOCUMENT_NAME_BYTES_MAX {
+                    return Err(refused(Code::BadRequest, "prefix is longer than any document name"));
+                }
+                Subject::Versions(DocumentSet::Under(prefix.clone()))
+            }
+            (None, None, Some(_)) => {
+                return Err(refused(Code::BadRequest, "equal takes either names or prefix"));
+            }
+            _ => return Err(refused(Code::BadRequest, "give only one of doc, docs and equal")),
+        })
     }
 
     /// Returns true once this node has a version of a document, and false at the deadline.
     async fn await_heads(
         &self,
         space: &str,
-        doc: &str,
-        heads: &str,
+        DocumentVersion { doc, heads, .. }: &DocumentVersion,
         deadline: Instant,
     ) -> Result<bool, ServiceError> {
-        let heads = heads.parse::<Heads>().ok().filter(|heads| !heads.is_empty());
-        let heads = heads
-            .ok_or_else(|| refused(Code::BadRequest, "heads must be full hashes, separated by commas"))?;
         let mut pause = HEADS_PAUSE_MIN;
-        while !self.heads(space, doc).is_ok_and(|current| report::heads(&current) == heads) {
+        while !self.heads(space, doc).is_ok_and(|current| report::heads(&current) == *heads) {
             match self.heads_at(space, doc, heads.to_string()).await {
                 Err(error) if matches!(error.code(), Code::UnknownHeads | Code::UnknownDocument) => {}
                 found => return found.map(|_| true),
@@ -126,6 +169,63 @@ impl Service {
         }
         Ok(true)
     }
+}
+
+fn listed<'a, T>(field: &str, items: &'a [T]) -> Result<std::slice::Iter<'a, T>, ServiceError> {
+    if !(1..=WAIT_DOCUMENTS_MAX).contains(&items.len()) {
+        let detail = format!("{field} must have 1 to {WAIT_DOCUMENTS_MAX} elements, not {}", items.len());
+        return Err(refused(Code::BadRequest, detail));
+    }
+    Ok(items.iter())
+}
+
+/// The versions that this node must have before it asks others, because another node may have written them.
+fn required_versions(
+    request: FullWait,
+    query: &WaitQuery,
+    own: Option<OwnWrites>,
+) -> Result<Vec<DocumentVersion>, ServiceError> {
+    let invalid = |detail| refused(Code::BadRequest, detail);
+    let mut versions = match (request.doc, &query.heads) {
+        (None, Some(_)) => return Err(invalid("heads requires doc")),
+        (Some(doc), Some(heads)) => {
+            let heads = heads.parse::<Heads>().ok().filter(|heads| !heads.is_empty());
+            let heads = heads.ok_or_else(|| invalid("heads must be full hashes, separated by commas"))?;
+            vec![DocumentVersion::new(doc, heads)]
+        }
+        (_, None) => request.docs.unwrap_or_default(),
+    };
+    if query.change.is_some() && versions.len() > 1 {
+        return Err(invalid("change applies to a single document"));
+    }
+    // This node's own change may have become overdue since, and is then delivered under other heads.
+    let is_own = own.is_some_and(|own| own.change.is_some());
+    versions.retain(|version| !is_own && !version.heads.is_empty());
+    Ok(versions)
+}
+
+/// The other members that each pattern matches.
+async fn matching_members(
+    node: &Backend,
+    space: SpaceId,
+    patterns: &[String],
+) -> Result<Vec<BTreeSet<AuthorKey>>, ServiceError> {
+    if patterns.is_empty() {
+        return Ok(Vec::new());
+    }
+    let members = node.members(space).await?;
+    let others = members.iter().filter(|member| !member.this_node);
+    let names = BTreeMap::from_iter(others.map(|other| (other.member.key, report::member(other).name)));
+    let group = |pattern: &String| {
+        let keys = BTreeSet::from_iter(
+            names.iter().filter(|(_, name)| fleet::matches(pattern, name)).map(|(key, _)| *key),
+        );
+        if keys.is_empty() {
+            return Err(refused(Code::UnknownPeer, format!("no other member's name matches {pattern:?}")));
+        }
+        Ok(keys)
+    };
+    listed("from", patterns)?.map(group).collect()
 }
 
 /// Identifies the caller's writes, so that edits which were overdue before them do not fail the wait.
@@ -156,30 +256,28 @@ fn others(nodes: Nodes, own: usize) -> replica::Nodes {
     }
 }
 
-/// Waits until enough other nodes have a write, or until the timeout. Without a document, they must have its whole commit.
+/// Waits until enough other nodes each have all of these writes, or until the timeout.
 pub(super) async fn wait(
     node: &Backend,
     space: SpaceId,
-    document: Option<DocumentName>,
-    written: &Written,
+    writes: Vec<(DocumentName, &Written)>,
     Confirm { nodes, timeout }: Confirm,
 ) -> Confirmed {
-    // A write that changed nothing relies on all earlier ones.
-    let change = written
-        .heads
-        .first()
-        .copied()
-        .filter(|_| document.is_some() && written.changed && written.heads.len() == 1);
-    let own_writes = Some(OwnWrites { since: written.position.commit, change });
-    let wait = WaitRequest { document, own_writes, nodes: others(nodes, 0), timeout };
+    let mut documents = BTreeMap::new();
+    for (name, written) in writes {
+        // A write that changed nothing relies on all earlier ones.
+        let change = written.heads.first().copied().filter(|_| written.changed && written.heads.len() == 1);
+        documents.insert(name, Some(OwnWrites { since: written.position.commit, change }));
+    }
+    let wait = WaitRequest::new(Subject::Documents(documents), others(nodes, 0), timeout);
     let failed = |error: ServiceError| Confirmed {
         problem: Some(error.into_problem()),
         ..FullWaited::default().into_confirmed(nodes)
     };
-    wait_for(node, space, wait).await.map_or_else(failed, |answer| answer.into_confirmed(nodes))
+    ask(node, space, wait).await.map_or_else(failed, |answer| answer.into_confirmed(nodes))
 }
 
-async fn wait_for(node: &Backend, space: SpaceId, wait: WaitRequest) -> Result<FullWaited, ServiceError> {
+async fn ask(node: &Backend, space: SpaceId, wait: WaitRequest) -> Result<FullWaited, ServiceError> {
     // `OnlyCopy` means that overdue edits keep the data from other nodes. It is reported inside the answer.
     let outcome = match node.wait(space, wait).await {
         Err(error) if error.code() != Code::OnlyCopy => return Err(error),

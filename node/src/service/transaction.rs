@@ -74,7 +74,7 @@ impl Service {
         let latest = all.clone().max_by_key(|written| written.position.commit).unwrap_or(&first);
         let mut committed =
             Committed::new(details.first_unit.unwrap_or(unit), report::position(latest.position), Vec::new());
-        for (name, written) in names.iter().zip(all) {
+        for (name, written) in names.iter().zip(all.clone()) {
             let mut result = LineResult::default();
             result.doc = name.as_str().to_owned();
             result.heads = report::heads(&written.heads);
@@ -82,9 +82,8 @@ impl Service {
             committed.results.push(result);
         }
         if let Some(confirm) = confirm {
-            // One wait for the space counts only the members that have every part.
-            let only = names.first().filter(|_| names.len() == 1).cloned();
-            committed.confirmed = Some(confirm::wait(node, space, only, latest, confirm).await);
+            let writes = names.into_iter().zip(all).collect();
+            committed.confirmed = Some(confirm::wait(node, space, writes, confirm).await);
         }
         Ok(committed)
     }

@@ -69,7 +69,7 @@ impl Service {
         let Stored { written, next_base: base, .. } =
             node.write(space, vec![part], annotation).await.map_err(|rejected| rejected.error)?;
         let confirmed = match confirm {
-            Some(confirm) => Some(confirm::wait(node, space, Some(document), &written, confirm).await),
+            Some(confirm) => Some(confirm::wait(node, space, vec![(document, &written)], confirm).await),
             None => None,
         };
         Ok(WriteOutcome { written, confirmed, base })

@@ -5,14 +5,13 @@ use std::collections::BTreeSet;
 use serde_json::json;
 use starling_api::client::WriteOptions;
 use starling_api::document::{BatchLine, BatchResult};
-use starling_api::member::WaitQuery;
 use starling_api::transaction::{BYTES_MAX, Line, WRITES_MAX};
 use starling_api::{ClientError, Code, ExitCode as Exit, Problem};
 
 use super::{BatchArgs, Tally, open};
 use crate::args::Global;
 use crate::commands::unit::Unit;
-use crate::commands::write::{await_named, judge, undelivered};
+use crate::commands::write::{OwnWrites, undelivered};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::import::{EXPORT_VALUES_MAX, Lines, Size, rules, strict_json};
@@ -50,15 +49,16 @@ pub(super) async fn run(global: &Global, args: &BatchArgs, out: &mut Output) -> 
         }
         answer => answer?,
     };
-    let mut tally = Tally { unit: Unit::from(committed.unit), ..Tally::default() };
+    let own_writes = OwnWrites::since(&session, &args.confirm, Some(committed.position.0));
+    let mut tally = Tally { unit: Unit::from(committed.unit), own_writes, ..Tally::default() };
     tally.unit.announce(out);
     for (origin, result) in origins.iter().zip(committed.results) {
         tally.result(origin, &BatchResult { doc: Some(result.doc), outcome: Ok(result.heads) }, out);
     }
-    let mut own = WaitQuery::default();
-    own.since = Some(committed.position.0);
-    await_named(&session, &space, None, &own, &args.confirm, &mut committed.confirmed).await?;
-    committed.confirmed.iter().try_for_each(judge)?;
+    if committed.confirmed.is_none() {
+        committed.confirmed = tally.own_writes.wait(&session, &space).await?;
+    }
+    committed.confirmed.iter().try_for_each(|confirmed| args.confirm.judge(confirmed))?;
     tally.printed.end()?;
     Ok(Exit::Done)
 }

@@ -30,8 +30,8 @@ pub(super) async fn verify(
             .because(why)
             .next(AGAIN)
     };
-    let selects = &|name: &str| written.contains_key(name);
-    let catch_up = CatchUp { client, space, prefix: &prefix, selects, reads_values: false, quorum, began };
+    let names = Some(written.keys().map(String::as_str).collect());
+    let catch_up = CatchUp { client, space, prefix: &prefix, names, reads_values: false, quorum, began };
     let agreement = catch_up.run().await.map_err(|failure| unconfirmed(failure.summary()))?;
     for (name, own) in written {
         let is_kept = match agreement.documents.get(name) {

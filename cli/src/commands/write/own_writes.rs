@@ -1,24 +1,22 @@
 //! Waits for other nodes to confirm the writes of a command that changes many documents, such as `batch` or `import`.
 //!
-//! On a socket, one wait for the whole space covers them. Over HTTP, each document's heads are confirmed: the token may
-//! be limited to a prefix, and a load balancer may send each request to another node.
+//! Each document is confirmed, so that other data does not delay the wait, and a token for a prefix suffices. Over HTTP
+//! the wait also names their heads, because a load balancer may send each request to another node. On a socket, one
+//! wait for the whole space replaces a long list.
 
 use std::collections::BTreeMap;
 
-use futures::{StreamExt as _, TryStreamExt as _, stream};
 use starling_api::document::{BatchResult, Confirmed};
-use starling_api::member::{Nodes, Wait, WaitQuery};
+use starling_api::member::{DocumentVersion, Nodes, WAIT_DOCUMENTS_MAX, Wait, WaitQuery};
 use starling_api::{ExitCode as Exit, Heads, NodeAddress};
 
-use super::confirm::{await_holders, few_names, note_left_out};
+use super::Delivery;
+use super::confirm::{few_names, note_left_out};
 use crate::args::ConfirmArgs;
 use crate::commands::pages::Pages;
 use crate::connect::Session;
 use crate::failure::Failure;
 use crate::output::hint;
-
-/// Most waits in progress at once.
-const WAITS_MAX: usize = 16;
 
 #[derive(Default)]
 pub(crate) struct OwnWrites {
@@ -35,17 +33,26 @@ impl OwnWrites {
     /// Call it before writing. It refuses a `--confirm-from` that no member could satisfy.
     pub(crate) async fn begin(session: &Session, space: &str, args: &ConfirmArgs) -> Result<Self, Failure> {
         args.check(session, space).await?;
-        let mut own = Self { args: args.clone(), ..Self::default() };
+        let mut own = Self::since(session, args, None);
         if args.is_given() {
-            own.is_remote = matches!(session.address, NodeAddress::Http { .. });
             let wait = Wait { doc: None, nodes: Nodes::AtLeast(1), timeout_ms: 0 };
             match session.client.full_wait(space, &wait, &own.query).await {
                 Ok(answer) => own.query.since = answer.position,
                 Err(error) => own.is_limited_to_prefix = error.exit_code() == Exit::NotAllowed,
             }
         }
-        own.next_request();
         Ok(own)
+    }
+
+    /// For the writes from a position on.
+    pub(crate) fn since(session: &Session, args: &ConfirmArgs, position: Option<String>) -> Self {
+        let mut own = Self { args: args.clone(), ..Self::default() };
+        own.query.since = position;
+        if args.is_given() {
+            own.is_remote = matches!(session.address, NodeAddress::Http { .. });
+            own.requests.push(BTreeMap::new());
+        }
+        own
     }
 
     /// Keeps the heads so far, also if their documents are written again, perhaps on another node.
@@ -55,8 +62,10 @@ impl OwnWrites {
 
     /// Empty heads stand for the node's current ones.
     pub(crate) fn record(&mut self, doc: &str, heads: Heads) {
-        if let Some(request) = self.requests.last_mut() {
-            request.insert(doc.to_owned(), heads);
+        let Some(request) = self.requests.last_mut() else { return };
+        request.insert(doc.to_owned(), if self.is_remote { heads } else { Heads::default() });
+        if !self.is_remote && request.len() > WAIT_DOCUMENTS_MAX {
+            self.requests.clear();
         }
     }
 
@@ -82,25 +91,26 @@ impl OwnWrites {
 
     /// Like [`Self::confirm`], but prints nothing.
     pub(crate) async fn wait(self, session: &Session, space: &str) -> Result<Option<Confirmed>, Failure> {
-        let mut versions = Vec::from_iter(self.requests.into_iter().flatten());
+        if !self.args.is_given() {
+            return Ok(None);
+        }
+        let written = self.requests.into_iter().flatten();
+        let mut versions = Vec::from_iter(written.map(|(doc, heads)| DocumentVersion::new(doc, heads)));
         // A command that is repeated after a timeout writes nothing, and relies on the earlier writes.
         if versions.is_empty() && self.is_limited_to_prefix {
             let mut pages = Pages::new(&session.client, space, None, true, None);
             while let Some(items) = pages.next().await? {
-                versions.extend(items.into_iter().map(|item| (item.name, item.heads)));
+                versions.extend(items.into_iter().map(|item| DocumentVersion::new(item.name, item.heads)));
             }
-        } else if versions.is_empty() {
-            return await_holders(session, space, None, &self.args, &self.query).await;
         }
-        let waits = stream::iter(versions).map(async |(doc, heads)| {
-            let mut query = self.query.clone();
-            query.heads = (!heads.is_empty()).then(|| heads.to_string());
-            let confirmed = await_holders(session, space, Some(&doc), &self.args, &query).await;
-            confirmed.map_err(|failure| failure.because(format!("while waiting for {doc}")))
-        });
-        let mut waits = waits.buffer_unordered(WAITS_MAX);
+        let whole_space = (versions.is_empty() && !self.is_limited_to_prefix).then_some(&[][..]);
         let mut all = None::<Confirmed>;
-        while let Some(Some(one)) = waits.try_next().await? {
+        for versions in versions.chunks(WAIT_DOCUMENTS_MAX).chain(whole_space) {
+            let one =
+                Delivery { session, space, versions, own: &self.query, args: &self.args }.wait().await?;
+            if !one.satisfied {
+                return Err(self.args.failure(&one));
+            }
             let all = all.get_or_insert_with(|| one.clone());
             all.holders.retain(|holder| one.holders.contains(holder));
             all.not_waited_for.retain(|member| !one.not_waited_for.contains(member));

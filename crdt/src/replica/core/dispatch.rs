@@ -9,7 +9,7 @@ use crate::gossip::{ScreenedFrame, ScreenedMessage};
 use crate::id::{AuthorKey, SpaceId};
 use crate::replica::authority::readmit::{readmit, readmit_all};
 use crate::replica::documents::increments::Work;
-use crate::replica::interface::command::{Command, WaitRequest};
+use crate::replica::interface::command::{Command, Subject, WaitRequest};
 use crate::replica::interface::effect::{Effect, Refusal, Reply, Verdict};
 use crate::replica::interface::event::{Action, Event};
 use crate::replica::interface::input::{Input, LocalRequest, RequestTicket};
@@ -143,7 +143,7 @@ impl Core {
                     step,
                     ticket,
                     space,
-                    WaitRequest { document, own_writes: None, nodes, timeout },
+                    WaitRequest::new(Subject::of(document, None), nodes, timeout),
                 );
             }
             LocalRequest::Compare { space, document, peer, timeout } => {

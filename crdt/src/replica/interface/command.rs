@@ -2,12 +2,13 @@
 //!
 //! They extend `LocalRequest`, which cannot gain variants without breaking compatibility with release 0.1.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::charter::{Draft, Ticket, VerifiedStatement};
 use crate::entry::{Put, Saved};
-use crate::id::{ChangeHash, DocumentName};
+use crate::exchange::versions::DocumentSet;
+use crate::id::{AuthorKey, ChangeHash, DocumentName};
 use crate::replica::{AwaitedSync, Nodes};
 
 /// A local request about one space. The reply is [`Reply::Done`](crate::replica::Reply::Done) unless stated.
@@ -80,7 +81,7 @@ pub enum Command {
     /// The compatibility guarantees do not cover it.
     #[doc(hidden)]
     Charter(crate::replica::authority::selection::Selection),
-    /// Like [`LocalRequest::Wait`](crate::replica::LocalRequest::Wait), optionally for the caller's own writes only.
+    /// Like [`LocalRequest::Wait`](crate::replica::LocalRequest::Wait), for any subject.
     /// The compatibility guarantees do not cover it.
     #[doc(hidden)]
     Wait(WaitRequest),
@@ -97,14 +98,43 @@ pub enum Command {
 /// A request to wait for confirmation.
 #[derive(Debug)]
 pub struct WaitRequest {
-    /// `None` for the whole space.
-    pub document: Option<DocumentName>,
-    /// `None` if every overdue edit counts.
-    pub own_writes: Option<OwnWrites>,
+    /// The fact to confirm.
+    pub subject: Subject,
     /// The members that must confirm.
     pub nodes: Nodes,
+    /// One member of each of these groups must be among them.
+    pub groups: Vec<BTreeSet<AuthorKey>>,
     /// The time after which it fails.
     pub timeout: Duration,
+}
+
+impl WaitRequest {
+    /// A wait for any members.
+    #[must_use]
+    pub fn new(subject: Subject, nodes: Nodes, timeout: Duration) -> Self {
+        Self { subject, nodes, groups: Vec::new(), timeout }
+    }
+}
+
+/// The fact that a member confirms in a wait. Without [`OwnWrites`], every overdue edit in it fails the wait.
+#[derive(Debug)]
+pub enum Subject {
+    /// It has everything in the space.
+    Space(Option<OwnWrites>),
+    /// It has the current heads of all these documents.
+    Documents(BTreeMap<DocumentName, Option<OwnWrites>>),
+    /// It shows the same versions of these documents as this node, and has the same statements.
+    Versions(DocumentSet),
+    /// It has the same statements. Only these members are asked.
+    Statements(BTreeSet<AuthorKey>),
+}
+
+impl Subject {
+    /// One document, or the whole space.
+    #[must_use]
+    pub fn of(document: Option<DocumentName>, own_writes: Option<OwnWrites>) -> Self {
+        document.map_or(Self::Space(own_writes), |name| Self::Documents([(name, own_writes)].into()))
+    }
 }
 
 /// The writes that a caller has just made.

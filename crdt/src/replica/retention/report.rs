@@ -45,6 +45,9 @@ pub struct RetentionStatus {
     pub last_prune: Option<Prune>,
     /// The digest of that prune's baseline if other nodes ignore it, because its keeper lost the role and no admin accepted it.
     pub invalid_prune: Option<[u8; 32]>,
+    /// The signers and digests of that prune and of later invalid ones that members have, latest first.
+    #[doc(hidden)]
+    pub unaccepted_prunes: Vec<(AuthorKey, [u8; 32])>,
     /// True if a peer has a concurrent prune. The two nodes show different data until a keeper has merged them.
     pub awaits_merge: bool,
     /// True while this node fetches, makes or installs a baseline, or applies an erasure.
@@ -192,11 +195,8 @@ impl Retention {
                 .collect(),
             synced_for: context.freshness.synced_for(now),
             last_prune: self.last_prune(),
-            invalid_prune: self
-                .installed
-                .as_ref()
-                .filter(|header| !self.stands(context.charter, header))
-                .map(|header| header.digest()),
+            invalid_prune: self.invalid_header(context.charter).map(|header| header.digest()),
+            unaccepted_prunes: self.unaccepted_prunes(context.charter),
             awaits_merge: !self.rivals.is_empty(),
             is_busy: !matches!(self.work.stage, Stage::Idle) || self.progress == Progress::Unfinished,
             erasure: self

@@ -153,7 +153,10 @@ impl Retention {
         if self.is_installed(&header) || self.summary().processed.contains(&id) {
             return;
         }
-        if !self.stands(charter, &header) || charter.past_of(&header.tips).is_none() {
+        if !self.stands(charter, &header) {
+            self.on_invalid_prune(charter, header.author(), (&header).into());
+            return self.ignore(id);
+        } else if charter.past_of(&header.tips).is_none() {
             return self.ignore(id);
         }
         // A lower baseline is nearly always an old one. It is a rival only if the peer keeps it after seeing this node's.

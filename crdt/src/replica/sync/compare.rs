@@ -16,6 +16,7 @@ use std::time::Duration;
 use self::differences::{DifferingItems, differences};
 use self::outcome::{Compared, Comparison, Held, Unasked};
 use super::sessions::{InFlight, Sessions};
+use super::slots::{Kind, Slots};
 use crate::budget::Offence;
 use crate::exchange::{Look, Reconciliation, Request, Response, Standing, encode_message};
 use crate::gossip::ScreenedAnswer;
@@ -231,6 +232,10 @@ impl Comparing {
             return unasked(Unasked::TimedOut);
         }
         if self.ask_at.is_some_and(|at| at <= now) {
+            if !Slots::new(context.sessions.peers()).has_room(self.params.peer, Kind::Compare) {
+                self.ask_at = Some(now + RETRY_DELAY.0);
+                return None;
+            }
             let space = self.params.space;
             let request = match &mut self.stage {
                 Stage::Look => Request::Look(Look { space, items: Vec::new() }),

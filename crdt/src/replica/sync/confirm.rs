@@ -10,7 +10,7 @@ pub(crate) mod routes;
 use super::server::{busy, not_admitted};
 use super::waits::{Departure, Surroundings};
 use crate::budget::{OverBudget, Usage};
-use crate::exchange::confirm::{Ack, Answer, ConfirmRequest, Signed};
+use crate::exchange::confirm::{Ack, Answer, ConfirmRequest, REQUEST_DOCUMENTS_MAX, Signed};
 use crate::exchange::{DocumentHeads, Response};
 use crate::history::Source;
 use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
@@ -24,8 +24,8 @@ use crate::time::Moment;
 
 /// Retry delay returned while the last commit is uncertain. Each request triggers a probe of the store.
 const UNCERTAIN_COMMIT_RETRY_MS: u32 = 100;
-/// Maximum number of documents answered per confirmation request. The requester asks again about the rest.
-pub(crate) const CONFIRMED_DOCUMENTS_MAX: usize = 64;
+/// The charge to a member's budget for reading one document record.
+const RECORD_BYTES: u64 = 64;
 
 impl Core {
     pub(crate) fn receive_confirm_request(
@@ -56,7 +56,7 @@ impl Core {
                 Answer { is_included: true, statements: space.charter.fingerprint(), neighbours: Vec::new() };
             self.send_ack(
                 id,
-                Ack { to, request, held: vec![false], progress: space.progress(), answer: Some(answer) },
+                Ack { answer: Some(answer), ..Ack::new(to, request, vec![false], space.progress()) },
             );
         }
         let asked = self.spaces.awake().filter(|space| space.routes.has_unanswered());
@@ -88,11 +88,27 @@ impl Core {
         let answer = is_staying
             .then(|| self.waits.questions().answer(now, space, self.anti_entropy.peers(), request))
             .flatten();
+        let mut is_equal = None;
+        if let Some(asked) = request.versions.as_ref().filter(|_| is_staying) {
+            let may_read =
+                |rows| self.peers.charge(now, to, Usage::HistoryRead(rows as u64 * RECORD_BYTES)).is_ok();
+            let own = asked.documents.digest(
+                &step.transaction,
+                space.index,
+                space.charter.fingerprint(),
+                may_read,
+            )?;
+            is_equal = own.map(|own| own == asked.digest);
+        }
+        let invalid_prune = space.retention.own_invalid_prune(&space.charter, self.identity.key());
         // Unequal items are normal while members write. A question's check starts a sync if it needs one.
-        if held.iter().skip(usize::from(answer.is_some())).any(|holds| !holds) {
+        if is_equal == Some(false) || held.iter().skip(usize::from(answer.is_some())).any(|holds| !holds) {
             self.sessions().sync_soon(now, via);
         }
-        self.send_ack(id, Ack { to, request: request.digest(), held, progress, answer });
+        self.send_ack(
+            id,
+            Ack { answer, is_equal, invalid_prune, ..Ack::new(to, request.digest(), held, progress) },
+        );
         Ok(())
     }
 
@@ -110,6 +126,9 @@ impl Core {
             };
             if ack.to == self.identity.key() {
                 if ack.author() != ack.to {
+                    if let Some(prune) = ack.invalid_prune {
+                        space.retention.on_invalid_prune(&space.charter, ack.author(), prune);
+                    }
                     self.waits.on_ack(now, space, &ack);
                 }
             } else if let Some((via, hops)) = space.routes.next_hop(ack.to).zip(hops.checked_add(1)) {
@@ -174,10 +193,10 @@ impl Core {
         let Some(space) = self.spaces.get(&id) else { return Ok(not_admitted()) };
         // The requester may delete its own copy after a confirmation.
         if !self.waits.is_staying(id) {
-            return Ok(Response::Confirmed(vec![false; 1 + documents.len().min(CONFIRMED_DOCUMENTS_MAX)]));
+            return Ok(Response::Confirmed(vec![false; 1 + documents.len().min(REQUEST_DOCUMENTS_MAX)]));
         }
         let mut held = vec![items.is_none_or(|items| items == space.items.fingerprint())];
-        for DocumentHeads { document, heads } in documents.iter().take(CONFIRMED_DOCUMENTS_MAX) {
+        for DocumentHeads { document, heads } in documents.iter().take(REQUEST_DOCUMENTS_MAX) {
             match self.holds(step, peer, id, document, heads)? {
                 Ok(holds) => held.push(holds && self.fits_base(step, id, document, heads)?),
                 Err(over) => return Ok(busy(over)),

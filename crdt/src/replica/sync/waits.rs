@@ -1,9 +1,10 @@
-//! The requesting side of write confirmation: waits until other members have stored what this node had of a document or
+//! The requesting side of write confirmation: waits until other members have stored what this node had of documents or
 //! a whole space when the wait began. Only answers given during the wait count, and later writes do not delay them.
 //!
 //! | | Neighbours | Other members |
 //! | --- | --- | --- |
-//! | One document | [`batches`] | [`polls`] |
+//! | Documents | [`batches`] | [`polls`] |
+//! | The same versions, and no other changes | [`polls`] | [`polls`] |
 //! | The whole space | [`inclusion`] | [`polls`], which they answer in [`questions`] |
 //!
 //! The same wait precedes leaving a space, and a stop, where it is called a *drain*. Such a node confirms nothing, so
@@ -15,8 +16,10 @@
 mod batches;
 mod difference;
 mod evidence;
+mod goal;
 mod inclusion;
 mod liveness;
+mod parts;
 mod polls;
 mod questions;
 mod scope;
@@ -37,6 +40,9 @@ use self::questions::Questions;
 pub(crate) use self::waiter::Surroundings;
 use self::waiter::{Outcome, Waiter};
 use super::sessions::{AntiEntropy, Connected, InFlight, Sessions};
+use super::slots::{Kind, Slots};
+use crate::bucket::{Bucket, Rate};
+use crate::budget::REQUESTS;
 use crate::connect::ConnectPolicy;
 use crate::exchange::confirm::{Ack, Signed};
 use crate::gossip::ScreenedAnswer;
@@ -58,8 +64,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const GOSSIP_TIME: Duration = Duration::from_millis(250);
 /// Maximum retry delay that a busy peer can request.
 const BUSY_MAX: Duration = Duration::from_secs(5);
-/// Most requests of inclusion checks in flight per peer. Further ones wait.
-const CHECKS_IN_FLIGHT_MAX: usize = 16;
+/// Rate limit on the requests of inclusion checks to one peer. It is half of what the peer accepts, so that
+/// sync sessions get the rest.
+const CHECKS: Rate = Rate { per_second: REQUESTS.per_second / 2, burst: REQUESTS.burst / 2 };
 /// Most such requests in one step. Building one may hash every item, and a hub has hundreds of neighbours.
 const CHECKS_PER_STEP_MAX: usize = 16;
 
@@ -69,6 +76,8 @@ pub(crate) struct Waits {
     waiters: Vec<Waiter>,
     polls: Polls,
     questions: Questions,
+    /// The use of [`CHECKS`] for each connected peer.
+    rates: BTreeMap<AuthorKey, Bucket>,
     /// True once this node has begun to stop.
     is_draining: bool,
     /// True if a simulated keeper prunes without asking the others, as before release 0.6.0.
@@ -83,7 +92,7 @@ pub(crate) struct Departure {
 }
 
 impl Waits {
-    /// Starts a wait for a document's current heads or for the whole space.
+    /// Starts a client's wait.
     pub(crate) fn start(
         &mut self,
         step: &Step<'_>,
@@ -180,9 +189,10 @@ impl Waits {
     pub(crate) fn on_peer_down(&mut self, peer: AuthorKey) {
         self.waiters
             .iter_mut()
-            .filter_map(Waiter::evidence_mut)
+            .flat_map(Waiter::evidence_mut)
             .for_each(|evidence| evidence.on_peer_down(peer));
         self.questions.on_peer_down(peer);
+        self.rates.remove(&peer);
     }
 
     /// Forgets the results that relied on this node's store.
@@ -195,15 +205,23 @@ impl Waits {
         &mut self.questions
     }
 
+    fn is_idle(&self) -> bool {
+        self.waiters.is_empty() && self.questions.is_empty()
+    }
+
     /// Returns the earliest time at which a request is due or a wait times out.
     pub(crate) fn wakeup(&self, now: Moment, spaces: &Spaces, peers: &Connected) -> Option<Moment> {
+        if self.is_idle() {
+            return None;
+        }
         let needs_step =
             |waiter: &Waiter| spaces.get(&waiter.space()).is_none_or(|space| waiter.needs_target(space));
         if self.questions.has_confirmed() || self.waiters.iter().any(needs_step) {
             return Some(now);
         }
-        let checks = self.waiters.iter().filter_map(Waiter::evidence).flat_map(Evidence::checks);
-        let checks = checks.chain(self.questions.checks()).filter_map(|check| check_due(check, peers));
+        let checks = self.waiters.iter().flat_map(Waiter::evidence).flat_map(Evidence::checks);
+        let slots = Slots::new(peers);
+        let checks = checks.chain(self.questions.checks()).filter_map(|check| check_due(check, slots));
         checks
             .chain(self.waiters.iter().map(Waiter::wakeup))
             .chain(batches::next_requests(&self.waiters, peers).map(|(_, due)| due))
@@ -225,7 +243,7 @@ impl Waits {
                 && waiter.needs_target(space)
                 && !step.has_unsigned(space.id)
             {
-                waiter.begin(rng.next_u64(), Target::new(step.now.monotonic, space, arrival));
+                waiter.begin(|| rng.next_u64(), &Target::new(step.now.monotonic, space, arrival));
             }
         }
     }
@@ -245,7 +263,7 @@ impl Waits {
 
     /// Returns true if a wait needs the latest heartbeat of an older member.
     pub(crate) fn awaits_heartbeats(&self, space: SpaceId) -> bool {
-        self.of(space).filter_map(Waiter::evidence).any(Evidence::awaits_heartbeats)
+        self.of(space).flat_map(Waiter::evidence).any(Evidence::awaits_heartbeats)
     }
 
     /// Restarts the waits for the documents in which this step has saved or ended overdue edits.
@@ -294,25 +312,38 @@ impl Waits {
 
     /// Sends the requests that are due to connected peers.
     pub(crate) fn ask_neighbours(&mut self, step: &mut Step<'_>, sessions: &mut Sessions<'_>) {
+        if self.is_idle() {
+            return;
+        }
         let now = step.now.monotonic;
         let due = batches::next_requests(&self.waiters, sessions.peers()).filter(|(_, due)| *due <= now);
         for (peer, _) in Vec::from_iter(due) {
-            if let Some((batch, request)) = Batch::next(now, &mut self.waiters, sessions.spaces(), peer) {
+            if Slots::new(sessions.peers()).has_room(peer, Kind::Confirm)
+                && let Some((batch, request)) = Batch::next(now, &mut self.waiters, sessions.spaces(), peer)
+            {
                 sessions.ask(step, peer, InFlight::Confirm(batch), &request);
             }
         }
         self.questions.tick(now, sessions.spaces());
-        let checks = self.waiters.iter_mut().filter_map(Waiter::evidence_mut).flat_map(Evidence::checks_mut);
-        let is_due =
-            |check: &Inclusion, peers: &Connected| check_due(check, peers).is_some_and(|due| due <= now);
-        let mut due = Vec::from_iter(
-            checks.chain(self.questions.checks_mut()).filter(|check| is_due(check, sessions.peers())),
-        );
-        due.sort_by_key(|check| check.next_request().map(|(_, due)| due));
+        self.send_checks(step, sessions);
+    }
+
+    fn send_checks(&mut self, step: &mut Step<'_>, sessions: &mut Sessions<'_>) {
+        let now = step.now.monotonic;
+        let own = self.waiters.iter_mut().flat_map(Waiter::evidence_mut).flat_map(Evidence::checks_mut);
+        let slots = Slots::new(sessions.peers());
+        let mut due = Vec::from_iter(own.chain(self.questions.checks_mut()));
+        due.retain(|check| check_due(check, slots).is_some_and(|due| due <= now));
+        due.sort_by_key(|check| check.rank());
         for check in due.into_iter().take(CHECKS_PER_STEP_MAX) {
-            // An earlier request may have taken the peer's last place.
-            if is_due(check, sessions.peers()) {
-                check.send(step, sessions);
+            // An earlier request may have taken the peer's last slot.
+            let has_room = |peer| Slots::new(sessions.peers()).has_room(peer, Kind::Inclusion);
+            let Some((peer, _)) = check.next_request().filter(|(peer, _)| has_room(*peer)) else { continue };
+            // Hubs grant each other a far higher rate.
+            let cost = u64::from(sessions.peers().get(&peer).is_some_and(|peer| !peer.discovery.is_hub()));
+            match self.rates.entry(peer).or_insert(Bucket::full(now, CHECKS)).take(now, CHECKS, cost) {
+                Ok(()) => check.send(step, sessions),
+                Err(delay) => check.postpone(now + delay),
             }
         }
     }
@@ -337,12 +368,16 @@ impl Waits {
         request: u64,
         answer: Option<ScreenedAnswer>,
     ) {
-        let own = self
-            .waiters
-            .iter_mut()
-            .find_map(|waiter| waiter.evidence_mut()?.on_check_response(peer, request));
-        if let Some(check) = own.or_else(|| self.questions.checks_mut().find(|check| check.awaits(request))) {
-            check.on_response(context, answer);
+        let mut parts = self.waiters.iter_mut().flat_map(Waiter::evidence_mut);
+        let own = parts.find_map(|part| part.on_check_response(peer, request));
+        let Some(check) = own.or_else(|| self.questions.checks_mut().find(|check| check.awaits(request)))
+        else {
+            return;
+        };
+        check.on_response(context, answer);
+        if let Some(included) = check.result() {
+            let parts = self.waiters.iter_mut().flat_map(Waiter::evidence_mut);
+            parts.flat_map(Evidence::checks_mut).for_each(|check| check.adopt(&included));
         }
     }
 
@@ -366,9 +401,24 @@ impl Waits {
 }
 
 /// The time of a check's next request, unless its peer has too many in flight.
-fn check_due(check: &Inclusion, peers: &Connected) -> Option<Moment> {
+fn check_due(check: &Inclusion, slots: Slots<'_>) -> Option<Moment> {
     let (peer, due) = check.next_request()?;
-    let open =
-        peers.get(&peer)?.in_flight.values().filter(|request| matches!(request, InFlight::Inclusion(..)));
-    (open.count() < CHECKS_IN_FLIGHT_MAX).then_some(due)
+    slots.has_room(peer, Kind::Inclusion).then_some(due)
+}
+
+/// The parts whose request is due, in the order in which to ask.
+fn due_parts(
+    now: Moment,
+    waiters: &mut [Waiter],
+    due_at: impl Fn(&Waiter, &Evidence) -> Option<Moment>,
+) -> Vec<&mut Evidence> {
+    let mut due = Vec::new();
+    for waiter in waiters {
+        let is_late = waiter.is_late(now);
+        let times = Vec::from_iter(waiter.evidence().iter().map(|part| due_at(waiter, part)));
+        let parts = times.into_iter().zip(waiter.evidence_mut());
+        due.extend(parts.filter_map(|(at, part)| Some(((is_late, at.filter(|at| *at <= now)?), part))));
+    }
+    due.sort_by_key(|(turn, _)| *turn);
+    due.into_iter().map(|(_, part)| part).collect()
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use starling_crdt::internal::{OwnWrites, WaitRequest};
+use starling_crdt::internal::{OwnWrites, Subject, WaitRequest};
 use starling_crdt::replica::{Command, LocalRequest, Nodes, RefusalCause, Reply};
 
 use super::command;
@@ -21,7 +21,7 @@ fn returning(sides: [&str; 2]) -> Fleet {
 
 fn start(fleet: &mut Fleet, document: Option<&str>, own_writes: Option<OwnWrites>) -> u64 {
     let document = document.map(|name| name.parse().unwrap());
-    let wait = WaitRequest { document, own_writes, nodes: Nodes::Count(1), timeout: TIMEOUT };
+    let wait = WaitRequest::new(Subject::of(document, own_writes), Nodes::Count(1), TIMEOUT);
     fleet.mesh.start_command(1, fleet.space, Command::Wait(wait))
 }
 

@@ -1,7 +1,8 @@
 //! Several keepers, and keepers that are revoked, restored or replaced.
 
 use starling_crdt::id::{ChangeHash, Topic};
-use starling_crdt::replica::{Command, Refusal};
+use starling_crdt::internal::{Subject, WaitRequest};
+use starling_crdt::replica::{Command, Nodes, Refusal};
 use starling_crdt::store::WriteBatch;
 use starling_testkit::mesh::forged::{Forged, HEADER};
 use starling_testkit::mesh::rogue::{Rogue, altered, put};
@@ -497,4 +498,29 @@ fn list_base_as_0_3_did(mesh: &mut Mesh, node: usize, heads: &[ChangeHash]) {
     assert_eq!(batch.iter().count(), 2);
     mesh.nodes[node].commit(&batch);
     mesh.restart(node);
+}
+
+#[test]
+fn an_admin_learns_the_last_prune_of_a_near_or_distant_former_keeper() {
+    for neighbour in [0, 1] {
+        let (mut mesh, space) = fleet(3, 3, &[2]);
+        isolate(&mut mesh, 2);
+        mesh.put(2, space, "late", "{}");
+        mesh.administer(0, space, |planner| planner.retention(RetentionPolicy::default())).unwrap();
+        wait(&mut mesh, GRACE + 5 * PERIOD);
+        mesh.cut.remove(&(neighbour, 2));
+        mesh.connect(neighbour, 2);
+        wait(&mut mesh, 5);
+        let keeper = mesh.nodes[2].key;
+        let request =
+            WaitRequest::new(Subject::Statements([keeper].into()), Nodes::All, Duration::from_secs(5));
+        mesh.start_command(0, space, Command::Wait(request));
+        wait(&mut mesh, 1);
+        let prune = mesh.retention(2, space).invalid_prune.unwrap();
+        assert_eq!(mesh.retention(0, space).unaccepted_prunes, [(keeper, prune)]);
+        mesh.administer(0, space, |planner| planner.accept_baseline(prune)).unwrap();
+        wait(&mut mesh, 20);
+        assert_eq!(mesh.retention(0, space).unaccepted_prunes, []);
+        assert_settled(&mut mesh, &[0, 1, 2], space);
+    }
 }

@@ -8,7 +8,7 @@ use super::{Client, ClientError, ReadOptions, WAIT_TIME_EXTRA};
 use crate::{
     Code, NodeAddress,
     compare::{Compare, ComparedList},
-    member::{FullMemberList, FullWaited, MemberList, Nodes, Wait, WaitQuery, Waited},
+    member::{FullMemberList, FullWait, FullWaited, MemberList, Nodes, Wait, WaitQuery, Waited},
     route,
 };
 
@@ -50,15 +50,16 @@ impl Client {
         wait: &Wait,
         query: &WaitQuery,
     ) -> Result<FullWaited, ClientError> {
-        let first = self.wait_once(space, wait, query).await?;
+        let wait = &FullWait::from(wait.clone());
+        let first = self.wait_for(space, wait, query).await?;
         let (Some(doc), Some(_), None, NodeAddress::Http { .. }) =
             (&wait.doc, &query.heads, &first.position, self.address())
         else {
             return Ok(first);
         };
         // A node before 0.5.0 ignores the heads. Read them instead, between waits that show whether one node answers.
-        let probe = Wait { nodes: Nodes::AtLeast(1), timeout_ms: 0, ..wait.clone() };
-        let second = self.wait_once(space, &probe, query).await?;
+        let probe = FullWait { nodes: Nodes::AtLeast(1), timeout_ms: 0, ..wait.clone() };
+        let second = self.wait_for(space, &probe, query).await?;
         let version = ReadOptions { at: query.heads.clone(), ..ReadOptions::default() };
         match self.read(space, doc, &version).await {
             Err(ClientError::Refused(problem))
@@ -68,16 +69,20 @@ impl Client {
             }
             read => read?,
         };
-        let last = self.wait_once(space, wait, query).await?;
+        let last = self.wait_for(space, wait, query).await?;
         let is_one_node =
             [first, second].iter().all(|other| other.waited.holders.first() == last.waited.holders.first());
         Ok(if is_one_node || last.position.is_some() { last } else { FullWaited::without_heads() })
     }
 
-    async fn wait_once(
+    /// Like [`Self::full_wait`], with the fields that need a node of 0.7.0 or later.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn wait_for(
         &self,
         space: &str,
-        wait: &Wait,
+        wait: &FullWait,
         query: &WaitQuery,
     ) -> Result<FullWaited, ClientError> {
         let parameters = [

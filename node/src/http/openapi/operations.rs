@@ -16,7 +16,7 @@ use starling_api::{
     fleet::Fleet,
     keep::{BACKUP_MEDIA_TYPE, Compacted, Verification, Verify},
     listing::{Listing, ListingQuery},
-    member::{FullMemberList, FullWaited, MemberQuery, Wait, WaitQuery},
+    member::{FullMemberList, FullWait, FullWaited, MemberQuery, WaitQuery},
     past::{BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, FullBlamePage},
     peer::{AddPeer, BlockPeer, PeerAdded, PeerList, RemovePeer},
     route,
@@ -218,7 +218,7 @@ fn spaces(to: &mut Writer) {
         .answers(201, "The ticket, which is a secret.", invite)
         .refuses(&[SPACE, BODY, INBOX, &[Code::NotAllowed, Code::WithoutEffect, Code::LimitReached]]);
     to.operation(route::INVITES, "post", operation);
-    let body = to.schema::<Wait>();
+    let body = to.schema::<FullWait>();
     let waited = to.schema::<FullWaited>();
     let operation =
         Operation::new("wait", "Wait until enough nodes, including this one, have this node's current data.")
@@ -226,7 +226,12 @@ fn spaces(to: &mut Writer) {
             .body(body)
             .answers(200, "Enough nodes have it.", waited.clone())
             .answers(202, "The timeout passed first, or overdue edits are held.", waited)
-            .refuses(&[SPACE, BODY, INBOX, &[Code::BadDocumentName, Code::UnknownDocument]]);
+            .refuses(&[
+                SPACE,
+                BODY,
+                INBOX,
+                &[Code::BadDocumentName, Code::UnknownDocument, Code::UnknownPeer],
+            ]);
     to.operation(route::WAIT, "post", operation);
     let body = to.schema::<Compare>();
     let compared = to.schema::<ComparedList>();

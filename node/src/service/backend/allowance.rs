@@ -189,7 +189,7 @@ mod tests {
     use starling_crdt::{
         document::{Annotation, Edit},
         id::SpaceId,
-        internal::WaitRequest,
+        internal::{Subject, WaitRequest},
         replica::{Condition, Nodes, Write},
     };
     use tokio::task::unconstrained;
@@ -253,12 +253,7 @@ mod tests {
         let node = with_token(&local(), "till");
         let timeout = Duration::from_secs(600);
         let wait =
-            |_| {
-                unconstrained(node.wait(
-                    SPACE,
-                    WaitRequest { document: None, own_writes: None, nodes: Nodes::All, timeout },
-                ))
-            };
+            |_| unconstrained(node.wait(SPACE, WaitRequest::new(Subject::Space(None), Nodes::All, timeout)));
         let mut waits: Vec<_> = (0..WAITERS_MAX).map(wait).map(Box::pin).collect();
         assert!(waits.iter_mut().all(|wait| wait.now_or_never().is_none()));
         assert_eq!(node.inbox_depth(), Resource::Waits.limits().one_token);

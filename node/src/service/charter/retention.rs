@@ -3,6 +3,8 @@
 //! Both are planned as unsigned statements (*drafts*), which this node or an admin key kept elsewhere then signs. A
 //! space *opts in* with its first policy or erasure, after which releases before 0.3.0 cannot read it.
 
+mod former_keepers;
+
 use std::time::Duration;
 
 use starling_api::{
@@ -20,7 +22,7 @@ use starling_crdt::{
     charter::{Charter, Prefix, RetentionPolicy},
     feature::Feature,
     id::{AuthorKey, SpaceId},
-    internal::{Backoff, CheckRequest, Need, OUTDATED_ERASURE, WaitRequest},
+    internal::{Backoff, CheckRequest, Need, OUTDATED_ERASURE, Subject, WaitRequest, expected_keepers},
     replica::{Command, Nodes, RetentionStatus},
 };
 use tokio::time::sleep;
@@ -58,6 +60,13 @@ impl Service {
         let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
         let signing =
             Signing { issuer: request.issuer.as_deref().map(key).transpose()?, dry_run: request.dry_run };
+        if !request.former_keepers.is_empty() {
+            if request.period_s != 0 || request.accept_prune.is_some() {
+                return Err(malformed("former_keepers needs a period of 0, and no accept_prune"));
+            }
+            let keepers = request.former_keepers.iter().map(|text| key(text)).collect::<Result<_, _>>()?;
+            return former_keepers::accept_last_prune(node, space, keepers, signing).await;
+        }
         let own = node.key();
         let freshness = node.freshness();
         let dry_run = request.dry_run;
@@ -85,6 +94,13 @@ impl Service {
         change.drafts = drafts;
         if dry_run {
             change.covered = node.run_blocking(move |reader| count_covered(reader, space, &policy)).await??;
+        } else if applied && !change.unasked.is_empty() {
+            let keepers = change.unasked.iter().map(|keeper| key(&keeper.key)).collect::<Result<_, _>>()?;
+            // The policy is in force, so a failure only leaves the keepers unasked.
+            if let Ok(last) = former_keepers::accept_last_prune(node, space, keepers, signing).await {
+                change.unasked = last.unasked;
+                change.accepted_prune = last.accepted_prune;
+            }
         }
         Ok(change)
     }
@@ -168,8 +184,7 @@ async fn unasked_members(node: &Backend, space: SpaceId, syncs: bool) -> Result<
     let others = members.iter().filter(|it| !it.this_node && !charter.is_offline_key(it.member.key));
     let mut unasked = Vec::from_iter(others.filter(|it| !(syncs && it.connected)));
     if !unasked.is_empty() && members.iter().any(|it| it.connected && !it.this_node) {
-        let wait =
-            WaitRequest { document: None, own_writes: None, nodes: Nodes::All, timeout: ERASE_ASK_TIME };
+        let wait = WaitRequest::new(Subject::Space(None), Nodes::All, ERASE_ASK_TIME);
         // The wait fails while this node has overdue edits.
         let waited = node.wait(space, wait).await;
         unasked.retain(|it| {
@@ -203,6 +218,9 @@ fn plan_retention(
     };
     let mut change = RetentionChange::default();
     change.policy = describe_policy(&policy, roster);
+    if policy.period().is_none() && !request.dry_run {
+        change.unasked = roster.holders(charter.keepers());
+    }
     change.statement = plan.drafts.last().map(|draft| draft.id().to_string());
     if !plan.drafts.is_empty() {
         (change.opts_in, change.outdated) = opt_in(planner, roster);
@@ -257,7 +275,7 @@ pub fn requested_policy(
     }
     let current = charter.retention_policy().filter(|policy| policy.period().is_some());
     let mut keepers = match request.keepers.as_slice() {
-        [] => charter.keepers(),
+        [] => expected_keepers(charter),
         named => named.iter().map(|text| find_keeper(text)).collect::<Result<_, _>>()?,
     };
     if keepers.is_empty() {

@@ -73,6 +73,7 @@ mod tests {
                 items: None,
                 everyone: None,
                 question: None,
+                versions: None,
             };
             routes.learn(Moment(0), AuthorKey([via; 32]), &Signed::sign(&author, SpaceId([1; 32]), request))
         };

@@ -1,22 +1,21 @@
-//! Asks neighbours to confirm single documents. Each request serves several waits, and each peer has only a few in flight.
+//! Asks neighbours to confirm documents. Each request serves several waits, and each peer has only a few in flight.
 
+use std::ops::Range;
 use std::time::Duration;
 
-use super::BUSY_MAX;
 use super::evidence::{Evidence, RETRY_DELAY};
+use super::parts::{append, are_held};
 use super::waiter::Waiter;
+use super::{BUSY_MAX, due_parts};
 use crate::exchange::{Request, Response};
 use crate::feature::Feature;
 use crate::gossip::ScreenedAnswer;
 use crate::id::{AuthorKey, SpaceId};
 use crate::replica::state::spaces::Spaces;
-use crate::replica::sync::confirm::CONFIRMED_DOCUMENTS_MAX;
-use crate::replica::sync::sessions::{AntiEntropy, Connected, InFlight};
+use crate::replica::sync::sessions::{AntiEntropy, Connected};
+use crate::replica::sync::slots::{Kind, Slots};
 use crate::time::Moment;
 
-/// Maximum confirmation requests in flight per peer. Allowing several spares a write from waiting for an earlier round
-/// trip.
-const IN_FLIGHT_MAX: usize = 6;
 /// Batching delay for the next request while another is in flight.
 const BATCH_DELAY: Duration = Duration::from_millis(8);
 
@@ -26,8 +25,8 @@ pub(crate) struct Batch {
     space: SpaceId,
     /// The items fingerprint sent in the request.
     items: u64,
-    /// The ID of one wait's evidence per document, in request order.
-    waits: Vec<u64>,
+    /// The ID of each part's evidence, with the positions of its flags in the response.
+    parts: Vec<(u64, Range<usize>)>,
 }
 
 /// Returns the time of the next request for each peer that has one pending and is below its in-flight limit.
@@ -35,11 +34,12 @@ pub(super) fn next_requests(
     waiters: &[Waiter],
     peers: &Connected,
 ) -> impl Iterator<Item = (AuthorKey, Moment)> {
-    peers.iter().take_while(|_| !waiters.is_empty()).filter_map(|(key, peer)| {
-        let due = waiters.iter().filter_map(|waiter| waiter.evidence()?.request_due(*key)).min()?;
-        let open = peer.in_flight.values().filter(|request| matches!(request, InFlight::Confirm(_))).count();
-        let due = if open > 0 { due + BATCH_DELAY } else { due };
-        (open < IN_FLIGHT_MAX).then(|| (*key, peer.confirm_not_before.max(due)))
+    let slots = Slots::new(peers);
+    peers.iter().filter_map(move |(key, peer)| {
+        let due =
+            waiters.iter().flat_map(Waiter::evidence).filter_map(|part| part.request_due(*key)).min()?;
+        let due = if slots.count(*key, Kind::Confirm) > 0 { due + BATCH_DELAY } else { due };
+        slots.has_room(*key, Kind::Confirm).then(|| (*key, peer.confirm_not_before.max(due)))
     })
 }
 
@@ -51,30 +51,30 @@ impl Batch {
         spaces: &Spaces,
         peer: AuthorKey,
     ) -> Option<(Self, Request)> {
-        let due =
-            waiters.iter_mut().filter_map(|waiter| Some((waiter.evidence()?.request_due(peer)?, waiter)));
-        let mut due = Vec::from_iter(due.filter(|(due, _)| *due <= now));
-        due.sort_by_key(|(due, _)| *due);
-        let space = due.first()?.1.space();
+        let due = due_parts(now, waiters, |_, part| part.request_due(peer));
+        let space = due.first()?.target().space;
         let items = spaces.get(&space)?.items.fingerprint();
-        let mut waits = Vec::new();
+        let mut parts = Vec::new();
         let mut documents = Vec::new();
-        for (_, waiter) in
-            due.into_iter().filter(|(_, waiter)| waiter.space() == space).take(CONFIRMED_DOCUMENTS_MAX)
-        {
-            documents.push(waiter.document()?.clone());
-            let evidence = waiter.evidence_mut()?;
-            evidence.on_request_sent(now, peer);
-            waits.push(evidence.id());
+        for evidence in due.into_iter().filter(|evidence| evidence.target().space == space) {
+            if let Some(flags) = append(&mut documents, evidence.part().heads()) {
+                parts.push((evidence.id(), flags));
+                evidence.on_request_sent(now, peer);
+            }
         }
         // The answer to the fingerprint shows whether the peer is in sync.
-        Some((Self { peer, space, items, waits }, Request::Confirm { space, documents, items: Some(items) }))
+        Some((Self { peer, space, items, parts }, Request::Confirm { space, documents, items: Some(items) }))
     }
 
-    /// The evidence of the waits that still run, each with the position of its document.
-    fn evidence<'a>(&self, waiters: &'a mut [Waiter]) -> impl Iterator<Item = (usize, &'a mut Evidence)> {
-        let all = waiters.iter_mut().filter_map(Waiter::evidence_mut);
-        all.filter_map(|evidence| Some((self.waits.iter().position(|id| *id == evidence.id())?, evidence)))
+    /// The evidence of the waits that still run, each with the positions of its flags.
+    fn evidence<'a>(
+        &self,
+        waiters: &'a mut [Waiter],
+    ) -> impl Iterator<Item = (&Range<usize>, &'a mut Evidence)> {
+        let all = waiters.iter_mut().flat_map(Waiter::evidence_mut);
+        all.filter_map(|evidence| {
+            Some((&self.parts.iter().find(|(id, _)| *id == evidence.id())?.1, evidence))
+        })
     }
 
     /// Handles the response or its absence, and schedules a retry. Returns true if the peer needs a sync.
@@ -105,8 +105,8 @@ impl Batch {
         let counts = space.retention.has_baselines_of(peer)
             || space.presence.lacking(Feature::RELEASE_0_5).all(|member| member != peer);
         let mut needs_sync = false;
-        for (position, evidence) in self.evidence(waiters) {
-            needs_sync |= evidence.on_document(now, peer, counts && flags.get(1 + position) == Some(&true));
+        for (positions, evidence) in self.evidence(waiters) {
+            needs_sync |= evidence.on_document(now, peer, counts && are_held(&flags, positions));
         }
         needs_sync
     }

@@ -1,4 +1,4 @@
-//! Collects the confirmations of one wait, and schedules the requests for those that are missing.
+//! Collects the confirmations of one part of a wait, and schedules the requests for those that are missing.
 //!
 //! A *holder* is a member that has confirmed. Everything here arrived after the wait began or last restarted, and is
 //! signed or came over an authenticated connection.
@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use super::difference::Direction;
 use super::inclusion::{Inclusion, Target};
+use super::parts::Part;
 use super::questions::NEIGHBOURS_MAX;
 use super::{GOSSIP_TIME, REQUEST_TIMEOUT};
 use crate::exchange::confirm::{Ack, Question, Signed};
+use crate::feature::Feature;
 use crate::id::AuthorKey;
 use crate::presence::{ShortKey, Sighting, State};
-use crate::replica::interface::input::Nodes;
 use crate::replica::state::space::Space;
 use crate::replica::sync::sessions::Connected;
 use crate::time::Moment;
@@ -34,22 +35,31 @@ const SOURCES_MAX: usize = 128;
 /// Most tips in one question, so that a poll fits in a gossip message. The source vouches for any others.
 const TIPS_MAX: usize = 32;
 
+/// The members that a wait needs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reach {
+    /// The connected ones could satisfy it, so they get time for that.
+    Neighbours,
+    Fleet,
+}
+
 pub(super) struct Evidence {
     /// A random number. A response counts only if its request was made for it.
     id: u64,
     target: Target,
-    /// `None` in a wait for one document.
-    direction: Option<Direction>,
+    part: Part,
     /// Each holder, with the time of its confirmation.
     holders: BTreeMap<AuthorKey, Moment>,
     /// Alive or suspect members that are not holders.
     missing: BTreeSet<AuthorKey>,
+    /// Members that cannot compare versions, such as those before 0.7. They are not `missing`.
+    unable: BTreeSet<AuthorKey>,
     /// The members that have responded, each with the sources that it could use.
     responded: BTreeMap<AuthorKey, Vec<ShortKey>>,
     /// Members before 0.6 that have acknowledged equal items. Only their heartbeats show their statements.
     equal_items: BTreeSet<AuthorKey>,
     checks: BTreeMap<AuthorKey, Inclusion>,
-    /// Earliest time for the next request about the document, for each peer already asked.
+    /// Earliest time for the next request about the documents, for each peer already asked.
     retry_at: BTreeMap<AuthorKey, Moment>,
     /// Time of the next poll. `None` before the first.
     poll_at: Option<Moment>,
@@ -59,11 +69,12 @@ pub(super) struct Evidence {
 }
 
 impl Evidence {
-    pub(super) fn new(id: u64, target: Target, direction: Option<Direction>) -> Self {
+    pub(super) fn new(id: u64, target: Target, part: Part) -> Self {
         Self {
             id,
             target,
-            direction,
+            part,
+            unable: BTreeSet::new(),
             holders: BTreeMap::new(),
             missing: BTreeSet::new(),
             responded: BTreeMap::new(),
@@ -82,6 +93,18 @@ impl Evidence {
 
     pub(super) fn target(&self) -> &Target {
         &self.target
+    }
+
+    pub(super) fn part(&self) -> &Part {
+        &self.part
+    }
+
+    fn compares_versions(&self) -> bool {
+        matches!(self.part, Part::Versions(_))
+    }
+
+    pub(super) fn was_asked(&self) -> bool {
+        self.polls > 0 || !self.retry_at.is_empty()
     }
 
     pub(super) fn holds(&self, member: AuthorKey) -> bool {
@@ -111,23 +134,33 @@ impl Evidence {
         now: Moment,
         space: &Space,
         peers: &Connected,
-        asked: Option<&BTreeSet<AuthorKey>>,
+        is_asked: impl Fn(AuthorKey) -> bool,
     ) {
         self.holders.retain(|holder, _| space.presence.member(*holder).is_some());
         self.missing.clear();
-        let is_asked = |member: &AuthorKey| asked.is_none_or(|asked| asked.contains(member));
+        if self.compares_versions() {
+            // Older distant members are still polled, because their acknowledgements show if the whole space is equal.
+            let has_version =
+                |key: &AuthorKey| space.presence.member(*key).is_some_and(|seen| seen.beacon.is_some());
+            self.unable.extend(
+                space
+                    .presence
+                    .lacking(Feature::RELEASE_0_7)
+                    .filter(|key| peers.contains_key(key) && has_version(key)),
+            );
+        }
         for (member, seen) in
-            space.presence.members().filter(|(member, seen)| is_present(seen) && is_asked(member))
+            space.presence.members().filter(|(member, seen)| is_present(seen) && is_asked(*member))
         {
             let is_confirmed = self.checks.get(&member).is_some_and(Inclusion::is_done)
                 || (!peers.contains_key(&member) && self.heartbeat_confirms(now, space, member, seen));
             if is_confirmed {
                 self.holders.entry(member).or_insert(now);
-            } else if !self.holds(member) {
+            } else if !self.holds(member) && !self.unable.contains(&member) {
                 self.missing.insert(member);
             }
         }
-        let Some(direction) = self.direction else { return };
+        let Some(direction) = self.part.direction() else { return };
         // A neighbour that is stopping confirms nothing, but can be the source of a member behind it.
         let named = self.named_sources();
         let is_needed = |peer: &AuthorKey| {
@@ -155,7 +188,7 @@ impl Evidence {
             && !space.retention.awaits_installation()
             && self.target.has_items(space, u64::from_be_bytes(facts.documents));
         (stands_in || self.equal_items.contains(&member))
-            && (self.direction.is_none() || self.target.has_statements(space, facts.statements))
+            && (matches!(self.part, Part::Heads(_)) || self.target.has_statements(space, facts.statements))
     }
 
     pub(super) fn checks(&self) -> impl Iterator<Item = &Inclusion> {
@@ -183,9 +216,9 @@ impl Evidence {
         self.equal_items.remove(&member);
     }
 
-    /// The earliest time to ask a neighbour about the document, unless its confirmation is not needed.
+    /// The earliest time to ask a neighbour about the documents, unless its confirmation is not needed.
     pub(super) fn request_due(&self, peer: AuthorKey) -> Option<Moment> {
-        let is_needed = self.direction.is_none() && self.missing.contains(&peer);
+        let is_needed = matches!(self.part, Part::Heads(_)) && self.missing.contains(&peer);
         is_needed.then(|| self.retry_at.get(&peer).copied().unwrap_or(self.target.at))
     }
 
@@ -197,26 +230,37 @@ impl Evidence {
         self.retry_at.insert(peer, now + now.since(self.target.at).clamp(RETRY_DELAY.0, RETRY_DELAY.1));
     }
 
-    /// Records a member's answer about the document. Returns true if it seems to have missed the gossip.
+    /// Records a member's answer about the documents. Returns true if it seems to have missed the gossip.
     pub(super) fn on_document(&mut self, now: Moment, member: AuthorKey, holds: bool) -> bool {
         self.responded.entry(member).or_default();
         self.holders.extend(holds.then_some((member, now)));
         !self.holds(member) && (GOSSIP_TIME..GOSSIP_LOST_AGE_MAX).contains(&now.since(self.target.at))
     }
 
-    /// The missing members that only a poll reaches.
-    pub(super) fn polled(&self, peers: &Connected) -> impl Iterator<Item = AuthorKey> {
-        self.missing.iter().copied().filter(|member| !peers.contains_key(member))
+    /// Records whether a member shows the same versions, or that it cannot tell.
+    pub(super) fn on_versions(&mut self, now: Moment, member: AuthorKey, is_equal: Option<bool>) {
+        self.on_document(now, member, is_equal == Some(true));
+        if is_equal.is_none() {
+            self.unable.insert(member);
+        }
     }
 
-    pub(super) fn poll_due(&self, nodes: Nodes, peers: &Connected) -> Option<Moment> {
+    /// Gives up the missing members, because this node cannot ask them.
+    pub(super) fn give_up(&mut self) {
+        self.unable.append(&mut self.missing);
+    }
+
+    /// The missing members that only a poll reaches.
+    pub(super) fn polled(&self, peers: &Connected) -> impl Iterator<Item = AuthorKey> {
+        self.missing.iter().copied().filter(|member| self.compares_versions() || !peers.contains_key(member))
+    }
+
+    pub(super) fn poll_due(&self, reach: Reach, peers: &Connected) -> Option<Moment> {
         self.polled(peers).next().filter(|_| !peers.is_empty())?;
-        // If the connected peers alone could satisfy the wait, they get time for that.
-        let delay = match (nodes, self.direction) {
-            (Nodes::Count(count), None) if count <= peers.len() => POLL_REPEAT.0,
-            (Nodes::Count(count), Some(_)) if count <= peers.len() && self.has_responses() => PROMPT_AFTER,
-            (Nodes::Count(count), Some(_)) if count <= peers.len() => POLL_REPEAT.0,
-            _ => Duration::ZERO,
+        let delay = match (reach, &self.part) {
+            (Reach::Neighbours, Part::Space(_)) if self.has_responses() => PROMPT_AFTER,
+            (Reach::Neighbours, _) => POLL_REPEAT.0,
+            (Reach::Fleet, _) => Duration::ZERO,
         };
         Some(self.poll_at.unwrap_or(self.target.at + delay))
     }
@@ -242,7 +286,7 @@ impl Evidence {
     pub(super) fn ask(&mut self, now: Moment, space: &Space) -> Question {
         self.asked_at = Some(now);
         // The holders of one document need not have the rest.
-        let named = if self.direction.is_some() { self.named_sources() } else { BTreeSet::new() };
+        let named = if self.part.direction().is_some() { self.named_sources() } else { BTreeSet::new() };
         let mut sources = Vec::new();
         for (member, seen) in space.presence.members().filter(|(member, _)| named.contains(&(*member).into()))
         {
@@ -270,7 +314,7 @@ impl Evidence {
         let member = ack.author();
         let is_equal = ack.held.first() == Some(&true);
         let named = self.responded.entry(member).or_default();
-        let ignores_items = self.direction == Some(Direction::Statements);
+        let ignores_items = self.part.direction() == Some(Direction::Statements);
         let Some(answer) = &ack.answer else {
             return self.equal_items.extend((is_equal || ignores_items).then_some(member));
         };
@@ -297,7 +341,7 @@ impl Evidence {
 
     /// Records that the missing members do not keep up, if they had time to show it.
     pub(super) fn on_timeout(&self, now: Moment, space: &mut Space) {
-        if now.since(self.target.at) >= PROMPT_AFTER {
+        if now.since(self.target.at) >= PROMPT_AFTER && !self.compares_versions() {
             for member in &self.missing {
                 space.presence.update_lag(*member, |lag| {
                     lag.on_unconfirmed(self.target.at);

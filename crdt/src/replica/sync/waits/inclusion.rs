@@ -5,6 +5,7 @@
 //! gone. A last request proves that the neighbour's copy is durable and stays. Every release answers these requests.
 //! The check transfers no data; it only starts sync sessions if gossip does not deliver.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,6 +95,13 @@ pub(crate) struct Context<'a> {
     pub(crate) anti_entropy: &'a mut AntiEntropy,
 }
 
+/// The result of a check that has ended.
+pub(super) struct Included {
+    peer: AuthorKey,
+    target: Target,
+    direction: Direction,
+}
+
 /// One check with one neighbour. It ends with the connection, because the peer may return with less.
 pub(super) struct Inclusion {
     peer: AuthorKey,
@@ -107,6 +115,8 @@ pub(super) struct Inclusion {
     lag: Duration,
     /// True once the peer has everything, even if it does not stay.
     is_delivered: bool,
+    /// True until the first request.
+    is_new: bool,
     began: Moment,
     due: Moment,
     /// The ID of the request in flight, and the time at which it was first sent.
@@ -127,6 +137,7 @@ impl Inclusion {
             equal_items: None,
             lag: Duration::ZERO,
             is_delivered: false,
+            is_new: true,
             began: now,
             due: now,
             in_flight: None,
@@ -154,6 +165,42 @@ impl Inclusion {
         (!self.is_done()).then_some((self.peer, self.due))
     }
 
+    /// Orders the checks that compete for a request: those under way, and then the newest, which also answers for the
+    /// older ones. If they took turns, an overload would let none finish.
+    pub(super) fn rank(&self) -> impl Ord + use<> {
+        // Only clients can start many, and those must not hold up a prune, a question or a stop.
+        let class = match self.direction {
+            Direction::Statements | Direction::Fetch => 0,
+            Direction::Deliver => 1,
+            Direction::Both => 2,
+        };
+        (self.is_new.then_some((class, Reverse(self.began))), self.due)
+    }
+
+    /// The result, once the check has ended.
+    pub(super) fn result(&self) -> Option<Included> {
+        self.is_done().then(|| Included {
+            peer: self.peer,
+            target: self.target.clone(),
+            direction: self.direction,
+        })
+    }
+
+    /// Ends the check if another has confirmed a later state.
+    pub(super) fn adopt(&mut self, other: &Included) {
+        let is_alike = (other.peer, other.target.space, other.direction)
+            == (self.peer, self.target.space, self.direction);
+        if is_alike && other.target.at >= self.target.at && other.target.covers(&self.target) {
+            self.stage = Stage::Done;
+            self.is_delivered = true;
+            self.in_flight = None;
+        }
+    }
+
+    pub(super) fn postpone(&mut self, until: Moment) {
+        self.due = until;
+    }
+
     pub(super) fn awaits(&self, request: u64) -> bool {
         self.in_flight.is_some_and(|(id, _)| id == request)
     }
@@ -161,6 +208,7 @@ impl Inclusion {
     /// Sends the next request, or repeats the one in flight.
     pub(super) fn send(&mut self, step: &mut Step<'_>, sessions: &mut Sessions<'_>) {
         let now = step.now.monotonic;
+        self.is_new = false;
         self.resends += u32::from(self.in_flight.is_some());
         self.due = now + RESEND.delay(self.resends);
         let (id, _) = *self.in_flight.get_or_insert_with(|| (sessions.draw_salt(), now));

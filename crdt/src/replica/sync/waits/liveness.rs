@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
-use crate::replica::interface::input::Nodes;
+use super::evidence::Reach;
 use crate::time::Moment;
 
-/// Delay of the first request in a wait for a number of members, which the hubs alone may satisfy.
+/// Delay of the first request in a wait that the hubs alone may satisfy.
 const COUNT_DELAY: Duration = Duration::from_millis(500);
 /// Bounds on the interval between requests, which is the time waited so far. It is shorter than the time for which an
 /// answer keeps a member up.
@@ -22,8 +22,8 @@ pub(super) struct Liveness {
 }
 
 impl Liveness {
-    pub(super) fn new(began: Moment, nodes: Nodes) -> Self {
-        let delay = if matches!(nodes, Nodes::All) { Duration::ZERO } else { COUNT_DELAY };
+    pub(super) fn new(began: Moment, reach: Reach) -> Self {
+        let delay = if reach == Reach::Fleet { Duration::ZERO } else { COUNT_DELAY };
         Self { began, due: began + delay, requests: 0, is_known: false }
     }
 

@@ -3,18 +3,22 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
 use std::time::Duration;
 
+use super::due_parts;
 use super::evidence::Evidence;
 use super::inclusion::Target;
+use super::parts::{DOCUMENTS_BYTES_MAX, Part, append, are_held, encoded_len};
 use super::waiter::Waiter;
-use crate::codec;
-use crate::exchange::confirm::{Ack, ConfirmRequest, REQUEST_DOCUMENTS_MAX, Signed};
+use crate::exchange::confirm::{Ack, ConfirmRequest, Signed};
+use crate::exchange::versions::{DocumentSet, Versions};
 use crate::feature::Feature;
 use crate::gossip::ExtendedFrame;
 use crate::gossip::router::Routing;
 use crate::id::{AuthorKey, SpaceId};
 use crate::identity::Identity;
+use crate::replica::interface::effect::Note;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::replica::sync::sessions::Connected;
@@ -29,8 +33,6 @@ const TARGETS_MAX: usize = 1_024;
 /// If more members are missing, a request asks everyone. Each member receives it, so their names would cost more than the
 /// needless acknowledgements, and would make the traffic quadratic.
 const NAMED_MAX: usize = 64;
-/// Maximum bytes of document names and heads per request, so that it fits in a gossip message with its targets.
-const DOCUMENTS_BYTES_MAX: usize = 36 * 1024;
 
 #[derive(Default)]
 pub(super) struct Polls {
@@ -43,7 +45,9 @@ pub(super) struct Polls {
 #[derive(Default)]
 struct Poll {
     digest: [u8; 32],
-    documents: Vec<u64>,
+    /// Each with the positions of its flags.
+    documents: Vec<(u64, Range<usize>)>,
+    versions: Option<u64>,
     whole_space: Vec<u64>,
     /// The state that its question is about.
     asked: Option<Target>,
@@ -52,7 +56,9 @@ struct Poll {
 impl Polls {
     /// Returns the time and the space of the next poll.
     pub(super) fn next(&self, waiters: &[Waiter], peers: &Connected) -> Option<(Moment, SpaceId)> {
-        let due = waiters.iter().filter_map(|waiter| Some((waiter.poll_due(peers)?, waiter.space())));
+        let parts =
+            waiters.iter().flat_map(|waiter| waiter.evidence().iter().map(move |part| (waiter, part)));
+        let due = parts.filter_map(|(waiter, part)| Some((poll_due(waiter, part, peers)?, waiter.space())));
         due.min().map(|(at, space)| (at.max(self.next_at), space))
     }
 
@@ -73,17 +79,37 @@ impl Polls {
         let mut whole_space: Vec<&mut Evidence> = Vec::new();
         let mut targets = BTreeSet::new();
         let mut prompted = BTreeSet::new();
-        for waiter in due_waiters(now, space.id, waiters, peers) {
+        let mut versions = None;
+        let mut room = DOCUMENTS_BYTES_MAX;
+        let due = due_parts(now, waiters, |waiter, part| poll_due(waiter, part, peers));
+        for evidence in due.into_iter().filter(|evidence| evidence.target().space == space.id) {
+            let bytes = match evidence.part() {
+                Part::Versions(compared) => encoded_len(compared).min(DOCUMENTS_BYTES_MAX),
+                part => part.heads().iter().map(encoded_len).sum(),
+            };
             // A document with too many heads to list is confirmed with the whole space.
-            let document = waiter.document().filter(|_| encoded_len(waiter) <= DOCUMENTS_BYTES_MAX).cloned();
-            let Some(evidence) = waiter.evidence_mut() else { continue };
+            let is_listed = evidence.part().direction().is_none() && bytes <= DOCUMENTS_BYTES_MAX;
+            match evidence.part() {
+                _ if !is_listed => poll.whole_space.push(evidence.id()),
+                _ if bytes > room => break,
+                Part::Versions(_) if versions.is_some() => continue,
+                Part::Versions(compared) => {
+                    versions = own_versions(step, space, compared);
+                    poll.versions = Some(evidence.id());
+                    if versions.is_none() {
+                        evidence.give_up();
+                    }
+                }
+                part => match append(&mut documents, part.heads()) {
+                    Some(flags) => poll.documents.push((evidence.id(), flags)),
+                    None => break,
+                },
+            }
             targets.extend(evidence.polled(peers));
             prompted.extend(evidence.on_polled(now, peers));
-            if let Some(document) = document {
-                poll.documents.push(evidence.id());
-                documents.push(document);
+            if is_listed {
+                room -= bytes;
             } else {
-                poll.whole_space.push(evidence.id());
                 whole_space.push(evidence);
             }
         }
@@ -100,6 +126,7 @@ impl Polls {
             documents,
             items: asking.is_some().then(|| space.items.fingerprint()),
             question: asking.map(|evidence| evidence.ask(now, space).into()),
+            versions,
         };
         let request = Signed::sign(identity, space.id, request);
         self.open.push_front(Poll { digest: request.digest(), ..poll });
@@ -118,11 +145,12 @@ impl Polls {
         space.presence.on_progress(now, ack.author(), ack.progress);
         let id = space.id;
         for evidence in
-            waiters.iter_mut().filter(|waiter| waiter.space() == id).filter_map(Waiter::evidence_mut)
+            waiters.iter_mut().filter(|waiter| waiter.space() == id).flat_map(Waiter::evidence_mut)
         {
-            let position = poll.documents.iter().position(|id| *id == evidence.id());
-            if let Some(holds) = position.and_then(|position| ack.held.get(1 + position)) {
-                evidence.on_document(now, ack.author(), *holds);
+            if let Some((_, positions)) = poll.documents.iter().find(|(id, _)| *id == evidence.id()) {
+                evidence.on_document(now, ack.author(), are_held(&ack.held, positions));
+            } else if poll.versions == Some(evidence.id()) {
+                evidence.on_versions(now, ack.author(), ack.is_equal);
             } else if let Some(asked) =
                 poll.asked.as_ref().filter(|_| poll.whole_space.contains(&evidence.id()))
             {
@@ -132,25 +160,13 @@ impl Polls {
     }
 }
 
-/// Returns as many due waiters as fit in one request, longest overdue first.
-fn due_waiters<'a>(
-    now: Moment,
-    space: SpaceId,
-    waiters: &'a mut [Waiter],
-    peers: &Connected,
-) -> Vec<&'a mut Waiter> {
-    let is_due =
-        |waiter: &Waiter| waiter.space() == space && waiter.poll_due(peers).is_some_and(|at| at <= now);
-    let mut due = Vec::from_iter(waiters.iter_mut().filter(|waiter| is_due(waiter)));
-    due.sort_by_cached_key(|waiter| waiter.poll_due(peers));
-    let mut total = 0;
-    let fitting = due.into_iter().take_while(|waiter| {
-        total += encoded_len(waiter).min(DOCUMENTS_BYTES_MAX);
-        total <= DOCUMENTS_BYTES_MAX
-    });
-    fitting.take(REQUEST_DOCUMENTS_MAX).collect()
+fn poll_due(waiter: &Waiter, part: &Evidence, peers: &Connected) -> Option<Moment> {
+    part.poll_due(waiter.poll_reach(peers)?, peers)
 }
 
-fn encoded_len(waiter: &Waiter) -> usize {
-    waiter.document().map_or(0, |document| codec::encode(document).len())
+/// `None` if the documents are too many, or cannot be read.
+fn own_versions(step: &mut Step<'_>, space: &Space, documents: &DocumentSet) -> Option<Box<Versions>> {
+    let digest = documents.digest(&step.transaction, space.index, space.charter.fingerprint(), |_| true);
+    let digest = digest.map_err(|error| step.note(Note::StoreFault { error })).ok()??;
+    Some(Versions { documents: documents.clone(), digest }.into())
 }

@@ -91,6 +91,10 @@ impl Questions {
             .collect()
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.open.is_empty() && self.checks.is_empty()
+    }
+
     pub(super) fn has_confirmed(&self) -> bool {
         self.open.values().any(|open| open.stage == Stage::Included && open.unconfirmed.is_some())
     }

@@ -7,21 +7,19 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::difference::Direction;
-use super::evidence::{Evidence, is_present};
+use super::evidence::{Evidence, Reach, is_present};
+use super::goal::Goal;
 use super::inclusion::Target;
 use super::liveness::Liveness;
-use super::scope::Scope;
 use crate::connect::ConnectPolicy;
-use crate::exchange::DocumentHeads;
-use crate::history::Source;
-use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
+use crate::id::{AuthorKey, SpaceId};
 use crate::presence::{Sighting, State};
 use crate::replica::documents::cache::Documents;
 use crate::replica::interface::cause::RefusalCause;
-use crate::replica::interface::command::{OwnWrites, WaitRequest};
+use crate::replica::interface::command::WaitRequest;
 use crate::replica::interface::effect::{Refusal, Reply, Waited};
 use crate::replica::interface::input::{Nodes, RequestTicket};
-use crate::replica::retention::{Fate, KeeperAnswers, OverdueEvents};
+use crate::replica::retention::{KeeperAnswers, OverdueEvents};
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::replica::status::report::progress_of;
@@ -38,16 +36,15 @@ const KEEPERS_TIME: Duration = Duration::from_secs(15);
 pub(super) struct Waiter {
     /// `None` in a keeper's wait.
     ticket: Option<RequestTicket>,
-    /// The members to ask; `None` for all.
-    asked: Option<BTreeSet<AuthorKey>>,
     space: SpaceId,
-    /// The document and heads to confirm, or `None` for the whole space.
-    document: Option<DocumentHeads>,
-    scope: Scope,
+    goal: Goal,
     nodes: Nodes,
+    /// One member of each must confirm.
+    groups: Vec<BTreeSet<AuthorKey>>,
     purpose: Purpose,
     until: Moment,
-    evidence: Option<Evidence>,
+    /// One for each part of the goal. Empty until the wait has a target.
+    evidence: Vec<Evidence>,
     /// True if this node has written since the evidence began.
     has_written: bool,
     /// Present on a leaf.
@@ -68,7 +65,8 @@ enum Purpose {
 /// The condition on which a drain ends before its timeout without a confirmation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Drain {
-    /// No member responds by this time. All have reported the same data, so waiting can deliver nothing.
+    /// No member responds by this time. All have reported the same data, so waiting can deliver nothing. An
+    /// ephemeral host still needs the confirmation, to count as gone.
     Idle(Moment),
     /// No connection leads to a member that stays. The disk keeps the writes.
     WhileConnected,
@@ -94,63 +92,34 @@ impl Waiter {
     fn new(ticket: Option<RequestTicket>, space: SpaceId, purpose: Purpose, until: Moment) -> Self {
         Self {
             ticket,
-            asked: None,
             space,
-            document: None,
-            scope: Scope::Everything,
+            goal: Goal::HANDOVER,
             nodes: Nodes::Count(1),
+            groups: Vec::new(),
             purpose,
             until,
-            evidence: None,
+            evidence: Vec::new(),
             has_written: false,
             liveness: None,
         }
     }
 
-    /// A wait for a document's current heads or for the whole space.
     pub(super) fn for_request(
         step: &Step<'_>,
         space: &Space,
         documents: &mut Documents,
         node: Surroundings<'_>,
         ticket: RequestTicket,
-        WaitRequest { document, own_writes, nodes, timeout }: WaitRequest,
+        WaitRequest { subject, nodes, groups, timeout }: WaitRequest,
     ) -> Result<Self, Refusal> {
         let now = step.now.monotonic;
         let mut waiter = Self {
+            goal: Goal::new(step, space, documents, node.own, subject)?,
             nodes,
-            scope: own_writes.map_or(Scope::Everything, Scope::Own),
-            liveness: node.policy.is_leaf().then(|| Liveness::new(now, nodes)),
+            groups,
             ..Self::new(Some(ticket), space.id, Purpose::Reply, now + timeout)
         };
-        let Some(document) = document else { return Ok(waiter) };
-        let heads = current_heads(step, space, documents, &document)?;
-        let history = documents.history(&(space.index, document.clone()));
-        // A repeated request ID returns the heads of an old write.
-        if let Some(change) = own_writes.and_then(|writes| writes.change)
-            && !heads.contains(&change)
-            && history.is_none_or(|history| !history.shows(&change))
-        {
-            if space.retention.is_discarded(
-                space.index,
-                &space.charter,
-                &step.transaction,
-                node.own,
-                &document,
-                change,
-            )? {
-                return Err(RefusalCause::OverdueGivenUp.into());
-            } else if space.retention.is_rewritten(space.index, &step.transaction, &document, change)? {
-                waiter.scope = Scope::Own(OwnWrites { since: step.commit, change: None });
-            }
-        }
-        if heads.is_empty() && space.retention.overdue_edits(Some(&document)).next().is_none() {
-            return Err(Refusal::UnknownDocument(document));
-        }
-        for edit in space.retention.overdue_edits(Some(&document)) {
-            waiter.scope.follow(edit, Fate::Saved, step.commit);
-        }
-        waiter.document = Some(DocumentHeads { document, heads });
+        waiter.liveness = node.policy.is_leaf().then(|| Liveness::new(now, waiter.reach(node.peers)));
         Ok(waiter)
     }
 
@@ -167,7 +136,10 @@ impl Waiter {
             members().any(|seen| !seen.is_ephemeral() && !seen.has_left_space() && is_equal(seen));
         let drain = if space.presence.is_ephemeral() && !is_delivered {
             Drain::UntilTimeout
-        } else if members().any(is_present) && members().filter(|seen| is_present(seen)).all(is_equal) {
+        } else if !space.presence.is_ephemeral()
+            && members().any(is_present)
+            && members().filter(|seen| is_present(seen)).all(is_equal)
+        {
             Drain::Idle(now + IDLE_DRAIN_TIME)
         } else {
             Drain::WhileConnected
@@ -182,9 +154,10 @@ impl Waiter {
         policy: &ConnectPolicy,
     ) -> Self {
         Self {
-            asked: Some(keepers),
+            // Documents could differ for good: a full space takes no more until it is pruned.
+            goal: Goal::Statements(keepers),
             nodes: Nodes::All,
-            liveness: policy.is_leaf().then(|| Liveness::new(now, Nodes::All)),
+            liveness: policy.is_leaf().then(|| Liveness::new(now, Reach::Fleet)),
             ..Self::new(None, space, Purpose::Reply, now + KEEPERS_TIME)
         }
     }
@@ -197,20 +170,19 @@ impl Waiter {
         self.space
     }
 
-    pub(super) fn document(&self) -> Option<&DocumentHeads> {
-        self.document.as_ref()
+    pub(super) fn evidence(&self) -> &[Evidence] {
+        &self.evidence
     }
 
-    fn name(&self) -> Option<&DocumentName> {
-        self.document.as_ref().map(|document| &document.document)
+    pub(super) fn evidence_mut(&mut self) -> &mut [Evidence] {
+        &mut self.evidence
     }
 
-    pub(super) fn evidence(&self) -> Option<&Evidence> {
-        self.evidence.as_ref()
-    }
-
-    pub(super) fn evidence_mut(&mut self) -> Option<&mut Evidence> {
-        self.evidence.as_mut()
+    /// Returns true if half of the time has passed without a request. Under overload such a wait goes last, or every
+    /// wait would get its turn just before its timeout.
+    pub(super) fn is_late(&self, now: Moment) -> bool {
+        let is_half_over = |part: &Evidence| now.since(part.target().at) > self.until.since(now);
+        self.evidence.iter().all(|part| is_half_over(part) && !part.was_asked())
     }
 
     pub(super) fn is_leaving(&self) -> bool {
@@ -225,28 +197,32 @@ impl Waiter {
         self.purpose == Purpose::Stop(Drain::UntilTimeout)
     }
 
-    fn direction(&self) -> Option<Direction> {
-        match (&self.document, self.purpose, self.scope) {
-            (Some(_), ..) => None,
-            // Documents could differ for good: a full space takes no more until it is pruned.
-            _ if self.ticket.is_none() => Some(Direction::Statements),
-            (None, Purpose::Reply, Scope::Everything) => Some(Direction::Both),
-            (None, ..) => Some(Direction::Deliver),
+    fn reach(&self, peers: &Connected) -> Reach {
+        let has_neighbour = |group: &BTreeSet<AuthorKey>| group.iter().any(|key| peers.contains_key(key));
+        match (&self.goal, self.nodes) {
+            (Goal::Versions(_), _) => Reach::Fleet,
+            (_, Nodes::Count(count)) if count <= peers.len() && self.groups.iter().all(has_neighbour) => {
+                Reach::Neighbours
+            }
+            _ => Reach::Fleet,
         }
     }
 
     /// Returns true if the recovery from a fork is about to write edits again that the wait must cover.
     fn awaits_recovery(&self, space: &Space) -> bool {
-        self.document.is_none() && space.forks.wakeup().is_some() && !space.freshness.is_awaited()
+        matches!(self.goal, Goal::Space(..) | Goal::Statements(_))
+            && space.forks.wakeup().is_some()
+            && !space.freshness.is_awaited()
     }
 
     pub(super) fn needs_target(&self, space: &Space) -> bool {
-        self.evidence.is_none() && !self.awaits_recovery(space)
+        self.evidence.is_empty() && !self.awaits_recovery(space)
     }
 
     /// Starts to collect evidence. The target must include every write so far.
-    pub(super) fn begin(&mut self, id: u64, target: Target) {
-        self.evidence = Some(Evidence::new(id, target, self.direction()));
+    pub(super) fn begin(&mut self, mut draw_id: impl FnMut() -> u64, target: &Target) {
+        let begin = |part| Evidence::new(draw_id(), target.clone(), part);
+        self.evidence = self.goal.parts().into_iter().map(begin).collect();
         self.has_written = false;
     }
 
@@ -256,8 +232,8 @@ impl Waiter {
 
     /// The changes that this node has fetched for the wait may be lost.
     pub(super) fn commit_failed(&mut self) {
-        if matches!(self.direction(), Some(Direction::Both | Direction::Statements)) {
-            self.evidence = None;
+        if matches!(self.goal, Goal::Space(Direction::Both, _) | Goal::Statements(_)) {
+            self.evidence.clear();
         }
     }
 
@@ -268,7 +244,7 @@ impl Waiter {
 
     fn deadline(&self) -> Moment {
         match self.purpose {
-            Purpose::Stop(Drain::Idle(at)) if !self.evidence().is_some_and(Evidence::has_responses) => {
+            Purpose::Stop(Drain::Idle(at)) if !self.evidence.iter().any(Evidence::has_responses) => {
                 self.until.min(at)
             }
             _ => self.until,
@@ -276,8 +252,8 @@ impl Waiter {
     }
 
     /// Only a neighbour's own answer lets this node delete its copy, so a node that is leaving never polls.
-    pub(super) fn poll_due(&self, peers: &Connected) -> Option<Moment> {
-        self.evidence().filter(|_| !self.is_leaving())?.poll_due(self.nodes, peers)
+    pub(super) fn poll_reach(&self, peers: &Connected) -> Option<Reach> {
+        (!self.is_leaving()).then(|| self.reach(peers))
     }
 
     pub(super) fn take_liveness_request(&mut self, now: Moment) -> Option<usize> {
@@ -296,17 +272,8 @@ impl Waiter {
         documents: &mut Documents,
         events: &OverdueEvents,
     ) -> Result<(), StoreError> {
-        let of_space = events.get(&space.index).into_iter().flatten();
-        let events = Vec::from_iter(of_space.filter(|(name, _)| self.name().is_none_or(|own| own == *name)));
-        if events.is_empty() {
-            return Ok(());
-        }
-        self.evidence = None;
-        for (edit, fate) in events.into_iter().flat_map(|(_, events)| events) {
-            self.scope.follow(edit, *fate, step.commit);
-        }
-        if let Some(DocumentHeads { document, heads }) = &mut self.document {
-            *heads = current_heads(step, space, documents, document)?;
+        if self.goal.follow_overdue(step, space, documents, events)? {
+            self.evidence.clear();
         }
         Ok(())
     }
@@ -330,12 +297,9 @@ impl Waiter {
             Purpose::Leave { .. } | Purpose::Stop(_) => self.holders().next().is_some(),
         };
         let is_over = now >= self.deadline()
+            || self.has_all_answers()
             || (self.holders().next().is_none() && self.is_cut_off(space, node, is_alone));
-        let undelivered = match self.scope {
-            Scope::GivenUp => Some(RefusalCause::OverdueGivenUp),
-            scope => space.retention.undelivered(&space.presence, self.name(), |edit| scope.includes(edit)),
-        };
-        if let Some(cause) = undelivered {
+        if let Some(cause) = self.goal.undelivered(space) {
             // A member's decision could still arrive, until the members have what this node has.
             let is_hopeless =
                 cause == RefusalCause::OverdueGivenUp || (cause == RefusalCause::OverdueHeld && is_satisfied);
@@ -347,7 +311,7 @@ impl Waiter {
             self.evidence.iter().for_each(|evidence| evidence.on_timeout(now, space));
         }
         Some(Outcome::Reply(match self.purpose {
-            Purpose::Reply => Ok(Reply::Waited(self.report(space, is_satisfied))),
+            Purpose::Reply => Ok(Reply::Waited(self.report(space, node.policy, is_satisfied))),
             Purpose::Leave { .. } if is_satisfied => return Some(Outcome::Leave(self.holders().collect())),
             Purpose::Stop(_) if is_satisfied => {
                 space.presence.on_drained();
@@ -366,9 +330,9 @@ impl Waiter {
         peers: &Connected,
     ) -> Option<KeeperAnswers> {
         self.update_evidence(now, space, peers);
-        let has_ended = self.knows_liveness() && self.evidence().is_some_and(Evidence::is_complete);
+        let has_ended = self.has_all_answers();
         (has_ended || now >= self.until).then(|| KeeperAnswers {
-            asked_at: self.evidence().map_or(now, |evidence| evidence.target().at),
+            asked_at: self.evidence.first().map_or(now, |evidence| evidence.target().at),
             answered: self.holders().collect(),
             has_timed_out: !has_ended,
         })
@@ -376,14 +340,16 @@ impl Waiter {
 
     fn update_evidence(&mut self, now: Moment, space: &Space, peers: &Connected) {
         if self.awaits_recovery(space) {
-            self.evidence = None;
+            self.evidence.clear();
         }
         let is_leaving = self.is_leaving();
-        let Some(evidence) = &mut self.evidence else { return };
-        evidence.update(now, space, peers, self.asked.as_ref());
-        if self.purpose == Purpose::Reply {
-            return;
+        for part in &mut self.evidence {
+            part.update(now, space, peers, |member| self.goal.asks(member));
         }
+        let (Purpose::Leave { .. } | Purpose::Stop(_), [evidence]) = (self.purpose, &mut self.evidence[..])
+        else {
+            return;
+        };
         for holder in Vec::from_iter(evidence.holders()) {
             let has_left = space.presence.member(holder).is_none_or(|seen| seen.state == State::Left);
             if has_left || space.presence.is_gone(holder) {
@@ -392,20 +358,33 @@ impl Waiter {
         }
         let has_new_statements = is_leaving && evidence.target().statements != space.charter.fingerprint();
         if (self.has_written || has_new_statements) && evidence.holders().next().is_some() {
-            self.evidence = None;
+            self.evidence.clear();
             if let Purpose::Leave { refuses_writes } = &mut self.purpose {
                 *refuses_writes = true;
             }
         }
     }
 
-    fn holders(&self) -> impl Iterator<Item = AuthorKey> {
-        self.evidence.iter().flat_map(Evidence::holders)
+    /// Returns true if a member has confirmed every part.
+    fn holds(&self, member: AuthorKey) -> bool {
+        !self.evidence.is_empty() && self.evidence.iter().all(|part| part.holds(member))
     }
 
-    /// The members that have not confirmed.
+    fn holders(&self) -> impl Iterator<Item = AuthorKey> {
+        self.evidence.iter().take(1).flat_map(Evidence::holders).filter(|member| self.holds(*member))
+    }
+
+    /// The members that are asked and have not confirmed.
     fn others<'a>(&self, space: &'a Space) -> impl Iterator<Item = (AuthorKey, &'a Sighting)> {
-        space.presence.members().filter(|(member, _)| !self.evidence().is_some_and(|it| it.holds(*member)))
+        space.presence.members().filter(|(member, _)| self.goal.asks(*member) && !self.holds(*member))
+    }
+
+    /// Returns true if a comparison can expect no further confirmation. A delivery waits for absent members to return.
+    fn has_all_answers(&self) -> bool {
+        matches!(self.goal, Goal::Versions(_) | Goal::Statements(_))
+            && self.knows_liveness()
+            && !self.evidence.is_empty()
+            && self.evidence.iter().all(Evidence::is_complete)
     }
 
     fn knows_liveness(&self) -> bool {
@@ -414,6 +393,7 @@ impl Waiter {
 
     fn has_enough_holders(&self, space: &Space, is_alone: bool) -> bool {
         match self.nodes {
+            _ if !self.groups.iter().all(|group| group.iter().any(|member| self.holds(*member))) => false,
             Nodes::Count(count) => self.holders().count() >= count,
             Nodes::All if is_alone => true,
             // If every other member is absent, "all" is not satisfied by zero confirmations.
@@ -434,7 +414,7 @@ impl Waiter {
         }
     }
 
-    fn report(&self, space: &Space, satisfied: bool) -> Waited {
+    fn report(&self, space: &Space, policy: &ConnectPolicy, satisfied: bool) -> Waited {
         let mut waited = Waited {
             satisfied,
             holders: self.holders().collect(),
@@ -442,10 +422,11 @@ impl Waiter {
             not_waited_for: Vec::new(),
         };
         for (member, seen) in self.others(space) {
-            if is_present(seen) {
+            // Until a hub has answered, a leaf does not know which distant members are away.
+            let is_unknown = !self.knows_liveness() && !policy.follows(member) && !seen.has_left_space();
+            if is_present(seen) || (is_unknown && !satisfied) {
                 waited.missing.push(member);
             } else if self.knows_liveness() || !satisfied {
-                // A leaf that did not need to ask does not know who is away.
                 waited.not_waited_for.push(member);
             }
         }
@@ -467,17 +448,4 @@ fn has_nothing_to_lose(space: &Space, own: AuthorKey) -> bool {
     let has_revoked = || space.charter.revoked_keys().any(|(key, _)| is_by_own(key));
     space.items.is_empty()
         && !(space.presence.belongs() && space.presence.member_count() > 0 && has_revoked())
-}
-
-fn current_heads(
-    step: &Step<'_>,
-    space: &Space,
-    documents: &mut Documents,
-    name: &DocumentName,
-) -> Result<Vec<ChangeHash>, StoreError> {
-    if let Some(history) = documents.history(&(space.index, name.clone())) {
-        return Ok(history.view_heads());
-    }
-    let record = Source { store: &step.transaction, space: space.index, name }.record()?;
-    Ok(record.map(|record| record.heads).unwrap_or_default())
 }
