@@ -123,10 +123,8 @@ impl Forgetting {
         let is_done = agreement.amend(site, (step.by, step.space), &command, Needs::Nothing).await?.is_some();
         if is_done {
             self.policies.remove(&step.space);
-            self.ended_apart.insert(step.space);
-            // A keeper can also prune while the statement is on its way.
-            if agreement.partition.is_none() {
-                self.accept_prunes(site, agreement).await?;
+            if agreement.partition.is_some() {
+                self.ended_apart.insert(step.space);
             }
             agreement.count_action(Kind::RetentionOff);
         }
@@ -224,7 +222,8 @@ impl Forgetting {
                 agreement.count_action(Kind::Outlast);
                 return Ok(true);
             }
-            sleep(RENEWAL_INTERVAL).await;
+            let hosts = agreement.hosts(site, step.space, 0);
+            reading::history_during(site, (&hosts, step.space), sleep(RENEWAL_INTERVAL)).await?;
         }
         Ok(false)
     }
@@ -292,9 +291,9 @@ impl Forgetting {
                 let is_refused = async || {
                     matches!(client.read(name, &key.1, &options).await, Err(ClientError::Refused(_)))
                 };
-                agreement
-                    .until(node, &format!("still shows the first version of {}", key.1), is_refused)
-                    .await?;
+                let what = format!("still shows the first version of {}", key.1);
+                reading::history_during(site, (&[node], space), agreement.until(node, &what, is_refused))
+                    .await??;
                 if self.policies.get(&space) == Some(&Kind::Expire) {
                     let is_gone = async || {
                         reading::list(site, node, space, EXPIRING)

@@ -1,6 +1,7 @@
 //! The API reads behind the checks of a drill (a recovery rehearsal): a host's documents, conflicts, quarantine and
 //! history.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -141,6 +142,35 @@ pub(super) async fn changes(
         .history(&site.secrets.spaces[space].name, Some(name), &Default::default())
         .await;
     Ok(unless_absent(page)?.into_iter().flat_map(|page| page.items).map(|item| item.writer.change).collect())
+}
+
+/// Reads the history of a space on these hosts in turn, until `work` ends. Every read must succeed, also during a prune.
+pub(super) async fn history_during<T>(
+    site: &Site<'_>,
+    (hosts, space): (&[usize], usize),
+    work: impl Future<Output = T>,
+) -> Result<T, Halt> {
+    let is_done = Cell::new(false);
+    let working = async {
+        let output = work.await;
+        is_done.set(true);
+        Ok(output)
+    };
+    // The last read is awaited too, so that one which hangs is a finding.
+    let reading = async {
+        let current = hosts.iter().filter(|host| !site.is_old(**host));
+        for &host in current.cycle().take_while(|_| !is_done.get()) {
+            let page = site
+                .fleet
+                .client(host)
+                .history(&site.secrets.spaces[space].name, None, &Default::default())
+                .await;
+            page.map_err(|error| Halt::stuck(host, format!("does not list its history: {error}")))?;
+            sleep(POLL).await;
+        }
+        Ok(())
+    };
+    tokio::try_join!(working, reading).map(|(output, ())| output)
 }
 
 /// Turns the answer that a document does not exist into `None`.
