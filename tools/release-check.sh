@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks this checkout against every release. Run it after changing a format or a public type, and before a release.
 #
-#     tools/release-check.sh [upgrade|semver|rustdoc|lint|install|library|deploy|systemd|arm|macos|proxies|clients|recipes|console|lab|drill|torture]...    # default: all
+#     tools/release-check.sh [upgrade|semver|rustdoc|lint|install|library|deploy|systemd|arm|macos|proxies|clients|recipes|console|lab|idle|confirmations|drill|torture]...    # default: all
 #
 # Needs git, cargo, python3, Node.js 20 with npm, and chromium. The tools are cached in STARLING_RELEASE_CACHE (default:
 # target/release-check), and so are each release's binary (COMMIT.starling) and API description (COMMIT.api).
@@ -242,6 +242,19 @@ check_proxies() {
     python3 tools/release/proxies.py "$target/debug/starling"
 }
 
+# The tests of real processes do not depend on a slow machine. Run nothing beside this.
+check_idle() {
+    cargo test --locked --release --workspace --no-fail-fast --test starling --test node
+    npm ci --no-audit --no-fund
+    clients/check.sh "$target/release/starling"
+}
+
+# Every command that confirms, in every layout, over a satellite's round trip and while other hosts write.
+check_confirmations() {
+    [[ $package_binary ]] || cargo build --locked --release
+    python3 tools/release/confirmations.py "${package_binary:-$target/release/starling}" --round-trip-ms 600 --busy
+}
+
 # An operator's procedures in random combinations, also during an upgrade from the last release.
 check_drill() {
     [[ $package_binary ]] || cargo build --locked
@@ -273,10 +286,10 @@ check_torture() {
     simulations/planted.sh
 }
 
-(($#)) || set -- upgrade semver rustdoc lint install library deploy systemd arm macos proxies clients recipes console lab drill torture
+(($#)) || set -- upgrade semver rustdoc lint install library deploy systemd arm macos proxies clients recipes console lab idle confirmations drill torture
 for check; do
     if ! declare -F "check_$check" >/dev/null; then
-        echo "unknown check '$check': expected upgrade, semver, rustdoc, lint, install, library, deploy, systemd, arm, macos, proxies, clients, recipes, console, lab, drill or torture" >&2
+        echo "unknown check '$check': expected upgrade, semver, rustdoc, lint, install, library, deploy, systemd, arm, macos, proxies, clients, recipes, console, lab, idle, confirmations, drill or torture" >&2
         exit 2
     fi
     # Playwright refuses an older one. Say so before the other checks have run for an hour.
