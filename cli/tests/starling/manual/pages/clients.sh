@@ -10,3 +10,8 @@ done
 #: before watch?
 # A command that runs until it is interrupted has a shell of its own.
 export -f api
+
+#: before python3 follow.py
+# A node that has just started holds followers back until expiring entries can have arrived, and the client logs that.
+# `sync --once` returns when that wait has ended.
+starling sync flags/ --to "$ROOT/flags" --once
