@@ -9,7 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 pub use self::record::record;
-use super::nodes::{TIMEOUT, address, ask};
+use super::nodes::{TIMEOUT, address, ask, http_url};
 use super::{contents, file, json, releases_since};
 use crate::restoring::on;
 use crate::support::{Node, run, until};
@@ -57,9 +57,7 @@ fn assert_bootstrap_secret_admits_a_host(hub: &Node, files: &Path) {
 }
 
 fn assert_tokens_keep_their_scope(hub: &Node, files: &Path) {
-    until("it prints its URL", TIMEOUT, || hub.log().contains("http://127.0.0.1:"));
-    let log = hub.log();
-    let url = log.split_whitespace().find(|word| word.starts_with("http://127.0.0.1:")).unwrap();
+    let url = http_url(hub);
     for (token, command, exit) in [
         ("writer.token", "put sales/2 {}", 0),
         ("writer.token", "get price", 4),
@@ -68,7 +66,7 @@ fn assert_tokens_keep_their_scope(hub: &Node, files: &Path) {
         ("revoked.token", "get price", 4),
     ] {
         let token = file(files, token);
-        run(["--node", url, "--token-file", &token].into_iter().chain(command.split(' '))).expect(exit);
+        run(["--node", &url, "--token-file", &token].into_iter().chain(command.split(' '))).expect(exit);
     }
 }
 

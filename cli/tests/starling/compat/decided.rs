@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 
 pub use self::record::record;
-use super::nodes::{TIMEOUT, address, all, ask, column, text};
+use super::nodes::{TIMEOUT, address, all, ask, column, member, text};
 use super::sync_record::mark_as_original;
 use super::{contents, file, json, releases_since};
 use crate::restoring::{on, stop};
@@ -30,12 +30,6 @@ fn put_text(node: &Node, doc: &str, lines: &str) {
 
 fn sync_texts(hub: &Node, files: &Path) {
     hub.run(&["sync", "texts/", "--to", &file(files, "texts"), "--once"]).expect(0);
-}
-
-/// A member as the node lists it, or null.
-fn member(node: &Node, name: &str) -> Value {
-    let members = ask(node, "members");
-    members["items"].as_array().unwrap().iter().find(|it| it["name"] == name).cloned().unwrap_or_default()
 }
 
 /// Admits a host with the ephemeral secret, lets it write, and stops it. It must then be gone.

@@ -1,5 +1,6 @@
 //! Commands against the running nodes of a recording.
 
+use std::path::Path;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -45,5 +46,40 @@ pub fn assert_only_loopback(node: &Node) {
         let addresses: Vec<&str> = lists.iter().filter_map(Value::as_array).flatten().map(text).collect();
         assert!(addresses.iter().all(|address| address.starts_with("/ip4/127.0.0.1/")), "{addresses:?}");
         !addresses.is_empty()
+    });
+}
+
+/// The URL of a node that was started with `--http 127.0.0.1:0`.
+pub fn http_url(node: &Node) -> String {
+    until("it prints its URL", TIMEOUT, || node.log().contains("http://127.0.0.1:"));
+    node.log().split_whitespace().find(|word| word.starts_with("http://127.0.0.1:")).unwrap().to_owned()
+}
+
+/// A member as the node lists it, or null.
+pub fn member(node: &Node, name: &str) -> Value {
+    let members = ask(node, "members");
+    members["items"].as_array().unwrap().iter().find(|it| it["name"] == name).cloned().unwrap_or_default()
+}
+
+/// Starts two members of a new space, and waits until both write with the newest merge rules.
+pub fn hub_and_till(scratch: &Path) -> [Node; 2] {
+    let [hub, till] = ["hub", "till"].map(|name| Node::start(&scratch.join(name), &["--name", name]));
+    all(&hub, &["space create shop"]);
+    till.run(&["join", hub.run(&["invite"]).expect(0).line(), "--wait"]).expect(0);
+    until("both know the other's version", TIMEOUT, || {
+        member(&hub, "till")["version"].is_string() && member(&till, "hub")["version"].is_string()
+    });
+    [hub, till]
+}
+
+pub fn partition(hub: &Node, till: &Node) {
+    all(hub, &["wait --nodes 2 --timeout 50s", "peers block till"]);
+    until("the hosts are apart", TIMEOUT, || ask(till, "status")["peers"] == 0);
+}
+
+pub fn heal(hub: &Node, till: &Node) {
+    all(hub, &["peers unblock till", &format!("peers add {}", address(till))]);
+    until("the hosts agree", TIMEOUT, || {
+        ask(till, "export") == ask(hub, "export") && ask(till, "conflicts") == ask(hub, "conflicts")
     });
 }

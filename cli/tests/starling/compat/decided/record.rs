@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-use super::{files, member, put_text, run_ephemeral_host, sync_texts};
-use crate::compat::nodes::{TIMEOUT, address, all, ask, assert_only_loopback, text};
+use super::{files, put_text, run_ephemeral_host, sync_texts};
+use crate::compat::nodes::{TIMEOUT, all, ask, assert_only_loopback, heal, hub_and_till, partition, text};
 use crate::compat::record::save;
 use crate::compat::sync_record::copy_host;
 use crate::compat::{contents, file};
@@ -15,12 +15,7 @@ pub fn record(recording: &Path) {
     let scratch = tempfile::tempdir().unwrap();
     let out = files(recording);
     fs::create_dir(&out).unwrap();
-    let [hub, till] = ["hub", "till"].map(|name| Node::start(&scratch.path().join(name), &["--name", name]));
-    all(&hub, &["space create shop"]);
-    till.run(&["join", hub.run(&["invite"]).expect(0).line(), "--wait"]).expect(0);
-    until("both know the other's version", TIMEOUT, || {
-        member(&hub, "till")["version"].is_string() && member(&till, "hub")["version"].is_string()
-    });
+    let [hub, till] = hub_and_till(scratch.path());
     hold_and_discard(&hub, &till, &out);
     edit_texts_apart(&hub, &till);
     issue_ephemeral_secret(&hub, &out);
@@ -74,16 +69,4 @@ fn issue_ephemeral_secret(hub: &Node, out: &Path) {
     let key = file(&hub.directory, "identity.pem");
     let secret = file(out, "ephemeral");
     hub.run(&["space", "bootstrap", "--ephemeral=36500d", "--admin-key", &key, "--out", &secret]).expect(0);
-}
-
-fn partition(hub: &Node, till: &Node) {
-    all(hub, &["wait --nodes 2 --timeout 50s", "peers block till"]);
-    until("the hosts are apart", TIMEOUT, || ask(till, "status")["peers"] == 0);
-}
-
-fn heal(hub: &Node, till: &Node) {
-    all(hub, &["peers unblock till", &format!("peers add {}", address(till))]);
-    until("the hosts agree", TIMEOUT, || {
-        ask(till, "export") == ask(hub, "export") && ask(till, "conflicts") == ask(hub, "conflicts")
-    });
 }
