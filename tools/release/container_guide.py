@@ -161,6 +161,7 @@ def check_compose() -> None:
 def check_compose_upgrade() -> None:
     shell("""../old/bin/starling space init prod --out secrets
         chmod 644 secrets/bootstrap
+        mkdir -m 755 secrets/tokens
         cp ../old/compose.yaml old.yaml
         COMPOSE_FILE=old.yaml docker compose up --wait""")
     SERVICES.upgrade("docker compose up --wait")
