@@ -18,7 +18,10 @@ releases=(
     d92aa916 # 0.3.0
     ecd85466 # 0.4.0
     069e8cc5 # 0.5.0
+    698ee408 # 0.6.0
 )
+# 0.5.0 is the only release that merges by line but ignores the merge tags of 0.6.0.
+baseline_releases=(069e8cc5 "${releases[-1]}")
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 cache=$(realpath -m "${STARLING_RELEASE_CACHE:-$target/release-check}")
 libraries=(starling-crdt starling-store starling-api starling-node starling-simulations)
@@ -46,7 +49,10 @@ check_upgrade() {
         [[ -x $cache/$release.starling ]] || build_release "$release"
         python3 tools/release/upgrade.py "$cache/$release.starling" "$target/debug/starling"
     done
-    python3 tools/release/baselines.py "$cache/${releases[-1]}.starling" "$target/debug/starling"
+    for release in "${baseline_releases[@]}"; do
+        echo "--- baselines of $release"
+        python3 tools/release/baselines.py "$cache/$release.starling" "$target/debug/starling"
+    done
 }
 
 # cargo-semver-checks would resolve and build the dependencies anew for each crate, so it gets rustdoc's JSON instead.

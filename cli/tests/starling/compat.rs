@@ -5,6 +5,7 @@
 mod administered;
 mod contents;
 mod decided;
+mod deployed;
 mod nodes;
 mod pruned;
 mod record;
@@ -23,7 +24,7 @@ use tempfile::TempDir;
 use crate::support::{Node, run, run_with_input};
 
 /// The recorded releases, oldest first.
-const RELEASES: [&str; 5] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
+const RELEASES: [&str; 6] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"];
 
 /// A private copy of each release's recording.
 fn releases() -> impl Iterator<Item = TempDir> {
@@ -193,6 +194,7 @@ fn a_new_recording_opens_whole() {
     pruned::assert_all(recording.path());
     returned::assert_all(recording.path());
     decided::assert_all(recording.path());
+    deployed::assert_all(recording.path());
     sync_record::assert_all(recording.path());
     if let Some(destination) = destination {
         fs::write(destination, fs::read(archive).unwrap()).unwrap();

@@ -6,7 +6,8 @@ use std::path::Path;
 use serde_json::{Map, Value};
 
 use super::{
-    administered, contents, decided, file, json, pruned, published_schemas, returned, surface, sync_record,
+    administered, contents, decided, deployed, file, json, pruned, published_schemas, returned, surface,
+    sync_record,
 };
 use crate::inspecting::fleet::Fleet;
 use crate::restoring::stop;
@@ -60,6 +61,7 @@ pub fn record(out: &Path) {
         sync_record::record(out);
         stores(scratch.path(), out);
         administered::record(out);
+        deployed::record(out);
     });
     simulations(out);
     assert_scenario_keys(out);
