@@ -85,7 +85,7 @@ export class SpaceClient {
   protected constructor(transport: Transport, name: string) {
     this.#transport = transport;
     this.#path = `/v1/spaces/${encodeURIComponent(name)}`;
-    this.#ownWrites = new OwnWrites(transport, this.#path);
+    this.#ownWrites = new OwnWrites(transport, this.#path, () => this.list());
   }
 
   /** Reads a document or an entry. Returns undefined if there is neither. */
@@ -191,7 +191,10 @@ export class SpaceClient {
     return this.#write({ method: "POST", path: this.#route("ops", name), body: encode({ op: "resolve", pointer, value }) }, options);
   }
 
-  /** Waits until other nodes have this node's version of a document, or of the whole space. */
+  /**
+   * Waits until other nodes have this node's version of a document, or of the whole space. Only a node that has everything counts.
+   * With a token for a prefix, the documents under it stand for the space.
+   */
   async confirm(name?: string, options: ConfirmOptions = {}): Promise<Confirmation> {
     return this.#ownWrites.confirm(name, options);
   }

@@ -1,12 +1,14 @@
 """Waits until other nodes have a client's writes.
 
 Behind a load balancer, a wait can reach a node that lacks the write. So each wait names the heads that it confirms.
+Where that takes several waits, only the members that are in every answer count.
 """
 
 import time
 from collections import OrderedDict
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, Literal
 from urllib.parse import quote
 
@@ -16,6 +18,8 @@ from .transport import Request, Transport
 # Limits on the writes that are remembered. Older heads may have been pruned.
 WRITES_MAX = 10_000
 WRITE_AGE_MAX_S = 24 * 3600
+# Documents in one wait. With the longest names, they still fit into a request.
+WAIT_DOCUMENTS_MAX = 256
 
 Nodes = int | Literal["all"]
 
@@ -32,16 +36,57 @@ class Confirmation:
 class _Write:
     heads: Sequence[str]
     at: float
-    confirmed_by: Nodes | None = None
+    # The keys of the nodes that are known to have it.
+    holders: frozenset[str] = frozenset()
 
     def is_recent(self) -> bool:
         return time.monotonic() - self.at < WRITE_AGE_MAX_S
 
 
+class _Tally:
+    """The nodes that are in every answer of one confirmation."""
+
+    def __init__(self, nodes: Nodes) -> None:
+        self._nodes = nodes
+        # By key. The first is the node that answered first, which is not one of the others.
+        self._names: dict[str, str] = {}
+        self._common: frozenset[str] | None = None
+        self._is_satisfied = True
+
+    def ask(self, wait: Callable[[Nodes], Any], writes: Iterable[_Write] = ()) -> list[str]:
+        """Returns the holders' keys. While other members answer than in the earlier waits, it asks for one more."""
+        asked = self._nodes
+        while self._is_satisfied and (answer := wait(asked)):
+            for member in answer["holders"] + answer["missing"] + answer["not_waited_for"]:
+                self._names[member["key"]] = member["name"]
+            keys = [member["key"] for member in answer["holders"]]
+            common = frozenset(keys) if self._common is None else self._common.intersection(keys)
+            self._is_satisfied = answer["satisfied"]
+            if not self._is_satisfied or self._nodes == "all" or len(common) > self._nodes:
+                self._common = common
+                for write in writes if self._is_satisfied else ():
+                    write.holders = write.holders.union(keys)
+                return keys
+            asked = len(keys)
+        self._is_satisfied = False
+        self._common = frozenset()
+        return []
+
+    def result(self) -> Confirmation:
+        common = self._common or frozenset()
+        others = [*self._names.items()][1:]
+        holders = [name for key, name in others if key in common]
+        missing = [name for key, name in others if key not in common]
+        # The route's "all" is satisfied when every other member is away.
+        is_alone = self._nodes == "all" and bool(missing) and not holders
+        return Confirmation(self._is_satisfied and not is_alone, holders, missing)
+
+
 class OwnWrites:
-    def __init__(self, transport: Transport, path: str) -> None:
+    def __init__(self, transport: Transport, path: str, list_documents: Callable[[], Iterable[dict[str, Any]]]) -> None:
         self._transport = transport
         self._path = path
+        self._list_documents = list_documents
         # Each access is one atomic call, because a lock could stay held across a fork.
         self._writes: OrderedDict[str, _Write] = OrderedDict()
 
@@ -54,33 +99,60 @@ class OwnWrites:
                 self._writes.popitem(last=False)
 
     def confirm(self, name: str | None, heads: Sequence[str] | None, nodes: Nodes, timeout_s: float) -> Confirmation:
-        if name is not None:
-            last = self._writes.get(name)
-            return self._wait(name, heads or (last.heads if last and last.is_recent() else None), nodes, timeout_s)
-        whole = self._wait(None, heads, nodes, timeout_s)
-        for document, write in self._writes.copy().items():
-            if whole.confirmed and write.is_recent() and write.confirmed_by != nodes:
-                one = self._wait(document, write.heads, nodes, timeout_s)
-                if not one.confirmed:
-                    return one
-                write.confirmed_by = nodes
-        return whole
+        tally = _Tally(nodes)
+        if name is None and not heads:
+            pending = [*self._confirm_space(tally, timeout_s).items()]
+            for start in range(0, len(pending), WAIT_DOCUMENTS_MAX):
+                self._confirm_writes(tally, dict(pending[start : start + WAIT_DOCUMENTS_MAX]), timeout_s)
+        else:
+            last = self._writes.get(name or "")
+            heads = heads or (last.heads if last and last.is_recent() else None)
+            tally.ask(partial(self._wait, name, heads, timeout_s=timeout_s))
+        return tally.result()
 
-    def _wait(self, name: str | None, heads: Sequence[str] | None, nodes: Nodes, timeout_s: float) -> Confirmation:
+    def _confirm_space(self, tally: _Tally, timeout_s: float) -> dict[str, _Write]:
+        """Waits for the whole space, and returns the writes that its holders may still lack."""
+        writes = {name: write for name, write in self._writes.copy().items() if write.is_recent()}
+        earlier = {name: write.holders for name, write in writes.items()}
+        try:
+            node, *_ = tally.ask(partial(self._wait, None, None, timeout_s=timeout_s))
+        except Refused as error:
+            if error.code != "not-allowed":
+                raise
+            # For a token with a prefix, the documents that it can list stand for the space.
+            writes = {item["name"]: _Write(item["heads"], 0) for item in self._list_documents()} | writes
+            if not writes:
+                raise
+            return writes
+        return {name: write for name, write in writes.items() if node not in earlier[name]}
+
+    def _confirm_writes(self, tally: _Tally, writes: dict[str, _Write], timeout_s: float) -> None:
+        docs = [{"doc": name, "heads": write.heads} for name, write in writes.items()]
+
+        def wait(nodes: Nodes) -> Any:
+            return self._transport.call(self._request({"docs": docs}, nodes, timeout_s))[0]
+
+        try:
+            tally.ask(wait, writes.values())
+        except Refused as error:
+            if error.code != "bad-request":
+                raise
+            # Before 0.7.0, a wait takes only one document.
+            for name, write in writes.items():
+                tally.ask(partial(self._wait, name, write.heads, timeout_s=timeout_s), [write])
+
+    def _request(self, subject: dict[str, object], nodes: Nodes, timeout_s: float) -> Request:
         # The route counts this node, and lists it first.
-        body = {"doc": name, "nodes": nodes if nodes == "all" else nodes + 1, "timeout_ms": round(timeout_s * 1000)}
-        query = {"heads": ",".join(heads) if heads else None}
-        request = Request("POST", f"{self._path}/wait", query, body, wait_s=timeout_s)
+        body = {**subject, "nodes": nodes if nodes == "all" else nodes + 1, "timeout_ms": round(timeout_s * 1000)}
+        return Request("POST", f"{self._path}/wait", body=body, wait_s=timeout_s)
+
+    def _wait(self, name: str | None, heads: Sequence[str] | None, nodes: Nodes, timeout_s: float) -> Any:
+        request = self._request({"doc": name}, nodes, timeout_s)
+        request.query = {"heads": ",".join(heads) if heads else None}
         answer, _ = self._transport.call(request)
         if name and heads and answer["satisfied"] and "position" not in answer:
-            answer = self._wait_on_older_node(name, request, answer)
-        if answer is None:
-            return Confirmation(False, [], [])
-        holders = [member["name"] for member in answer["holders"][1:]]
-        missing = [member["name"] for member in answer["missing"] + answer["not_waited_for"]]
-        # The route's "all" is satisfied when every other member is away.
-        is_alone = nodes == "all" and bool(missing) and not holders
-        return Confirmation(answer["satisfied"] and not is_alone, holders, missing)
+            return self._wait_on_older_node(name, request, answer)
+        return answer
 
     def _wait_on_older_node(self, name: str, wait: Request, first: dict[str, Any]) -> Any:
         """Before 0.5.0, a wait ignores the heads. This reads them, between waits that show whether one node answers."""

@@ -105,7 +105,7 @@ class Space:
     ) -> None:
         self._transport = Transport(node, token, ca_cert, retry_s)
         self._path = f"/v1/spaces/{quote(name, safe='')}"
-        self._own_writes = OwnWrites(self._transport, self._path)
+        self._own_writes = OwnWrites(self._transport, self._path, lambda: self._items("docs", {}))
 
     def get(self, name: str) -> Document | None:
         """Reads a document or an entry. Returns None if there is neither."""
@@ -232,7 +232,8 @@ class Space:
     ) -> Confirmation:
         """Waits until `nodes` other nodes have this node's version of a document, or of the whole space.
 
-        That version must include `heads`: by default, those of this object's last write to each document.
+        That version must include `heads`: by default, those of this object's last write to each document. Only a
+        node that has everything counts. With a token for a prefix, the documents under it stand for the space.
         """
         return self._own_writes.confirm(name, heads, nodes, timeout_s)
 

@@ -1,0 +1,57 @@
+// Confirmations of several writes. `clients/check.sh` runs this.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import http from "node:http";
+import { json } from "node:stream/consumers";
+import { describe, it } from "node:test";
+import { Space } from "starling-client";
+import { remoteShop, start } from "./fixtures.mjs";
+
+const SALE = [{ op: "put", doc: "sales/order", value: { sku: "tea" } }, { op: "delete", doc: "sales/0" }];
+
+/** A node of 0.6.0, whose members confirm the space and each line of the sale in the order of `holders`. The first answers. */
+async function startOlderNode(test, holders) {
+  const members = (keys) => [...keys].map((key) => ({ key, name: key }));
+  const server = http.createServer(async (request, response) => {
+    const { docs, writes, doc, nodes } = await json(request);
+    const answer = (status, body) => response.writeHead(status).end(JSON.stringify(body));
+    if (docs) return answer(400, { code: "bad-request", detail: "unknown field" });
+    if (writes) return answer(200, { results: writes.map((line) => ({ ...line, heads: ["0"] })) });
+    const keys = holders[SALE.findIndex((line) => line.doc === doc) + 1].slice(0, nodes);
+    const missing = members("abc").filter(({ key }) => !keys.includes(key));
+    answer(200, { satisfied: keys.length === nodes, holders: members(keys), missing, not_waited_for: [], position: "0" });
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  test.after(() => server.close());
+  return `http://127.0.0.1:${server.address().port}`;
+}
+
+describe("confirmations", { concurrency: true, timeout: 300_000 }, () => {
+  it("count only members with every part", async (test) => {
+    for (const [holders, expected] of [
+      [["abc", "ab", "ac"], { confirmed: false, holders: [], missing: ["b", "c"] }],
+      [["abc", "abc", "acb"], { confirmed: true, holders: ["b"], missing: ["c"] }],
+      [["abc", "cba", "cba"], { confirmed: true, holders: ["b"], missing: ["c"] }],
+      [["ab", "cd", "cd"], { confirmed: false, holders: [], missing: ["b", "c", "d"] }],
+    ]) {
+      const space = new Space(await startOlderNode(test, holders), "shop");
+      await space.transact(SALE);
+      assert.deepEqual(await space.confirm(), expected, holders.join());
+    }
+  });
+
+  it("cover the documents of a prefix token", async (test) => {
+    const { node, space, url } = await remoteShop(test);
+    const [two] = await start(test);
+    two.run("join", node.run("invite"));
+    const till = new Space(url, "shop", { token: node.run("token", "create", "till", "--role=writer", "--prefix=sales/") });
+    await assert.rejects(till.confirm(), { code: "not-allowed" });
+    await till.batch(Array.from({ length: 260 }, (_, n) => ({ op: "put", doc: `sales/${n}`, value: {} })));
+    assert.equal((await till.transact(SALE, { confirm: 1, confirmMs: 60_000 })).confirmed, true);
+    assert.deepEqual(await till.confirm(undefined, { timeoutMs: 60_000 }), { confirmed: true, holders: [two.name], missing: [] });
+    await two.kill();
+    await space.put("sales/other", {});
+    assert.deepEqual(await till.confirm(undefined, { timeoutMs: 10 }), { confirmed: false, holders: [], missing: [two.name] });
+  });
+});

@@ -1,0 +1,61 @@
+"""Confirmations of several writes. `clients/check.sh` runs this."""
+
+import json
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from threading import Thread
+
+from fixtures import CERTIFICATE, TIMEOUT, NodeTest
+
+from starling_client import Confirmation, Space
+
+SALE = [{"op": "put", "doc": "sales/order", "value": {"sku": "tea"}}, {"op": "delete", "doc": "sales/0"}]
+
+
+class OlderNode(BaseHTTPRequestHandler):
+    """A node of 0.6.0, whose members confirm each subject in the order of `server.holders`. The first answers."""
+
+    def do_POST(self) -> None:
+        body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        if "docs" in body:
+            answer = {"code": "bad-request", "detail": "unknown field"}
+        elif "writes" in body:
+            answer = {"unit": "u", "results": [{**line, "heads": ["0"], "changed": True} for line in body["writes"]]}
+        else:
+            keys = self.server.holders[body["doc"]][: body["nodes"]]
+            groups = {"holders": keys, "missing": [key for key in "abc" if key not in keys], "not_waited_for": []}
+            answer = {group: [{"key": key, "name": key} for key in members] for group, members in groups.items()}
+            answer.update(satisfied=len(keys) == body["nodes"], position="0")
+        self.send_response_only(400 if "docs" in body else 200)
+        self.send_header("Content-Type", "application/problem+json" if "docs" in body else "application/json")
+        self.end_headers()
+        self.wfile.write(json.dumps(answer).encode())
+
+
+class Confirmations(NodeTest):
+    def test_only_members_with_every_part_count(self) -> None:
+        server = self.stack.enter_context(HTTPServer(("127.0.0.1", 0), OlderNode))
+        Thread(target=server.serve_forever, args=[0.01]).start()
+        self.stack.callback(server.shutdown)
+        for holders, expected in [
+            (["abc", "ab", "ac"], Confirmation(False, [], ["b", "c"])),
+            (["abc", "abc", "acb"], Confirmation(True, ["b"], ["c"])),
+            (["abc", "cba", "cba"], Confirmation(True, ["b"], ["c"])),
+            (["ab", "cd", "cd"], Confirmation(False, [], ["b", "c", "d"])),
+        ]:
+            server.holders = dict(zip([None, "sales/order", "sales/0"], holders, strict=True))
+            space = Space(f"http://127.0.0.1:{server.server_port}", "shop")
+            space.transact(SALE)
+            self.assertEqual(space.confirm(), expected, holders)
+
+    def test_a_prefix_token_confirms_its_documents(self) -> None:
+        two = self.start("two")
+        two.run("join", self.node.run("invite"))
+        token = self.node.run("token", "create", "till", "--role=writer", "--prefix=sales/")
+        till = Space(self.url, "shop", token=token, ca_cert=CERTIFICATE)
+        self.assertEqual(self.refused(till.confirm).code, "not-allowed")
+        till.batch({"op": "put", "doc": f"sales/{n}", "value": {}} for n in range(260))
+        self.assertTrue(till.transact(SALE, confirm=1, confirm_s=TIMEOUT).confirmed)
+        self.assertEqual(till.confirm(timeout_s=TIMEOUT), Confirmation(True, ["two"], []))
+        two.stop()
+        self.space.put("sales/other", {})
+        self.assertEqual(till.confirm(timeout_s=0.01), Confirmation(False, [], ["two"]))
