@@ -3,7 +3,7 @@
 #
 #     docs/performance.sh [SECTION...]
 #
-# The sections are: fleet leaves metered sites writes waits thin transactions removal everyday realistic limit scale sql statements memory histories revocation retention simulator calibration churn.
+# The sections are: fleet leaves metered sites writes waits confirmed thin transactions removal everyday realistic limit scale sql statements memory histories revocation retention simulator calibration churn.
 # Data goes below TMPDIR. STARLING_BIN names a directory with `starling`, `figures` and `departed`, instead of building them.
 # STARLING_OLD names a build of an earlier release, which the sections writes, waits, thin, transactions, everyday, realistic, scale and sites then run too.
 # Needs root on Debian, for network namespaces and for the packages that it installs. Nothing else should run meanwhile.
@@ -11,7 +11,7 @@
 set -uo pipefail
 old=()
 [[ -z ${STARLING_OLD:-} ]] || old=(--old "$(realpath "$STARLING_OLD")")
-(($#)) || set -- fleet leaves metered sites writes waits thin transactions removal everyday realistic limit scale sql statements memory histories revocation retention simulator calibration churn
+(($#)) || set -- fleet leaves metered sites writes waits confirmed thin transactions removal everyday realistic limit scale sql statements memory histories revocation retention simulator calibration churn
 cd "$(dirname "$0")/.." || exit 1
 
 # Debian starts etcd and Redis when it installs them, and they would share the disk.
@@ -66,6 +66,7 @@ for section in "$@"; do
         run "$bin/figures" "$new" "$scratch"
         ;;
     waits) run tools/bench/waits.py "$new" "${old[@]}" ;;
+    confirmed) run tools/bench/confirmed.py "$new" ;;
     thin) run tools/bench/thin_link.py "$new" "${old[@]}" ;;
     transactions) run tools/bench/transactions.py "$new" "${STARLING_OLD:-$new}" ;;
     removal) run tools/bench/removal.py "$new" ;;
