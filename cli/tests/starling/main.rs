@@ -17,6 +17,7 @@ mod bundles;
 mod certificates;
 mod compare;
 mod compat;
+mod confirmations;
 mod console;
 mod containers;
 mod crash;
