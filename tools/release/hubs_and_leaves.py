@@ -84,7 +84,7 @@ class Fleet:
         """Restarts a host with a quota below what it holds, so that it answers but takes no changes."""
         node = self.hosts[name]
         node.stop()
-        node.flags = [*node.flags, "--space-quota=1KiB"]
+        node.flags = [*node.flags, "--space-quota=1B"]
         node.start()
         self.await_links()
 
