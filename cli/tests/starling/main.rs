@@ -79,6 +79,7 @@ mod undoing;
 mod usage;
 mod views;
 mod watched;
+mod wins;
 
 use support::Node;
 
