@@ -26,6 +26,8 @@ export interface BatchOptions {
   message?: string;
   /** Record each `set` even if the node already has its value. */
   always?: boolean;
+  /** Like `always`, and each `set` beats concurrent ordinary writes. */
+  wins?: boolean;
   /** The idempotency key. Default: a random one, which covers the retries of this call. */
   requestId?: string;
 }
@@ -39,14 +41,14 @@ export interface BatchResult {
 }
 
 export async function sendBatch(transport: Transport, path: string, lines: Iterable<object>, options: BatchOptions): Promise<BatchResult[]> {
-  const { message, always, requestId = transport.randomId(), ...rest } = options;
+  const { message, always, wins, requestId = transport.randomId(), ...rest } = options;
   refuseUnknown("BatchOptions", rest);
   // A value that cannot be encoded must stop the batch before its first write.
   const encoded = [...lines].map((line) => `${encode(line)}\n`);
   const headers = { "Content-Type": "application/x-ndjson", "Idempotency-Key": requestId };
   const results: BatchResult[] = [];
   for (const part of parts(encoded)) {
-    const query = { message, always, first: results.length > 0 && results.length + 1 };
+    const query = { message, always, wins, first: results.length > 0 && results.length + 1 };
     const request = { method: "POST", path, query, headers, body: part.join("") };
     results.push(...(await transport.retry(request, () => attempt(transport, request, part.length))));
   }

@@ -9,6 +9,8 @@ export interface ConflictValue {
   /** The writer's key and node name. */
   author: string;
   authorName?: string;
+  /** Present if it was written with `wins`. */
+  wins?: true;
 }
 
 /** A place in a document with concurrent values. The first is the one that a read shows. */
@@ -22,13 +24,19 @@ export interface Conflict {
 
 export interface ConflictItem {
   pointer: string;
-  values: { value?: Json; author: string; author_name?: string }[];
+  values: { value?: Json; author: string; author_name?: string; change?: string }[];
   more?: number;
 }
 
-export const parseConflict = (name: string, { pointer, values, more = 0 }: ConflictItem): Conflict => ({
+export const parseConflict = (name: string, { pointer, values, more = 0 }: ConflictItem, wins: string[] = []): Conflict => ({
   name,
   pointer,
-  values: values.map(({ value, author, author_name }) => ({ value, deleted: value === undefined, author, authorName: author_name })),
+  values: values.map(({ value, author, author_name, change }) => ({
+    value,
+    deleted: value === undefined,
+    author,
+    authorName: author_name,
+    ...(change !== undefined && wins.includes(change) && { wins: true }),
+  })),
   more,
 });

@@ -71,6 +71,8 @@ export interface Written {
 interface Page<T> {
   items: T[];
   next?: string;
+  /** In a page of conflicts, the changes that were written with `wins`. */
+  wins?: string[];
 }
 
 /**
@@ -105,7 +107,7 @@ export class SpaceClient {
 
   /** Yields the documents under a prefix in order of name, through all pages. */
   async *list(prefix = "", options: ListOptions = {}): AsyncGenerator<Item, void> {
-    yield* this.#items<Item>("docs", { ...options, prefix });
+    for await (const page of this.#pages<Item>("docs", { ...options, prefix })) yield* page.items;
   }
 
   /** Writes a document. With the heads that you read as `base`, changes made since then are kept. */
@@ -126,15 +128,20 @@ export class SpaceClient {
     return this.#write({ method: "PATCH", path: this.#route("docs", name), headers, body: encode(steps) }, options);
   }
 
-  /** Replaces one value. With `always`, the write is recorded even if the node already has that value. */
+  /**
+   * Replaces one value. With `always`, the write is recorded even if the node already has that value.
+   *
+   * With `wins`, it also beats concurrent ordinary writes, and of two such writes the later wins.
+   * That throws `Refused` while this node or another member may be older than 0.7.0.
+   */
   async set<T>(
     name: string,
     pointer: string,
     value: Json | (T & Storable<T>),
-    { always, ...options }: WriteOptions & { always?: boolean } = {},
+    { always, wins, ...options }: WriteOptions & { always?: boolean; wins?: boolean } = {},
   ): Promise<Written> {
     const body = encode({ op: "set", pointer, value });
-    return this.#write({ method: "POST", path: this.#route("ops", name), query: { always }, body }, options);
+    return this.#write({ method: "POST", path: this.#route("ops", name), query: { always, wins }, body }, options);
   }
 
   /** Adds to a counter, and creates it if it is absent. */
@@ -174,7 +181,7 @@ export class SpaceClient {
   async conflicts(name: string): Promise<Conflict[]> {
     try {
       const { body } = await this.#transport.call<Page<ConflictItem>>({ method: "GET", path: this.#route("conflicts", name) });
-      return body.items.map((item) => parseConflict(name, item));
+      return body.items.map((item) => parseConflict(name, item, body.wins));
     } catch (error) {
       if (error instanceof Refused && error.code === "unknown-document") return [];
       throw error;
@@ -183,7 +190,9 @@ export class SpaceClient {
 
   /** Yields the open conflicts under a prefix, through all pages. */
   async *listConflicts(prefix = ""): AsyncGenerator<Conflict, void> {
-    for await (const item of this.#items<ConflictItem & { doc: string }>("conflicts", { prefix })) yield parseConflict(item.doc, item);
+    for await (const page of this.#pages<ConflictItem & { doc: string }>("conflicts", { prefix })) {
+      yield* page.items.map((item) => parseConflict(item.doc, item, page.wins));
+    }
   }
 
   /** Ends a conflict with `value`, or with the value that a read shows. */
@@ -254,11 +263,11 @@ export class SpaceClient {
     return (await this.#transport.call<Page<T>>({ method: "GET", path: `${this.#path}/${kind}`, query })).body;
   }
 
-  async *#items<T>(kind: string, query: Request["query"]): AsyncGenerator<T, void> {
+  async *#pages<T>(kind: string, query: Request["query"]): AsyncGenerator<Page<T>, void> {
     let after: string | undefined;
     do {
       const page: Page<T> = await this.#page(kind, { ...query, after });
-      yield* page.items;
+      yield page;
       after = page.next;
     } while (after !== undefined);
   }

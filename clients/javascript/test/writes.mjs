@@ -36,6 +36,18 @@ describe("writes", { concurrency: true, timeout: 300_000 }, () => {
     assert.deepEqual((await all(space.list("", { values: true }))).map(({ value }) => value.n.$counter), Array(20).fill(15));
   });
 
+  it("beat a concurrent put with wins, and are marked", async (test) => {
+    const { space } = await shop(test);
+    const base = (await space.put("d", { a: 0, b: 0 })).heads;
+    await space.set("d", "/b", 1, { wins: true });
+    await space.batch([{ op: "set", doc: "d", pointer: "/a", value: 1 }], { wins: true });
+    await space.put("d", { a: 2, b: 2 }, { base });
+    const conflicts = await space.conflicts("d");
+    const sides = conflicts.map(({ values }) => values.map(({ value, wins }) => [value, wins]));
+    assert.deepEqual(sides, Array(2).fill([[1, true], [2, undefined]]));
+    assert.deepEqual(await all(space.listConflicts()), conflicts);
+  });
+
   it("list conflicts until they are resolved", async (test) => {
     const { space } = await shop(test);
     const base = (await space.put("d", { a: 0, b: 0 })).heads;

@@ -52,6 +52,17 @@ class Writes(NodeTest):
         self.assertEqual(space.get("d").value, {"a": shown["a"], "b": None})
         self.assertEqual((space.conflicts("d"), space.conflicts("absent")), ([], []))
 
+    def test_a_winning_set_beats_a_concurrent_put_and_is_marked(self) -> None:
+        space = self.space
+        base = space.put("d", {"a": 0, "b": 0}).heads
+        space.set("d", "/b", 1, wins=True)
+        space.batch([{"op": "set", "doc": "d", "pointer": "/a", "value": 1}], wins=True)
+        space.put("d", {"a": 2, "b": 2}, base=base)
+        conflicts = space.conflicts("d")
+        sides = [[(side.value, side.wins) for side in each.values] for each in conflicts]
+        self.assertEqual(sides, [[(1, True), (2, False)]] * 2)
+        self.assertEqual([*space.list_conflicts()], conflicts)
+
     def test_bytes_and_awaitables_are_refused(self) -> None:
         self.space.put("d", {"port": 80})
         with closing(asyncio.new_event_loop()) as loop:

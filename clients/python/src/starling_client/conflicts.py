@@ -1,5 +1,6 @@
 """Open conflicts, as a node reports them."""
 
+from collections.abc import Container
 from dataclasses import dataclass
 from typing import Any
 
@@ -12,6 +13,8 @@ class ConflictValue:
     # The writer's key and node name.
     author: str
     author_name: str | None
+    # True if it was written with `wins`.
+    wins: bool = False
 
 
 @dataclass(frozen=True)
@@ -25,9 +28,11 @@ class Conflict:
     more: int
 
 
-def parse_conflict(name: str, item: dict[str, Any]) -> Conflict:
+def parse_conflict(name: str, item: dict[str, Any], wins: Container[str] = ()) -> Conflict:
     values = [
-        ConflictValue(side.get("value"), "value" not in side, side["author"], side.get("author_name"))
+        ConflictValue(
+            side.get("value"), "value" not in side, side["author"], side.get("author_name"), side.get("change") in wins
+        )
         for side in item["values"]
     ]
     return Conflict(name, item["pointer"], values, item.get("more", 0))

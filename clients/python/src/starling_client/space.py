@@ -153,11 +153,23 @@ class Space:
         return self._write(Request("PATCH", self._route("docs", name), body=steps, headers=kind), options)
 
     def set(
-        self, name: str, pointer: str, value: object, *, always: bool = False, **options: "Unpack[WriteOptions]"
+        self,
+        name: str,
+        pointer: str,
+        value: object,
+        *,
+        always: bool = False,
+        wins: bool = False,
+        **options: "Unpack[WriteOptions]",
     ) -> Written:
-        """Replaces one value. With `always`, the write is recorded even if the node already has that value."""
+        """Replaces one value. With `always`, the write is recorded even if the node already has that value.
+
+        With `wins`, it also beats concurrent ordinary writes, and of two such writes the later wins.
+        That raises `Refused` while this node or another member may be older than 0.7.0.
+        """
         operation = {"op": "set", "pointer": pointer, "value": value}
-        return self._write(Request("POST", self._route("ops", name), {"always": always}, operation), options)
+        query = {"always": always, "wins": wins}
+        return self._write(Request("POST", self._route("ops", name), query, operation), options)
 
     def increment(self, name: str, pointer: str, by: int = 1, **options: "Unpack[WriteOptions]") -> Written:
         """Adds to a counter, and creates it if it is absent."""
@@ -174,15 +186,17 @@ class Space:
         *,
         message: str | None = None,
         always: bool = False,
+        wins: bool = False,
         request_id: str | None = None,
     ) -> builtins.list[BatchResult]:
         """Applies lines such as `{"op": "put", "doc": name, "value": value}`, each as a separate write.
 
         Returns one result for each line, in order. A line that fails raises nothing, so check each `error`.
-        Each request carries at most 256 lines or 512 KiB.
+        Each request carries at most 256 lines or 512 KiB. `always` and `wins` apply to each `set` line.
         """
         headers = {"Content-Type": "application/x-ndjson", "Idempotency-Key": request_id or uuid.uuid4().hex}
-        request = Request("POST", f"{self._path}/batch", {"message": message, "always": always}, headers=headers)
+        query = {"message": message, "always": always, "wins": wins}
+        request = Request("POST", f"{self._path}/batch", query, headers=headers)
         results = send(self._transport, request, lines)
         for result in results:
             self._own_writes.record(result.name, result.heads)
@@ -210,12 +224,13 @@ class Space:
             if error.code == "unknown-document":
                 return []
             raise
-        return [parse_conflict(name, item) for item in answer["items"]]
+        return [parse_conflict(name, item, answer.get("wins", ())) for item in answer["items"]]
 
     def list_conflicts(self, prefix: str = "") -> Iterator[Conflict]:
         """Yields the open conflicts under a prefix, through all pages."""
-        for item in self._items("conflicts", {"prefix": prefix}):
-            yield parse_conflict(item["doc"], item)
+        for page in self._pages("conflicts", {"prefix": prefix}):
+            for item in page["items"]:
+                yield parse_conflict(item["doc"], item, page.get("wins", ()))
 
     def resolve(self, name: str, pointer: str, value: object = _SHOWN, **options: "Unpack[WriteOptions]") -> Written:
         """Ends a conflict with `value`, or with the value that a read shows."""
@@ -279,9 +294,13 @@ class Space:
         return Follower(self._transport, self._path, FollowOptions(prefix, where, local, on_change))
 
     def _items(self, kind: str, query: Mapping[str, object]) -> Iterator[dict[str, Any]]:
+        for page in self._pages(kind, query):
+            yield from page["items"]
+
+    def _pages(self, kind: str, query: Mapping[str, object]) -> Iterator[dict[str, Any]]:
         while True:
             page, _ = self._transport.call(Request("GET", f"{self._path}/{kind}", query))
-            yield from page["items"]
+            yield page
             if "next" not in page:
                 return
             query = {**query, "after": page["next"]}
