@@ -5,6 +5,8 @@ fleet prod east-1 west-1
 block '# checkout-state.sh' | sed "s|/var/lib/starling|$STARLING_DATA_DIR|" >checkout-state.sh
 block startingwith >flagd.j2
 await 'sh checkout-state.sh | grep -x on'
+#: before rm --prefix
+sh checkout-state.sh | grep -x off
 #: before conflicts
 cut_link east-1 west-1
 on west-1 set flags/checkout /percent 0

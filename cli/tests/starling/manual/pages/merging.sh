@@ -1,12 +1,19 @@
 # shellcheck shell=bash
-# Two nodes and two partitions. east-1 wins the conflict because /timeout is its second operation, and west-1's first.
+# Two nodes and three partitions. east-1 wins the first conflict because /timeout is its second operation, and west-1's first.
 fleet prod east-1 west-1
 starling put config/web '{"log": "info", "replicas": 3, "timeout": 800}'
 starling put flags/checkout '{"enabled": false}'
+starling put flags/search '{"percent": 10}'
 await "starling wait --nodes 2"
 cut_link east-1 west-1
 
 #: before get config/web
+heal_link east-1 west-1
+
+#: before --wins
+cut_link east-1 west-1
+
+#: before conflicts flags/search
 heal_link east-1 west-1
 
 #: before inc stats/web
