@@ -89,7 +89,7 @@ pub(crate) async fn run(global: &Global, args: ApplyArgs, out: &mut Output) -> O
     check_scope(client, space, prefix).await?;
     await_first_sync(client, began + args.timeout).await.map_err(unwritten)?;
     quorum.check(&session, space).await?;
-    let mut agreement = catch_up.run().await.map_err(unwritten)?;
+    let mut agreement = catch_up.run(&[]).await.map_err(unwritten)?;
     let mut plan = Plan::new(&catch_up, &directory, &agreement.documents).await?;
     plan.check_deletions(&directory).map_err(unwritten)?;
     if args.bundle.is_some() {
@@ -105,9 +105,9 @@ pub(crate) async fn run(global: &Global, args: ApplyArgs, out: &mut Output) -> O
         let unit = Unit::start(&mut session, space, &args.message, None).await?;
         plan.print(&unit, out)?;
         unit.announce(out);
-        writes.send(&session.client, space).await?;
-        plan.resolve_conflicts(&session.client, space).await.map_err(after_writes)?;
-        agreement = catch_up.run().await.map_err(after_writes)?;
+        let mut written = writes.send(&session.client, space).await?;
+        written.extend(plan.resolve_conflicts(&session.client, space).await.map_err(after_writes)?);
+        agreement = catch_up.run(&written).await.map_err(after_writes)?;
         let left = Plan::new(&catch_up, &directory, &agreement.documents).await.map_err(after_writes)?;
         if !left.is_empty() {
             return Err(drift(&left)

@@ -19,13 +19,13 @@ use starling_api::compare::{Compare, Compared, DifferenceKind, Outcome, UnaskedC
 use starling_api::internal::follow::may_pass;
 use starling_api::listing::ListingQuery;
 use starling_api::member::{
-    DocumentSet, FullWait, FullWaited, Holder, Member, MemberState, Nodes, WAIT_DOCUMENTS_MAX, Wait,
-    WaitQuery,
+    DocumentSet, DocumentVersion, FullWait, FullWaited, Holder, Member, MemberState, Nodes,
+    WAIT_DOCUMENTS_MAX, Wait, WaitQuery,
 };
 use starling_api::{Client, ClientError, Code, Heads, Position, fleet};
 
 pub(crate) use self::agreement::Agreement;
-use self::agreement::{holder, is_older};
+use self::agreement::holder;
 use super::members::health::is_written_off;
 use super::pages::PAGE_ITEMS;
 use super::write::{is_final, names};
@@ -67,15 +67,16 @@ pub(crate) struct CatchUp<'a> {
 }
 
 impl CatchUp<'_> {
-    /// Fails with exit code 6 if too few members answer in time, and with 9 if they still differ.
-    pub(crate) async fn run(&self) -> Result<Agreement, Failure> {
+    /// Fails with exit code 6 if too few members answer in time, and with 9 if they still differ. The documents include
+    /// the `written` versions.
+    pub(crate) async fn run(&self, written: &[DocumentVersion]) -> Result<Agreement, Failure> {
         let deadline = Instant::now() + self.quorum.time_max();
         let mut report_at = Some(Instant::now() + WAIT_SILENT_MAX);
         let mut state = Agreement::default();
         let mut rounds = 0;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
-            match self.round(&mut state, 2_u32.saturating_pow(rounds), deadline).await {
+            match self.round(&mut state, written, 2_u32.saturating_pow(rounds), deadline).await {
                 Ok(true) => return Ok(state),
                 Err(error) if left.is_zero() || !may_pass(&error) => return Err(error.into()),
                 Ok(false) if Instant::now() >= deadline => return Err(state.failure(self.quorum)),
@@ -100,6 +101,7 @@ impl CatchUp<'_> {
     async fn round(
         &self,
         state: &mut Agreement,
+        written: &[DocumentVersion],
         factor: u32,
         deadline: Instant,
     ) -> Result<bool, ClientError> {
@@ -111,6 +113,10 @@ impl CatchUp<'_> {
         self.read_documents(state).await?;
         self.read_members(state).await?;
         state.differing.clear();
+        state.lacks_writes = !self.has_versions(state, written).await?;
+        if state.lacks_writes {
+            return Ok(false);
+        }
         self.await_equal(state, within(WAIT_SILENT_MAX).min(REQUEST_TIME_MAX)).await?;
         self.read_members(state).await?;
         let round_trip = state.open().filter_map(|member| member.round_trip_ms).max().unwrap_or_default();
@@ -124,6 +130,29 @@ impl CatchUp<'_> {
         // The answers may have brought news of another member.
         self.read_members(state).await?;
         Ok(self.read_documents(state).await? && state.is_reached(self.quorum))
+    }
+
+    /// Returns false if the node that is read lacks a version. A load balancer may have sent the write to another.
+    async fn has_versions(
+        &self,
+        state: &Agreement,
+        versions: &[DocumentVersion],
+    ) -> Result<bool, ClientError> {
+        let is_other = |version: &&DocumentVersion| {
+            state.documents.get(&version.doc).is_none_or(|(heads, _)| *heads != version.heads)
+        };
+        for page in Vec::from_iter(versions.iter().filter(is_other).cloned()).chunks(WAIT_DOCUMENTS_MAX) {
+            let mut request = FullWait::from(Wait { doc: None, nodes: Nodes::AtLeast(1), timeout_ms: 0 });
+            request.docs = Some(page.to_vec());
+            if self
+                .wait(&request, state.store.as_deref())
+                .await?
+                .is_some_and(|answer| answer.waited.holders.is_empty())
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Waits until the quorum shows the same versions as this node. It reaches members through any number of others.
@@ -243,14 +272,9 @@ impl CatchUp<'_> {
             Outcome::Equal(found) | Outcome::Differs(found) => found,
             Outcome::Unasked { code, .. } => {
                 // A member that this node cannot dial still reports its state through the others.
-                let Some(member) = state.members.iter().find(|member| member.key == key) else { return };
-                let has_compared = !(state.needs_connections || is_older(member) || state.is_away(member));
-                match (code, member.in_sync) {
-                    (UnaskedCode::NotConnected, Some(true)) => _ = state.equal.insert(key),
-                    (UnaskedCode::NotConnected, Some(false)) if has_compared => {
-                        _ = state.differing.insert(key, false)
-                    }
-                    _ => {}
+                let reports_equal = |member: &Member| member.key == key && member.in_sync == Some(true);
+                if code == UnaskedCode::NotConnected && state.members.iter().any(reports_equal) {
+                    state.equal.insert(key);
                 }
                 return;
             }

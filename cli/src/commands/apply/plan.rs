@@ -7,6 +7,7 @@ use std::io;
 use serde_json::{Value, json};
 use starling_api::client::WriteOptions;
 use starling_api::document::{BatchLine, Operation};
+use starling_api::member::DocumentVersion;
 use starling_api::past::ConflictsQuery;
 use starling_api::undo::{DocumentDiff, Effect};
 use starling_api::{Client, ClientError, ExitCode as Exit};
@@ -143,11 +144,16 @@ impl Plan {
         puts.chain(self.deletions().map(|name| BatchLine::Delete { doc: name.clone() })).collect()
     }
 
-    pub(super) async fn resolve_conflicts(&self, client: &Client, space: &str) -> Result<(), Failure> {
+    pub(super) async fn resolve_conflicts(
+        &self,
+        client: &Client,
+        space: &str,
+    ) -> Result<Vec<DocumentVersion>, Failure> {
+        let mut written = Vec::new();
         for name in &self.conflicted {
-            keep_shown_values(client, space, name).await?;
+            written.extend(keep_shown_values(client, space, name).await?);
         }
-        Ok(())
+        Ok(written)
     }
 }
 
@@ -165,7 +171,12 @@ async fn conflicted(source: &CatchUp<'_>) -> Result<BTreeSet<String>, ClientErro
 }
 
 /// Resolves a document's conflicts. The final comparison reports any that remain.
-async fn keep_shown_values(client: &Client, space: &str, name: &str) -> Result<(), ClientError> {
+async fn keep_shown_values(
+    client: &Client,
+    space: &str,
+    name: &str,
+) -> Result<Vec<DocumentVersion>, ClientError> {
+    let mut versions = Vec::new();
     for _ in 0..RESOLVE_ROUNDS_MAX {
         let conflicts = client.conflicts(space, name).await?.items;
         if conflicts.is_empty() {
@@ -177,9 +188,9 @@ async fn keep_shown_values(client: &Client, space: &str, name: &str) -> Result<(
                 // Resolving one conflict can end another.
                 Err(error)
                     if matches!(error.exit_code(), Exit::Usage | Exit::NotFound | Exit::Precondition) => {}
-                written => drop(written?),
+                written => versions.push(DocumentVersion::new(name.to_owned(), written?.heads)),
             }
         }
     }
-    Ok(())
+    Ok(versions)
 }

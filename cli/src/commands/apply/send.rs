@@ -3,6 +3,7 @@
 use starling_api::client::WriteOptions;
 use starling_api::document::BatchLine;
 use starling_api::filter::rules::{Rules, refusal};
+use starling_api::member::DocumentVersion;
 use starling_api::transaction::{BYTES_MAX, Line, WRITES_MAX};
 use starling_api::{Client, ClientError, Code};
 
@@ -79,10 +80,20 @@ impl Writes {
         Ok(())
     }
 
-    pub(super) async fn send(mut self, client: &Client, space: &str) -> Result<(), Failure> {
+    pub(super) async fn send(
+        mut self,
+        client: &Client,
+        space: &str,
+    ) -> Result<Vec<DocumentVersion>, Failure> {
         if self.is_atomic {
             match client.transact(space, &self.lines, &WriteOptions::default()).await {
-                Ok(_) => return Ok(()),
+                Ok(done) => {
+                    return Ok(done
+                        .results
+                        .into_iter()
+                        .map(|line| DocumentVersion::new(line.doc, line.heads))
+                        .collect());
+                }
                 // A load balancer may have chosen another node.
                 Err(ClientError::Refused(problem)) if problem.code == Code::UnknownRoute => {
                     self.split(OLDER_NODE)?
@@ -105,18 +116,23 @@ impl Writes {
             .into_iter()
             .map(|line| line.write)
             .partition(|line| matches!(line, BatchLine::Put { .. }));
-        send_singly(client, space, &puts).await.map_err(after_writes)?;
-        send_singly(client, space, &deletions).await.map_err(after_writes)
+        let mut written = send_singly(client, space, &puts).await.map_err(after_writes)?;
+        written.extend(send_singly(client, space, &deletions).await.map_err(after_writes)?);
+        Ok(written)
     }
 }
 
-async fn send_singly(client: &Client, space: &str, lines: &[BatchLine]) -> Result<(), Failure> {
+async fn send_singly(
+    client: &Client,
+    space: &str,
+    lines: &[BatchLine],
+) -> Result<Vec<DocumentVersion>, Failure> {
+    let mut written = Vec::new();
     for batch in lines.chunks(BATCH_RECORDS_MAX) {
         let mut refusal = None;
-        let sent = send_lines(client, space, batch, |index, result| {
-            if let Err(problem) = result.outcome {
-                refusal.get_or_insert((batch[index].doc(), problem));
-            }
+        let sent = send_lines(client, space, batch, |index, result| match result.outcome {
+            Ok(heads) => written.push(DocumentVersion::new(batch[index].doc().to_owned(), heads)),
+            Err(problem) => _ = refusal.get_or_insert((batch[index].doc(), problem)),
         });
         sent.await?;
         if let Some((name, problem)) = refusal {
@@ -129,5 +145,5 @@ async fn send_singly(client: &Client, space: &str, lines: &[BatchLine]) -> Resul
             .next("fix the cause and apply again, or take back the other writes with `starling undo`"));
         }
     }
-    Ok(())
+    Ok(written)
 }

@@ -23,6 +23,8 @@ pub(crate) struct Agreement {
     pub(super) away: BTreeSet<String>,
     /// True if the last wait could not cover every member that is up, so that some need a connection.
     pub(super) needs_connections: bool,
+    /// True if the node that is read lacks a write of this command.
+    pub(super) lacks_writes: bool,
     /// The node whose documents are read: its key, and the ID of its store.
     pub(super) own_key: Option<String>,
     pub(super) store: Option<String>,
@@ -91,6 +93,11 @@ impl Agreement {
     }
 
     pub(super) fn failure(&self, quorum: &ConfirmArgs) -> Failure {
+        if self.lacks_writes {
+            return Failure::new(Exit::Unconfirmed, "unconfirmed", "the node that answers lacks the writes")
+                .because("another node took them, and has not delivered them")
+                .next("check `starling members`");
+        }
         let silent = self.silent();
         if self.has_quorum(quorum, &silent) {
             let differing = self.select(|key| self.differing.contains_key(key));
@@ -112,17 +119,27 @@ impl Agreement {
             _ => format!("no answer from {}", names(&silent)),
         };
         let failure = Failure::new(Exit::Unconfirmed, "unconfirmed", "too few members answered").because(why);
-        let is_distant = |member: &&Member| {
-            !member.connected && !self.is_away(member) && (self.needs_connections || is_older(member))
-        };
-        let distant = Vec::from_iter(self.open().filter(is_distant).map(holder));
-        match self.members.iter().find(|member| member.connected).filter(|_| !distant.is_empty()) {
-// This is a cause, so that it stays in the summary that `import` and a late failure of `apply` show.
-Some(hub) => failure.because(format!(
-"this node cannot connect to {}, which a comparison needs before release 0.7.0 or for over 50,000 documents; run the command on {}",
-names(&distant), hub.name)),
-None => failure,
-}.next("check `starling members`; --confirm N or --confirm-from NAME accepts fewer members")
+        // This is a cause, so that it stays in the summary that `import` and a late failure of `apply` show.
+        self.distance()
+            .into_iter()
+            .fold(failure, Failure::because)
+            .next("check `starling members`; --confirm N or --confirm-from NAME accepts fewer members")
+    }
+
+    /// Explains the silence of the members that are up, but not connected to this node.
+    fn distance(&self) -> Option<String> {
+        let hub = &self.members.iter().find(|member| member.connected)?.name;
+        let distant = Vec::from_iter(self.open().filter(|member| !member.connected && !self.is_away(member)));
+        let needs_connection = self.needs_connections || distant.iter().any(|member| is_older(member));
+        let named = names(&Vec::from_iter(distant.iter().copied().map(holder)));
+        match &distant[..] {
+            [] => None,
+            _ if needs_connection => Some(format!(
+                "this node cannot connect to {named}, which a comparison needs before release 0.7.0 or for over \
+                 50,000 documents; run the command on {hub}"
+            )),
+            _ => Some(format!("{named} may also hold other versions; only a connected member reports that")),
+        }
     }
 }
 
@@ -131,7 +148,7 @@ pub(super) fn holder(member: &Member) -> Holder {
 }
 
 /// Returns true if a member answers only comparisons over a connection.
-pub(super) fn is_older(member: &Member) -> bool {
+fn is_older(member: &Member) -> bool {
     let release = |version: &str| {
         let mut numbers = version.split('.').map(|number| number.parse::<u64>().ok());
         Some((numbers.next()??, numbers.next()??))

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use starling_api::internal::failover::have_one_value;
+use starling_api::member::{DocumentVersion, Nodes};
 use starling_api::{Client, ExitCode as Exit, Heads};
 
 use super::AGAIN;
@@ -32,7 +33,10 @@ pub(super) async fn verify(
     };
     let names = Some(written.keys().map(String::as_str).collect());
     let catch_up = CatchUp { client, space, prefix: &prefix, names, reads_values: false, quorum, began };
-    let agreement = catch_up.run().await.map_err(|failure| unconfirmed(failure.summary()))?;
+    let versions = Vec::from_iter(
+        written.iter().map(|(name, heads)| DocumentVersion::new(name.to_owned(), heads.clone())),
+    );
+    let agreement = catch_up.run(&versions).await.map_err(|failure| unconfirmed(failure.summary()))?;
     for (name, own) in written {
         let is_kept = match agreement.documents.get(name) {
             Some((heads, _)) if heads == own => Ok(true),
@@ -45,7 +49,7 @@ pub(super) async fn verify(
             )));
         }
     }
-    if quorum.confirm == Some(starling_api::member::Nodes::All) {
+    if quorum.confirm == Some(Nodes::All) {
         note_left_out(&agreement.not_asked());
     }
     hint(&format!("confirmed by {}", few_names(&agreement.holders())));
