@@ -59,7 +59,10 @@ impl Outbox {
     pub(crate) fn push(&mut self, peer: AuthorKey, notice: Notice) {
         let has_room =
             |queue: &&mut Queue| queue.notices.len() < QUEUED_MAX.max(queue.spaces * QUEUED_PER_SPACE_MAX);
-        if let Some(queue) = self.0.get_mut(&peer).filter(has_room) {
+        // Each wait on a leaf asks for a membership view, and one answer serves them all.
+        if let Some(queue) = self.0.get_mut(&peer).filter(has_room)
+            && !(matches!(notice, Notice::View { .. }) && queue.notices.contains(&notice))
+        {
             queue.notices.push_back(notice);
         }
     }
@@ -69,14 +72,16 @@ impl Outbox {
         self.0.get(&peer).map(|queue| queue.notices.len())
     }
 
+    /// Each notice takes a round trip, so acknowledgements share one, wherever it is in the queue.
     pub(crate) fn push_ack(&mut self, peer: AuthorKey, space: SpaceId, ack: Envelope, hops: u8) {
-        match self.0.get_mut(&peer).and_then(|queue| queue.notices.back_mut()) {
-            Some(Notice::Acks { space: space_id, acks })
-                if *space_id == space && acks.len() < NOTICE_ITEMS_MAX =>
-            {
-                acks.push((ack, hops))
-            }
-            _ => self.push(peer, Notice::Acks { space, acks: vec![(ack, hops)] }),
+        let mut queued = self.0.get_mut(&peer).into_iter().flat_map(|queue| &mut queue.notices);
+        let open = queued.find_map(|notice| match notice {
+            Notice::Acks { space: id, acks } if *id == space && acks.len() < NOTICE_ITEMS_MAX => Some(acks),
+            _ => None,
+        });
+        match open {
+            Some(acks) => acks.push((ack, hops)),
+            None => self.push(peer, Notice::Acks { space, acks: vec![(ack, hops)] }),
         }
     }
 
@@ -134,5 +139,26 @@ impl Outbox {
             Some((*peer, notice))
         })
         .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::exchange::confirm::{Ack, Signed};
+    use crate::identity::Identity;
+    use crate::presence::Progress;
+
+    #[test]
+    fn acknowledgements_share_a_notice_despite_others_between_them() {
+        let (author, peer) = (Identity::from_seed(&[1; 32]), AuthorKey([2; 32]));
+        let mut outbox = Outbox::default();
+        outbox.open(peer);
+        for space in [1, 2, 1, 2, 1].map(|byte| SpaceId([byte; 32])) {
+            let ack =
+                Ack::new(peer, [0; 32], Vec::new(), Progress { fingerprint: 0, documents: 0, changes: 0 });
+            outbox.push_ack(peer, space, Signed::sign(&author, space, ack).into_envelope(), 0);
+        }
+        assert_eq!(outbox.queued(peer), Some(2));
     }
 }
