@@ -216,11 +216,17 @@ impl Charter {
     }
 
     /// The statements that show a key to be a member, in causal order. A removal can void another, so all are included.
-    pub(crate) fn proof_of_membership(&self, key: AuthorKey) -> impl Iterator<Item = StatementId> {
+    /// So is the readmission of `peer`, which asks for nothing while it takes itself for removed.
+    pub(crate) fn proof_of_membership(
+        &self,
+        key: AuthorKey,
+        peer: AuthorKey,
+    ) -> impl Iterator<Item = StatementId> {
         // The first statement stands in for a founder's proof, so that there is always one to push.
         let first = (0..self.len()).take(1);
+        let readmission = self.authority.links_of(peer).filter(|_| self.authority.given(peer).len() > 1);
         self.with_past(&Vec::from_iter(
-            self.authority.links_of(key).chain(self.authority.removals()).chain(first),
+            self.authority.links_of(key).chain(self.authority.removals()).chain(readmission).chain(first),
         ))
     }
 

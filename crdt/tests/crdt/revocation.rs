@@ -149,6 +149,15 @@ fn only_a_grant_brings_a_revoked_key_back_and_its_late_work_stays_out() {
 }
 
 #[test]
+fn a_connected_host_learns_of_its_readmission_without_a_ticket() {
+    let (mut mesh, space) = stolen();
+    heal(&mut mesh);
+    mesh.grant(0, space, 2, Role::Writer);
+    mesh.run(SETTLE);
+    assert_eq!(members(&mesh, 2, space), [0, 1, 2]);
+}
+
+#[test]
 fn a_sweep_survives_a_restart_and_no_write_builds_on_what_it_has_not_reached() {
     let (mut mesh, space, _) = fleet(3, 3);
     let write_all =

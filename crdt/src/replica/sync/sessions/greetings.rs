@@ -51,7 +51,7 @@ impl Sessions<'_> {
                     && space.charter.is_member(own)
                     && !peer.pushed.contains(&space.id) =>
                 {
-                    let mut ids = VecDeque::from_iter(space.charter.proof_of_membership(own));
+                    let mut ids = VecDeque::from_iter(space.charter.proof_of_membership(own, key));
                     if peer.pulls_for_itself(self.context.now, ids.len()) {
                         // One statement shows whether the peer holds the space at all.
                         ids.truncate(usize::from(peer.awaits_pull.insert(space.id)));
