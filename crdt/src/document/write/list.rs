@@ -10,14 +10,16 @@
 //! value.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use automerge::ObjId;
 
 use super::sequence::Drift;
 use super::{Slot, WriteError, WriteResult, Writer};
+use crate::document::conflicts::hidden;
 use crate::document::diff::{self, Hunk};
 use crate::document::json::Json;
-use crate::document::read::Entry;
+use crate::document::read::{Entry, Node};
 use crate::document::record;
 use crate::limits::SEQUENCE_DIFF_EDITS_MAX;
 
@@ -26,7 +28,8 @@ use crate::limits::SEQUENCE_DIFF_EDITS_MAX;
 struct Plan {
     /// In-place edits, each with the element's position in the version that the client read.
     edits: BTreeMap<usize, (usize, Json)>,
-    overwrites: BTreeMap<usize, Json>,
+    /// Replacements, with the same position.
+    overwrites: BTreeMap<usize, (usize, Json)>,
     removals: BTreeSet<usize>,
     insertions: BTreeMap<usize, Vec<Json>>,
 }
@@ -44,19 +47,40 @@ impl Writer<'_, '_> {
         let mut plan =
             Planner::new(&old, wanted, present.as_deref().unwrap_or(&old), &drift, self.replaced(current)?)
                 .plan();
+        self.keep_conflicts(current, &old, &mut plan)?;
         let slot = |position| Slot::Element { lists: current.to_vec(), position };
         // Work backwards, so that earlier positions stay valid.
         for position in (0..=drift.length).rev() {
             if let Some((from, value)) = plan.edits.remove(&position) {
                 let entry = self.view().element(current, position)?;
                 self.change(&slot(position), Some(&entries[from]), entry.as_ref(), &value)?;
-            } else if let Some(value) = plan.overwrites.remove(&position) {
+            } else if let Some((_, value)) = plan.overwrites.remove(&position) {
                 self.replace(&slot(position), &value)?;
             } else if plan.removals.contains(&position) {
                 self.remove_elements(current, position..position + 1)?;
             }
             for (offset, value) in plan.insertions.remove(&position).unwrap_or_default().iter().enumerate() {
                 self.insert(current, position + offset, value)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Edits the records with an open conflict in place. A replacement would drop their hidden versions unlisted.
+    fn keep_conflicts(&self, lists: &[ObjId], old: &[Json], plan: &mut Plan) -> WriteResult {
+        let records =
+            plan.overwrites.iter().filter(|(_, (from, new))| is_record(&old[*from]) && is_record(new));
+        let positions = Vec::from_iter(records.map(|(position, _)| *position));
+        if positions.is_empty() || !self.scope.index.has_races() {
+            return Ok(());
+        }
+        let view = self.view();
+        let lost = view.sequence_conflicts(&Node::List(lists.to_vec()), false)?.lost;
+        for position in positions {
+            let Some(entry) = view.element(lists, position)? else { continue };
+            if lost.get(&position).is_some_and(|lost| !lost.is_empty()) || !hidden(&view, &entry)?.is_empty()
+            {
+                plan.edits.extend(plan.overwrites.remove_entry(&position));
             }
         }
         Ok(())
@@ -167,8 +191,13 @@ impl<'a> Planner<'a> {
                 if let Some(from) = moves.get(&to) {
                     self.relocate(*from, to, insert_after);
                 } else if overwrites && let Some(from) = replaceable.next() {
-                    self.overwrite(from, to);
-                    insert_after = from + 1;
+                    if self.may_overwrite(from, to, [&old, &new]) {
+                        self.overwrite(from, to);
+                        insert_after = from + 1;
+                    } else {
+                        self.remove(from);
+                        self.insert(to, insert_after);
+                    }
                 } else {
                     self.insert(to, insert_after);
                 }
@@ -177,6 +206,15 @@ impl<'a> Planner<'a> {
             done = (old.end, new.end);
         }
         self.plan
+    }
+
+    /// A record takes another's element only if it can be a version of it. Unrelated ones would become rivals there.
+    fn may_overwrite(&self, from: usize, to: usize, [removed, added]: [&Range<usize>; 2]) -> bool {
+        let (old, new) = (&self.old[from], &self.new[to]);
+        !(is_record(old) || is_record(new))
+            || (removed.len() == added.len() && record::name(old) == record::name(new))
+            || record::is_revision(old, new)
+            || self.position(from).is_some_and(|at| self.present[at] == *new)
     }
 
     fn position(&self, from: usize) -> Option<usize> {
@@ -214,7 +252,7 @@ impl<'a> Planner<'a> {
             _ if old == new || record::is_revision(old, new) => self.edit(from, to),
             Some(position) if self.present[position] == *new => {}
             Some(position) if old.depth() == 0 || self.present[position] == *old => {
-                self.plan.overwrites.insert(position, new.clone());
+                self.plan.overwrites.insert(position, (from, new.clone()));
             }
             _ => self.insert(to, from + 1),
         }
@@ -254,6 +292,10 @@ impl<'a> Planner<'a> {
             self.edit(from, to);
         }
     }
+}
+
+fn is_record(value: &Json) -> bool {
+    matches!(value, Json::Map(_) | Json::List(_))
 }
 
 /// Returns true if positions identify the elements: the length is unchanged and values repeat, as in a row of flags.

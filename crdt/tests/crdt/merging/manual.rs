@@ -120,7 +120,8 @@ fn every_row_holds_if_one_side_is_a_put_from_a_stale_base() {
     for row in rows() {
         for [direct, stale] in [[&row.sides[0], &row.sides[1]], [&row.sides[1], &row.sides[0]]] {
             let ([start], [stale]) = (&row.start[..], &stale[..]) else { continue };
-            if !is_declarative(stale) || stale == "rm" {
+            // A put removes and inserts where a set of one element replaces its record. The table has rows for both.
+            if !is_declarative(stale) || stale == "rm" || stale.starts_with("set /u/0 {") {
                 continue;
             }
             tried += 1;
