@@ -23,6 +23,7 @@ mod beacon;
 mod deadlines;
 mod departure;
 mod health;
+mod introductions;
 mod lag;
 mod memory;
 mod probe;
@@ -105,6 +106,10 @@ pub struct Presence {
     /// Members whose stored record must be written or deleted promptly: after a state change other than between alive
     /// and suspect, a first or relayed heartbeat, or a removal. Other updates only set `modified` on the member's record.
     dirty: BTreeSet<AuthorKey>,
+    /// True if one of them has a new version. The merge rules depend on that, so it is stored without delay.
+    has_new_version: bool,
+    /// The number of heartbeats that this run has signed.
+    signed: u64,
 }
 
 impl Presence {
@@ -130,6 +135,8 @@ impl Presence {
             deadlines: Deadlines::default(),
             health: Health::default(),
             dirty: BTreeSet::new(),
+            has_new_version: false,
+            signed: 0,
         }
     }
 
@@ -192,7 +199,8 @@ impl Presence {
         }
         let leaving = beacon.leaving;
         let lost = beacon.lost.clone();
-        if sighting.beacon.is_none() {
+        if sighting.is_new_version(&beacon) {
+            self.has_new_version = true;
             self.dirty.insert(author);
         }
         sighting.store_heartbeat(beacon, now.into());
@@ -394,11 +402,11 @@ impl Presence {
     }
 
     /// The other members that are not known to support a feature. Away and left members count, because they may return,
-    /// unless an admin has forced their write-off.
+    /// unless they have left the space or an admin has forced their write-off.
     pub fn lacking(&self, feature: Feature) -> impl Iterator<Item = AuthorKey> {
         let supports = move |beacon: &VerifiedBeacon| feature.is_supported_by(beacon.facts.version.as_str());
         self.members()
-            .filter(move |(_, seen)| !seen.beacon.as_ref().is_some_and(supports))
+            .filter(move |(_, seen)| !seen.beacon.as_ref().is_some_and(supports) && !seen.has_left_space())
             .map(|(key, _)| key)
             .filter(|key| !self.write_off(*key).is_some_and(|write_off| write_off.is_forced))
     }
@@ -462,6 +470,7 @@ impl Presence {
         facts: Facts,
         departure: Option<Departure>,
     ) -> VerifiedBeacon {
+        self.signed += 1;
         let counter = self.schedule.next_counter();
         let lost = self.schedule.take_reports(now.monotonic);
         // Reserved values of `period_ms` mark a leave announcement as final: an ephemeral node has nothing more to

@@ -74,6 +74,7 @@ impl Presence {
     /// be deleted.
     #[doc(alias = "take_dirty")]
     pub fn take_news(&mut self, now: Now, everybody: Everybody) -> Vec<(AuthorKey, Option<SightingRecord>)> {
+        self.has_new_version = false;
         let mut dirty = std::mem::take(&mut self.dirty);
         if everybody == Everybody::Too {
             let modified = self.members.iter().filter(|(_, sighting)| sighting.modified);

@@ -103,7 +103,7 @@ impl Presence {
     }
 
     /// A request for heartbeats is a membership view that lists only their authors, and asks for no view in reply.
-    fn request(&self, is_wanted: impl Fn(ShortKey, &super::Sighting) -> bool) -> Option<View> {
+    pub(super) fn request(&self, is_wanted: impl Fn(ShortKey, &super::Sighting) -> bool) -> Option<View> {
         let all = self.all_members().map(|(key, sighting)| (ShortKey::from(key), sighting));
         let wanted = all.filter(|(key, sighting)| is_wanted(*key, sighting));
         let entries = wanted.map(|(key, sighting)| (key, sighting.counter(), Liveness::Unknown));
@@ -115,8 +115,7 @@ impl Presence {
     pub(crate) fn requested(&self, now: Moment, request: &View) -> Vec<Hearsay> {
         let theirs: BTreeMap<_, _> =
             request.entries.iter().map(|(key, counter, _)| (*key, *counter)).collect();
-        let own = self.last_sent.clone().zip(self.schedule.last);
-        let own = own.map(|(beacon, sent)| Hearsay { beacon, age: now.since(sent), liveness: Liveness::Up });
+        let own = self.own_hearsay(now);
         let asked_for = self.all_members().filter(|(key, _)| theirs.contains_key(&(*key).into()));
         let others = asked_for.filter_map(|(_, sighting)| sighting.hearsay(now));
         let is_newer = |hearsay: &Hearsay| {

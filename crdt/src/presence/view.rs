@@ -184,6 +184,7 @@ impl Presence {
         if beacon.space != self.space || beacon.counter <= sighting.counter() {
             return None;
         }
+        self.has_new_version |= sighting.is_new_version(&beacon);
         sighting.store_heartbeat(beacon, Seen { at: now, before: age });
         sighting.second_hand = true;
         let is_absent = matches!(sighting.state, State::Away | State::Left);

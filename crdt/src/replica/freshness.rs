@@ -338,8 +338,13 @@ impl Space {
     fn continue_join(&mut self, now: Moment, own: AuthorKey, peers: &Connected) {
         let began = self.freshness.search_began;
         let is_member = self.charter.is_member(own);
-        let is_joining =
-            !is_member || !join::is_complete(self, peers, now, began.map(|began| now.since(began)));
+        let asked = peers
+            .keys()
+            .filter(|peer| is_member && self.views.introductions().ask(now, &self.presence, **peer));
+        let awaits_versions = asked.count() > 0;
+        let is_joining = !is_member
+            || awaits_versions
+            || !join::is_complete(self, peers, now, began.map(|began| now.since(began)));
         let timeouts = began.into_iter().flat_map(|began| join::SEARCH_TIMES.map(|time| began + time));
         self.freshness.search_wakeup = timeouts.filter(|time| is_joining && *time > now).min();
         self.freshness.copy.is_joining = is_joining;

@@ -145,16 +145,6 @@ impl Membership<'_> {
         true
     }
 
-    /// Answers a leaf's request, for heartbeats or for liveness.
-    pub(super) fn answer_leaf(&mut self, now: Moment, space: SpaceId, peer: AuthorKey, request: &View) {
-        let Some(held) = self.spaces.get(&space) else { return };
-        if request.is_reply() {
-            self.send_heartbeats(space, peer, &held.presence.requested(now, request));
-        } else {
-            self.notices.push(peer, Notice::View { space, view: held.presence.view().into_reply() });
-        }
-    }
-
     /// Handles a hub's membership view on a leaf. Only a hub on 0.2 sends one that is no reply.
     pub(super) fn adopt_view(&mut self, step: &mut Step<'_>, space: SpaceId, hub: AuthorKey, view: &View) {
         let Some(held) = self.spaces.get_mut(&space) else { return };

@@ -4,19 +4,31 @@
 //! A *membership view* is one node's list of member states, unrelated to a document's view. Its receiver merges it, and
 //! replies with the heartbeats that it has newer versions of.
 
+mod introductions;
 pub(crate) mod schedule;
+
+use rand_chacha::ChaCha8Rng;
 
 use super::heartbeats::Membership;
 use crate::connect::AddressSource;
 use crate::exchange::notice::{NOTICE_ITEMS_MAX, Notice};
+use crate::feature::Feature;
 use crate::id::{AuthorKey, SpaceId};
 use crate::presence::{Hearsay, State, StateChange, View};
+use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
+use crate::replica::sync::notices::Outbox;
 use crate::time::Moment;
+
+/// A neighbour with this many queued notices gets no introduction. Between hubs, one for each space would delay the rest.
+const INTRODUCTION_BACKLOG_MAX: usize = 16;
 
 impl Membership<'_> {
     pub(crate) fn send_membership_views(&mut self, step: &Step<'_>) {
         self.spaces.each_awake(|space| {
+            for peer in space.views.introductions().take_due(step.now.monotonic) {
+                introduce(step.now.monotonic, space, peer, self.notices, self.rng);
+            }
             if let Some(neighbours) = space.views.take_fetched(step.now.monotonic) {
                 let all = neighbours.into_iter().chain(space.leaves.keys());
                 for peer in all.filter(|peer| space.charter.is_member(*peer)) {
@@ -41,6 +53,9 @@ impl Membership<'_> {
     /// Records that a neighbour has accepted this node as a member. A leaf sends no membership view by which
     /// the neighbour could notice a missed heartbeat, so it sends one on each connection.
     pub(crate) fn on_accepted(&mut self, now: Moment, space: SpaceId, peer: AuthorKey) {
+        if let Some(held) = self.spaces.get_mut(&space) {
+            held.views.introductions().ask(now, &held.presence, peer);
+        }
         if let Some(held) = self.spaces.get_mut(&space).filter(|held| !held.leaves.contains(peer))
             && held.views.on_greeting(now, peer)
             && self.peers.policy().is_leaf()
@@ -57,11 +72,23 @@ impl Membership<'_> {
         view: &View,
     ) {
         let Some(space_state) = self.spaces.get_mut(&space) else { return };
+        if view.is_request_by(peer) {
+            let found = space_state.presence.requested(step.now.monotonic, view);
+            let is_complete = !space_state.presence.expects_requested(view);
+            self.send_heartbeats(space, peer, &found);
+            if is_complete {
+                self.notices.push(peer, heartbeats(space, &[]));
+            }
+            return;
+        }
         if self.peers.policy().is_leaf() {
             return self.adopt_view(step, space, peer, view);
         }
         if space_state.leaves.contains(peer) {
-            return self.answer_leaf(step.now.monotonic, space, peer, view);
+            // It asks for liveness.
+            return self
+                .notices
+                .push(peer, Notice::View { space, view: space_state.presence.view().into_reply() });
         }
         let merged = space_state.presence.merge(step.now.monotonic, peer, view);
         self.send_heartbeats(space, peer, &merged.newer);
@@ -72,13 +99,10 @@ impl Membership<'_> {
     }
 
     /// Queues the heartbeats that a neighbour lacks, in place of any that are still queued.
-    pub(super) fn send_heartbeats(&mut self, space: SpaceId, peer: AuthorKey, newer: &[Hearsay]) {
+    fn send_heartbeats(&mut self, space: SpaceId, peer: AuthorKey, newer: &[Hearsay]) {
         self.notices.drop_heartbeats(peer, space);
         for page in newer.chunks(NOTICE_ITEMS_MAX) {
-            let heartbeats = page.iter().map(|Hearsay { beacon, age, liveness }| {
-                (beacon.to_bytes().into(), u64::try_from(age.as_millis()).unwrap_or(u64::MAX), *liveness)
-            });
-            self.notices.push(peer, Notice::Heartbeats { space, heartbeats: heartbeats.collect() });
+            self.notices.push(peer, heartbeats(space, page));
         }
     }
 
@@ -92,6 +116,10 @@ impl Membership<'_> {
         let Some(space_state) = self.spaces.get_mut(&space) else { return };
         let now = step.now.monotonic;
         let mut changes = Vec::new();
+        if relayed.is_empty() {
+            space_state.views.introductions().on_answered(peer);
+        }
+        pass_on(space_state, peer, &relayed, self.notices);
         for heartbeat in relayed {
             let author = heartbeat.beacon.author;
             changes.extend(space_state.presence.on_relayed_heartbeat(now, peer, heartbeat));
@@ -122,5 +150,56 @@ impl Membership<'_> {
             space_state.views.spread(step.now.monotonic, by);
         }
         self.member_changes(step, space, changes);
+    }
+}
+
+fn heartbeats(space: SpaceId, page: &[Hearsay]) -> Notice {
+    let heartbeats = page.iter().map(|Hearsay { beacon, age, liveness }| {
+        (beacon.to_bytes().into(), u64::try_from(age.as_millis()).unwrap_or(u64::MAX), *liveness)
+    });
+    Notice::Heartbeats { space, heartbeats: heartbeats.collect() }
+}
+
+fn has_room(notices: &Outbox, peer: AuthorKey) -> bool {
+    notices.queued(peer).is_some_and(|queued| queued < INTRODUCTION_BACKLOG_MAX)
+}
+
+/// Sends a neighbour this node's first heartbeat, and asks it for those that this node lacks.
+fn introduce(now: Moment, space: &mut Space, peer: AuthorKey, notices: &mut Outbox, rng: &mut ChaCha8Rng) {
+    let Some(seen) = space.presence.member(peer).filter(|_| has_room(notices, peer)) else {
+        return space.views.introductions().on_answered(peer);
+    };
+    // An older leaf would take the request for the liveness of all members.
+    let may_ask =
+        !space.leaves.contains(peer) || (seen.beacon.is_some() && !seen.is_before(Feature::RELEASE_0_7));
+    if let Some(own) = space.presence.introduction(now)
+        && space.views.introductions().introduce_to(peer)
+    {
+        notices.push(peer, heartbeats(space.id, &[own]));
+        // No membership view will now show that the more distant members lack it.
+        space.presence.speak_soon(now, rng);
+    }
+    if let Some(view) = space.presence.request_unknown().filter(|_| may_ask) {
+        notices.push(peer, Notice::View { space: space.id, view });
+    }
+}
+
+/// Forwards news of names, versions and departures to the leaves, from which gossip will now withhold them. The other
+/// neighbours get only the sender's own introduction.
+fn pass_on(space: &Space, sender: AuthorKey, relayed: &[Hearsay], notices: &mut Outbox) {
+    let is_news = |it: &&Hearsay| {
+        let known = space.presence.member(it.beacon.author).filter(|_| it.beacon.space == space.id);
+        known.is_some_and(|known| known.counter() < it.beacon.counter)
+            && space.presence.changes_roster(&it.beacon)
+    };
+    let news = Vec::from_iter(relayed.iter().filter(is_news).cloned());
+    if news.is_empty() {
+        return;
+    }
+    let is_introduction = matches!(&news[..], [only] if only.beacon.author == sender);
+    for peer in space.leaves.keys().chain(space.views.neighbours().filter(|_| is_introduction)) {
+        if peer != sender && space.charter.is_member(peer) && has_room(notices, peer) {
+            notices.push(peer, heartbeats(space.id, &news));
+        }
     }
 }

@@ -77,13 +77,17 @@ impl Core {
         request: &Signed<ConfirmRequest>,
     ) -> Result<(), StoreError> {
         let to = request.author();
-        let Response::Confirmed(held) = self.confirm(step, to, id, &request.documents, request.items)? else {
+        let Response::Confirmed(mut held) = self.confirm(step, to, id, &request.documents, request.items)?
+        else {
             return Ok(());
         };
-        let Some(space) = self.spaces.get(&id) else { return Ok(()) };
+        let Some(space) = self.spaces.get_mut(&id) else { return Ok(()) };
         let Some(via) = space.routes.next_hop(to) else { return Ok(()) };
         let progress = space.progress();
         let now = step.now.monotonic;
+        if request.items.is_some() && space.views.introductions().ask(now, &space.presence, via) {
+            held[0] = false;
+        }
         let is_staying = self.waits.is_staying(id);
         let answer = is_staying
             .then(|| self.waits.questions().answer(now, space, self.anti_entropy.peers(), request))

@@ -30,6 +30,9 @@ use crate::store::StoreError;
 
 /// Rejection code counted for messages of an unknown version or kind.
 pub(crate) const UNSUPPORTED: &str = "unsupported";
+/// Retry delay for a wait, while this node fetches the heartbeats of new members.
+const INTRODUCTION_RETRY_MS: u32 = 50;
+
 impl Core {
     /// Handles a peer's request.
     pub(crate) fn on_request(
@@ -117,7 +120,9 @@ impl Core {
                 }
                 ScreenedNotice::View(space, view) => {
                     self.membership().receive_membership_view(step, space, peer, &view);
-                    self.waits.on_liveness(space);
+                    if !view.is_request_by(peer) {
+                        self.waits.on_liveness(space);
+                    }
                     if self.waits.awaits_heartbeats(space) {
                         self.membership().request_heartbeats(space, peer, &view);
                     }
@@ -206,6 +211,12 @@ impl Core {
             Request::Confirm { space, documents, items } => {
                 if self.spaces.shared_with(peer, space).is_none() {
                     return Ok(not_admitted());
+                }
+                // The last request of a wait for the space names no heads.
+                let is_whole = matches!(&documents[..], [only] if only.heads.is_empty());
+                let held = is_whole.then(|| self.spaces.get_mut(&space)).flatten();
+                if held.is_some_and(|held| held.views.introductions().ask(now, &held.presence, peer)) {
+                    return Ok(Response::Busy { retry_after_ms: INTRODUCTION_RETRY_MS });
                 }
                 self.confirm(step, peer, space, &documents, items)?
             }

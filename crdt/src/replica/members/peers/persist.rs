@@ -74,6 +74,8 @@ impl Peers {
             self.writes.peers_at = now + sustained_at.since(now + PEERS_STORED_EVERY * PEERS_STORED_BURST);
             self.store_peers(step);
             store_members(spaces, step, Everybody::Not);
+        } else if spaces.awake().any(|space| space.presence.has_new_version()) {
+            store_members(spaces, step, Everybody::Not);
         }
     }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
 
+use super::introductions::Introductions;
 use crate::id::AuthorKey;
 use crate::jitter::{between, shuffle};
 use crate::presence::{Presence, State, own_beacon_period};
@@ -41,9 +42,18 @@ pub(crate) struct ViewSchedule {
     check_at: Option<Moment>,
     fetched_at: Option<Moment>,
     fetched_not_before: Moment,
+    introductions: Introductions,
 }
 
 impl ViewSchedule {
+    pub(crate) fn introductions(&mut self) -> &mut Introductions {
+        &mut self.introductions
+    }
+
+    pub(super) fn neighbours(&self) -> impl Iterator<Item = AuthorKey> {
+        self.neighbours.iter().copied()
+    }
+
     /// Records that a peer has accepted this node as a member. Queues one membership view per connection, and returns
     /// true if it did.
     pub(super) fn on_greeting(&mut self, now: Moment, peer: AuthorKey) -> bool {
@@ -57,6 +67,7 @@ impl ViewSchedule {
 
     pub(crate) fn on_peer_down(&mut self, peer: AuthorKey) {
         self.neighbours.remove(&peer);
+        self.introductions.on_peer_down(peer);
         self.queue.retain(|queued| *queued != peer);
     }
 
@@ -116,7 +127,14 @@ impl ViewSchedule {
     }
 
     pub(crate) fn next_wakeup(&self) -> Option<Moment> {
-        self.queue.front().map(|_| self.send_at).into_iter().chain(self.check_at).chain(self.fetched_at).min()
+        self.queue
+            .front()
+            .map(|_| self.send_at)
+            .into_iter()
+            .chain(self.check_at)
+            .chain(self.fetched_at)
+            .chain(self.introductions.wakeup())
+            .min()
     }
 
     fn enqueue(&mut self, now: Moment, peer: AuthorKey) {

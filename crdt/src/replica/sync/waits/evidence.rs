@@ -140,14 +140,10 @@ impl Evidence {
         self.missing.clear();
         if self.compares_versions() {
             // Older distant members are still polled, because their acknowledgements show if the whole space is equal.
-            let has_version =
-                |key: &AuthorKey| space.presence.member(*key).is_some_and(|seen| seen.beacon.is_some());
-            self.unable.extend(
-                space
-                    .presence
-                    .lacking(Feature::RELEASE_0_7)
-                    .filter(|key| peers.contains_key(key) && has_version(key)),
-            );
+            let is_older = |key: &&AuthorKey| {
+                space.presence.member(**key).is_some_and(|seen| seen.is_before(Feature::RELEASE_0_7))
+            };
+            self.unable.extend(peers.keys().filter(is_older));
         }
         for (member, seen) in
             space.presence.members().filter(|(member, seen)| is_present(seen) && is_asked(*member))

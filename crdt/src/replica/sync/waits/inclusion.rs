@@ -380,7 +380,9 @@ impl Inclusion {
         let &[is_equal, stays] = flags else { return self.start_again(context) };
         let space = &mut *context.space;
         // Items also cover the changes that the peer's baseline keeps out of its documents.
-        if space.retention.may_trail(self.peer) {
+        if space.retention.may_trail(self.peer)
+            || space.views.introductions().ask(now, &space.presence, self.peer)
+        {
             self.pause(context);
             return Stage::Confirm(items);
         }

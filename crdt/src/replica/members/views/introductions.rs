@@ -1,0 +1,73 @@
+//! Exchanges the heartbeats of new members with a neighbour at once, instead of waiting for gossip.
+//!
+//! While one member's version is unknown, writes use the oldest merge rules. So a join or a wait for a space ends only
+//! when each side has the heartbeats that the other can give. An empty page of heartbeats ends an answer.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::feature::Feature;
+use crate::id::AuthorKey;
+use crate::presence::{Presence, ShortKey};
+use crate::time::Moment;
+
+/// Time after which a neighbour's answer is no longer awaited.
+const ANSWER_TIME: Duration = Duration::from_secs(3);
+
+/// At most one entry for each neighbour.
+#[derive(Default)]
+pub(crate) struct Introductions {
+    asked: BTreeMap<AuthorKey, Asked>,
+    /// The neighbours that have this node's own heartbeat.
+    introduced: BTreeSet<AuthorKey>,
+    due: BTreeSet<AuthorKey>,
+}
+
+struct Asked {
+    members: BTreeSet<ShortKey>,
+    /// `None` once the neighbour has answered.
+    until: Option<Moment>,
+}
+
+impl Introductions {
+    /// Asks a neighbour about the members whose version is unknown, unless it has been asked. Returns true while its
+    /// answer is awaited.
+    pub(crate) fn ask(&mut self, now: Moment, presence: &Presence, peer: AuthorKey) -> bool {
+        let Some(seen) = presence.member(peer).filter(|_| presence.is_connected(peer)) else { return false };
+        let unknown = presence.unknown_versions();
+        let is_any_unknown = !unknown.is_empty();
+        if self.asked.get(&peer).is_none_or(|asked| !unknown.is_subset(&asked.members)) {
+            self.asked
+                .insert(peer, Asked { members: unknown, until: is_any_unknown.then(|| now + ANSWER_TIME) });
+            self.due.insert(peer);
+        }
+        // An older neighbour does not mark the end of its answer.
+        is_any_unknown
+            && !seen.is_before(Feature::RELEASE_0_7)
+            && self.asked.get(&peer).is_some_and(|asked| asked.until > Some(now))
+    }
+
+    pub(super) fn on_answered(&mut self, peer: AuthorKey) {
+        self.asked.entry(peer).and_modify(|asked| asked.until = None);
+    }
+
+    /// Returns true the first time for each connection.
+    pub(super) fn introduce_to(&mut self, peer: AuthorKey) -> bool {
+        self.introduced.insert(peer)
+    }
+
+    pub(super) fn take_due(&mut self, now: Moment) -> BTreeSet<AuthorKey> {
+        self.asked.values_mut().for_each(|asked| asked.until = asked.until.filter(|until| *until > now));
+        std::mem::take(&mut self.due)
+    }
+
+    pub(super) fn wakeup(&self) -> Option<Moment> {
+        self.asked.values().filter_map(|asked| asked.until).min()
+    }
+
+    pub(super) fn on_peer_down(&mut self, peer: AuthorKey) {
+        self.asked.remove(&peer);
+        self.introduced.remove(&peer);
+        self.due.remove(&peer);
+    }
+}
