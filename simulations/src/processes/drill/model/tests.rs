@@ -151,7 +151,7 @@ fn an_undo_does_not_subtract_an_increment_that_the_other_side_discarded() {
 }
 
 #[test]
-fn undoing_a_removal_may_bring_back_the_increments_that_it_hid() {
+fn undoing_a_removal_brings_back_the_increments_that_it_hid() {
     let mut log = Log::default();
     let start = after(&mut log, Version::default(), &[inc(100)]);
     let removed = after(&mut log, start.clone(), &[Edit::Set(vec![(Place::Counter, None)])]);
@@ -160,7 +160,7 @@ fn undoing_a_removal_may_bring_back_the_increments_that_it_hid() {
     let (merged, _) = log.merge([&removed, &counted], &BTreeSet::new(), &evidence);
     let is_right =
         |count: i64| log.undo_fault(&merged, 1, Some(&Content::of(&json!({ "count": count })))).is_none();
-    assert_eq!([98, 96, 102].map(is_right), [true, false, false]);
+    assert_eq!([98, 96, 100, 102].map(is_right), [true, false, false, false]);
 }
 
 #[test]

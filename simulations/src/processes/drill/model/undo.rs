@@ -51,13 +51,17 @@ impl Log {
                 true
             } else if *place == Place::Counter {
                 let sum = |items: &[Item]| items.iter().map(|item| item.atom.amount()).sum::<i64>();
-                // A removal hides all concurrent increments, and any other write hides those of undos.
+                // A removal hides all concurrent increments, and any other write hides the undos of those that it has seen.
                 let removes = undone.added.iter().all(|item| item.place != Place::Counter);
+                let undoes_seen = |other: &Operation| {
+                    std::iter::successors(other.undoes, |of| self.0[*of].undoes)
+                        .any(|of| undone.past.contains(&of))
+                };
                 let hidden = concurrent
                     .iter()
-                    .filter(|other| undone.effect == Effect::Replace && (removes || other.undoes.is_some()));
+                    .filter(|other| undone.effect == Effect::Replace && (removes || undoes_seen(other)));
                 let surplus = after.counter() - before.counter() - sum(&undone.removed) + sum(&undone.added);
-                [0, hidden.map(|other| sum(&other.added)).sum()].contains(&surplus)
+                surplus == hidden.map(|other| sum(&other.added)).sum::<i64>()
             } else if after.count(*place, atom) < before.count(*place, atom) {
                 has(&undone.added, atom)
             } else {
