@@ -94,6 +94,7 @@ pub use read::ReadError;
 pub(crate) use saved::{
     Fit, Matching, NewerWrite, NotWritten, OnClash, Resolution, Rewrite, SavedEdit, Waiting,
 };
+pub(crate) use snapshot::SNAPSHOT_RULES;
 pub(crate) use snapshot::{Base, Compactor, Extent, Snapshot};
 pub(crate) use stale::merged_put;
 pub(crate) use tag::MergeRules;

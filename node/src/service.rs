@@ -41,6 +41,7 @@ mod transaction;
 mod undo;
 mod verify;
 mod watch;
+mod winning;
 mod write;
 
 pub use access::{Scope, Service};

@@ -66,11 +66,14 @@ pub(crate) struct BatchArgs {
     /// The limit is 1,024 documents, each once, and 8 MiB. A line may have `if_heads` or `if_absent`, but no `base`.
     /// Exit codes 2 to 5 mean that nothing was written, and 6 that everything was. After any other, repeat the same
     /// lines with their --request-id.
-    #[arg(long, conflicts_with = "always")]
+    #[arg(long, conflicts_with_all = ["always", "wins"])]
     atomic: bool,
     /// Record each set line even if this node already has its value, as `set --always` does.
     #[arg(long)]
     always: bool,
+    /// Make each set line beat concurrent ordinary writes, as `set --wins` does.
+    #[arg(long)]
+    wins: bool,
     #[command(flatten)]
     confirm: ConfirmArgs,
     #[command(flatten)]
@@ -94,7 +97,9 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
         return tally.end();
     }
     let mut session = Session::open_to_write(global, &args.message)?;
-    if args.always {
+    if args.wins {
+        session.client = session.client.with_winning_set();
+    } else if args.always {
         session.client = session.client.with_always_set();
     }
     let space = session.space().await?;

@@ -7,7 +7,7 @@ use std::io;
 use clap::Args;
 use starling_api::ExitCode as Exit;
 use starling_api::document::Conflict;
-use starling_api::past::{ConflictsQuery, DocumentConflict};
+use starling_api::past::{ConflictsQuery, DocumentConflict, WithWins};
 
 use crate::args::Global;
 use crate::commands::{bundle_diff, counted};
@@ -37,10 +37,14 @@ pub(crate) async fn run(global: &Global, args: ConflictsArgs, out: &mut Output) 
     let mut query = ConflictsQuery { prefix: args.prefix, after: None };
     let mut found = 0;
     loop {
-        let page = session.client.space_conflicts(&space, &query).await?;
+        let WithWins { conflicts: page, wins, .. } =
+            session.client.full_space_conflicts(&space, &query).await?;
         for item in &page.items {
             found += 1;
-            print(item, out)?;
+            let mut item = WithWins::from(item);
+            let changes = item.conflicts.conflict.values.iter().filter_map(|value| value.change.as_ref());
+            item.wins = changes.filter(|change| wins.contains(*change)).cloned().collect();
+            print(&item, out)?;
         }
         query.after = page.next;
         if query.after.is_none() {
@@ -74,10 +78,11 @@ fn by_file(conflict: &Conflict) -> Option<Vec<bundle_diff::Lines>> {
 }
 
 /// Prints a conflict as one JSON record, or as one line per value with the winner first.
-fn print(item: &DocumentConflict, out: &mut Output) -> io::Result<()> {
+fn print(full: &WithWins<&DocumentConflict>, out: &mut Output) -> io::Result<()> {
     if out.is_json() {
-        return out.json_line(item);
+        return out.json_line(full);
     }
+    let item = full.conflicts;
     let doc = item.doc.as_str();
     let conflict = &item.conflict;
     let excerpts =
@@ -86,12 +91,13 @@ fn print(item: &DocumentConflict, out: &mut Output) -> io::Result<()> {
         let shown = if value.shown { "shown" } else { "hidden" };
         let author = value.author_name.clone().unwrap_or_else(|| out.id(&value.author));
         let written = value.value.as_ref().map_or_else(|| "(deleted)".to_owned(), ToString::to_string);
+        let wins = value.change.as_ref().is_some_and(|change| full.wins.contains(change));
         if out.is_terminal() {
             out.pieces(&[
                 (None, doc),
                 (None, &format!(" {}  ", conflict.pointer)),
                 (value.shown.then_some(Colour::Green).or(Some(Colour::Red)), shown),
-                (None, &format!("  by {author}  ")),
+                (None, &format!("  by {author}{}  ", if wins { " with --wins" } else { "" })),
                 (None, if excerpts.is_some() { "" } else { &written }),
             ])?;
             for (colour, line) in excerpts.iter().flat_map(|excerpts| &excerpts[rank]) {
@@ -99,7 +105,7 @@ fn print(item: &DocumentConflict, out: &mut Output) -> io::Result<()> {
             }
         } else {
             let cells = [doc, &conflict.pointer, shown, &written, &author].map(str::to_owned);
-            out.rows(&[], [cells.to_vec()])?;
+            out.rows(&[], [cells.into_iter().chain(wins.then(|| "wins".to_owned())).collect()])?;
         }
     }
     if conflict.more > 0 {

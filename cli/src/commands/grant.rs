@@ -3,15 +3,18 @@
 use clap::Args;
 use starling_api::ExitCode as Exit;
 use starling_api::charter::Grant;
+use starling_api::member::{Holder, Member, MemberState};
 use starling_api::space::Role;
 
 use crate::args::Global;
 use crate::commands::invite::{RoleArg, warn_of_reader_prefix};
+use crate::commands::members::health::is_written_off;
 use crate::commands::offline::admin_key::{AdminKeyArgs, Intent};
 use crate::commands::revoke::outdated_line;
+use crate::commands::write::few_names;
 use crate::connect::Session;
 use crate::failure::Outcome;
-use crate::output::{Output, hint};
+use crate::output::{Output, hint, note};
 
 /// Give a member a role, or readmit a revoked key.
 ///
@@ -57,6 +60,9 @@ pub(crate) async fn run(global: &Global, args: GrantArgs, out: &mut Output) -> O
     if let Some(key) = key.filter(|_| !args.dry_run) {
         change.applied = key.submit(&session, &space, change.drafts.take(), Intent::Grant(&request)).await?;
     }
+    if change.applied {
+        warn_of_older_rules(&session, &space).await;
+    }
     if out.is_json() {
         out.json(&change)?;
         return Ok(Exit::Done);
@@ -79,4 +85,24 @@ pub(crate) async fn run(global: &Global, args: GrantArgs, out: &mut Output) -> O
         out.sentence(&line)?;
     }
     Ok(Exit::Done)
+}
+
+/// A host that has not started yet counts as the oldest release. The grant is made, so a failure here is ignored.
+async fn warn_of_older_rules(session: &Session, space: &str) {
+    let members = session.client.expected_members(space).await.unwrap_or_default().items;
+    let is_unknown = |member: &Member| {
+        member.version.is_none()
+            && !member.connected
+            && member.state != MemberState::Own
+            && !is_written_off(member)
+    };
+    let unknown = Vec::from_iter(
+        members.into_iter().filter(is_unknown).map(|member| Holder { key: member.key, name: member.name }),
+    );
+    if !unknown.is_empty() {
+        note(&format!(
+            "warning: older merge rules apply, and `set --wins` is refused, until this node hears from {}; start that host soon, or revoke it if it is not needed",
+            few_names(&unknown)
+        ));
+    }
 }

@@ -137,7 +137,7 @@ impl Printer {
     }
 
     fn item(&self, change: &AnnotatedChange, out: &mut Output) -> io::Result<()> {
-        let AnnotatedChange { item, message, unit, token, .. } = change;
+        let AnnotatedChange { item, message, unit, token, wins, .. } = change;
         if out.is_json() {
             out.raw(if self.seen == 0 { "{\"items\":[" } else { "," })?;
             return out.raw(&serde_json::to_string(change)?);
@@ -147,8 +147,11 @@ impl Printer {
         let row = [item.doc.clone(), item.writer.change.clone(), time, name(&item.writer, out)];
         let mut row = [row.to_vec(), vec![item.seq.to_string(), did.join("; ")]].concat();
         let annotation = [unit, token, message];
-        if annotation.iter().any(|part| part.is_some()) {
+        if *wins || annotation.iter().any(|part| part.is_some()) {
             row.extend(annotation.map(|part| part.clone().unwrap_or_default()));
+        }
+        if *wins {
+            row.push("wins".to_owned());
         }
         out.rows(&[], [row])
     }

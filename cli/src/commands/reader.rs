@@ -33,7 +33,7 @@ impl<'a> Target<'a> {
 
 /// One space of a running or a stopped node.
 pub(super) enum Reader {
-    Running { client: Client, space: String },
+    Running { client: Box<Client>, space: String },
     Stopped(Box<StoppedSpace>),
 }
 
@@ -41,7 +41,7 @@ impl Reader {
     pub(super) async fn open(global: &Global) -> Result<Self, Failure> {
         Ok(match Target::find(global)? {
             Target::Running(session) => {
-                Self::Running { space: session.space().await?, client: session.client }
+                Self::Running { space: session.space().await?, client: Box::new(session.client) }
             }
             Target::Stopped(directory) => {
                 Self::Stopped(Box::new(StoppedSpace::open(directory, global.space.as_deref())?))

@@ -27,6 +27,12 @@ pub(crate) struct SetArgs {
     /// stay, and concurrent edits of the old list or text become conflicts.
     #[arg(long)]
     always: bool,
+    /// Like --always, and beat concurrent ordinary writes. Between two such writes, the later wins.
+    ///
+    /// The loser is listed as a conflict, and any write that has seen this one replaces it. It still loses if a map around
+    /// it is removed or replaced. Exits with 5 and writes nothing while a member may be older than 0.7.0.
+    #[arg(long)]
+    wins: bool,
     #[command(flatten)]
     write: WriteArgs,
 }
@@ -36,7 +42,9 @@ pub(crate) async fn run(global: &Global, args: SetArgs, out: &mut Output) -> Out
     let value = input::value(&args.json, usage)?;
     let operation = Operation::Set { pointer: args.pointer, value };
     let mut write = Write::open(global, &args.doc, args.write).await?;
-    if args.always {
+    if args.wins {
+        write.session.client = write.session.client.with_winning_set();
+    } else if args.always {
         write.session.client = write.session.client.with_always_set();
     }
     write.operate(&operation, out).await

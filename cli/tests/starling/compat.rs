@@ -114,6 +114,18 @@ fn a_ticket_admits_a_new_node_that_receives_the_stored_history() {
 }
 
 #[test]
+fn stored_winning_writes_still_win() {
+    let recording = unpack("winning-writes");
+    let node = Node::start(&recording.path().join("east"), &["--name", "east"]);
+    for name in ["pruned", "whole"] {
+        // A write replaces the stored value with one that is built from the history.
+        node.run(&["set", name, "/other", "1"]).expect(0);
+        assert_eq!(node.run(&["get", name, "/n"]).expect(0).line(), "0");
+        assert!(node.run(&["conflicts", name]).expect(0).stdout.contains("shown\t0\twest\twins"));
+    }
+}
+
+#[test]
 fn a_config_file_means_the_same() {
     for release in releases() {
         let now = record::config(release.path());

@@ -26,6 +26,7 @@ use super::undo::Inverse;
 use super::{Edit, Pointer};
 use crate::chunk::{ChangeChunk, Serial};
 use crate::id::Actor;
+use crate::time::WallTime;
 
 /// These limits leave 80 bytes of a change's message for other words.
 const MESSAGE_BYTES_MAX: usize = 400;
@@ -47,6 +48,8 @@ pub struct Annotation {
     token: Option<String>,
     /// True for a set that also writes the values that are already there.
     pub(crate) always: bool,
+    /// Orders the values of such a set before concurrent ones: its time in milliseconds if it must win, and otherwise 0.
+    priority: Option<u64>,
     /// True for a splice or patch that writes part of a whole value, and so counts once.
     declarative: bool,
     /// True for a put whose author needs a base for its next one. The change does not record this.
@@ -147,6 +150,26 @@ impl Annotation {
         Self { always: matches!(edit, Edit::Set { .. }), ..self }
     }
 
+    /// Like [`Self::with_always`], and the set beats concurrent ordinary writes. The replica adds its time.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_wins(self, edit: &Edit) -> Self {
+        let always = self.with_always(edit);
+        Self { priority: always.always.then_some(1), ..always }
+    }
+
+    /// Returns true if the change beats concurrent ordinary writes.
+    pub fn wins(&self) -> bool {
+        self.priority > Some(0)
+    }
+
+    /// Gives a set that is always recorded its priority. That ignores the priorities which it replaces, or a wrong clock
+    /// would spread.
+    pub(crate) fn with_priority_at(&self, now: WallTime) -> Self {
+        let priority = if self.wins() { now.0.max(1).unsigned_abs() } else { 0 };
+        Self { priority: Some(priority), ..self.clone() }
+    }
+
     /// Makes `edit`, if it is a splice or a JSON Patch, count once beside an equal concurrent one.
     #[doc(hidden)]
     #[must_use]
@@ -195,6 +218,7 @@ impl Annotation {
         Self {
             message: lines.find_map(|line| line.strip_prefix(MESSAGE_PREFIX)).map(str::to_owned),
             always: is_always(Some(tag)),
+            priority: words().find_map(parse_priority),
             wants_base: false,
             unit: words().find(|word| is_unit(word)).map(str::to_owned),
             token: words().find_map(|word| word.strip_prefix('t')).map(str::to_owned),
@@ -254,6 +278,7 @@ impl Annotation {
             self.message.as_ref().map_or_else(String::new, |message| format!("{MESSAGE_PREFIX}{message}\n"));
         text += intent;
         text.extend(self.always.then_some(" a"));
+        text.extend(self.priority.map(|priority| format!(" w{priority}")));
         text.extend(self.declarative.then_some(" p"));
         text.extend(self.unit.iter().map(|unit| format!(" {unit}")));
         text.extend(self.token.iter().map(|token| format!(" t{token}")));
@@ -290,6 +315,10 @@ pub(super) fn is_always(message: Option<&str>) -> bool {
 /// Returns true if a commit message is that of an edit from [`Annotation::with_declarative`].
 pub(super) fn is_declarative(message: Option<&str>) -> bool {
     has_word(message, "p")
+}
+
+pub(super) fn parse_priority(word: &str) -> Option<u64> {
+    word.strip_prefix('w')?.parse().ok()
 }
 
 fn has_word(message: Option<&str>, wanted: &str) -> bool {

@@ -128,11 +128,12 @@ struct OpRange {
 pub(super) struct ChangeNode {
     pub(super) hash: ChangeHash,
     pub(super) actor: ActorRef,
-    /// Says whether equal concurrent writes count once. Like the next three fields, it comes from the change's message.
+    /// Says whether equal concurrent writes count once. Like the next four fields, it comes from the change's message.
     pub(super) intent: Intent,
     /// True if the change rewrites whole lines of a text instead of words.
     pub(super) whole_lines: bool,
     pub(super) mark: Option<tag::Mark>,
+    pub(super) priority: Option<u64>,
     /// Present if the change reapplies or undoes an earlier edit. Nodes that do so independently use the same edit ID,
     /// so that their changes can count once.
     pub(super) origin: Option<Origin>,
@@ -584,6 +585,7 @@ impl Index {
             intent: change.tag.intent,
             whole_lines: change.tag.whole_lines,
             mark: change.tag.mark,
+            priority: change.tag.priority,
             origin: change.origin,
             first_op: mark.ops as OpRef,
             start_op: change.start_op,

@@ -22,6 +22,7 @@
 mod disputes;
 mod layout;
 mod place;
+mod priorities;
 mod repeats;
 mod replay;
 mod undos;

@@ -39,8 +39,8 @@ pub(crate) use compactor::Compactor;
 pub(super) use restore::Aliases;
 
 /// Versions of the merge rules, in the upper half, and of the validation rules. A snapshot keeps only what its own merge
-/// rules need, so one from another version is rebuilt.
-const SNAPSHOT_RULES: u32 = 3 << 16 | RULES;
+/// rules need, so one from another version is rebuilt. So is a stored value.
+pub(crate) const SNAPSHOT_RULES: u32 = 4 << 16 | RULES;
 /// Estimated stored size in bytes of a change and of an operation, excluding names and values.
 const CHANGE_BYTES: usize = 64;
 const OP_BYTES: usize = 4;
@@ -109,6 +109,8 @@ pub(super) struct KeptChange {
     pub(super) whole_lines: Option<bool>,
     #[n(16)]
     pub(super) mark: Option<Mark>,
+    #[n(17)]
+    pub(super) priority: Option<u64>,
 }
 
 #[derive(Debug, Clone, Encode, Decode)]

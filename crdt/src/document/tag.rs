@@ -173,6 +173,8 @@ pub(super) struct Tag {
     /// True if the change rewrites whole lines of a text, so that rival lines are hidden (see `merge::disputes`).
     pub(super) whole_lines: bool,
     pub(super) mark: Option<Mark>,
+    /// Written by the change's annotation. See `merge::priorities`.
+    pub(super) priority: Option<u64>,
     pub(super) settlements: BTreeSet<Settlement>,
 }
 
@@ -186,6 +188,7 @@ impl Tag {
                 intent,
                 whole_lines: words.clone().any(|word| word == WHOLE_LINES),
                 mark: words.clone().find_map(|word| Mark::ALL.into_iter().find(|mark| mark.word() == word)),
+                priority: words.clone().find_map(annotation::parse_priority),
                 settlements: words.filter_map(Settlement::parse).collect(),
             },
             None => Self::default(),
@@ -240,7 +243,7 @@ mod tests {
     fn the_stored_spelling_is_fixed() {
         let id = ShortId::new((12, Actor([10; 16])));
         let settlements = [Settlement::Document, Settlement::Sequence(id), Settlement::Discard(id)].into();
-        let tag = Tag { intent: Intent::Set, whole_lines: true, mark: None, settlements };
+        let tag = Tag { intent: Intent::Set, whole_lines: true, settlements, ..Tag::default() };
         let text = "~set l k k12@0a0a0a0a d12@0a0a0a0a";
         assert_eq!(tag.message(None, &EDIT).as_deref(), Some(text));
         assert_eq!(Tag::parse(Some(&format!("why\n{text} é x1@2 d@"))), tag);
@@ -253,7 +256,7 @@ mod tests {
     #[test]
     fn settlements_that_do_not_fit_are_left_out() {
         let settlements = (0..500).map(|n| Settlement::Discard(ShortId::new((n, Actor([1; 16]))))).collect();
-        let message = Tag { intent: Intent::Set, whole_lines: false, mark: None, settlements }
+        let message = Tag { intent: Intent::Set, whole_lines: false, settlements, ..Tag::default() }
             .message(None, &EDIT)
             .expect("a tag");
         assert!((CHANGE_MESSAGE_BYTES_MAX - 20..=CHANGE_MESSAGE_BYTES_MAX).contains(&message.len()));

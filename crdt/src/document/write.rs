@@ -86,6 +86,8 @@ pub(super) struct Writer<'a, 'd> {
     pub(super) resolves_conflict: bool,
     /// Set when every value other than a map is replaced, even by an equal one, so that it conflicts with concurrent writes.
     pub(super) always: bool,
+    /// Set for a new write that must win, which only one to a field can.
+    pub(super) wins: bool,
     /// Set if a changed line of a text may be rewritten whole.
     pub(super) whole_lines: bool,
     /// Set if a `resolve` may write a slow text anew: a user makes it now, and it has not proved too large.

@@ -12,6 +12,7 @@ pub(super) mod entries;
 pub(super) mod histories;
 pub(super) mod increments;
 pub(super) mod loads;
+mod priority;
 pub(super) mod quarantine;
 pub(super) mod receive;
 pub(super) mod request_ids;

@@ -4,7 +4,7 @@
 use minicbor::{Decode, Encode};
 
 use super::{BuiltView, Effort, Size, peek_linear};
-use crate::document::{Json, RULES};
+use crate::document::{Json, SNAPSHOT_RULES};
 use crate::history::Source;
 use crate::id::{ChangeHash, DocumentName};
 use crate::limits::{CHECK_BYTES_MAX, CHECK_OPS_MAX};
@@ -62,7 +62,7 @@ impl ValueRow {
     pub(crate) fn stored(source: Source<'_>) -> Option<Self> {
         let key = Self::key(source.space, source.name);
         cache::open(&key, &source.store.value(Table::Meta, &key).ok()??)
-            .filter(|row: &Self| row.rules == RULES)
+            .filter(|row: &Self| row.rules == SNAPSHOT_RULES)
     }
 
     pub(crate) fn seal(&self, space: SpaceIndex, name: &DocumentName) -> Row {
@@ -109,7 +109,7 @@ impl ValueRow {
 
     fn new(record: &DocumentRecord, value: &Json, has_conflicts: bool, written_at: WallTime) -> Self {
         let text = Some(value.to_text()).filter(|text| text.len() <= TEXT_BYTES_MAX);
-        Self { heads: record.heads.clone(), rules: RULES, written_at, has_conflicts, text }
+        Self { heads: record.heads.clone(), rules: SNAPSHOT_RULES, written_at, has_conflicts, text }
     }
 }
 

@@ -63,6 +63,8 @@ pub struct Mesh {
     pub line: Option<u64>,
     /// Further one-way delay of every message, in microseconds.
     pub distance: u64,
+    /// The time by which each node's wall clock is ahead.
+    pub clock_offsets_ms: BTreeMap<usize, i64>,
     trace: Sha256,
     /// Gossip awaiting a verdict, by node and token: topic, payload and sender.
     held: BTreeMap<(usize, u64), (Topic, Vec<u8>, usize)>,
@@ -92,6 +94,7 @@ impl Mesh {
             gossip_loss: 0,
             line: None,
             distance: 0,
+            clock_offsets_ms: BTreeMap::new(),
             trace: Sha256::new(),
             held: BTreeMap::new(),
         }
@@ -217,7 +220,8 @@ impl Mesh {
 
     pub fn step(&mut self, index: usize) {
         let inputs = std::mem::take(&mut self.nodes[index].inbox);
-        let at = self.clock();
+        let mut at = self.clock();
+        at.wall.0 += self.clock_offsets_ms.get(&index).copied().unwrap_or_default();
         let actions = self.nodes[index].replica.advance(at, inputs).expect("memory stores do not fail");
         let mut heartbeats = Vec::new();
         let mut withheld = BTreeMap::new();

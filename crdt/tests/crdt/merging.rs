@@ -17,8 +17,9 @@ mod saves;
 mod stale;
 mod tokens;
 mod undo;
+mod winners;
 
-use starling_crdt::document::{Commit, Conflict, Deletion, Document, Edit, Json, Pointer};
+use starling_crdt::document::{Annotation, Commit, Conflict, Deletion, Document, Edit, Json, Pointer};
 use starling_crdt::id::{Actor, SpaceId};
 use starling_testkit::mesh::Mesh;
 
@@ -54,6 +55,19 @@ fn command(text: &str) -> Edit {
         }
         _ => panic!("unknown command {text}"),
     }
+}
+
+/// The same for a command that may end in `--wins` or `--always`.
+fn annotated(text: &str) -> (Edit, Annotation) {
+    let (text, flag) = text.split_once(" --").unwrap_or((text, ""));
+    let edit = command(text);
+    let annotation = match flag {
+        "wins" => Annotation::default().with_wins(&edit),
+        "always" => Annotation::default().with_always(&edit),
+        "" => Annotation::default(),
+        _ => panic!("unknown flag {flag}"),
+    };
+    (edit, annotation)
 }
 
 /// A copy of a document as a node of the mesh shows it.

@@ -67,6 +67,9 @@ pub struct AnnotatedChange {
     /// The name of the API token that made it, on the author's node.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub token: Option<String>,
+    /// True if it was written to beat concurrent ordinary writes.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub wins: bool,
     /// The changes that a deletion follows, if `rests_on` names only the unlisted change that holds its annotation.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub follows: Vec<String>,
@@ -74,7 +77,7 @@ pub struct AnnotatedChange {
 
 impl From<ChangeItem> for AnnotatedChange {
     fn from(item: ChangeItem) -> Self {
-        Self { item, message: None, unit: None, token: None, follows: Vec::new() }
+        Self { item, message: None, unit: None, token: None, wins: false, follows: Vec::new() }
     }
 }
 

@@ -63,8 +63,8 @@ const WAIT_TIME_EXTRA: Duration = Duration::from_secs(10);
 /// A client for one node. It is cheap to create and connects on its first request. A clone has its own connections.
 #[derive(Clone)]
 pub struct Client {
-    /// Records each `set` even if it repeats the node's value, so that it conflicts with concurrent writes.
-    always_sets: bool,
+    /// The query parameter that each `set` gets: `always` or `wins`.
+    set_option: Option<&'static str>,
     /// Makes a splice or JSON Patch count once if another writer concurrently makes an equal one.
     declarative_edits: bool,
     /// The message of each write, and the ID under which the writes can be undone together.
@@ -81,7 +81,7 @@ impl Client {
     #[must_use]
     pub const fn new(address: NodeAddress) -> Self {
         Self {
-            always_sets: false,
+            set_option: None,
             declarative_edits: false,
             annotation: None,
             authorization: None,
@@ -466,7 +466,7 @@ impl Client {
         name: Option<&BatchName>,
     ) -> Result<Request<RequestBody>, ClientError> {
         let first = name.map(|name| name.first.to_string());
-        let parameters = [("first", first.as_deref()), ("always", self.always_sets.then_some("true"))];
+        let parameters = [("first", first.as_deref()), documents::flag(self.set_option)];
         let path = self.annotate(&route::with_query(&route::batch(space), &parameters));
         let mut request = self.request(Method::POST, &path)?;
         let headers = request.headers_mut();

@@ -204,6 +204,25 @@ pub struct BlameItem {
     pub parts: Vec<TextPart>,
 }
 
+/// Conflicts, with the writes among them that were made to win.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "{T}"))]
+#[non_exhaustive]
+pub struct WithWins<T> {
+    /// The fields that every release has.
+    #[serde(flatten)]
+    pub conflicts: T,
+    /// The listed changes that were written with `wins`, hex.
+    #[serde(skip_serializing_if = "std::collections::BTreeSet::is_empty", default)]
+    pub wins: std::collections::BTreeSet<String>,
+}
+
+impl<T> From<T> for WithWins<T> {
+    fn from(conflicts: T) -> Self {
+        Self { conflicts, wins: Default::default() }
+    }
+}
+
 /// Response of `GET /v1/spaces/{space}/blame/{*name}`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "BlamePage"))]

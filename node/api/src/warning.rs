@@ -289,8 +289,9 @@ warnings! {
         "They accept values that fail the rules, and every node takes their changes. Upgrade them.",
         "starling members";
     OLD_VERSION "old-version"
-        "Some members run a version that is too old for this release's features.",
-        "They still replicate, but features that every member must support stay off. Upgrade them.",
+        "Some members run a version that is too old for this release's features, or were never heard from.",
+        "Start or upgrade them. Until then, they can show the loser of an earlier `set --wins`. If one will never \
+         return, run `starling dismiss members-away --member NAME --force` as an admin.",
         "starling members";
     VERSIONS "versions"
         "Some members run a different version from this node.",

@@ -25,7 +25,7 @@ use crate::service::{BatchItem, BatchOptions, Service, ServiceError};
 /// Largest body that is read before the response begins: the longest line with its end.
 const WHOLE_BYTES_MAX: usize = LINE_BYTES_MAX + 1;
 
-/// The fields of `BatchQuery` and `AnnotationQuery`, and `always` for sets.
+/// The fields of `BatchQuery` and `AnnotationQuery`, and `always` and `wins` for sets.
 #[derive(serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Query {
@@ -34,6 +34,8 @@ pub(super) struct Query {
     unit: Option<String>,
     #[serde(default)]
     always: bool,
+    #[serde(default)]
+    wins: bool,
 }
 
 pub(super) async fn run(
@@ -48,12 +50,16 @@ pub(super) async fn run(
     if is_whole {
         body = read_whole(Request::new(body), WHOLE_BYTES_MAX, BODY_TIME_MAX).await?.into();
     }
+    if query.wins {
+        service.check_may_win(&space).await?;
+    }
     let annotation = input::annotation(query.message, query.unit)?;
     let options = BatchOptions {
         request_id: input::request_id(&parts)?,
         first: query.first,
         annotation,
         always: query.always,
+        wins: query.wins,
     };
     let lines = Lines::new(body.into_data_stream(), service.stopping()).into_stream();
     let mut batch = service.batch(&space, options, lines.map(decode))?;

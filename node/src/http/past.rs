@@ -4,7 +4,7 @@ use starling_api::{
     changes::{ChangesPage, ChangesQuery},
     document::ConflictList,
     evidence::{ForksPage, ForksQuery, QuarantinePage, QuarantineQuery},
-    past::{BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, FullBlamePage},
+    past::{BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, FullBlamePage, WithWins},
 };
 
 use super::answer::{JsonResult, PathParams, QueryParams, ok};
@@ -37,8 +37,8 @@ pub(super) async fn diff(
 pub(super) async fn conflicts(
     service: Service,
     PathParams((space, name)): PathParams<(String, String)>,
-) -> JsonResult<ConflictList> {
-    service.conflicts(&space, &name).await.map(ok)
+) -> JsonResult<WithWins<ConflictList>> {
+    service.full_conflicts(&space, &name).await.map(ok)
 }
 
 pub(super) async fn space_history(
@@ -53,8 +53,8 @@ pub(super) async fn space_conflicts(
     service: Service,
     PathParams(space): PathParams<String>,
     QueryParams(query): QueryParams<ConflictsQuery>,
-) -> JsonResult<ConflictsPage> {
-    service.space_conflicts(&space, query).await.map(ok)
+) -> JsonResult<WithWins<ConflictsPage>> {
+    service.full_space_conflicts(&space, query).await.map(ok)
 }
 
 pub(super) async fn quarantine(

@@ -29,7 +29,7 @@ use super::{
 };
 use crate::service::{Confirm, Service, ServiceError, WriteOptions, WriteOutcome, refused, report};
 
-/// The fields of [`WriteQuery`] and `AnnotationQuery`, two merge options, and the TTL and holder of an expiring entry.
+/// The fields of [`WriteQuery`] and `AnnotationQuery`, the merge options, and the TTL and holder of an expiring entry.
 #[derive(serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Query {
@@ -44,13 +44,16 @@ pub(super) struct Query {
     #[serde(default)]
     always: bool,
     #[serde(default)]
+    wins: bool,
+    #[serde(default)]
     declarative: bool,
 }
 
 impl Query {
     /// Separates the options that [`WriteQuery`] lacks. A put must take its `ttl` first.
     fn split(self) -> Result<(WriteQuery, WriteOptions), ServiceError> {
-        let Self { base, if_heads, confirm, timeout, ttl, holder, message, unit, always, declarative } = self;
+        let Self { base, if_heads, confirm, timeout, ttl, holder, message, unit, always, wins, declarative } =
+            self;
         if ttl.is_some() {
             return Err(refused(Code::BadRequest, "ttl is only valid with PUT"));
         }
@@ -59,7 +62,8 @@ impl Query {
         }
         let options = WriteOptions {
             annotation: input::annotation(message, unit)?,
-            always,
+            always: always || wins,
+            wins,
             declarative,
             ..WriteOptions::default()
         };
@@ -82,7 +86,7 @@ pub(super) async fn put(
         if options.always || !can_apply_to_entry(&query, &parts)? {
             return Err(refused(
                 Code::BadRequest,
-                "ttl cannot be combined with always, base, confirm or a precondition",
+                "ttl cannot be combined with always, wins, base, confirm or a precondition",
             ));
         }
         if options.annotation != Annotation::default() {

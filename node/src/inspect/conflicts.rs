@@ -7,7 +7,7 @@ use std::{
 
 use starling_api::{
     document::{Conflict, ConflictValue},
-    past::{ConflictsPage, ConflictsQuery, DocumentConflict},
+    past::{ConflictsPage, ConflictsQuery, DocumentConflict, WithWins},
 };
 use starling_crdt::{
     document,
@@ -26,21 +26,32 @@ impl Inspector<'_> {
     /// # Errors
     /// A problem if the document is unknown.
     pub fn conflicts(&mut self, name: &DocumentName) -> Inspected<(Vec<Conflict>, Vec<ChangeHash>)> {
+        Ok(self.full_conflicts(name)?.conflicts)
+    }
+
+    pub(crate) fn full_conflicts(
+        &mut self,
+        name: &DocumentName,
+    ) -> Inspected<WithWins<(Vec<Conflict>, Vec<ChangeHash>)>> {
         let outcome = self.with_document(name, |document, _| {
             let found = document.conflicts().map_err(|error| read_problem(&error))?;
             let values = found.iter().flat_map(|conflict| &conflict.values);
             let changes: Vec<_> = values.filter_map(|value| document.change(&value.change)).collect();
-            Inspected::Ok((found, changes, document.heads()))
+            let mut full = WithWins::from((Vec::new(), document.heads()));
+            let winning = changes.iter().filter(|change| document.is_winning_write(&change.hash));
+            full.wins = winning.map(|change| change.hash.to_string()).collect();
+            Inspected::Ok((found, changes, full))
         });
-        let (found, changes, heads) = outcome??;
+        let (found, changes, mut full) = outcome??;
         if found.is_empty() {
-            return Ok((Vec::new(), heads));
+            return Ok(full);
         }
         let mut witness = self.reader.witness(self.space).map_err(|fault| load_problem(&fault))?;
         // Check that the reported authors signed these changes. A keeper attests those of pruned changes.
         let authors = witness.authors(name, changes).map_err(|error| store_problem(&error))?;
         let reported = found.iter().map(|conflict| self.conflict(conflict, &authors, &mut witness));
-        Ok((reported.collect::<Inspected<_>>()?, heads))
+        full.conflicts.0 = reported.collect::<Inspected<_>>()?;
+        Ok(full)
     }
 
     /// Returns one page of the conflicts in a space, sorted by document name.
@@ -48,10 +59,17 @@ impl Inspector<'_> {
     /// # Errors
     /// A problem if the store fails.
     pub fn space_conflicts(&mut self, query: &ConflictsQuery) -> Inspected<ConflictsPage> {
+        Ok(self.full_space_conflicts(query)?.conflicts)
+    }
+
+    pub(crate) fn full_space_conflicts(
+        &mut self,
+        query: &ConflictsQuery,
+    ) -> Inspected<WithWins<ConflictsPage>> {
         let prefix = query.prefix.as_deref().unwrap_or_default();
         let listed = self.reader.list(self.space, prefix, query.after.as_deref(), PAGE_DOCUMENTS_MAX, false);
         let listed = listed.map_err(|fault| load_problem(&fault))?;
-        let mut items = Vec::new();
+        let mut page = WithWins::from(ConflictsPage { items: Vec::new(), next: listed.next });
         let mut page_bytes = 0;
         let began = Instant::now();
         for (name, _) in listed.documents {
@@ -59,18 +77,21 @@ impl Inspector<'_> {
             if self.reader.actors(self.space, &name).map_err(|fault| load_problem(&fault))? < 2 {
                 continue;
             }
-            for conflict in self.if_still_listed(&name, |this| this.conflicts(&name))?.0 {
+            let found = self.if_still_listed(&name, |this| this.full_conflicts(&name))?;
+            page.wins.extend(found.wins);
+            for conflict in found.conflicts.0 {
                 let values = conflict.values.iter().filter_map(|value| value.value.as_ref());
                 page_bytes += conflict.pointer.len();
                 page_bytes += values.map(|value| value.to_string().len()).sum::<usize>();
-                items.push(DocumentConflict { doc: name.to_string(), conflict });
+                page.conflicts.items.push(DocumentConflict { doc: name.to_string(), conflict });
             }
-            let is_full = items.len() >= PAGE_ITEMS_MAX || page_bytes >= PAGE_BYTES_MAX;
+            let is_full = page.conflicts.items.len() >= PAGE_ITEMS_MAX || page_bytes >= PAGE_BYTES_MAX;
             if is_full || began.elapsed() >= self.page_time_max {
-                return Ok(ConflictsPage { items, next: Some(name.to_string()) });
+                page.conflicts.next = Some(name.to_string());
+                break;
             }
         }
-        Ok(ConflictsPage { items, next: listed.next })
+        Ok(page)
     }
 
     fn conflict(

@@ -260,6 +260,7 @@ impl Inspector<'_> {
                     }
                     None => Annotation::of(&signed.chunk),
                 };
+                item.wins = annotation.wins();
                 [item.message, item.unit, item.token] =
                     [annotation.message(), annotation.unit(), annotation.token()]
                         .map(|text| text.map(str::to_owned));

@@ -91,6 +91,8 @@ pub struct BatchOptions {
     pub annotation: Annotation,
     /// Records each [`Edit::Set`] even if it repeats this node's value. Other lines are not affected.
     pub always: bool,
+    /// Like `always`, and each set beats concurrent ordinary writes.
+    pub wins: bool,
 }
 
 impl BatchOptions {
@@ -263,6 +265,8 @@ impl Batch {
                 let annotation = self.options.annotation.clone().with_check(Some(rules.clone()));
                 let annotation =
                     if self.options.always { annotation.with_always(&write.edit) } else { annotation };
+                let annotation =
+                    if self.options.wins { annotation.with_wins(&write.edit) } else { annotation };
                 submit(&self.service, write, &annotation, self.submit_timeout).await
             };
             match submitted.await {

@@ -112,6 +112,14 @@ impl From<Refusal> for ServiceError {
         } else if cause == Some(RefusalCause::Leaving) {
             let problem = Problem::new(Code::Busy, "this node is leaving the space, so nothing was written");
             return problem.with_hint("write on another member").into();
+        } else if cause == Some(RefusalCause::WinBesideOlderMember) {
+            return super::winning::beside_older("`starling status` names the others");
+        } else if cause == Some(RefusalCause::WinInList) {
+            let problem = Problem::new(
+                Code::BadRequest,
+                "a write to a list position cannot win, so nothing was written",
+            );
+            return problem.with_hint("set the whole list, or a field of one of its records").into();
         }
         let problem = match refusal {
             Refusal::UnknownSpace(_) => {

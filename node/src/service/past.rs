@@ -10,7 +10,7 @@ use starling_api::{
     evidence::{ForksPage, ForksQuery, QuarantinePage, QuarantineQuery},
     past::{
         BlamePage, BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, FullBlamePage, HistoryPage,
-        HistoryQuery,
+        HistoryQuery, WithWins,
     },
     space::Role,
 };
@@ -85,11 +85,22 @@ impl Service {
 
     /// The concurrent values in a document.
     pub async fn conflicts(&self, space: &str, name: &str) -> Result<ConflictList, ServiceError> {
+        Ok(self.full_conflicts(space, name).await?.conflicts)
+    }
+
+    pub(crate) async fn full_conflicts(
+        &self,
+        space: &str,
+        name: &str,
+    ) -> Result<WithWins<ConflictList>, ServiceError> {
         let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
         let target = (space, Some(name.clone()));
         let names = member_names(node, space).await?;
-        let (items, heads) = node.inspect(target, names, move |inspector| inspector.conflicts(&name)).await?;
-        Ok(ConflictList { heads: report::heads(&heads), items })
+        let WithWins { conflicts: (items, heads), wins, .. } =
+            node.inspect(target, names, move |inspector| inspector.full_conflicts(&name)).await?;
+        let mut list = WithWins::from(ConflictList { heads: report::heads(&heads), items });
+        list.wins = wins;
+        Ok(list)
     }
 
     /// One page of the conflicts in the documents that the caller may read.
@@ -98,10 +109,18 @@ impl Service {
         space: &str,
         query: ConflictsQuery,
     ) -> Result<ConflictsPage, ServiceError> {
+        Ok(self.full_space_conflicts(space, query).await?.conflicts)
+    }
+
+    pub(crate) async fn full_space_conflicts(
+        &self,
+        space: &str,
+        query: ConflictsQuery,
+    ) -> Result<WithWins<ConflictsPage>, ServiceError> {
         let (node, space, prefix) = self.authorize_listing(space, query.prefix.as_deref())?;
         let query = ConflictsQuery { prefix: Some(prefix), ..query };
         let names = member_names(node, space).await?;
-        node.inspect((space, None), names, move |inspector| inspector.space_conflicts(&query)).await
+        node.inspect((space, None), names, move |inspector| inspector.full_space_conflicts(&query)).await
     }
 
     /// One page of quarantined changes.

@@ -27,7 +27,7 @@ pub(super) const PREFIX_DIGITS_MIN: usize = 4;
 
 pub(super) struct Roster {
     members: BTreeMap<AuthorKey, MemberReport>,
-    /// The members that count as having every feature: those that are gone, or were written off by force.
+    /// The members that count as having every feature: those that are gone, have left the space, or were written off by force.
     exempt: BTreeSet<AuthorKey>,
     /// The members that this node does not sync with. Only [`Self::select`] reads them.
     pub(super) refused: BTreeSet<AuthorKey>,
@@ -39,7 +39,8 @@ impl Roster {
             tokio::try_join!(node.members(space), node.former_members(space), node.gone_members(space))?;
         let mut roster = Self::new(current.into_iter().chain(former));
         if roster.members.values().any(|report| report.state == Some(State::Left)) {
-            roster.exempt = node.recovery(space).await.forced_write_offs;
+            let recovery = node.recovery(space).await;
+            roster.exempt = &recovery.forced_write_offs | &recovery.left_space;
         }
         roster.exempt.extend(gone.iter().map(|report| report.member.key));
         roster.members.extend(gone.into_iter().map(|report| (report.member.key, report)));
@@ -166,9 +167,14 @@ impl Roster {
 
     /// Returns true if every current member has a feature.
     pub(super) fn all_support(&self, feature: Feature) -> bool {
-        self.members
-            .iter()
-            .all(|(key, report)| report.member.rights.is_empty() || self.supports(*key, feature))
+        self.lacking(feature).next().is_none()
+    }
+
+    /// The current members that are not known to have a feature.
+    pub(super) fn lacking(&self, feature: Feature) -> impl Iterator<Item = &MemberReport> {
+        self.members.values().filter(move |report| {
+            !report.member.rights.is_empty() && !self.supports(report.member.key, feature)
+        })
     }
 
     fn on_old_release(&self) -> impl Iterator<Item = &MemberReport> {

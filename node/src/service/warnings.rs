@@ -445,13 +445,22 @@ fn filling_documents(space: &SpaceSnapshot) -> Option<Warning> {
     Some(warning)
 }
 
+/// A member's name and version.
+pub(super) fn with_version(member: &MemberReport) -> String {
+    format!(
+        "{} ({})",
+        name(member),
+        member.last_word.as_ref().map_or("never heard from", |word| &word.version)
+    )
+}
+
 fn unchecked_writers(space: &SpaceSnapshot) -> Option<Warning> {
     let writers = space.members.iter().filter(|it| {
         space.has_rules && !it.this_node && it.member.rights.iter().any(|right| right.role != Role::Reader)
     });
     let names = join_names(writers.filter_map(|member| {
         let version = &member.last_word.as_ref()?.version;
-        (!Feature::RELEASE_0_6.is_supported_by(version)).then(|| format!("{} ({version})", name(member)))
+        (!Feature::RELEASE_0_6.is_supported_by(version)).then(|| with_version(member))
     }))?;
     Some(
         RULES_IGNORED
@@ -500,7 +509,7 @@ fn short_key(key: AuthorKey) -> String {
 }
 
 /// Lists the first few names and the number of others. Returns `None` if there are none.
-pub(crate) fn join_names(names: impl Iterator<Item = String>) -> Option<String> {
+pub(super) fn join_names(names: impl Iterator<Item = String>) -> Option<String> {
     let names: Vec<String> = names.collect();
     let shown = names.iter().take(NAMES_MAX).map(String::as_str).collect::<Vec<_>>().join(", ");
     match names.len() {

@@ -26,6 +26,9 @@ pub struct WriteOptions {
     /// Records an [`Edit::Set`] even if it repeats this node's value, so that it conflicts with concurrent writes. Any
     /// other edit is refused.
     pub always: bool,
+    /// Like `always`, and the write beats concurrent ordinary ones. Of two such writes, the later wins. It is refused
+    /// while a member may be older than 0.7.0.
+    pub wins: bool,
     /// Makes a splice or a JSON Patch count once beside an equal concurrent one. Any other edit is refused.
     pub declarative: bool,
 }
@@ -52,24 +55,29 @@ impl Service {
         edit: Edit,
         options: WriteOptions,
     ) -> Result<WriteOutcome, ServiceError> {
-        let (node, space, document) = self.authorize_document(Role::Writer, space, name)?;
-        let WriteOptions { condition, request_id, confirm, annotation, always, declarative } = options;
+        let (node, id, document) = self.authorize_document(Role::Writer, space, name)?;
+        let WriteOptions { condition, request_id, confirm, annotation, always, wins, declarative } = options;
         if declarative && !matches!(edit, Edit::Splice { .. } | Edit::Patch(_)) {
             return Err(refused(Code::BadRequest, "declarative is only valid with a splice or a JSON Patch"));
         }
         let annotation = if declarative { annotation.with_declarative(&edit) } else { annotation };
-        if always && !matches!(edit, Edit::Set { .. }) {
-            return Err(refused(Code::BadRequest, "always is only valid with the set operation"));
+        if (always || wins) && !matches!(edit, Edit::Set { .. }) {
+            let option = if wins { "wins" } else { "always" };
+            return Err(refused(Code::BadRequest, format!("{option} is only valid with the set operation")));
         }
         let annotation = if always { annotation.with_always(&edit) } else { annotation };
+        let annotation = if wins { annotation.with_wins(&edit) } else { annotation };
         let annotation = self.with_token_name(annotation.with_next_base(&edit));
-        let write = Write { space, document: document.clone(), edit, condition, request_id };
+        let write = Write { space: id, document: document.clone(), edit, condition, request_id };
         // A value that has to wait takes far less memory as text.
         let part = if node.handle.has_backlog() { Part::packed(write) } else { write.into() };
-        let Stored { written, next_base: base, .. } =
-            node.write(space, vec![part], annotation).await.map_err(|rejected| rejected.error)?;
+        let stored = node.write(id, vec![part], annotation).await.map_err(|rejected| rejected.error);
+        if wins && stored.as_ref().is_err_and(|error| error.code() == Code::PreconditionFailed) {
+            self.check_may_win(space).await?;
+        }
+        let Stored { written, next_base: base, .. } = stored?;
         let confirmed = match confirm {
-            Some(confirm) => Some(confirm::wait(node, space, vec![(document, &written)], confirm).await),
+            Some(confirm) => Some(confirm::wait(node, id, vec![(document, &written)], confirm).await),
             None => None,
         };
         Ok(WriteOutcome { written, confirmed, base })

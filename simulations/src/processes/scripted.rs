@@ -66,6 +66,7 @@ impl Script {
             ClientError::Refused(Problem::new(Code::BadRequest, error.to_string()).into())
         };
         let client = if operation.always { &self.client.clone().with_always_set() } else { &self.client };
+        let client = if operation.wins { &client.clone().with_winning_set() } else { client };
         let name = operation.document.as_str();
         let mut line: Value = serde_json::from_str(&operation.line).map_err(invalid)?;
         line.as_object_mut().and_then(|members| members.remove("doc"));

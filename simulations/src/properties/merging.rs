@@ -22,6 +22,8 @@ pub(crate) enum Race {
     DifferentFields,
     /// Each increments a counter that does not exist.
     NewCounter,
+    /// Each sets the same new field to its rank, and all but the first do so with `wins`.
+    Winner,
 }
 
 /// The result of a race on one node.
@@ -30,6 +32,8 @@ pub(crate) struct Outcome {
     pub(crate) writers: Vec<usize>,
     /// True if the first node wrote without having seen at least one of the other nodes' writes.
     pub(crate) is_concurrent: bool,
+    /// The ranks whose second write no other one has seen, each with its node's clock before and after it.
+    pub(crate) latest: Vec<(usize, [i64; 2])>,
     /// Null for a deleted document.
     pub(crate) shown: Value,
     /// Each pointer with its values, the shown one first.
@@ -53,8 +57,19 @@ fn remaining_users() -> Value {
 }
 
 impl Race {
-    pub(crate) const ALL: [Self; 5] =
-        [Self::SameVersion, Self::RemovedRecord, Self::Deletion, Self::DifferentFields, Self::NewCounter];
+    pub(crate) const ALL: [Self; 6] = [
+        Self::SameVersion,
+        Self::RemovedRecord,
+        Self::Deletion,
+        Self::DifferentFields,
+        Self::NewCounter,
+        Self::Winner,
+    ];
+
+    /// Returns true if the second write of the node of this rank is made to win.
+    pub(crate) fn wins(self, rank: usize) -> bool {
+        self == Self::Winner && rank > 0
+    }
 
     /// The second write of the node of this rank, as a line of a batch.
     pub(crate) fn write(self, rank: usize) -> Value {
@@ -70,6 +85,7 @@ impl Race {
                 json!({"op": "set", "pointer": format!("/limits/{rank}"), "value": 8})
             }
             (Self::NewCounter, _) => json!({"op": "increment", "pointer": "/hits", "by": 3}),
+            (Self::Winner, _) => json!({"op": "set", "pointer": "/switch", "value": rank}),
         }
     }
 
@@ -92,6 +108,19 @@ impl Race {
                     value["limits"][rank.to_string()] = json!(8);
                 }
                 conflict = (self == Self::Deletion).then_some(("", Value::Null));
+            }
+            Self::Winner => {
+                // Of two writes that overlap by their clocks, either may be the later.
+                let order = |(rank, times): &&(usize, [i64; 2])| {
+                    (
+                        self.wins(*rank),
+                        times[usize::from(outcome.shown["switch"] == *rank)],
+                        outcome.shown["switch"] == *rank,
+                    )
+                };
+                value["switch"] = json!(outcome.latest.iter().max_by_key(order).map(|(rank, _)| rank));
+                let loser = outcome.latest.iter().find(|(rank, _)| value["switch"] != *rank);
+                return (value, loser.map(|(rank, _)| ("/switch", json!(rank))));
             }
             Self::NewCounter => value["hits"] = json!({"$counter": 3 * writers.len()}),
         }
@@ -131,9 +160,12 @@ mod tests {
             (Race::Deletion, "", json!({})),
             (Race::DifferentFields, "/limits/0", json!(1)),
             (Race::NewCounter, "/hits/$counter", json!(3)),
+            (Race::Winner, "/switch", json!(0)),
+            (Race::Winner, "/switch", json!(2)),
         ] {
             let mut outcome = Outcome {
                 writers: vec![0, 1],
+                latest: vec![(0, [8, 9]), (1, [5, 6]), (2, [3, 4])],
                 is_concurrent: true,
                 shown: Value::Null,
                 conflicts: Vec::new(),

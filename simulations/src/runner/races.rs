@@ -8,9 +8,9 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use starling_crdt::document::{Conflict, Document, Json, body};
+use starling_crdt::document::{Annotation, Conflict, Document, Json, body};
 use starling_crdt::id::DocumentName;
-use starling_crdt::replica::{Condition, LocalRequest, Refusal, Reply, Write};
+use starling_crdt::replica::{Condition, Event, LocalRequest, Refusal, Reply, Write};
 
 use super::run::{Agenda, Run};
 use super::workload;
@@ -31,6 +31,8 @@ pub(super) struct RaceWrite {
     rank: usize,
     node: usize,
     creates: bool,
+    /// The node's wall clock at the request and at the reply.
+    times: [i64; 2],
 }
 
 #[derive(Default)]
@@ -65,7 +67,7 @@ impl Run<'_> {
             let then = at + 1 + draws.below(2) * SECOND;
             for rank in 0..NODES_MAX.min(writers.len()) {
                 let node = left.swap_remove(draws.below(left.len() as u64) as usize);
-                let write = RaceWrite { race, rank, node, creates: true };
+                let write = RaceWrite { race, rank, node, creates: true, times: [0; 2] };
                 self.put(at, Agenda::Race(write));
                 self.put(
                     then + draws.below(50 * MILLISECOND),
@@ -88,16 +90,33 @@ impl Run<'_> {
         let (document, edit) = body::batch_line(line.to_string().as_bytes()).1.expect("a valid line");
         let condition = Condition { absent: write.creates, present: !write.creates, ..Condition::default() };
         let request = Write { space: self.founding.space, document, edit, condition, request_id: None };
-        let ticket = self.world.submit(write.node, LocalRequest::Write(Box::new(request)));
+        let ticket = if !write.creates && kind(write.race).wins(write.rank) {
+            let annotation = Annotation::default().with_wins(&request.edit);
+            self.world.submit_event(write.node, |ticket| Event::Write {
+                ticket,
+                write: Box::new(request),
+                annotation,
+            })
+        } else {
+            self.world.submit(write.node, LocalRequest::Write(Box::new(request)))
+        };
+        let write = RaceWrite { times: [self.wall_clock(write.node); 2], ..write };
         self.races.uncertain.extend(ticket.map(|ticket| (ticket, write)));
+    }
+
+    fn wall_clock(&mut self, node: usize) -> i64 {
+        let now = self.world.now();
+        self.world.clock_mut(node).now(now).wall.0
     }
 
     pub(super) fn race_replied(&mut self, ticket: u64, reply: &Result<Reply, Refusal>) {
         if matches!(reply, Ok(_) | Err(Refusal::Precondition { .. } | Refusal::Edit(_)))
-            && let Some(write) = self.races.uncertain.remove(&ticket)
+            && let Some(mut write) = self.races.uncertain.remove(&ticket)
             && let Ok(Reply::Written(written)) = reply
             && let ([head], true) = (written.heads.as_slice(), written.changed)
         {
+            write.times[1] = self.wall_clock(write.node);
+            write.times.sort_unstable();
             self.races.acknowledged.entry(write.race).or_default().push((write, head.0));
         }
     }
@@ -155,8 +174,12 @@ fn outcome(
             conflict.values.iter().map(|listed| plain(listed.value.as_ref())).collect(),
         )
     };
+    let second = || writes.iter().filter(|(write, _)| !write.creates);
+    let latest = second()
+        .filter(|(_, hash)| !second().any(|(_, later)| later != hash && causality.rests_on(hash, later)));
     Some(Outcome {
-        writers: writes.iter().filter(|(write, _)| !write.creates).map(|(write, _)| write.rank).collect(),
+        latest: latest.map(|(write, _)| (write.rank, write.times)).collect(),
+        writers: second().map(|(write, _)| write.rank).collect(),
         is_concurrent,
         shown: plain(document.read(None, None).ok().filter(|_| !document.is_deleted(None)).as_ref()),
         conflicts: document.conflicts().unwrap_or_default().into_iter().map(listed).collect(),

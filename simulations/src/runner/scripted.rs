@@ -130,10 +130,11 @@ impl Run<'_> {
             condition: Condition::default(),
             request_id: None,
         });
-        if !operation.always {
+        if !operation.always && !operation.wins {
             return self.world.submit(*node, LocalRequest::Write(write));
         }
         let annotation = Annotation::default().with_always(&write.edit);
+        let annotation = if operation.wins { annotation.with_wins(&write.edit) } else { annotation };
         self.world.submit_event(*node, |ticket| Event::Write { ticket, write, annotation })
     }
 

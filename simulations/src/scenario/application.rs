@@ -59,6 +59,8 @@ pub(crate) struct Write {
     condition: Option<String>,
     #[serde(default)]
     always: bool,
+    #[serde(default)]
+    wins: bool,
     pub(super) confirm: Option<Nodes>,
     pub(super) confirm_timeout: Option<Span>,
     ttl: Option<Span>,
@@ -98,6 +100,7 @@ pub(crate) struct Operation {
     pub(crate) edit: Edit,
     pub(crate) condition: Option<String>,
     pub(crate) always: bool,
+    pub(crate) wins: bool,
     pub(crate) confirm: Option<Confirm>,
     /// For an expiring entry, its put and its TTL.
     pub(crate) entry: Option<(Put, Duration)>,
@@ -165,6 +168,9 @@ impl Write {
         if self.always && !matches!(edit, Edit::Set { .. }) {
             return Err("\"always\" needs op = \"set\"".to_owned());
         }
+        if self.wins && !matches!(edit, Edit::Set { .. }) {
+            return Err("\"wins\" needs op = \"set\"".to_owned());
+        }
         Ok(Operation {
             entry: self.entry(&document, &edit)?,
             line,
@@ -172,6 +178,7 @@ impl Write {
             edit,
             condition: self.condition.as_deref().map(fill),
             always: self.always,
+            wins: self.wins,
             confirm: self.confirm.map(|nodes| super::extensions::confirm(nodes, self.confirm_timeout)),
         })
     }

@@ -215,7 +215,7 @@ fn print(
     args: &HistoryArgs,
     out: &mut Output,
 ) -> io::Result<()> {
-    let AnnotatedChange { item, message, unit, token, .. } = change;
+    let AnnotatedChange { item, message, unit, token, wins, .. } = change;
     let hash = &item.writer.change;
     let row = marks.rows.get(hash).filter(|_| args.graph).cloned().unwrap_or_default();
     row.join.iter().try_for_each(|line| out.line(line))?;
@@ -230,7 +230,8 @@ fn print(
     let by = format!("  {}  {time}", name(&item.writer, out));
     let mark = if marks.concurrent.contains(hash) { "  concurrent" } else { "" };
     let what = [(None, row.head.as_str()), (Some(Colour::Yellow), &id), (None, &doc)];
-    let who = [(Some(Colour::Dim), by.as_str()), (Some(Colour::Yellow), mark)];
+    let mark = format!("{mark}{}", if *wins { "  --wins" } else { "" });
+    let who = [(Some(Colour::Dim), by.as_str()), (Some(Colour::Yellow), &mark)];
     if what.iter().chain(&who).map(|(_, text)| width(&one_line(text))).sum::<usize>() <= out.columns() {
         out.pieces(&[&what[..], &who].concat())?;
     } else {

@@ -43,9 +43,22 @@ impl Scope<'_> {
                 && !self.has_seen(*change, self.change(value))
                 && !index.is_deletion(*change)
                 && !index.creates(*change)
+                && !self
+                    .removal_settlements(places, *change)
+                    .any(|discard| self.is_settled(discard, &[*change]))
         });
         latest.sort_by_key(|change| index.rank(*change));
         latest
+    }
+
+    /// The settlements that discard a change's removal of a field.
+    pub(in crate::document) fn removal_settlements(
+        &self,
+        places: &[Place],
+        change: ChangeRef,
+    ) -> impl Iterator<Item = Settlement> {
+        let ops = self.unseen(places, &Default::default()).into_iter();
+        ops.filter(move |op| self.change(*op) == change).map(|op| Settlement::Discard(self.short_id(op)))
     }
 
     /// The concurrent changes that replaced the same key of a map with different keys. `live` are the map's values.

@@ -14,7 +14,7 @@ use automerge::{Change, ExpandedChange, ReadDoc};
 use super::made::{self, RecordedOps};
 use super::{Commit, Edit, EditError, LocalChange, MERGED_HEADS_MAX, Script, steps};
 use crate::chunk::ChangeChunk;
-use crate::document::annotation::{carrier_message, is_always, is_declarative};
+use crate::document::annotation::{Annotation, carrier_message, is_always, is_declarative};
 use crate::document::capacity::Capacity;
 use crate::document::conflicts::DeletionConflict;
 use crate::document::index::Index;
@@ -104,6 +104,9 @@ impl Document {
             may_compact: start.whole_lines && Origin::parse(commit.message).is_none(),
             resolves_conflict: false,
             always: matches!(edit, Edit::Set { .. }) && is_always(commit.message),
+            wins: start.script.is_none()
+                && is_always(commit.message)
+                && Annotation::parse(commit.message).wins(),
         };
         let last_put = self.last_put.as_ref().filter(|_| base.is_none() && matches!(edit, Edit::Put { .. }));
         let known = last_put.and_then(|put| put.fields(&self.index));

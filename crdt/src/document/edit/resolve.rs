@@ -10,6 +10,7 @@
 //! | The document was deleted concurrently with an edit (root only) | `Settlement::Document`, which keeps it |
 //! | A removed or replaced value has concurrent edits, which are *lost* | `Settlement::Discard` for each such value |
 //! | The visible value hides concurrent values, or a concurrent removal of its field | The value is written again |
+//! | The same, and a value of `set --wins` is kept | `Settlement::Discard` for each rival, so that it keeps its priority |
 //! | Concurrent edits of a list or text clash | `Settlement::Sequence`, or a rewrite if the work limit was hit |
 //! | None, but every read of a text replays an earlier merge | The text is written anew |
 
@@ -67,10 +68,11 @@ pub(super) fn write(
         let is_disputed = !view.sequence_conflicts(&entry.node, true)?.alternatives.is_empty();
         let is_partial =
             is_disputed && view.layout(entry.node.objects())?.is_some_and(|layout| layout.is_partial);
-        let was_removed = match &slot {
-            Slot::Member { maps, key } => !scope.lost_removals(&view.places(maps, key), entry).is_empty(),
-            Slot::Element { .. } => false,
+        let places = match &slot {
+            Slot::Member { maps, key } => view.places(maps, key),
+            Slot::Element { .. } => Vec::new(),
         };
+        let removals = scope.lost_removals(&places, entry);
         let is_slow = match &entry.node {
             Node::Text(texts) if writer.may_compact && scope.may_have_copies(texts) => {
                 let all = view.full_layout(texts, false)?.elements.len();
@@ -79,12 +81,20 @@ pub(super) fn write(
             }
             _ => false,
         };
-        if is_partial || is_slow || was_removed || !hidden(&view, entry)?.is_empty() {
-            let shown = view.json(&entry.node)?;
-            return Ok(writer.replace(&slot, value.unwrap_or(&shown))?);
+        let shown = view.json(&entry.node)?;
+        let is_kept = value.is_none_or(|value| *value == shown);
+        if is_partial || is_slow || !removals.is_empty() || !hidden(&view, entry)?.is_empty() {
+            if is_partial || !is_kept || !view.has_winning_value(entry)? {
+                return Ok(writer.replace(&slot, value.unwrap_or(&shown))?);
+            }
+            let rivals = entry.rivals.iter().flat_map(|(rival, id)| rival.objects().iter().chain([id]));
+            rivals
+                .filter_map(|id| scope.op(id))
+                .for_each(|op| writer.settle(Settlement::Discard(scope.short_id(op))));
+            let removals = removals.iter().flat_map(|removal| scope.removal_settlements(&places, *removal));
+            removals.for_each(|discard| writer.settle(discard));
         }
         if let Some(maker) = scope.op(&entry.id).filter(|_| is_disputed) {
-            let is_kept = value.is_none() || value == Some(&view.json(&entry.node)?);
             writer.settle(Settlement::Sequence(scope.short_id(maker)));
             writer.tag.mark = Some(if is_kept { Mark::Keep } else { Mark::Choose });
             // Otherwise the next concurrent edits would each delete the hidden characters, and so clash.

@@ -48,6 +48,7 @@ pub(super) fn set(writer: &mut Writer<'_, '_>, pointer: &Pointer, value: &Json) 
             let slot = Slot::Member { maps, key: step.to_owned() };
             Ok(writer.change(&slot, current.as_ref(), current.as_ref(), value)?)
         }
+        Node::List(_) if writer.wins => Err(EditError::NoPosition(pointer.clone())),
         Node::List(list) => match list_target(writer.view().length(&list)?, step) {
             Some(ListTarget::End(position)) => {
                 // Equal concurrent sets count once, but each append must count. `Add` tells the merge rules so.

@@ -4,11 +4,12 @@
 //! *Copies* are equal values that were written concurrently and are shown once. A field has one place in each copy of
 //! its parent, hence `places`.
 //!
-//! `merge` takes the live values through four steps:
+//! `merge` takes the live values through five steps:
 //!
 //! - Hide *superseded* values, of which a copy was overwritten or removed. If A sets 2 and then 3 while B sets 2,
 //!   automerge holds both 3 and B's 2, but only 3 is shown.
 //! - Hide values that a `resolve` discarded, unless that would hide them all.
+//! - Order the values of a field by their priority (see `priorities`).
 //! - Compute the values of counters.
 //! - Group the objects that merge into one.
 //!
@@ -18,6 +19,8 @@
 //! *Repeats* are concurrent changes that reapply or undo the same edit, and count once. In the index, an operation's
 //! `content` is a digest of its value, or the amount of a counter or increment. Unless it inserts, its `link` is the
 //! value that was at its place before its change.
+
+use std::cmp::Reverse;
 
 use automerge::ObjId;
 
@@ -76,8 +79,19 @@ impl Scope<'_> {
             superseded.push(Superseded { node: values.remove(rank).0, value: ops.remove(rank), by });
         }
         let mut values: Vec<_> = values.into_iter().zip(ops).collect();
-        if values.len() > 1 && !values.iter().all(|(_, op)| self.is_discarded(*op)) {
-            values.retain(|(_, op)| !self.is_discarded(*op));
+        let has_winner = values.iter().any(|(_, op)| self.priority(*op) > 0);
+        // An increment of a winning counter also applies to the discarded ones, which must not return for that.
+        let is_discarded = |op| match self.index.op(op).effect {
+            Effect::Counter if has_winner => {
+                self.is_settled(Settlement::Discard(self.short_id(op)), &[self.change(op)])
+            }
+            _ => self.is_discarded(op),
+        };
+        if values.len() > 1 && !values.iter().all(|(_, op)| is_discarded(*op)) {
+            values.retain(|(_, op)| !is_discarded(*op));
+        }
+        if has_winner && places.iter().all(|(object, _)| self.index.object(*object).kind == Kind::Map) {
+            values.sort_by_key(|(_, op)| Reverse(self.priority(*op)));
         }
         self.correct_untagged_counters(places, &mut values);
         self.compute_counters(places, &mut values);
@@ -117,7 +131,10 @@ impl Scope<'_> {
                 return None;
             }
             // Find a copy that is no longer live, and a write that replaced the copy without having seen `value`.
-            dead.iter().rev().filter(|op| self.are_copies(value, **op)).take(COPIES_MAX).find_map(|copy| {
+            let outlasts = self.outlasts_copies(value);
+            let is_copy =
+                |op: &&OpRef| self.are_copies(value, **op) && (!outlasts || self.are_repeats(value, **op));
+            dead.iter().rev().filter(is_copy).take(COPIES_MAX).find_map(|copy| {
                 let place = self.index.place(*copy);
                 let follows =
                     |op: &OpRef| op != copy && self.index.place(*op) == place && self.op_has_seen(*op, *copy);
@@ -255,7 +272,8 @@ impl Scope<'_> {
         let is_equal = ((one_is_declarative && other_is_declarative) || self.are_repeats(one, other))
             && first.content == second.content;
         if kind(one) != Some(Kind::Map) {
-            return is_equal;
+            // Otherwise a winning list would show the edits of an equal one that it beat.
+            return is_equal && self.priority(one) == self.priority(other);
         }
         // In a list, different records that replaced one element must not be mixed. Maps there merge only if they are
         // equal, were inserted as copies, or are both non-declarative.

@@ -43,9 +43,14 @@ struct Pair {
 
 impl Pair {
     fn edit(&mut self, actor: usize, edit: &Edit) {
+        self.edit_with_message(actor, edit, None);
+    }
+
+    fn edit_with_message(&mut self, actor: usize, edit: &Edit, message: Option<&str>) {
+        let commit = Commit { message, ..commit(actor) };
         let deletion = if actor % 3 == 2 { Deletion::Clear } else { Deletion::Mark };
-        let edited = self.whole.edit_with(commit(actor), edit, deletion);
-        assert_eq!(self.trimmed.edit_with(commit(actor), edit, deletion), edited, "{edit:?}");
+        let edited = self.whole.edit_with(commit, edit, deletion);
+        assert_eq!(self.trimmed.edit_with(commit, edit, deletion), edited, "{edit:?}");
         self.log.extend(edited.into_iter().flat_map(|edited| edited.changes));
         self.compare();
     }
@@ -186,6 +191,8 @@ fn edit(places: &'static str) -> impl Strategy<Value = Edit> {
 enum Step {
     /// Makes the edit on each node whose bit is set.
     Edit(usize, Edit),
+    /// Makes a set with a priority. Those are in no order, as with skewed clocks.
+    Prioritised(usize, Edit, u8),
     Receive {
         to: usize,
         from: usize,
@@ -204,6 +211,10 @@ fn steps(places: &'static str) -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
         12 => (proptest::sample::select(&[1, 1, 1, 1, 2, 2, 4, 3, 5, 7][..]), edit(places)).prop_map(|(writers, edit)| Step::Edit(writers, edit)),
         4 => (node(), node()).prop_map(|(to, from)| Step::Receive { to, from }),
+        4 => (node(), edit(places), 0_u8..4).prop_map(|(node, edit, priority)| match edit {
+            Edit::Set { .. } => Step::Prioritised(node, edit, priority),
+            _ => Step::Edit(1 << node, edit),
+        }),
         2 => Just(Step::SyncAll),
         2 => node().prop_map(Step::Restart),
         4 => (node(), 0_usize..3).prop_map(|(node, recent)| Step::Trim { node, recent }),
@@ -237,6 +248,9 @@ fn run(creators: usize, steps: &[Step]) -> Vec<Pair> {
             Step::Receive { to, from } => {
                 let log = pairs[*from].log.clone();
                 pairs[*to].receive(&log);
+            }
+            Step::Prioritised(node, edit, priority) => {
+                pairs[*node].edit_with_message(actors[*node], edit, Some(&format!("~pending a w{priority}")))
             }
             Step::SyncAll => sync_all(&mut pairs),
             Step::Restart(node) => actors[*node] += 3,

@@ -50,7 +50,13 @@ impl<'a> RequestId<'a> {
         }
         let key = [space.all().as_slice(), text.as_bytes()].concat();
         let write = &first.unpack()?;
-        let mut digest = if annotation.always { digest::always(write) } else { digest::digest(write) };
+        let mut digest = if annotation.wins() {
+            digest::wins(write)
+        } else if annotation.always {
+            digest::always(write)
+        } else {
+            digest::digest(write)
+        };
         for part in others {
             digest = digest::extended(digest, &*part.unpack()?);
         }

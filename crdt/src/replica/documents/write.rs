@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use super::loads::WriteError;
 use super::loads::queue::Waiting;
+use super::priority;
 use super::request_ids::RequestId;
 use super::stale_base::{Made, NextBase, SpareActors, StalePut, stale_put};
 use super::transaction::{Failure, Prepared, Validation, WriteOutcome};
@@ -172,6 +173,7 @@ impl Core {
             }
             return Ok(first_reply);
         }
+        let annotation = &*priority::assign(annotation, &self.space(first.space)?.presence, step.now.wall)?;
         // Every slow load starts now, and the request waits for the last.
         let mut loaded = Ok(());
         for (index, write) in writes.clone().enumerate() {
@@ -382,9 +384,10 @@ impl Core {
         }
         let history = self.loaded_history(write.space, &write.document)?;
         let existed = !history.view_heads().is_empty() && !history.deleted();
-        let made = self
-            .edit(step, write, annotation, validation.is_some())?
-            .map_err(|error| self.edit_failed(step, write, error))?;
+        let made = self.edit(step, write, annotation, validation.is_some())?.map_err(|error| {
+            priority::refusal(annotation, &write.edit, &error)
+                .unwrap_or_else(|| self.edit_failed(step, write, error))
+        })?;
         self.documents.measure_view(&self.document_key(write.space, &write.document)?);
         let own = self.spaces.require_mut(write.space)?.own.as_mut();
         let prepared =

@@ -12,6 +12,8 @@ pub const WRITE_AFTER_REMOVAL: &str = "write: its membership in this space was r
 pub(crate) const JOIN_OF_REVOKED_KEY: &str =
     "this key was revoked; only an admin's `starling grant` readmits it";
 const WRITE_WHILE_LEAVING: &str = "write while it is leaving the space";
+const WIN_BESIDE_OLDER: &str = "make a write win while a member may be older than 0.7.0";
+const WIN_IN_LIST: &str = "make a write to a list position win";
 const TOO_MANY_SPACES: &str = "spaces";
 const OVERDUE_HELD: &str = "deliver overdue edits that are held for a decision";
 const OVERDUE_PENDING: &str = "deliver overdue edits that are not written again yet";
@@ -40,6 +42,10 @@ pub enum RefusalCause {
     OverdueGivenUp,
     /// This node is handing over its last writes before it leaves the space.
     Leaving,
+    /// A write cannot win while a member is older than 0.7.0 or was never heard from.
+    WinBesideOlderMember,
+    /// Only a write to a field of a map can win.
+    WinInList,
 }
 
 impl From<RefusalCause> for Refusal {
@@ -47,6 +53,8 @@ impl From<RefusalCause> for Refusal {
         match cause {
             RefusalCause::Revoked => Self::NotAllowed { action: WRITE_AFTER_REMOVAL },
             RefusalCause::Leaving => Self::NotAllowed { action: WRITE_WHILE_LEAVING },
+            RefusalCause::WinBesideOlderMember => Self::NotAllowed { action: WIN_BESIDE_OLDER },
+            RefusalCause::WinInList => Self::NotAllowed { action: WIN_IN_LIST },
             RefusalCause::TooManyEntries => Self::TooMany { what: TOO_MANY_NAMES },
             RefusalCause::TooManyEntryPuts => Self::TooMany { what: TOO_MANY_PUTS },
             RefusalCause::TooManySpaces => Self::TooMany { what: TOO_MANY_SPACES },
@@ -71,6 +79,8 @@ impl Refusal {
             Self::NotAllowed { action: OVERDUE_BESIDE_OLDER } => Some(RefusalCause::OverdueBesideOlderMember),
             Self::NotAllowed { action: OVERDUE_GIVEN_UP } => Some(RefusalCause::OverdueGivenUp),
             Self::NotAllowed { action: WRITE_WHILE_LEAVING } => Some(RefusalCause::Leaving),
+            Self::NotAllowed { action: WIN_BESIDE_OLDER } => Some(RefusalCause::WinBesideOlderMember),
+            Self::NotAllowed { action: WIN_IN_LIST } => Some(RefusalCause::WinInList),
             _ => None,
         }
     }
@@ -99,6 +109,8 @@ mod tests {
             RefusalCause::OverdueBesideOlderMember,
             RefusalCause::OverdueGivenUp,
             RefusalCause::Leaving,
+            RefusalCause::WinBesideOlderMember,
+            RefusalCause::WinInList,
         ] {
             assert_eq!(Refusal::from(cause).specific_cause(), Some(cause));
         }

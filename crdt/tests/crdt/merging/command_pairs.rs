@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use starling_crdt::document::{Annotation, Edit, Json};
+use starling_crdt::document::{Annotation, Edit, EditError, Json};
 use starling_crdt::id::ChangeHash;
+use starling_crdt::replica::Refusal;
 use starling_crdt::view::ChangeFilter;
 
 use super::fleet::Fleet;
 use super::undo::{assert_survives_prune, counters};
-use super::{command, is_exhaustive, json};
+use super::{command, is_exhaustive, json, pointer};
 
 /// The good value of `/v`, the bad writes, and further reactions. `apply` writes what `put` does.
 const TYPES: &str = r#"
@@ -54,11 +55,12 @@ fn undo(fleet: &mut Fleet, node: usize, name: &str, change: ChangeHash) -> Vec<S
 struct Oracle {
     /// The number of sides whose command counts even beside an equal one.
     explicit: usize,
-    is_listed: bool,
+    /// The pointers of the listed conflicts.
+    listed: Vec<String>,
 }
 
 impl Oracle {
-    fn accepts(&self, [base, left, right, merged]: [Option<&Json>; 4]) -> bool {
+    fn accepts(&self, at: &str, [base, left, right, merged]: [Option<&Json>; 4]) -> bool {
         if left == base || right == base || (left == right && self.explicit < 2) {
             return merged == if left == base { right } else { left };
         }
@@ -74,11 +76,24 @@ impl Oracle {
                 let all = [base, Some(left), Some(right), Some(merged)]
                     .map(|value| value.and_then(parts).unwrap_or_default());
                 let keys = BTreeSet::from_iter(all.iter().flat_map(BTreeMap::keys));
-                keys.into_iter().all(|key| self.accepts(all.each_ref().map(|parts| parts.get(key))))
-                    || (self.is_listed && !matches!(merged, Json::Map(_)))
+                keys.into_iter().all(|key| {
+                    let versions = all.each_ref().map(|parts| parts.get(key));
+                    match merged {
+                        Json::Map(_) => self.accepts(&format!("{at}/{key}"), versions),
+                        // A listed conflict may hide one side's element or line, but none that both have, and adds none.
+                        _ => {
+                            self.accepts(at, versions)
+                                || (self.lists_within(at) && versions[1..3].contains(&versions[3]))
+                        }
+                    }
+                })
             }
-            _ => self.is_listed && [left, right].contains(&merged),
+            _ => self.listed.iter().any(|listed| listed == at) && [left, right].contains(&merged),
         }
+    }
+
+    fn lists_within(&self, at: &str) -> bool {
+        self.listed.iter().any(|listed| listed == at || listed.starts_with(&format!("{at}/")))
     }
 }
 
@@ -103,14 +118,25 @@ fn parts(value: &Json) -> Option<BTreeMap<String, Json>> {
     )
 }
 
-/// Runs a reaction. A command that does not fit the document is refused, and changes nothing.
+/// Runs a reaction. Only a command whose target is missing may be refused, and changes nothing.
 fn react(fleet: &mut Fleet, node: usize, name: &str, reaction: &str, [good, bad]: [ChangeHash; 2]) {
     let edit = match reaction {
         "undo" => return assert_eq!(undo(fleet, node, name, bad), [""; 0]),
         "revert" => Edit::Revert { to: vec![good] },
         other => command(other),
     };
-    fleet.mesh.write_annotated(node, (fleet.space, name), (edit, Annotation::default()), None).ok();
+    let target = reaction.split(' ').nth(1).filter(|word| word.starts_with('/')).unwrap_or_default();
+    let before = fleet.value(node, name);
+    let has_target = before.is_some()
+        && fleet.document(node, name).read(Some(&pointer(target.trim_end_matches("/-"))), None).is_ok();
+    match fleet.mesh.write_annotated(node, (fleet.space, name), (edit, Annotation::default()), None) {
+        Ok(_) => {}
+        Err(
+            Refusal::UnknownDocument(_)
+            | Refusal::Edit(EditError::NotFound(_) | EditError::MissingParent(_) | EditError::NoPosition(_)),
+        ) if !has_target => assert_eq!(fleet.value(node, name), before),
+        Err(refusal) => panic!("{reaction} on {before:?}: {refusal}"),
+    }
 }
 
 /// Returns the wrong merges. The small bound has one order of the actors, and both for an undo.
@@ -135,13 +161,13 @@ fn react_in_pairs(kind: &Type, bad: &str) -> Vec<String> {
     let mut wrong = Vec::new();
     for ((_, name, pair), [left, right]) in cases.iter().zip(sides) {
         let shown = fleet.shown(name);
-        let is_listed = !fleet.document(0, name).conflicts().unwrap().is_empty();
-        let oracle =
-            Oracle { explicit: pair.iter().filter(|text| text.starts_with("in")).count(), is_listed };
-        let is_right = oracle.accepts([&base, &left, &right, &fleet.value(0, name)].map(Option::as_ref));
+        let listed = fleet.listed(name);
+        let is_listed = !listed.is_empty();
+        let oracle = Oracle { explicit: pair.iter().filter(|text| text.starts_with("in")).count(), listed };
+        let is_right = oracle.accepts("", [&base, &left, &right, &fleet.value(0, name)].map(Option::as_ref));
         wrong.extend(
             (!is_right || (is_listed && left == right))
-                .then(|| format!("{bad}, then {pair:?} give {shown}, listed: {is_listed}")),
+                .then(|| format!("{bad}, then {pair:?} give {shown}, listed: {:?}", oracle.listed)),
         );
     }
     assert_survives_prune(&mut fleet);
@@ -161,7 +187,8 @@ fn the_oracle_sees_an_undo_that_counts_twice() {
     for row in ["#110 #10 #10 #0", "[1] [1,2] [1,2,3] [1,2,2,3]", r#"{} {"a":1} {"b":1} {"b":1}"#] {
         let values = Vec::from_iter(counters(row).split(' ').map(json));
         assert!(
-            !Oracle { explicit: 0, is_listed: false }.accepts(std::array::from_fn(|at| values.get(at))),
+            !Oracle { explicit: 0, listed: vec!["elsewhere".to_owned()] }
+                .accepts("", std::array::from_fn(|at| values.get(at))),
             "{row}"
         );
     }
@@ -196,4 +223,40 @@ fn undoing_any_two_concurrent_writes_in_turn_restores_the_old_value() {
         assert_survives_prune(&mut fleet);
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn a_winning_set_beats_any_two_commands_whatever_the_clocks() {
+    for (kind, winner) in types().iter().zip([0, 1].into_iter().cycle()) {
+        let mut fleet = Fleet::new(2);
+        fleet.mesh.clock_offsets_ms.insert(winner, -3_600_000);
+        let good = kind.reactions.last().unwrap();
+        // A map is written field by field, and loses to its own removal.
+        let (at, set) = if good.contains(r#"{"a""#) { ("/v/a", "set /v/a 1") } else { ("/v", good.as_str()) };
+        let rivals =
+            kind.bad.iter().flat_map(|bad| kind.reactions.iter().map(move |reaction| [bad, reaction]));
+        let cases = Vec::from_iter(rivals.enumerate().map(|(number, pair)| {
+            let name = format!("d{number}");
+            (fleet.run(0, &name, &kind.start), name, pair)
+        }));
+        fleet.split();
+        let read =
+            |fleet: &Fleet, name: &str| fleet.document(winner, name).read(Some(&pointer(at)), None).ok();
+        let wanted = read(&fleet, "d0");
+        for (start, name, [bad, reaction]) in &cases {
+            fleet.run(winner, name, &format!("{set} --wins"));
+            let change = fleet.run(1 - winner, name, bad);
+            react(&mut fleet, 1 - winner, name, reaction, [*start, change]);
+        }
+        fleet.heal();
+        for (_, name, pair) in &cases {
+            let shown = fleet.shown(name);
+            let lost_parent = at != "/v"
+                && pair.iter().any(|text| ANY_BAD_WRITE.contains(&text.as_str()))
+                && !fleet.listed(name).is_empty();
+            let is_incremented = pair.iter().any(|text| text.starts_with("inc /v"));
+            assert!(read(&fleet, name) == wanted || lost_parent || is_incremented, "{pair:?} give {shown}");
+        }
+        assert_survives_prune(&mut fleet);
+    }
 }

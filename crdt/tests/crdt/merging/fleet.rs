@@ -9,7 +9,7 @@ use starling_crdt::replica::Command;
 use starling_crdt::view::ChangeFilter;
 use starling_testkit::mesh::Mesh;
 
-use super::command;
+use super::annotated;
 
 /// The period and the grace period of a retention, in seconds.
 const RETENTION: [u64; 2] = [20, 40];
@@ -82,7 +82,8 @@ impl Fleet {
     }
 
     pub(super) fn run(&mut self, node: usize, name: &str, text: &str) -> ChangeHash {
-        self.write(node, name, command(text), Annotation::default())
+        let (edit, annotation) = annotated(text);
+        self.write(node, name, edit, annotation)
     }
 
     pub(super) fn document(&self, node: usize, name: &str) -> Document {
@@ -94,6 +95,11 @@ impl Fleet {
 
     pub(super) fn value(&self, node: usize, name: &str) -> Option<Json> {
         self.document(node, name).existing_value(None).unwrap()
+    }
+
+    /// The pointers of the open conflicts.
+    pub(super) fn listed(&self, name: &str) -> Vec<String> {
+        self.document(0, name).conflicts().unwrap().iter().map(|open| open.pointer.to_string()).collect()
     }
 
     /// The value that all nodes show, or `none`.

@@ -505,7 +505,7 @@ fn an_admin_learns_the_last_prune_of_a_near_or_distant_former_keeper() {
     for neighbour in [0, 1] {
         let (mut mesh, space) = fleet(3, 3, &[2]);
         isolate(&mut mesh, 2);
-        mesh.put(2, space, "late", "{}");
+        (0..2).for_each(|_| increment(&mut mesh, 2, space, "late", 1));
         mesh.administer(0, space, |planner| planner.retention(RetentionPolicy::default())).unwrap();
         wait(&mut mesh, GRACE + 5 * PERIOD);
         mesh.cut.remove(&(neighbour, 2));

@@ -73,12 +73,24 @@ pub enum PatchKind {
     Json,
 }
 
+/// A query parameter that is true if it is present.
+pub(super) fn flag(name: Option<&str>) -> (&str, Option<&str>) {
+    (name.unwrap_or_default(), name.map(|_| "true"))
+}
+
 impl Client {
     /// Makes the node record each `set` of this client, alone or in a batch, even if it repeats the node's value. It then
     /// conflicts with concurrent writes. A node before 0.4.0 rejects those sets and all batches.
     #[must_use]
     pub fn with_always_set(self) -> Self {
-        Self { always_sets: true, ..self }
+        Self { set_option: self.set_option.or(Some("always")), ..self }
+    }
+
+    /// Like [`Self::with_always_set`], and each `set` beats concurrent ordinary writes. Of two such sets, the later wins.
+    /// The node refuses them with `precondition-failed` while a member may be older than 0.7.0.
+    #[must_use]
+    pub fn with_winning_set(self) -> Self {
+        Self { set_option: Some("wins"), ..self }
     }
 
     /// Makes this client's splices and JSON Patches count once beside equal concurrent ones, for a value that is written
@@ -233,11 +245,8 @@ impl Client {
         options: &WriteOptions,
     ) -> Result<Written, ClientError> {
         let body = to_json(operation)?;
-        let always = self.always_sets && matches!(operation, Operation::Set { .. });
-        let path = route::with_query(
-            &route::operations(space, name),
-            &[("always", always.then_some("true")), self.declarative()],
-        );
+        let option = self.set_option.filter(|_| matches!(operation, Operation::Set { .. }));
+        let path = route::with_query(&route::operations(space, name), &[flag(option), self.declarative()]);
         let request = self.write_request(Method::POST, &path, Some(body), options)?;
         self.written(request, options).await
     }

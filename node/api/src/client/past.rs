@@ -6,7 +6,7 @@ use crate::{
     evidence::{ForksPage, ForksQuery, QuarantinePage, QuarantineQuery},
     past::{
         BlamePage, BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, FullBlamePage, HistoryPage,
-        HistoryQuery,
+        HistoryQuery, WithWins,
     },
     route,
 };
@@ -123,6 +123,18 @@ impl Client {
         space: &str,
         query: &ConflictsQuery,
     ) -> Result<ConflictsPage, ClientError> {
+        Ok(self.full_space_conflicts(space, query).await?.conflicts)
+    }
+
+    /// Like [`Self::space_conflicts`], and names the writes that were made to win.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn full_space_conflicts(
+        &self,
+        space: &str,
+        query: &ConflictsQuery,
+    ) -> Result<WithWins<ConflictsPage>, ClientError> {
         let parameters = [("prefix", query.prefix.as_deref()), ("after", query.after.as_deref())];
         self.read_json(&route::with_query(&route::space_conflicts(space), &parameters)).await
     }

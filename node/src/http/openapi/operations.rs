@@ -17,7 +17,7 @@ use starling_api::{
     keep::{BACKUP_MEDIA_TYPE, Compacted, Verification, Verify},
     listing::{Listing, ListingQuery},
     member::{FullMemberList, FullWait, FullWaited, MemberQuery, WaitQuery},
-    past::{BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, FullBlamePage},
+    past::{BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, FullBlamePage, WithWins},
     peer::{AddPeer, BlockPeer, PeerAdded, PeerList, RemovePeer},
     route,
     space::{CreateInvite, CreateSpace, Invite, Join, Joined, LeaveQuery, Space, SpaceLeft, SpaceList},
@@ -280,7 +280,7 @@ fn documents(to: &mut Writer) {
         .with_headers(&[200, 304], HEADS)
         .refuses(&[SPACE, READ, STATE, &[Code::BadPointer, Code::UnknownPointer, Code::PreconditionFailed]]);
     to.operation(route::DOCUMENT, "get", operation);
-    let conflicts = to.schema::<ConflictList>();
+    let conflicts = to.schema::<WithWins<ConflictList>>();
     let operation = Operation::new("list_conflicts", "List the conflicts in a document.")
         .answers(200, "The winning value comes first.", conflicts)
         .refuses(&[SPACE, READ, INBOX]);
@@ -326,7 +326,7 @@ fn past(to: &mut Writer) {
         .refuses(&[SPACE, READ, STATE]);
     to.operation(route::DIFF, "get", operation);
     let query = to.query::<ConflictsQuery>();
-    let page = to.schema::<ConflictsPage>();
+    let page = to.schema::<WithWins<ConflictsPage>>();
     let operation = Operation::new("list_space_conflicts", "List the conflicts in a space.")
         .parameters(query)
         .answers(200, "Sorted by document name; pass `next` as `after`.", page)
@@ -381,6 +381,13 @@ fn always() -> serde_json::Value {
     })
 }
 
+fn wins() -> serde_json::Value {
+    json!({
+        "name": "wins", "in": "query", "required": false, "schema": { "type": "boolean" },
+        "description": "Like `always`, and the `set` beats concurrent ordinary writes. Of two such sets, the later wins.",
+    })
+}
+
 fn declarative() -> serde_json::Value {
     json!({
         "name": "declarative", "in": "query", "required": false, "schema": { "type": "boolean" },
@@ -411,7 +418,7 @@ fn writes(to: &mut Writer) {
     to.operation(route::DOCUMENT, "delete", delete);
     let body = to.schema::<DocumentOperation>();
     let operate = write_of(to, "operate", "Apply one operation to a document.")
-        .parameters(vec![always(), declarative()])
+        .parameters(vec![always(), wins(), declarative()])
         .body(body)
         .refuses(&[BODY, VALUE, STATE, &[Code::UnknownDocument]]);
     to.operation(route::OPERATIONS, "post", operate);
@@ -471,7 +478,7 @@ fn undo(to: &mut Writer) {
 fn streams(to: &mut Writer) {
     let line = to.schema::<BatchLine>();
     let result = to.schema::<BatchResult>();
-    let query = [to.query::<BatchQuery>(), to.query::<AnnotationQuery>(), vec![always()]].concat();
+    let query = [to.query::<BatchQuery>(), to.query::<AnnotationQuery>(), vec![always(), wins()]].concat();
     let operation = Operation::new("batch", "Apply many independent writes, one per line.")
         .parameters(query)
         .header(
@@ -480,7 +487,7 @@ fn streams(to: &mut Writer) {
         )
         .body_of(&[(Media::Ndjson.name(), line)])
         .answers_as(200, "One result per line, in order.", Media::Ndjson.name(), result)
-        .refuses(&[SPACE, &[Code::BadRequest, Code::Busy]]);
+        .refuses(&[SPACE, &[Code::BadRequest, Code::Busy, Code::PreconditionFailed]]);
     to.operation(route::BATCH, "post", operation);
     let query = to.query::<FeedQuery>();
     let event = to.schema::<Change>();

@@ -12,15 +12,10 @@ use starling_api::{
     status::Warning,
     warning::{CLOCK, FALLING_BEHIND, MEMBERS_AWAY, OLD_VERSION, PARTLY_REVOKED, VERSIONS},
 };
-use starling_crdt::{
-    feature::Feature,
-    presence::State,
-    replica::{LastWord, MemberReport},
-    time::WallTime,
-};
+use starling_crdt::{feature::Feature, presence::State, replica::MemberReport, time::WallTime};
 
 use super::command::Scope;
-use super::{SpaceSnapshot, compare_with, is_alive, join_names, name};
+use super::{SpaceSnapshot, compare_with, is_alive, join_names, name, with_version};
 use starling_api::warning::PARTLY_ROTATED;
 
 /// Maximum tolerated clock offset. A heartbeat delivered by anti-entropy is a few seconds old, and its age appears as
@@ -74,11 +69,20 @@ pub(super) fn warnings<'a>(
         spaces.clone().flat_map(|space| &space.recovery.report.forced_write_offs),
     );
     hosts.retain(|host| host.state != Some(State::Left) || !forced.contains(&host.member.key));
+    let stays_in = |space: &'a SpaceSnapshot| {
+        space
+            .members
+            .iter()
+            .map(|it| it.member.key)
+            .filter(|key| !space.recovery.report.left_space.contains(key))
+    };
+    let keys = std::collections::BTreeSet::from_iter(spaces.clone().flat_map(stays_in));
+    let staying = Vec::from_iter(hosts.iter().copied().filter(|host| keys.contains(&host.member.key)));
     let warnings = [
         falling_behind(spaces),
         away(&hosts, &place),
         clocks(&hosts),
-        old_versions(&hosts, &place),
+        old_versions(&staying, &place),
         versions(&hosts, &place, version),
     ];
     warnings.into_iter().flatten().collect()
@@ -174,19 +178,18 @@ fn clocks(hosts: &[&MemberReport]) -> Option<Warning> {
     Some(CLOCK.warn(format!("the clock of {} was {by} {way} this node's{heard}", name(member))))
 }
 
-/// Warns about members older than release 0.2. Members that are away or never sent a heartbeat count too, because they
+/// Warns about members that keep older merge rules in force. Members that are away or never sent a heartbeat count too, because they
 /// also keep newer features off.
 pub(super) fn old_versions(hosts: &[&MemberReport], place: &str) -> Option<Warning> {
-    let old = hosts.iter().filter(|member| !member.this_node).filter_map(|member| {
-        let Some(LastWord { version, .. }) = &member.last_word else {
-            // A new member's first heartbeat may still be on its way.
-            return (member.since? >= AWAY_AFTER).then(|| format!("{} (never heard from)", name(member)));
-        };
-        (!Feature::RELEASE_0_2.is_supported_by(version)).then(|| format!("{} ({version})", name(member)))
-    });
-    let names = join_names(old)?;
-    let needed = Feature::RELEASE_0_2.since();
-    Some(OLD_VERSION.warn(format!("members of {place} need an upgrade to {needed}: {names}")))
+    let is_old = |member: &&MemberReport| match &member.last_word {
+        _ if member.this_node => false,
+        Some(word) => !Feature::RELEASE_0_7.is_supported_by(&word.version),
+        // A new neighbour's first heartbeat is on its way.
+        None => !member.connected || member.since >= Some(AWAY_AFTER),
+    };
+    let names = join_names(hosts.iter().copied().filter(is_old).map(with_version))?;
+    let needed = Feature::RELEASE_0_7.since();
+    Some(OLD_VERSION.warn(format!("older merge rules apply in {place}, and `set --wins` is refused, until these members run {needed}: {names}")))
 }
 
 fn versions(hosts: &[&MemberReport], place: &str, own: &str) -> Option<Warning> {

@@ -345,14 +345,15 @@ fn a_member_on_too_old_a_version_is_named_even_while_it_is_stopped() {
 
 #[test]
 fn a_member_never_heard_from_counts_as_old_unless_it_has_just_joined() {
-    let after = |since| {
+    let warning = |connected, seconds| {
+        let since = Some(Duration::from_secs(seconds));
         hosts::old_versions(
-            &[&MemberReport { last_word: None, since: Some(since), ..member(2, "ship") }],
+            &[&MemberReport { last_word: None, connected, since, ..member(2, "ship") }],
             "\"shop\"",
         )
     };
-    assert!(after(Duration::ZERO).is_none());
-    assert!(after(hosts::AWAY_AFTER).expect("a warning").message.ends_with(": ship (never heard from)"));
+    assert!(warning(true, 1).is_none() && warning(true, 600).is_some());
+    assert!(warning(false, 1).expect("a warning").message.ends_with(": ship (never heard from)"));
 }
 
 #[test]

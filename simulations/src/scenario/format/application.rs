@@ -16,6 +16,7 @@ pub(super) const WRITE: Shape = Shape::Table(&[
     must("op", Shape::Json, "A line of `starling batch`. {node} and {group} are the node's name and group."),
     may("if", Shape::Text, "A --where filter. A node writes only if its copy of the document matches."),
     may("always", Shape::Flag, "Record a set even if it repeats the node's value, like --always."),
+    may("wins", Shape::Flag, "Make a set beat concurrent ordinary writes, like --wins."),
     may(
         "confirm",
         Shape::CountOrAll,

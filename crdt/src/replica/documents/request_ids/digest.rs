@@ -18,6 +18,11 @@ pub(super) fn always(write: &Write) -> [u8; 32] {
     Signable::new("starling/request-always").bytes(&digest(write)).hash()
 }
 
+/// The digest of a set that must win. It omits the time, so that a retry matches.
+pub(super) fn wins(write: &Write) -> [u8; 32] {
+    Signable::new("starling/request-wins").bytes(&digest(write)).hash()
+}
+
 /// Adds the next write of a transaction to the digest of those before it.
 pub(super) fn extended(earlier: [u8; 32], write: &Write) -> [u8; 32] {
     Signable::new("starling/request-next").bytes(&earlier).bytes(&digest(write)).hash()

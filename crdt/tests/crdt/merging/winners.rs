@@ -1,0 +1,233 @@
+//! `set --wins`, the versions that it depends on, and writes that must not vanish unlisted.
+
+use std::time::Duration;
+
+use starling_crdt::charter::Role;
+use starling_crdt::feature::VERSION;
+use starling_crdt::replica::{LocalRequest, Nodes, RefusalCause, Reply};
+use starling_crdt::view::ChangeFilter;
+use starling_testkit::mesh::Mesh;
+
+use super::annotated;
+use super::fleet::Fleet;
+use super::undo::{assert_survives_prune, counters};
+
+/// The first value of `/v`, the commands of one side, the later ones of the other, the merged value and the conflicts.
+const RACES: &str = r#"
+10 | set /v 0 --wins | set /v 20; set /v 30 | 0 | /v
+0 | set /v 0 --wins | set /v 20; set /v 30 | 0 | /v
+10 | set /v 0 --wins | set /v 0; set /v 50 | 0 | /v
+10 | set /v 0 --wins | set /v 1; set /v 2 --always | 0 | /v
+10 | set /v 1; set /v 2; set /v 3 --wins | set /v 0 --wins | 0 | /v
+10 | set /v 0 --wins | set /v 0 | 0 | -
+10 | set /v 0 --wins | rm /v | 0 | /v
+10 | set /v {"a":0} --wins | set /v 1; set /v [2] | {"a":0} | /v
+10 | set /v {"a":0} --wins | set /v 1; set /v {"a":1,"b":1} | {"a":0,"b":1} | /v/a
+{"a":1} | set /v/a 0 --wins | set /v 5 | 5 | /v
+[1] | set /v [] --wins | insert /v/- 2 | [] | /v
+10 | set /v [] --wins | set /v []; insert /v/- 2 | [] | /v
+[{"id":1,"a":1}] | set /v/0/a 0 --wins | set /v/0/a 2; set /v/0/a 3 | [{"a":0,"id":1}] | /v/0/a
+#5 | set /v #0 --wins | inc /v 2 | #2 | -
+#5 | set /v #0 --wins | set /v #8; set /v #9 | #0 | /v
+10 | set /v 0 --always | set /v 0; set /v 50 | 50 | /v
+10 | set /v [{"a":true}] --always | set /v [{"a":true}]; set /v/0/a false | [{"a":false}] | -"#;
+
+fn run_all(fleet: &mut Fleet, node: usize, name: &str, commands: &str) {
+    commands.split("; ").for_each(|text| _ = fleet.run(node, name, &counters(text)));
+    fleet.mesh.run(Duration::from_millis(5));
+}
+
+fn refusal(fleet: &mut Fleet, node: usize, text: &str) -> Option<RefusalCause> {
+    let written = fleet.mesh.write_annotated(node, (fleet.space, "d"), annotated(text), None);
+    written.err().map(|refusal| refusal.specific_cause().expect("a cause"))
+}
+
+#[test]
+fn winners_hold_through_a_prune_a_restart_and_a_resolve() {
+    let rows =
+        RACES.lines().skip(1).flat_map(|row| [0, 1].map(|side| (Vec::from_iter(row.split(" | ")), side)));
+    let rows = Vec::from_iter((0..).map(|number| format!("d{number}")).zip(rows));
+    let mut fleet = Fleet::new(2);
+    rows.iter().for_each(|(name, (row, _))| run_all(&mut fleet, 0, name, &format!("set /v {}", row[0])));
+    fleet.split();
+    for (name, (row, side)) in &rows {
+        run_all(&mut fleet, *side, name, row[1]);
+        run_all(&mut fleet, 1 - side, name, row[2]);
+    }
+    let assert_all = |fleet: &mut Fleet, is_resolved: bool| {
+        fleet.heal();
+        for (name, (row, _)) in &rows {
+            assert_eq!(fleet.shown(name), counters(&format!(r#"{{"v":{}}}"#, row[3])), "{row:?}");
+            assert_eq!(
+                fleet.listed(name),
+                Vec::from_iter(Some(row[4]).filter(|at| *at != "-" && !is_resolved)),
+                "{row:?}"
+            );
+        }
+    };
+    assert_all(&mut fleet, false);
+    assert_survives_prune(&mut fleet);
+    fleet.mesh.restart_as(1, VERSION);
+    assert_all(&mut fleet, false);
+    for (name, _) in &rows {
+        fleet.listed(name).iter().for_each(|at| _ = fleet.run(1, name, &format!("resolve {at}")));
+    }
+    assert_all(&mut fleet, true);
+    fleet.wait(60);
+    assert_all(&mut fleet, true);
+}
+
+#[test]
+fn a_resolved_winner_beats_a_third_side_but_not_a_write_that_has_seen_it() {
+    let mut fleet = Fleet::new(3);
+    let names = ["kept", "replaced"];
+    names.iter().for_each(|name| run_all(&mut fleet, 0, name, "set /v #10"));
+    fleet.split();
+    for name in names {
+        run_all(&mut fleet, 0, name, "set /v #0 --wins");
+        run_all(&mut fleet, 1, name, "set /v #1; set /v #2");
+    }
+    (20..30).for_each(|value| run_all(&mut fleet, 2, "kept", &format!("set /v #{value}")));
+    fleet.mesh.cut.remove(&(0, 1));
+    fleet.mesh.connect(0, 1);
+    fleet.split();
+    run_all(&mut fleet, 0, "kept", "resolve /v; inc /v 1");
+    assert_eq!(fleet.listed("kept"), [""; 0]);
+    run_all(&mut fleet, 0, "replaced", "resolve /v");
+    run_all(&mut fleet, 1, "replaced", "set /v #2");
+    fleet.heal();
+    assert_eq!(names.map(|name| fleet.shown(name)), [r#"{"v":#1}"#, r#"{"v":#2}"#].map(counters));
+}
+
+#[test]
+fn an_overdue_winner_keeps_its_priority() {
+    let mut fleet = Fleet::with_keepers(3, &[0]);
+    run_all(&mut fleet, 0, "d", "set /v 10");
+    fleet.mesh.run(Duration::from_secs(1));
+    fleet.mesh.partition(&[1], &[0, 2]);
+    run_all(&mut fleet, 1, "d", "set /v 0 --wins");
+    run_all(&mut fleet, 0, "d", "set /x 1; set /x 2");
+    fleet.wait_for_prune();
+    fleet.stop_pruning();
+    fleet.wait(1);
+    fleet.mesh.heal();
+    fleet.mesh.partition(&[2], &[0, 1]);
+    fleet.mesh.connect(0, 1);
+    run_all(&mut fleet, 2, "d", "set /v 20; set /v 30; set /v 40");
+    fleet.wait(15);
+    fleet.heal();
+    assert_eq!(fleet.shown("d"), r#"{"v":0,"x":2}"#);
+    assert_eq!(fleet.listed("d"), ["/v"]);
+}
+
+#[test]
+fn a_clock_that_is_ten_years_ahead_wins_only_its_own_race() {
+    let mut fleet = Fleet::new(3);
+    fleet.mesh.clock_offsets_ms.insert(2, 10 * 365 * 86_400_000);
+    for (first, second, winner) in [(2, 0, 2), (0, 1, 1), (1, 0, 0)] {
+        fleet.split();
+        [first, second]
+            .into_iter()
+            .for_each(|node| run_all(&mut fleet, node, "d", &format!("set /v {node} --wins")));
+        fleet.heal();
+        assert_eq!(fleet.shown("d"), format!(r#"{{"v":{winner}}}"#));
+    }
+}
+
+#[test]
+fn only_an_older_member_that_may_return_keeps_a_write_from_winning() {
+    let mut fleet = Fleet::new(3);
+    fleet.run(0, "d", "set /l [1]");
+    for position in ["0", "-"] {
+        assert_eq!(
+            refusal(&mut fleet, 0, &format!("set /l/{position} 2 --wins")),
+            Some(RefusalCause::WinInList)
+        );
+    }
+    (1..3).for_each(|node| fleet.mesh.restart_as(node, "0.6.0"));
+    fleet.heal();
+    assert_eq!(refusal(&mut fleet, 0, "set /v 0 --wins"), Some(RefusalCause::WinBesideOlderMember));
+    assert_eq!(fleet.shown("d"), r#"{"l":[1]}"#);
+    assert_eq!(refusal(&mut fleet, 0, "set /v 0 --always"), None);
+
+    fleet.mesh.request(1, LocalRequest::LeaveSpace { space: fleet.space, confirm: None }).unwrap();
+    fleet.mesh.restart_as(2, VERSION);
+    fleet.reconnect();
+    fleet.split();
+    // The node is killed while it is cut off.
+    fleet.mesh.restart_as(0, VERSION);
+    assert_eq!(refusal(&mut fleet, 0, "set /v 0 --wins"), None);
+}
+
+#[test]
+fn after_a_join_and_a_wait_every_node_knows_every_version() {
+    for (waiter, is_leaf, distance) in
+        [(0, false, 0), (3, false, 0), (3, true, 0), (0, true, 100_000), (3, false, 100_000)]
+    {
+        let mut mesh = Mesh::new(4, 1);
+        (0..4).for_each(|node| mesh.restart_as(node, VERSION));
+        mesh.cut = [(1, 2), (1, 3), (2, 3)].into();
+        mesh.distance = distance;
+        let space = mesh.create_space(0);
+        for node in 1..4 {
+            if is_leaf {
+                mesh.nodes[node].replica.set_metered();
+            }
+            let ticket = Box::new(mesh.invite(0, space, Role::Writer));
+            mesh.request(node, LocalRequest::Join { ticket }).unwrap();
+            mesh.connect(node, 0);
+        }
+        let timeout = Duration::from_secs(20);
+        let wait = LocalRequest::Wait { space, document: None, nodes: Nodes::Count(3), timeout };
+        assert!(
+            matches!(mesh.request_later(waiter, wait, timeout), Ok(Reply::Waited(waited)) if waited.satisfied)
+        );
+        let mut fleet = Fleet { mesh, space };
+        assert_eq!(
+            [0, 1, 2, 3].map(|node| refusal(&mut fleet, node, "set /v 0 --wins")),
+            [None; 4],
+            "{waiter} {is_leaf} {distance}"
+        );
+    }
+}
+
+#[test]
+fn records_that_replace_the_same_one_both_stay() {
+    let mut fleet = Fleet::new(2);
+    fleet.run(0, "d", r#"put {"l":[{"id":"a"},{"id":"done"}]}"#);
+    fleet.split();
+    (0..2)
+        .for_each(|node| _ = fleet.run(node, "d", &format!(r#"put {{"l":[{{"id":"a"}},{{"id":{node}}}]}}"#)));
+    fleet.heal();
+    assert!(
+        [r#"{"id":0}"#, r#"{"id":1}"#].iter().all(|job| fleet.shown("d").contains(job)),
+        "{}",
+        fleet.shown("d")
+    );
+}
+
+#[test]
+fn a_put_keeps_the_conflict_of_a_nameless_record() {
+    let mut fleet = Fleet::new(2);
+    fleet.run(0, "d", r#"put {"l":[{"targets":[9]}]}"#);
+    fleet.split();
+    (0..2).for_each(|node| _ = fleet.run(node, "d", &format!(r#"put {{"l":[{{"targets":[9,{node}]}}]}}"#)));
+    fleet.heal();
+    fleet.run(0, "d", &format!("put {}", fleet.shown("d").replace('9', "8,9")));
+    assert_eq!(fleet.listed("d"), ["/l/0"]);
+    fleet.run(0, "d", "resolve /l/0");
+    assert_eq!(fleet.listed("d"), [""; 0]);
+}
+
+#[test]
+fn an_undo_keeps_a_record_that_was_edited_below_a_new_one() {
+    let mut fleet = Fleet::new(1);
+    fleet.run(0, "d", r#"put {"l":[{"alert":"disk","for":5}]}"#);
+    let mut filter = ChangeFilter::default();
+    filter.hashes = vec![
+        fleet.run(0, "d", r#"put {"l":[{"alert":"cpu","for":1},{"alert":"disk","for":9}]}"#).to_string(),
+    ];
+    fleet.run(0, "d", r#"put {"l":[{"alert":"cpu","for":2},{"alert":"disk","for":9}]}"#);
+    assert!(!fleet.undo(0, "d", &filter, "u000000000000").is_empty(), "the later edit is in the way");
+    assert_eq!(fleet.shown("d").matches("disk").count(), 1, "{}", fleet.shown("d"));
+}
