@@ -82,7 +82,7 @@ impl Write {
         {
             note(
                 "warning: nothing was written, because the write changes no value on this node; use `starling set --always` \
-                 to record a value anyway",
+                 to record a value anyway, or --wins if it must win",
             );
         }
         // This limits the wait to this write, so that older overdue edits do not fail it. The new change is known only
