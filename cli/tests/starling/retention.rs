@@ -406,7 +406,8 @@ fn turning_retention_off_accepts_a_prune_that_the_node_had_not_installed() {
     text(&hub, "put first {} --confirm 1 --timeout 50s");
     text(&hub, "wait --timeout 50s");
     stop(till);
-    text(&hub, "put late {}");
+    text(&hub, "set late /n 1");
+    text(&hub, "set late /n 2");
     until("the hub prunes", TIMEOUT, || text(&hub, "history late").is_empty());
     // The quota keeps the prune out until the statement is signed.
     let till = Node::start(fleet.path("till").as_ref(), &["--name", "till", "--space-quota", "1"]);

@@ -271,8 +271,12 @@ fn a_request_to_many_members_names_only_those_on_an_older_release() {
     }
     let space = mesh.shared_space();
     mesh.run(10 * SECOND);
+    // A request that overtakes the write is repeated, and then names the members that lacked it.
+    mesh.put(1, space, "doc", "{}");
+    mesh.run(SECOND);
     let before = mesh.published.len();
-    assert_eq!(confirmed_write(&mut mesh, 1, space, SECOND).holders.len(), usize::from(MEMBERS) - 1);
+    let reply = mesh.request_later(1, wait(space, "doc", SECOND), SECOND);
+    assert!(matches!(reply, Ok(Reply::Waited(waited)) if waited.holders.len() == usize::from(MEMBERS) - 1));
     let largest = mesh.published[before..].iter().map(|(_, payload)| payload.len()).max();
     assert!(largest < Some(usize::from(MEMBERS) * 9), "{largest:?}");
 }

@@ -81,7 +81,7 @@ fn read(inspector: &mut Inspector<'_>, reader: &str, first: &str, author: Author
 
 #[test]
 fn a_read_that_a_prune_overtakes_gives_the_answer_from_before_or_after_it() {
-    for (rounds, is_deleted) in [(0, false), (2, false), (2, true)] {
+    for (rounds, is_deleted) in [(1, false), (2, false), (2, true)] {
         let mut mesh = Mesh::new(2, 1);
         let space = mesh.shared_space();
         let first = mesh.put(0, space, "doc", r#"{"a":0}"#).heads[0].to_string();
