@@ -77,6 +77,8 @@ pub(crate) struct Freshness {
     seeds: Seeds,
     /// Until the first confirmation, the last answer of each member and seed.
     answers: BTreeMap<AuthorKey, Option<Claimed>>,
+    /// True once a session with a member has ended in this run.
+    has_answer: bool,
     /// The start of a join with a secret, and its next timeout.
     search_began: Option<Moment>,
     search_wakeup: Option<Moment>,
@@ -224,6 +226,7 @@ impl Freshness {
             self.copy = before;
         }
         self.reported = None;
+        self.has_answer = false;
         self.answers.clear();
         self.guard.reload();
         self
@@ -310,6 +313,7 @@ impl Space {
         self.join_refused.take_if(|_| self.ticket.is_none());
         self.retention.on_session(step, self.index, peer);
         let freshness = &mut self.freshness;
+        freshness.has_answer = true;
         freshness.apply(Event::Heard(theirs.claim));
         if answer.is_partial || freshness.withholds_from(peer) {
             unfetched.into_iter().for_each(|change| self.keep_out(step, peer, change));

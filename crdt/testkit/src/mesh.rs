@@ -240,7 +240,10 @@ impl Mesh {
                 }
                 Action::Entry { name, .. } => _ = self.nodes[index].entries.remove(name.as_str()),
                 Action::Synced(space) => _ = self.nodes[index].synced.insert(*space),
-                Action::Freshness(_, report) => self.nodes[index].copy = Some(report.state),
+                Action::Freshness(_, report) => {
+                    self.nodes[index].copy = Some(report.state);
+                    self.nodes[index].is_joining = report.is_joining;
+                }
                 Action::Checked(ticket, result) => {
                     _ = self.nodes[index].checked.insert(ticket.0, result.clone())
                 }

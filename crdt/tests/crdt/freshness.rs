@@ -147,3 +147,24 @@ fn a_node_confirms_its_source_as_soon_as_it_is_current() {
         assert_eq!(results(&mut mesh, [ticket]), [Ok(())], "{seed}");
     }
 }
+
+#[test]
+fn a_heartbeat_from_before_the_last_write_does_not_end_a_join() {
+    for distance in [0, 1_000, 100_000] {
+        let mut mesh = Mesh::new(2, 1);
+        mesh.distance = distance;
+        let space = mesh.create_space(0);
+        mesh.run(SETTLE);
+        mesh.put(0, space, "d", "{}");
+        let ticket = Box::new(mesh.invite(0, space, starling_crdt::charter::Role::Writer));
+        mesh.request(1, LocalRequest::Join { ticket }).unwrap();
+        let joining = FreshnessReport { state: Waiting(Joined), is_joining: true, ..Default::default() };
+        mesh.command(1, space, Command::AwaitSync(joining.awaited(false))).unwrap();
+        mesh.connect(1, 0);
+        for _ in 0..500 {
+            mesh.run_to_next_step();
+            assert!(mesh.nodes[1].is_joining || mesh.document(1, space, "d").is_some(), "{distance}");
+        }
+        assert!(!mesh.nodes[1].is_joining);
+    }
+}

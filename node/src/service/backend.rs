@@ -319,8 +319,9 @@ impl Backend {
 
     pub(super) async fn command(&self, space: SpaceId, command: Command) -> Result<Reply, ServiceError> {
         let _permits = self.acquire_within(Resource::Queue, 1, SUBMIT_TIME_MAX).await?;
+        let join = self.freshness().join_progress(space);
         let reply = self.handle.command(space, command).await;
-        reply.map_err(|error| self.freshness().note_unfinished_join(space, to_service_error(error)))
+        reply.map_err(|error| join.explain(to_service_error(error)))
     }
 
     pub(super) async fn charter(&self, space: SpaceId) -> Result<Arc<Charter>, ServiceError> {
@@ -334,8 +335,9 @@ impl Backend {
         selection: Selection,
     ) -> Result<Selected, ServiceError> {
         let _permits = self.acquire_within(Resource::Queue, 1, SUBMIT_TIME_MAX).await?;
+        let join = self.freshness().join_progress(space);
         let charter = self.handle.charter(space, selection).await;
-        charter.map_err(|error| self.freshness().note_unfinished_join(space, to_service_error(error)))
+        charter.map_err(|error| join.explain(to_service_error(error)))
     }
 
     /// Checks that this node's copy of a space is as current as `request` demands. The inner error says why it is not.

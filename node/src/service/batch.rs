@@ -332,11 +332,12 @@ pub(super) async fn submit(
     let name = write.document.clone();
     let node =
         service.authorize(Role::Writer, Target::Space(space, Part::Named(write.document.as_str())))?.clone();
+    let join = node.freshness().join_progress(space);
     let pending = node.submit(write, annotation, timeout).await?;
     Ok(pending
         .stored()
         .map_ok(|stored| stored.written)
-        .map_err(move |rejected| node.explain_write(space, &name, rejected.error)))
+        .map_err(move |rejected| join.explain(node.explain_write(space, &name, rejected.error))))
 }
 
 fn result(doc: Option<String>, outcome: Result<Written, ServiceError>) -> BatchResult {

@@ -78,8 +78,8 @@ impl Service {
     /// The current heads of a document, without loading it.
     pub fn heads(&self, space: &str, name: &str) -> Result<Vec<ChangeHash>, ServiceError> {
         let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
-        read::heads(node.reader(), space, &name)
-            .map_err(|error| node.freshness().note_unfinished_join(space, error))
+        let join = node.freshness().join_progress(space);
+        read::heads(node.reader(), space, &name).map_err(|error| join.explain(error))
     }
 
     /// A document with its history, in automerge's file format.

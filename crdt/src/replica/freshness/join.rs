@@ -23,6 +23,10 @@ pub(super) fn is_complete(space: &Space, peers: &Connected, now: Moment, searche
                 .members()
                 .all(|(key, member)| member.beacon.is_none() && !peers.contains_key(&key));
     }
+    // A heartbeat can be older than its member's last write, so it proves nothing before a sync.
+    if !space.freshness.has_answer && !space.freshness.is_current() {
+        return false;
+    }
     // Hosts that start together may sync with each other before they reach a member that has the data.
     let may_all_be_new =
         searched.is_some_and(|time| time < SEARCH_TIMES[0]) && neighbours.iter().all(|one| one.changes == 0);

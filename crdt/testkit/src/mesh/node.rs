@@ -39,6 +39,8 @@ pub struct Node {
     pub(super) retention: RetentionStatus,
     /// The last state that it reported for a copy, and the result of each check by ticket.
     pub copy: Option<CopyState>,
+    /// True if its last report said that a join is unfinished.
+    pub is_joining: bool,
     pub checked: BTreeMap<u64, Result<(), Shortfall>>,
     pub key: AuthorKey,
     pub(super) store: Failing,
@@ -131,6 +133,7 @@ impl Node {
             reroutes: 0,
             next_base: None,
             copy: None,
+            is_joining: false,
             checked: BTreeMap::new(),
             recovery: Recovery::default(),
             retention: RetentionStatus::default(),

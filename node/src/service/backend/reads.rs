@@ -86,6 +86,7 @@ impl Backend {
             ReadTarget::Historical(_, name) => name.clone(),
             ReadTarget::Current(..) => None,
         };
+        let join = self.freshness().join_progress(space);
         let (result, unbuilt) = self
             .on_a_thread(Some(target), move |reader| {
                 let mut inspector = Inspector::new(reader, space, names);
@@ -96,7 +97,7 @@ impl Backend {
         for (document, poison) in unbuilt {
             self.quarantine(space, document, poison);
         }
-        result.map_err(|problem| self.freshness().note_unfinished_join(space, ServiceError(problem)))
+        result.map_err(|problem| join.explain(ServiceError(problem)))
     }
 
     /// Runs a scan of small documents on a blocking thread, in turn with the listings of `space`.

@@ -130,20 +130,23 @@ impl Backend {
         let names = Vec::from_iter(writes.iter().map(|write| write.outline.document.clone()));
         let annotation = annotation.with_check(self.validator(space, &names).await?);
         let (given_id, permits) = self.admit(&mut writes, SUBMIT_TIME_MAX).await?;
+        let join = self.freshness().join_progress(space);
         let receivers = self.handle.submit_writes(writes, annotation).map_err(to_service_error)?;
         PendingWrite::new(receivers, given_id, permits).stored().await.map_err(|Rejected { error, index }| {
-            Rejected { error: self.explain_write(space, &names[index.unwrap_or_default()], error), index }
+            Rejected {
+                error: join.explain(self.explain_write(space, &names[index.unwrap_or_default()], error)),
+                index,
+            }
         })
     }
 
-    /// Adds what the replica's refusal lacks: the oldest available version, or that the join is unfinished.
+    /// Adds what the replica's refusal lacks: the oldest available version.
     pub(in crate::service) fn explain_write(
         &self,
         space: SpaceId,
         name: &DocumentName,
         error: ServiceError,
     ) -> ServiceError {
-        let error = ServiceError(inspect::name_oldest(self.reader(), space, name, error.0));
-        self.freshness().note_unfinished_join(space, error)
+        ServiceError(inspect::name_oldest(self.reader(), space, name, error.0))
     }
 }

@@ -95,17 +95,26 @@ impl Freshness<'_> {
         Err(problem.with_hint(if is_refused { REFUSED_HINT } else { HINT }).into())
     }
 
-    /// Adds a note and a hint to an error whose likely cause is an unfinished join. The error code stays the same.
-    pub(in crate::service) fn note_unfinished_join(
-        self,
-        space: SpaceId,
-        mut error: ServiceError,
-    ) -> ServiceError {
+    /// Take it before a request runs: a join may end between the request's failure and its reply.
+    pub(in crate::service) fn join_progress(self, space: SpaceId) -> JoinProgress {
         let copy = self.of(space);
-        if copy.is_joining
+        JoinProgress { hint: copy.is_joining.then_some(if copy.is_refused { REFUSED_HINT } else { HINT }) }
+    }
+}
+
+/// Whether the node was still joining a space when a request began.
+#[derive(Clone, Copy)]
+pub(in crate::service) struct JoinProgress {
+    hint: Option<&'static str>,
+}
+
+impl JoinProgress {
+    /// Adds a note and a hint to an error whose likely cause is an unfinished join. The error code stays the same.
+    pub(in crate::service) fn explain(self, mut error: ServiceError) -> ServiceError {
+        if let Some(hint) = self.hint
             && matches!(error.code(), Code::UnknownDocument | Code::UnknownHeads | Code::NotAllowed)
         {
-            *error.0 = error.0.while_joining().with_hint(if copy.is_refused { REFUSED_HINT } else { HINT });
+            *error.0 = error.0.while_joining().with_hint(hint);
         }
         error
     }
