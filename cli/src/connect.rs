@@ -191,8 +191,12 @@ fn none_found(refusals: &[(&Path, io::Error)]) -> Failure {
         Failure::new(Exit::NotAllowed, "not-allowed", "no permission to connect to this host's node")
             .next(format!("{SOCKET_ACCESS_HINT}; {own}"))
     } else {
-        Failure::new(Exit::Unreachable, "unreachable", "no running node found")
-            .next("start a node with `starling up`, or select one with --node or --data-dir")
+        Failure::new(Exit::Unreachable, "unreachable", "no running node found").next(
+            match crate::commands::lab::is_running() {
+                true => "a lab is running; reach its nodes as in `starling lab on all status`",
+                false => "start a node with `starling up`, or select one with --node or --data-dir",
+            },
+        )
     };
     refusals.iter().fold(failure, |failure, (socket, error)| failure.because(refusal(socket, error)))
 }

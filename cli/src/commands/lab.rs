@@ -9,26 +9,24 @@ mod directory;
 mod documents;
 mod environment;
 mod host;
+mod on;
 mod refusal;
 mod remote;
 mod report;
 mod run;
 
-use starling_api::command::suggest;
 use std::ffi::OsString;
-use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use starling_simulations::internal::NodeState;
 
-use self::directory::Directory;
+use self::directory::{Directory, Presence};
 use self::remote::Remote;
 use crate::args::{Global, duration};
 use crate::failure::{Failure, Outcome};
-use crate::output::{Output, note};
+use crate::output::Output;
 
 /// Run a local fleet, and cut its links or stop its nodes.
 ///
@@ -55,9 +53,9 @@ enum Command {
         #[arg(id = "name", value_name = "NODE")]
         node: Option<String>,
     },
-    /// Run a `starling` command on one node.
+    /// Run a `starling` command on one node, or on several with labelled output.
     On {
-        /// The node's name.
+        /// A node, a group or `all`.
         #[arg(id = "name", value_name = "NODE")]
         node: String,
         /// The command and its arguments, without `starling`.
@@ -133,7 +131,7 @@ pub(crate) fn run(global: &Global, LabArgs { dir, command }: LabArgs, out: &mut 
         Command::Up(args) => host::up(&directory()?, &args, out),
         Command::Status => report::status(&remote()?.status()?, out),
         Command::Env { node } => environment::print(&remote()?.status()?, node.as_deref(), out),
-        Command::On { node, command } => on(global, &remote()?, &node, &command, out),
+        Command::On { node, command } => on::run(global, &remote()?.status()?, &node, &command, out),
         Command::Down => remote::down(&directory()?),
         Command::Run(args) => run::run(dir.as_deref(), &args),
     }
@@ -148,27 +146,7 @@ fn program() -> Result<PathBuf, Failure> {
     std::env::current_exe().map_err(|error| Failure::failed("cannot find this program").caused_by(&error))
 }
 
-/// Replaces this process with a command on a node's data directory.
-fn on(global: &Global, remote: &Remote, name: &str, words: &[OsString], out: &Output) -> Outcome {
-    let report = remote.status()?;
-    let node = report.node(name)?;
-    let start = suggest("lab start").operand(name);
-    if words.first().is_some_and(|word| word == "up") {
-        return Err(
-            Failure::usage("`up` would start the node outside the lab").next(format!("run `{start}`"))
-        );
-    }
-    if node.state != NodeState::Running {
-        note(&format!("{name} is {}; `{start}` makes it run", node.state.word()));
-    }
-    let mut command = std::process::Command::new(program()?);
-    // The caller's variables may name a node and a space outside the lab.
-    command.env("STARLING_DATA_DIR", &node.data_dir).env_remove("STARLING_NODE").env_remove("STARLING_SPACE");
-    if let Some(space) = global.typed_space() {
-        command.env("STARLING_SPACE", space);
-    }
-    if out.is_json() {
-        command.env("STARLING_OUTPUT", "json");
-    }
-    Err(Failure::failed("cannot run the command").caused_by(&command.args(words).exec()))
+/// Returns true if the user's default lab is running.
+pub(crate) fn is_running() -> bool {
+    matches!(Directory::choose(None).and_then(|directory| directory.presence()), Ok(Presence::Serving { .. }))
 }

@@ -113,6 +113,13 @@ fn groups_diverge_while_cut_and_agree_after_the_heal() {
     home.lab("cut east-0 east-0", 2);
     home.lab("on east-0 up", 2);
 
+    home.lab("on west-1 put first {} --confirm-from east-0 --timeout 1m", 0);
+    home.lab("wait", 0);
+    assert!(home.lab("on all get absent", 3).stderr.contains("west-1: "));
+    let mut lines = Vec::from_iter(home.lab("on west get first", 0).stdout.lines().map(str::to_owned));
+    lines.sort();
+    assert_eq!(lines, ["west-0: {}", "west-1: {}"]);
+
     home.lab("cut east", 0);
     home.lab("on east-0 inc stock/tea /n -1 --confirm 2 --timeout 1m", 0);
     home.lab("on west-0 inc stock/tea /n 10 --confirm 1 --timeout 1m", 0);

@@ -186,7 +186,16 @@ impl<'a> Fleet<'a> {
                 .await?;
             self.client(node).join(&invite.ticket).await?;
         }
-        self.wait_until_joined(scenario).await
+        self.wait_until_joined(scenario).await?;
+        for node in 0..self.size() {
+            self.wait_for(node, "learn every name", async |fleet| fleet.knows_every_name(node).await).await?;
+        }
+        Ok(())
+    }
+
+    async fn knows_every_name(&self, node: usize) -> bool {
+        let Ok(members) = self.client(node).members(SPACE).await else { return false };
+        self.nodes.iter().all(|other| members.items.iter().any(|member| member.name == other.name))
     }
 
     /// Waits until every node has every member and document.
