@@ -10,7 +10,7 @@ mod processes;
 mod run;
 mod shrink;
 mod stored;
-mod sweep;
+pub(crate) mod sweep;
 
 use std::fmt::Display;
 use std::io::{self, Write};

@@ -7,13 +7,18 @@
 //! are those that its file lists, as opposed to the random workload. A run is *undecided* if nothing failed but it did
 //! not test all that it declares.
 
+mod absences;
+mod assertion;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
+use sha2::{Digest, Sha256};
 use starling_api::filter::Filter;
 
+use self::absences::Absences;
+use self::assertion::Check;
 use self::writes::Tallies;
 pub(crate) use self::writes::{OwnWrite, plan, write_deadline};
 use crate::record::coverage::Coverage;
@@ -24,8 +29,7 @@ use crate::record::{RunRecord, Verdict, Violation};
 use crate::runner::expected::at_most;
 use crate::runner::summarise::not_as_expected;
 use crate::scenario::Scenario;
-use crate::scenario::application::{Assertion, When};
-use crate::scenario::extensions::Extensions;
+use crate::scenario::extensions::{Expect, Extensions};
 use crate::world::founding::document_name;
 use crate::world::queue::Time;
 
@@ -51,21 +55,20 @@ pub(crate) struct Version {
     pub(crate) value: Option<Value>,
 }
 
-struct Check {
-    assertion: Assertion,
-    filter: Filter,
-    checks: u64,
-    /// The names under its prefix that it has met.
-    documents: BTreeSet<String>,
-    entries: BTreeSet<String>,
-    /// The first failure: its time and node, and what that showed.
-    failure: Option<(Time, usize, Version)>,
-}
-
 #[derive(Default)]
 pub(crate) struct Journal {
     checks: Vec<Check>,
-    conflicts_max: Option<u64>,
+    expect: Expect,
+    /// The time of the last observation.
+    now: Time,
+    /// The nodes that have shown all that they have, and those that cannot be read at present.
+    started: BTreeSet<usize>,
+    paused: BTreeSet<usize>,
+    entries: Absences,
+    /// Hashes the final documents, unless random writes make them differ for every seed.
+    outcome: Option<Sha256>,
+    /// The planned time of each change that was written with `wins`.
+    winning: BTreeMap<String, Time>,
     /// The document that the fleet has although the workload never writes it.
     unused: Option<String>,
     /// A timeline has every node whose index is a multiple of this.
@@ -86,21 +89,13 @@ pub(crate) struct Journal {
 
 impl Journal {
     pub(crate) fn new(scenario: &Scenario, extensions: &Extensions, writes: &[OwnWrite]) -> Self {
-        let check = |assertion: &Assertion| {
-            let filter = Filter::parse(&assertion.holds).ok()?;
-            Some(Check {
-                assertion: assertion.clone(),
-                filter,
-                checks: 0,
-                documents: BTreeSet::new(),
-                entries: BTreeSet::new(),
-                failure: None,
-            })
-        };
+        let check = |assertion| Check::new(assertion, scenario);
+        let mut workloads = extensions.spaces.iter().map(|space| &space.workload).chain([&scenario.workload]);
         let is_own = !extensions.application.is_empty();
         Self {
-            checks: extensions.application.assertions.iter().filter_map(check).collect(),
-            conflicts_max: extensions.expect.conflicts_max,
+            checks: extensions.application.assertions.iter().map(check).collect(),
+            expect: extensions.expect.clone(),
+            outcome: (is_own && workloads.all(|workload| workload.rate == 0.0)).then(Sha256::new),
             unused: (is_own && scenario.workload.rate == 0.0).then(|| document_name(0).as_str().to_owned()),
             stride: scenario.nodes().len().div_ceil(TIMELINE_NODES_MAX).max(1),
             tables: Tallies::new(extensions, writes),
@@ -115,7 +110,7 @@ impl Journal {
 
     /// Returns true if an assertion is about this document.
     pub(crate) fn asserts(&self, name: &str) -> bool {
-        self.checks.iter().any(|check| name.starts_with(&check.assertion.prefix))
+        self.checks.iter().any(|check| check.covers(name))
     }
 
     /// Records that a write's turn has come.
@@ -149,6 +144,12 @@ impl Journal {
         // An entry has no history, so its writes are told apart by time. It is shown before the reply arrives.
         let at_us = if heads.is_empty() { write.at } else { at };
         let step = Step { at_us, node: write.node as u32, text: describe(&write.operation.line) };
+        if let Some((_, ttl)) = &write.operation.entry {
+            self.entries.expect(write.operation.document.as_str(), at..at + ttl.as_micros() as Time);
+        }
+        if write.operation.wins {
+            self.winning.extend(heads.iter().map(|head| (head.clone(), write.at)));
+        }
         self.own_heads.extend(heads.iter().cloned());
         self.written.entry(write.operation.document.as_str().to_owned()).or_default().push((step, heads));
     }
@@ -159,7 +160,7 @@ impl Journal {
 
     /// The documents that have failed an assertion.
     pub(crate) fn failed_documents(&self) -> BTreeSet<String> {
-        let failed = self.checks.iter().filter_map(|check| Some(&check.failure.as_ref()?.2));
+        let failed = self.checks.iter().filter_map(Check::failed_version);
         failed.filter(|version| !version.heads.is_empty()).map(|version| version.name.clone()).collect()
     }
 
@@ -181,12 +182,75 @@ impl Journal {
         self.data.first_refusal.get_or_insert_with(|| refusal.clone());
     }
 
+    /// Records an acknowledged write that was lost with a disk. The step's text is the document's name.
+    pub(crate) fn lost(&mut self, write: Step) {
+        let index = self.data.lost.partition_point(|other| other.at_us <= write.at_us);
+        self.data.lost.insert(index, write);
+        self.data.lost.truncate(LISTED_MAX);
+    }
+
+    fn advance(&mut self, at: Time) {
+        self.checks.iter_mut().for_each(|check| check.advance(self.now, at));
+        self.now = self.now.max(at);
+    }
+
+    /// Records that a node has shown all that it has.
+    pub(crate) fn started(&mut self, at: Time, node: usize) {
+        self.started.insert(node);
+        self.update_node(at, node);
+    }
+
+    /// Forgets what a node showed. Its entries vanish without an event.
+    pub(crate) fn stopped(&mut self, at: Time, node: usize) {
+        self.started.remove(&node);
+        self.update_node(at, node);
+        self.checks.iter_mut().for_each(|check| check.forget(node));
+        for name in self.entries.forget(node) {
+            self.add_to_timeline(at, node, &Version { name, heads: Vec::new(), value: None });
+        }
+    }
+
+    /// Forgets the state of every node, so that it can be read anew.
+    pub(crate) fn stop_all(&mut self, at: Time) {
+        self.started.clone().into_iter().for_each(|node| self.stopped(at, node));
+        self.paused.clear();
+    }
+
+    /// Replaces the nodes that are exempt from checks although their process exists.
+    pub(crate) fn set_paused(&mut self, at: Time, nodes: BTreeSet<usize>) {
+        let changed = &self.paused ^ &nodes;
+        self.paused = nodes;
+        changed.into_iter().for_each(|node| self.update_node(at, node));
+    }
+
+    fn update_node(&mut self, at: Time, node: usize) {
+        self.advance(at);
+        if self.started.contains(&node) && !self.paused.contains(&node) {
+            self.entries.resume(at, node);
+            self.checks.iter_mut().for_each(|check| check.resume(at, node));
+        } else {
+            self.entries.suspend(at, node);
+            self.checks.iter_mut().for_each(|check| check.suspend(at, node));
+        }
+    }
+
     /// Records what a node shows from now on.
     pub(crate) fn shown(&mut self, at: Time, node: usize, version: &Version) {
         if self.unused.as_ref() == Some(&version.name) {
             return;
         }
-        self.check(When::Always, at, node, version);
+        self.advance(at);
+        for check in self.checks.iter_mut().filter(|check| check.covers(&version.name)) {
+            check.shown(at, node, version);
+        }
+        match version.value {
+            Some(_) if version.heads.is_empty() => self.entries.insert(at, node, &version.name),
+            _ => self.entries.remove(at, node, &version.name),
+        }
+        self.add_to_timeline(at, node, version);
+    }
+
+    fn add_to_timeline(&mut self, at: Time, node: usize, version: &Version) {
         if !node.is_multiple_of(self.stride) {
             return;
         }
@@ -204,38 +268,26 @@ impl Journal {
         }
     }
 
-    /// Checks what a node shows at the end.
-    pub(crate) fn shown_last(&mut self, at: Time, node: usize, version: &Version) {
-        if self.unused.as_ref() != Some(&version.name) {
-            self.shown(at, node, version);
-            self.check(When::End, at, node, version);
-        }
+    /// Checks the final state, after every node has shown it.
+    pub(crate) fn end(&mut self, at: Time) {
+        self.advance(at);
+        self.checks.iter_mut().for_each(|check| check.end(at));
     }
 
-    fn check(&mut self, when: When, at: Time, node: usize, version: &Version) {
-        let Some(value) = &version.value else { return };
-        for check in &mut self.checks {
-            if check.assertion.when != when || !version.name.starts_with(&check.assertion.prefix) {
-                continue;
-            }
-            let is_entry = version.heads.is_empty();
-            if is_entry { &mut check.entries } else { &mut check.documents }.insert(version.name.clone());
-            if is_entry && !check.assertion.entries {
-                continue;
-            }
-            check.checks += 1;
-            match check.filter.matches(&version.name, value) {
-                Ok(false) if check.failure.is_none() => check.failure = Some((at, node, version.clone())),
-                Ok(_) => {}
-                Err(problem) => drop(self.errors.insert(problem.detail)),
-            }
-        }
+    /// Records the changes behind the values of a final conflict, the shown one first. Leave out deletions.
+    pub(crate) fn rivals(&mut self, changes: impl Iterator<Item = String>) {
+        let mut priorities = changes.map(|change| self.winning.get(&change));
+        let shown = priorities.next();
+        self.data.has_arbitrary_winner |= priorities.any(|hidden| Some(hidden) == shown);
     }
 
     /// Records a document of the final state. `omitted` is the number of hidden values that `conflicts` leaves out.
     pub(crate) fn remains(&mut self, name: &str, value: &Value, conflicts: Vec<Conflict>, omitted: u64) {
         if self.unused.as_deref() == Some(name) {
             return;
+        }
+        if let Some(outcome) = &mut self.outcome {
+            outcome.update(format!("{name:?}{value}"));
         }
         let data = &mut self.data;
         data.documents_total += 1;
@@ -262,48 +314,17 @@ impl Journal {
         mut coverage: Coverage,
         dependencies: impl Fn(&str, &str) -> Vec<String>,
     ) -> FullRecord {
-        let mut violations = Vec::new();
-        for Check { assertion, checks, documents, entries, failure, .. } in std::mem::take(&mut self.checks) {
-            let Assertion { name, holds, .. } = assertion;
-            let failure = failure.map(|(at, node, version)| self.failure(at, node, &version, &dependencies));
-            violations.extend(failure.iter().map(|failure| Violation {
-                name: format!("{ASSERTION}{name:?}"),
-                at_us: failure.at_us,
-                node: Some(failure.node),
-                document: Some(failure.document.clone()),
-                words: format!("the value {} does not match {holds}", failure.value),
-                ..Violation::default()
-            }));
-            let met = entries.len() as u64;
-            let entries = if assertion.entries { met } else { 0 };
-            if checks == 0 && !assertion.optional {
-                let advice =
-                    if met > 0 { "add entries = true" } else { "correct its \"prefix\" or \"when\"" };
-                self.errors.insert(format!(
-                    "the assertion {name:?} found no document to check: {advice}, or set optional = true"
-                ));
-            }
-            let documents = documents.len() as u64;
-            self.data.assertions.push(Checked {
-                name,
-                holds,
-                checks,
-                documents,
-                entries,
-                entries_skipped: met - entries,
-                failure,
-            });
+        let mut gaps = self.tables.gaps();
+        for check in std::mem::take(&mut self.checks) {
+            check.add_gaps(self.now, &mut gaps);
+            let checked =
+                check.finish(self.now, |at, node, version| self.failure(at, node, version, &dependencies));
+            self.data.assertions.push(checked);
         }
+        let mut violations = Vec::from_iter(self.data.assertions.iter().filter_map(violation));
         violations.sort_by_key(|violation| violation.at_us);
         record.violations.splice(0..0, violations);
-        if let Some(bound) = self.conflicts_max {
-            let judged = at_most("conflicts_max", bound, Some(self.data.conflicts_total));
-            record
-                .violations
-                .extend((!judged.held).then(|| not_as_expected(&judged, record.timings.virtual_us)));
-            record.expectations.push(judged);
-        }
-        let gaps = self.tables.gaps();
+        self.add_expectations(&mut record);
         self.errors.extend(gaps.undecided);
         coverage.warnings.extend(gaps.warnings);
         coverage.writes = self.tables.counts();
@@ -311,8 +332,15 @@ impl Journal {
             .zip(&coverage.writes)
             .filter(|(_, it)| it.unmatched > 0 && it.unmatched + it.missed == it.planned);
         self.data.never_matched = unmatched.map(|(table, _)| table).collect();
+        let mut groups = BTreeSet::new();
+        self.data.lacked_entries = std::mem::take(&mut self.entries).finish(self.now);
+        self.data
+            .lacked_entries
+            .retain(|it| groups.insert(record.nodes.get(it.node as usize).map(|node| &node.group)));
         self.data.timeline = self.timeline();
         self.data.stale = Stale::of(&record);
+        self.data.outcome =
+            self.outcome.map(|hash| hash.finalize()[..8].iter().map(|byte| format!("{byte:02x}")).collect());
         record.undecided.extend(self.errors);
         if !record.violations.is_empty() {
             record.verdict = Verdict::Violated;
@@ -320,6 +348,22 @@ impl Journal {
             record.verdict = Verdict::Undecided;
         }
         FullRecord { data: Some(self.data), coverage: Some(coverage), ..record.into() }
+    }
+
+    fn add_expectations(&self, record: &mut RunRecord) {
+        let limits = [
+            ("conflicts_max", self.expect.conflicts_max, self.data.conflicts_total),
+            ("lost_with_disks_max", self.expect.lost_with_disks_max, record.writes.lost_with_disks),
+        ];
+        let limits = limits
+            .into_iter()
+            .filter_map(|(name, bound, measured)| Some(at_most(name, bound?, Some(measured))));
+        for judged in limits.chain(self.tables.expectations()) {
+            if !judged.held {
+                record.violations.push(not_as_expected(&judged, record.timings.virtual_us));
+            }
+            record.expectations.push(judged);
+        }
     }
 
     fn failure(
@@ -347,7 +391,7 @@ impl Journal {
         let node = node as u32;
         let document = name.clone();
         let value = display(value.as_ref());
-        Failure { at_us: at, node, document, value, writes_total, writes }
+        Failure { at_us: at, node, document, value, is_count: false, writes_total, writes }
     }
 
     /// The timeline that tells most: of a document that failed an assertion, has a conflict, or changed most often.
@@ -360,6 +404,19 @@ impl Journal {
             names.find(|name| self.timelines.contains_key(*name)).or(busiest.map(|(name, _)| name))?.clone();
         self.timelines.remove(&name).map(|timeline| Timeline { document: name, ..timeline })
     }
+}
+
+fn violation(Checked { name, holds, failure, .. }: &Checked) -> Option<Violation> {
+    let failure = failure.as_ref()?;
+    let kind = if failure.is_count { "count" } else { "value" };
+    Some(Violation {
+        name: format!("{ASSERTION}{name:?}"),
+        at_us: failure.at_us,
+        node: Some(failure.node),
+        document: Some(failure.document.clone()).filter(|name| !name.is_empty()),
+        words: format!("the {kind} {} does not match {holds}", failure.value),
+        ..Violation::default()
+    })
 }
 
 /// A line of a batch in a few words, such as `increment /n by -1`.

@@ -290,6 +290,11 @@ impl RunRecord {
         self.trace_hash.is_empty() && self.timings.real_us > 0
     }
 
+    /// Returns true if some of its writes are expiring entries, which delivery and convergence times leave out.
+    pub(crate) fn has_entries(&self) -> bool {
+        crate::scenario::extensions::keys_in(&self.scenario_toml).iter().any(|key| key == "write.ttl")
+    }
+
     /// The intervals during which a node was revoked, each with the index of its action.
     pub(crate) fn revocations(&self, node: usize) -> impl Iterator<Item = (usize, &FaultSpan)> {
         let revocations = self.faults.iter().enumerate().filter(|(_, fault)| fault.kind == "revoke");

@@ -10,6 +10,7 @@ pub mod explain;
 pub mod figures;
 pub mod junit;
 pub mod page;
+mod seeds;
 pub mod stored;
 pub(crate) mod sweep;
 pub mod terminal;

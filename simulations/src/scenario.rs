@@ -12,6 +12,7 @@ mod format;
 pub(crate) mod layout;
 mod lint;
 mod shape;
+mod shorthand;
 mod tree;
 
 pub mod expect;

@@ -37,7 +37,11 @@ pub(crate) fn run(args: &SimArgs, out: &Output) -> Outcome {
         progress: io::stderr().is_terminal(),
         program: "starling sim",
     };
-    let failure = match args.command.execute(&mut console)? {
+    let mut command = args.command.clone();
+    if out.is_terminal() {
+        starling_simulations::internal::fit_to_terminal(&mut command, out.columns());
+    }
+    let failure = match command.execute(&mut console)? {
         0 => return Ok(Exit::Done),
         2 => Failure::usage("the scenario or an argument is invalid"),
         3 => Failure::new(Exit::NotFound, "not-found", "the scenario or file does not exist"),

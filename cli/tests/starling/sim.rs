@@ -101,8 +101,9 @@ fn real_processes_load_a_scenarios_own_data_and_fail_its_assertion() {
         data = [{ json = '{"tea": {"n": {"$counter": 1}}, "old": {}}' }]
         write = [{ at = "1s", op = { op = "increment", doc = "tea", pointer = "/n", by = -1 }, if = "@.n > 0" },
                  { at = "1s", op = { op = "set", doc = "tea", pointer = "/by", value = "{node}" } },
-                 { on = "a", at = "1s", op = { op = "delete", doc = "old" } }]
-        assert = [{ name = "never negative", prefix = "tea", holds = "@.n >= 0" }]"#;
+                 { on = "a", at = "1s", op = { op = "delete", doc = "old" }, confirm_from = "b", confirmed = false, confirm_timeout = "100ms" }]
+        assert = [{ name = "never negative", prefix = "tea", holds = "@.n >= 0" },
+                  { name = "kept", prefix = "old", on = "b", from = "14s", count_min = 1 }]"#;
     std::fs::write(directory.path().join("own.toml"), scenario).expect("a file");
     let mut command = crate::support::starling(["sim", "processes", "own.toml", "--output", "json"]);
     let output = command.current_dir(&directory).output().expect("it starts");
@@ -112,6 +113,10 @@ fn real_processes_load_a_scenarios_own_data_and_fail_its_assertion() {
     assert_eq!(
         (output.status.code(), &run["violations"][0]["name"]),
         (Some(8), &"assertion \"never negative\"".into())
+    );
+    assert_eq!(
+        [&data["assertions"][1]["failure"]["value"], &run["expectations"][1]["measured"]],
+        ["0", "0 of 1"]
     );
     assert_eq!(
         [&run["writes"]["acknowledged"], &data["documents_total"], &data["conflicts_total"]],

@@ -89,6 +89,7 @@ pub(super) fn list(console: &mut Console<'_>) -> io::Result<u8> {
         writeln!(console.out, "{:#}", json!({ "version": 1, "scenarios": rows }))?;
         return Ok(code);
     }
+    all.sort_by_key(|(_, scenario)| shipped::EXAMPLES.iter().all(|example| example.name != scenario.name));
     for (index, (is_drill, scenario)) in all.iter().enumerate() {
         if index > 0 {
             writeln!(console.out)?;

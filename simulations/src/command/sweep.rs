@@ -44,6 +44,9 @@ pub(super) struct Options {
     /// Make a run with a warning undecided, such as one whose fault was cut short.
     #[arg(long)]
     pub(super) strict: bool,
+    /// The width of the terminal that shows the table.
+    #[arg(skip)]
+    columns: Option<usize>,
 }
 
 /// Arguments of `run` with `--set` or `--strict`.
@@ -51,6 +54,13 @@ pub(super) struct Options {
 pub struct SweepArgs {
     pub(super) run: RunArgs,
     pub(super) options: Options,
+}
+
+/// Makes a command fit its table to a terminal of this width.
+pub fn fit_to_terminal(command: &mut super::Command, columns: usize) {
+    if let super::Command::Sweep(args) = command {
+        args.options.columns = Some(columns);
+    }
 }
 
 /// A key and the values to try, as they were written.
@@ -254,7 +264,7 @@ fn show(
         OutputFormat::Json => {
             writeln!(console.out, "{:#}", json!({ "version": 1, "verdict": verdict, "combinations": rows }))
         }
-        OutputFormat::Table => write!(console.out, "{}", harmless(&sweep::table(&rows))),
+        OutputFormat::Table => write!(console.out, "{}", harmless(&sweep::table(&rows, options.columns))),
     };
     // A closed pipe must not change the exit code.
     shown.or_else(|error| if error.kind() == io::ErrorKind::BrokenPipe { Ok(()) } else { Err(error) })?;
@@ -263,6 +273,13 @@ fn show(
         Err(error) => return console.fail(FAILED, error),
     };
     for (one, row) in combinations.iter().zip(&rows) {
+        if !row.notes.is_empty() {
+            writeln!(
+                console.err,
+                "{}",
+                harmless(&format!("with{}:\n  {}", one.options, row.notes.join("\n  ")))
+            )?;
+        }
         for warning in &row.warnings {
             writeln!(console.err, "{}", harmless(&format!("warning: with{}: {warning}", one.options)))?;
         }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use crate::record::Judged;
 use crate::record::coverage::WriteTable;
 use crate::runner::faults::some_of;
 use crate::scenario::Scenario;
@@ -21,6 +22,8 @@ pub(crate) struct OwnWrite {
     pub(crate) at: Time,
     pub(crate) node: usize,
     pub(crate) operation: Rc<Operation>,
+    /// One of these nodes, other than the writer, must confirm it.
+    pub(crate) confirm_from: Option<Rc<[usize]>>,
     /// The index of its `[[write]]` table.
     table: usize,
 }
@@ -34,6 +37,7 @@ pub(crate) fn plan(scenario: &Scenario, extensions: &Extensions, seed: u64) -> V
         // Lint has refused the operations that do not parse.
         let on_node = |node: usize| Some((node, Rc::new(write.on_node(&nodes[node]).ok()?)));
         let operations = BTreeMap::from_iter(write.on.candidates(scenario).into_iter().filter_map(on_node));
+        let confirm_from = write.confirm_from.as_ref().map(|nodes| Rc::from(nodes.candidates(scenario)));
         for at in write.times(scenario.duration) {
             let mut chosen = Vec::from_iter(operations.keys().copied());
             some_of(&mut chosen, &write.on, &mut draws);
@@ -41,6 +45,7 @@ pub(crate) fn plan(scenario: &Scenario, extensions: &Extensions, seed: u64) -> V
                 at,
                 node,
                 operation: Rc::clone(&operations[&node]),
+                confirm_from: confirm_from.clone(),
                 table,
             }));
         }
@@ -60,6 +65,7 @@ pub(super) struct Tally {
     pub(super) first_refusal: Option<String>,
     begun: u64,
     is_optional: bool,
+    must_be_confirmed: Option<bool>,
 }
 
 /// One tally for each table.
@@ -76,8 +82,15 @@ pub(super) struct Gaps {
 impl Tallies {
     pub(super) fn new(extensions: &Extensions, writes: &[OwnWrite]) -> Self {
         let tables = extensions.application.writes.iter();
-        let mut tallies =
-            Self(tables.map(|table| Tally { is_optional: table.optional, ..Tally::default() }).collect());
+        let mut tallies = Self(
+            tables
+                .map(|table| Tally {
+                    is_optional: table.optional,
+                    must_be_confirmed: table.confirmed,
+                    ..Tally::default()
+                })
+                .collect(),
+        );
         for write in writes {
             let counts = &mut tallies.0[write.table].counts;
             counts.planned += 1;
@@ -106,6 +119,22 @@ impl Tallies {
 
     pub(super) fn counts(&self) -> Vec<WriteTable> {
         self.0.iter().map(|tally| tally.counts).collect()
+    }
+
+    /// Judges the key `confirmed` of each table that has an acknowledged write.
+    pub(super) fn expectations(&self) -> impl Iterator<Item = Judged> {
+        self.0.iter().zip(1..).filter_map(|(tally, table)| {
+            let acknowledged = tally.counts.made + tally.counts.unchanged;
+            let confirmed = tally.counts.confirmed.filter(|_| acknowledged > 0)?;
+            let (bound, wanted) =
+                if tally.must_be_confirmed? { ("always", acknowledged) } else { ("never", 0) };
+            Some(Judged {
+                name: format!("[[write]] {table} confirmed"),
+                bound: bound.to_owned(),
+                measured: Some(format!("{confirmed} of {acknowledged}")),
+                held: confirmed == wanted,
+            })
+        })
     }
 
     pub(super) fn gaps(&self) -> Gaps {

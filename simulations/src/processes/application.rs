@@ -97,13 +97,20 @@ impl Application {
         for (node, writes) in writes {
             let timeout = REQUEST_TIME_MAX + Duration::from_micros(scenario.duration.0);
             let client = Client::clone(&fleet.client(node)).with_request_time_max(timeout);
-            let script = Script { recorded: Rc::clone(&recorded), client, clock };
+            let names = (0..fleet.size()).map(|node| fleet.name(node).to_owned()).collect();
+            let script = Script { recorded: Rc::clone(&recorded), client, clock, names };
             writers.spawn_local(script.run(writes, journal::write_deadline(scenario)));
         }
         for node in (0..fleet.size()).filter(|_| !extensions.application.is_empty()) {
             followers.spawn_local(follow(Rc::clone(&recorded), fleet.client(node), node, clock));
         }
         Self { recorded, clock, writers, followers }
+    }
+
+    /// Exempts the nodes in an outage from checks. A follower cannot tell that its node is paused.
+    pub(super) fn note_pauses(&self, fleet: &Fleet<'_>) {
+        let nodes = (0..fleet.size()).filter(|node| !fleet.is_serving(*node));
+        self.recorded.borrow_mut().journal.set_paused(self.clock.now(), nodes.collect());
     }
 
     /// Returns true if a write is still to be made.
@@ -122,13 +129,13 @@ impl Application {
         tokio::join!(self.writers.shutdown(), self.followers.shutdown());
         let mut recorded = self.recorded.take();
         let now = self.clock.now();
+        recorded.journal.stop_all(now);
         for (node, versions) in versions.iter().filter(|_| recorded.journal.is_own()).collect::<Vec<_>>() {
             let entries = entries(&contents.clients[node]).await?;
-            versions
-                .iter()
-                .chain(&entries)
-                .for_each(|version| recorded.journal.shown_last(now, *node, version));
+            versions.iter().chain(&entries).for_each(|version| recorded.journal.shown(now, *node, version));
+            recorded.journal.started(now, *node);
         }
+        recorded.journal.end(now);
         let Some((client, versions)) = contents.client().zip(versions.values().next()) else {
             return Ok(recorded);
         };
@@ -136,6 +143,10 @@ impl Application {
             let Some(value) = value else { continue };
             let conflicts = client.conflicts(SPACE, name).await?.items;
             let omitted = conflicts.iter().map(|conflict| conflict.more).sum();
+            for conflict in &conflicts {
+                let values = conflict.values.iter().filter(|one| one.value.is_some());
+                recorded.journal.rivals(values.filter_map(|one| one.change.clone()));
+            }
             let listed = conflicts.into_iter().map(|conflict| {
                 let values = conflict.values.into_iter().map(|one| Authored {
                     value: display_conflicting(one.value.as_ref()),
@@ -158,14 +169,20 @@ async fn follow(recorded: Rc<RefCell<Recorded>>, client: Rc<Client>, node: usize
         if let Ok(mut watch) = client.follow(SPACE, query.clone()).await {
             watch.set_patience(Duration::ZERO);
             while let Ok(update) = watch.next_update().await {
-                if let Update::Change(change) = update {
-                    let name = change.name.clone();
-                    let heads = change.heads.hashes().to_vec();
-                    let version =
-                        Version { name, heads, value: change.value.clone().filter(|_| !change.deleted) };
-                    recorded.borrow_mut().journal.shown(clock.now(), node, &version);
+                let journal = &mut recorded.borrow_mut().journal;
+                match update {
+                    Update::Change(change) => {
+                        let name = change.name.clone();
+                        let heads = change.heads.hashes().to_vec();
+                        let version =
+                            Version { name, heads, value: change.value.clone().filter(|_| !change.deleted) };
+                        journal.shown(clock.now(), node, &version);
+                    }
+                    Update::Synced(_) => journal.started(clock.now(), node),
+                    _ => {}
                 }
             }
+            recorded.borrow_mut().journal.stopped(clock.now(), node);
         }
         sleep(POLL).await;
     }

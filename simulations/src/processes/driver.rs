@@ -117,6 +117,7 @@ impl<'a, 'sandbox> Driver<'a, 'sandbox> {
                         self.act(action);
                     } else {
                         self.tick(ticks)?;
+                        application.note_pauses(self.fleet);
                         ticks += 1;
                     }
                 }

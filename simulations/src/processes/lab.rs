@@ -180,6 +180,9 @@ impl<'a> Lab<'a> {
         loop {
             for _ in 0..BYPASS_CHECK_TICKS {
                 self.nodes.borrow_mut().supervise();
+                if let Some((application, _)) = &*self.application.borrow() {
+                    application.note_pauses(&self.nodes.borrow().fleet);
+                }
                 sleep(TICK).await;
             }
             self.nodes.borrow().fleet.network().check_bypass();

@@ -4,9 +4,11 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use serde_json::Value;
-use starling_api::client::{PatchKind, WriteOptions};
+use starling_api::client::{Confirm, PatchKind, WriteOptions};
 use starling_api::document::Written;
+use starling_api::member::{FullWait, WaitQuery};
 use starling_api::{Client, ClientError, Code, Problem};
+use tokio::task::JoinSet;
 
 use super::application::Recorded;
 use super::judge::Acknowledged;
@@ -20,6 +22,8 @@ pub(super) struct Script {
     /// Its requests must outlast any pause, or a later write could overtake an earlier one.
     pub(super) client: Client,
     pub(super) clock: Clock,
+    /// The names of all nodes.
+    pub(super) names: Vec<String>,
 }
 
 impl Script {
@@ -54,10 +58,33 @@ impl Script {
         let confirm = write.operation.confirm.filter(|_| result.is_ok());
         self.record(write, result);
         let Some(confirm) = confirm else { return };
-        let wait = clients::confirmation(write.operation.document.as_str(), confirm);
-        if self.client.wait(SPACE, &wait).await.is_ok_and(|waited| waited.satisfied) {
+        if self.is_confirmed(write, confirm).await {
             self.recorded.borrow_mut().journal.confirmed(write);
         }
+    }
+
+    /// A name pattern cannot express every selector, so this waits for each of its nodes until one has confirmed.
+    async fn is_confirmed(&self, write: &OwnWrite, confirm: Confirm) -> bool {
+        let alternatives = write.confirm_from.as_ref().map_or(vec![Vec::new()], |group| {
+            group
+                .iter()
+                .filter(|node| **node != write.node)
+                .map(|node| vec![self.names[*node].clone()])
+                .collect()
+        });
+        let mut waits = JoinSet::new();
+        for from in alternatives {
+            let mut wait = FullWait::from(clients::confirmation(write.operation.document.as_str(), confirm));
+            wait.from = from;
+            let client = self.client.clone();
+            waits.spawn_local(async move { client.wait_for(SPACE, &wait, &WaitQuery::default()).await });
+        }
+        while let Some(result) = waits.join_next().await {
+            if matches!(result, Ok(Ok(full)) if full.waited.satisfied) {
+                return true;
+            }
+        }
+        false
     }
 
     /// A batch would not tell whether the write changed anything.

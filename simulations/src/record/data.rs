@@ -52,6 +52,18 @@ pub(crate) struct Data {
     /// True if the run does not time deliveries, so that an empty `stale` proves nothing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_untimed: bool,
+    /// For each group, the longest time for which a running node lacked a live entry. The longest comes first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) lacked_entries: Vec<Absence>,
+    /// The first of the acknowledged writes that were lost with a disk. The text is the document's name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) lost: Vec<Step>,
+    /// A digest of the final names and values. Absent with a random workload.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) outcome: Option<String>,
+    /// True if `wins` did not decide a final conflict between two values.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_arbitrary_winner: bool,
     pub(crate) assertions: Vec<Checked>,
     /// The number of writes that were not made because of their `if`.
     pub(crate) skipped_writes: u64,
@@ -94,6 +106,15 @@ pub(crate) struct Stale {
     pub(crate) is_behind: bool,
 }
 
+/// A period in which a running node lacked a document or an entry.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Absence {
+    pub(crate) node: u32,
+    pub(crate) name: String,
+    pub(crate) from_us: u64,
+    pub(crate) for_us: u64,
+}
+
 /// The result of an assertion.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Checked {
@@ -107,6 +128,12 @@ pub(crate) struct Checked {
     pub(crate) entries: u64,
     #[serde(default)]
     pub(crate) entries_skipped: u64,
+    /// The longest absence that its filter passed over.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) absent: Option<Absence>,
+    /// Its nodes that could never be read in its window.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) unchecked_nodes: Vec<u32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) failure: Option<Failure>,
 }
@@ -118,6 +145,9 @@ pub(crate) struct Failure {
     pub(crate) node: u32,
     pub(crate) document: String,
     pub(crate) value: String,
+    /// True if `document` is the prefix, and `value` the number of names under it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_count: bool,
     /// The number of writes to the document that the node had, and the latest of them.
     pub(crate) writes_total: u64,
     pub(crate) writes: Vec<Step>,
@@ -172,6 +202,7 @@ impl FullRecord {
             data.timeline = None;
             data.documents.truncate(SUMMARY_ITEMS_MAX);
             data.conflicts.truncate(SUMMARY_ITEMS_MAX);
+            data.lost.truncate(SUMMARY_ITEMS_MAX);
         }
     }
 }

@@ -2,46 +2,107 @@
 
 use super::figures::{count, several, time};
 use crate::record::RunRecord;
-use crate::record::data::{Checked, Conflict, Data, Failure, Stale, cut};
+use crate::record::data::{Absence, Checked, Conflict, Data, Failure, Stale, cut};
 
 /// Longest value on a line of text.
 const VALUE_CHARS_MAX: usize = 60;
 /// The label of the line about old values.
 pub(crate) const STALE: &str = "stale";
+/// The label of the line about arbitrary winners.
+pub(crate) const LUCK: &str = "luck";
 
 /// The data's fate in one sentence.
-pub(super) fn headline(data: &Data) -> String {
+pub(super) fn headline(record: &RunRecord, data: &Data) -> String {
     let conflicts = match data.conflicts_total {
         0 => "no conflict".to_owned(),
         all => format!("{} with {}", several(all, "conflict"), several(data.hidden_total, "hidden value")),
     };
-    format!("{} at the end, and {conflicts}", several(data.documents_total, "document"))
+    // The invariants 1 and 2 are that the nodes agree, and that they catch up.
+    let differ = record.violations.iter().any(|violation| matches!(violation.property, Some(1 | 2)));
+    let place = if differ { " on the first running node; others may differ" } else { "" };
+    format!("{} at the end, and {conflicts}{place}", several(data.documents_total, "document"))
 }
 
-pub(super) fn stale(data: &Data) -> String {
+fn stale(record: &RunRecord, data: &Data) -> String {
     let describe = |stale: &Stale| match stale.is_behind {
         true => format!("{} until the end", stale.group),
         false => format!("{} for up to {}", stale.group, time(stale.longest_us)),
     };
-    match data.stale.as_slice() {
-        [] if data.is_untimed => "delays are not measured in a run that prunes or erases".to_owned(),
-        [] => "every write reached every node within a second".to_owned(),
-        groups => {
-            format!("old values were read by {}", Vec::from_iter(groups.iter().map(describe)).join(", "))
-        }
+    let groups = Vec::from_iter(data.stale.iter().map(describe)).join(", ");
+    let has_fired =
+        |kinds: &[&str]| record.faults.iter().any(|it| it.fired > 0 && kinds.contains(&it.kind.as_str()));
+    let delays = if data.is_untimed {
+        return "delays are not measured in a run that prunes or erases".to_owned();
+    } else if !groups.is_empty() && (has_fired(&["pause"]) || record.nodes.iter().any(|node| node.starts > 1))
+    {
+        format!("counting downtime, writes were missing on {groups}")
+    } else if !groups.is_empty() {
+        format!("old values were read by {groups}")
+    } else if record.propagation.arrivals == 0 {
+        "no write to a document was delivered".to_owned()
+    } else if record.writes.lost_with_disks > 0 {
+        "the writes that were not lost arrived within a second".to_owned()
+    } else if record.has_entries() {
+        "the writes to documents arrived within a second".to_owned()
+    } else {
+        "every write reached every node within a second".to_owned()
+    };
+    let recovers = has_fired(&["wipe", "restore", "bit-rot"]);
+    delays + if recovers { "; the recovery of a lost disk is not timed" } else { "" }
+}
+
+pub(super) fn lacked(record: &RunRecord, Absence { node, name, from_us, for_us }: &Absence) -> String {
+    // An assertion about the end sees a single instant.
+    let period = if *for_us == 1 { "at".to_owned() } else { format!("for {} from", time(*for_us)) };
+    format!("{} lacked {name} {period} {}", record.node_name(*node), time(*from_us))
+}
+
+/// The lines about luck, lost writes and delays, as (label, text).
+pub(super) fn findings(record: &RunRecord, data: &Data, listed_max: usize) -> Vec<(&'static str, String)> {
+    let mut lines = Vec::new();
+    if data.is_own && data.has_arbitrary_winner {
+        lines.push((
+            LUCK,
+            "the winner is arbitrary, and another seed may pick another; try --seeds 20".to_owned(),
+        ));
     }
+    if record.writes.lost_with_disks > 0 {
+        let all = several(record.writes.acknowledged, "acknowledged write");
+        lines.push(("lost", format!("{} of {all} lost with a disk", count(record.writes.lost_with_disks))));
+    }
+    lines.push((STALE, stale(record, data)));
+    for absence in data.lacked_entries.iter().take(listed_max) {
+        lines.push(("entries", format!("{}, while it was live", lacked(record, absence))));
+    }
+    lines
+}
+
+/// Sentences about what an assertion that did not fail has left unchecked.
+pub(super) fn passed_over(record: &RunRecord, checked: &Checked) -> Vec<String> {
+    let absent = checked
+        .absent
+        .iter()
+        .map(|absence| format!("{}; an absent document passes without count_min", lacked(record, absence)));
+    let unchecked = checked.unchecked_nodes.split_first().map(|(first, others)| {
+        let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+        format!("never checked on {}{more}: down, paused or faulty", record.node_name(*first))
+    });
+    absent.chain(unchecked).filter(|_| checked.failure.is_none()).collect()
 }
 
 pub(super) fn failure(record: &RunRecord, failure: &Failure) -> String {
     let Failure { at_us, node, document, value, writes_total, .. } = failure;
     let node = record.node_name(*node);
+    if failure.is_count {
+        return format!("at {}, {node} had {value} under {document:?}", time(*at_us));
+    }
     let writes = several(*writes_total, "write");
     format!("at {}, {node} showed {document} as {value}, after {writes}", time(*at_us))
 }
 
 /// The lines of a summary, as (label, text), with at most `listed_max` items of each kind.
 pub(crate) fn lines(record: &RunRecord, data: &Data, listed_max: usize) -> Vec<(&'static str, String)> {
-    let mut lines = vec![("data", headline(data))];
+    let mut lines = vec![("data", headline(record, data))];
     let more = |all: u64, listed: usize| {
         let left = all.saturating_sub(listed.min(listed_max) as u64);
         (left > 0).then(|| ("", format!("… and {} more", count(left))))
@@ -51,7 +112,7 @@ pub(crate) fn lines(record: &RunRecord, data: &Data, listed_max: usize) -> Vec<(
     }
     lines.extend(data.conflicts.iter().take(listed_max).map(|one| ("conflict", conflict(one))));
     lines.extend(more(data.conflicts_total, data.conflicts.len()));
-    lines.push((STALE, stale(data)));
+    lines.extend(findings(record, data, listed_max));
     if data.is_own {
         let documents = data.documents.iter().take(listed_max);
         lines.extend(
@@ -76,7 +137,8 @@ fn assertion(
 ) {
     let Some(failed) = &checked.failure else {
         let result = if checked.checks == 0 { "NEVER CHECKED" } else { "held" };
-        return lines.push(("asserted", format!("{} ({result})", checked.name)));
+        lines.push(("asserted", format!("{} ({result})", checked.name)));
+        return lines.extend(passed_over(record, checked).into_iter().map(|text| ("", text)));
     };
     lines.push(("asserted", format!("{} (FAILED): {}", checked.name, failure(record, failed))));
     let latest = &failed.writes[failed.writes.len().saturating_sub(listed_max)..];

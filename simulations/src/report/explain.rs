@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use super::{figures, words};
-use crate::record::data::Data;
+use crate::record::data::{Data, Step};
 use crate::record::{Judged, Missed, RunRecord, Violation, Waited};
 
 /// Maximum entries per section.
@@ -35,6 +35,7 @@ pub(crate) fn explain_with(record: &RunRecord, data: Option<&Data>) -> String {
     }
     violations(record, &mut out);
     expectations(record, &mut out);
+    lost_with_disks(record, data.map_or(&[], |data| &data.lost), &mut out);
     lost(record, &mut out);
     waited(record, &mut out);
     silent(record, &mut out);
@@ -51,7 +52,7 @@ fn violations(record: &RunRecord, out: &mut String) {
             Some(judged) => {
                 let name = &judged.name;
                 let bound = &judged.bound;
-                let measured = words::measured(judged);
+                let measured = words::measured_in(record, judged);
                 let _ = writeln!(out, "  {:>12}  expected {name} {bound}, measured {measured}", "whole run");
             }
             None => {
@@ -88,8 +89,21 @@ fn expectations(record: &RunRecord, out: &mut String) {
             .any(|listed| listed.property.is_none() && listed.name == name)
     };
     for judged in record.expectations.iter().filter(|judged| !judged.held && !listed(&judged.name)) {
-        let measured = words::measured(judged);
+        let measured = words::measured_in(record, judged);
         let _ = writeln!(out, "  expected {} {}, measured {measured}", judged.name, judged.bound);
+    }
+}
+
+fn lost_with_disks(record: &RunRecord, listed: &[Step], out: &mut String) {
+    let all = record.writes.lost_with_disks;
+    if all > 0 {
+        let _ = writeln!(out, "\nlost with a disk: {}", figures::several(all, "acknowledged write"));
+    }
+    for Step { at_us, node, text } in listed.iter().take(LINES_MAX) {
+        let _ = writeln!(out, "  {} wrote {text} at {}", record.node_name(*node), figures::time(*at_us));
+    }
+    if !listed.is_empty() {
+        more(all, listed.len().min(LINES_MAX), out);
     }
 }
 
@@ -157,10 +171,10 @@ fn shown(waits: &[Waited]) -> Vec<Waited> {
     shown
 }
 
-/// Formats a count of writes, and notes how many of them the record lists if it does not list all.
+/// Formats a count of deliveries, and notes how many of them the record lists if it does not list all.
 fn of_which(all: u64, kept: usize) -> String {
     let kept = kept as u64;
-    let all_words = figures::several(all, "write");
+    let all_words = format!("{} {}", figures::count(all), if all == 1 { "delivery" } else { "deliveries" });
     if kept >= all { all_words } else { format!("{all_words} (of which {} are kept)", figures::count(kept)) }
 }
 
@@ -219,7 +233,7 @@ mod tests {
         record.waits.extend((0..30).map(|_| wait(1, 0, 1, 50_000_000)));
         record.waits.push(wait(4, 1, 7, 2_000_000));
         let text = explain(&record);
-        assert!(text.contains("5\u{202f}443 writes (of which 3 are kept) that arrived late"), "{text}");
+        assert!(text.contains("5\u{202f}443 deliveries (of which 3 are kept) that arrived late"), "{text}");
         assert!(text.contains("west-1 waited up to 2 s for 7 writes"), "{text}");
         assert!(text.contains("… and 19 more"), "{text}");
     }

@@ -154,7 +154,11 @@ fn tiles(record: &RunRecord, out: &mut String) {
         Some(us) => number("/timings/convergence_us", us, figures::time(us)),
         None => "<b>never</b>".into(),
     };
-    tile("converged after the heal", settled, expected(record, "converges_within"));
+    tile(
+        if record.has_entries() { "documents converged after the heal" } else { "converged after the heal" },
+        settled,
+        expected(record, "converges_within"),
+    );
     let writes = record.writes;
     let mut note =
         format!("of {} attempted", number("/writes/asked", writes.asked, figures::count(writes.asked)));
@@ -216,7 +220,7 @@ fn tables(record: &RunRecord, out: &mut String) {
             "<tr class=\"{class}\"><td class=\"words\">{}</td><td class=\"words\">{}</td><td class=\"words\">{}</td></tr>",
             escape(&judged.name),
             escape(&judged.bound),
-            escape(&words::measured(judged)),
+            escape(&words::measured_in(record, judged)),
         );
     }
     out.push_str("</table></div><div><h2>Invariants</h2><table>");

@@ -22,6 +22,10 @@ pub(crate) struct Row {
     pub(super) bytes: u64,
     /// The number of runs in which an assertion failed.
     pub(super) failed_assertions: u64,
+    /// The most acknowledged writes that one run lost with a disk.
+    pub(super) lost_with_disks_max: u64,
+    /// Sentences about lost writes, missing entries and distinct outcomes.
+    pub(crate) notes: Vec<String>,
     /// The distinct warnings of the runs, and the reasons why some are undecided.
     pub(crate) warnings: BTreeSet<String>,
 }
@@ -31,6 +35,10 @@ fn as_map<S: Serializer>(pairs: &[(String, String)], serializer: S) -> Result<S:
 }
 
 impl Row {
+    pub(super) fn settings(&self) -> String {
+        Vec::from_iter(self.set.iter().map(|(key, value)| format!("{key}={value}"))).join(" ")
+    }
+
     pub(crate) fn of(keys: &[&str], values: &[String], runs: &[FullRecord]) -> Self {
         let sorted = |measure: &dyn Fn(&FullRecord) -> u64| {
             let mut all = Vec::from_iter(runs.iter().map(measure));
@@ -51,6 +59,8 @@ impl Row {
                 run.bytes.last().map_or(0, |sent| sent.useful + sent.redundant + sent.control)
             })),
             failed_assertions: failed.count() as u64,
+            lost_with_disks_max: runs.iter().map(|run| run.writes.lost_with_disks).max().unwrap_or_default(),
+            notes: super::seeds::lines(runs).into_iter().map(|(_, text)| text).collect(),
             warnings: runs
                 .iter()
                 .flat_map(|run| run.warnings().iter().chain(&run.undecided))
@@ -76,7 +86,8 @@ fn cells<const N: usize>(
     [keys.chain(head).map(str::to_owned).collect()].into_iter().chain(body).collect()
 }
 
-pub(crate) fn table(rows: &[Row]) -> String {
+/// A table that is wider than a terminal's `columns` becomes a block of lines for each row.
+pub(crate) fn table(rows: &[Row], columns: Option<usize>) -> String {
     let cells =
         cells(rows, ["held", "converged", "slowest", "conflicts", "traffic", "failed assertions"], |row| {
             [
@@ -94,7 +105,19 @@ pub(crate) fn table(rows: &[Row]) -> String {
         let padded = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}  "));
         format!("{}\n", padded.collect::<String>().trim_end())
     };
-    cells.iter().map(line).collect()
+    let table = String::from_iter(cells.iter().map(line));
+    if columns.is_none_or(|columns| table.lines().all(|line| line.chars().count() <= columns)) {
+        return table;
+    }
+    let block = |(row, values): (&Row, &Vec<String>)| {
+        let results = cells[0].iter().zip(values).skip(row.set.len());
+        format!(
+            "{}\n{}",
+            row.settings(),
+            String::from_iter(results.map(|(name, value)| format!("  {name:<17}  {value}\n")))
+        )
+    };
+    rows.iter().zip(&cells[1..]).map(block).collect()
 }
 
 pub(crate) fn csv(rows: &[Row]) -> String {
@@ -140,6 +163,15 @@ mod tests {
         });
         let rows = [Row::of(&["a", "b"], &["=1,2".into(), "-1".into()], &runs)];
         assert_eq!(csv(&rows).lines().nth(1), Some("\"'=1,2\",-1,3,3,5,,0,0,0"));
-        assert!(table(&rows).contains("never"));
+        assert!(table(&rows, None).contains("never"));
+    }
+
+    #[test]
+    fn a_table_that_is_wider_than_the_terminal_becomes_blocks() {
+        let rows = [Row::of(&["network.link.0.latency"], &["1ms".to_owned()], &[held().into()])];
+        assert_eq!(table(&rows, Some(200)), table(&rows, None));
+        assert!(
+            table(&rows, Some(80)).starts_with("network.link.0.latency=1ms\n  held               1 of 1\n")
+        );
     }
 }

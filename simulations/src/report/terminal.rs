@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use super::{coverage, data, figures, words};
+use super::{coverage, data, figures, seeds, words};
 use crate::record::data::{FullRecord, SUMMARY_ITEMS_MAX};
 use crate::record::{RunRecord, Verdict};
 
@@ -70,7 +70,11 @@ pub(crate) fn full_summary(records: &[FullRecord], kept: &[Kept], colour: Colour
         run(record, colour, &mut out);
         files(kept, "", &mut out);
     }
-    if !few {
+    let has_outcomes = records.windows(2).any(|pair| {
+        pair[0].scenario == pair[1].scenario
+            && pair[0].data.as_ref().is_some_and(|data| data.outcome.is_some())
+    });
+    if !few || has_outcomes {
         table(records, &mut out);
         for (record, kept) in with_files().filter(|(record, kept)| !is_shown(record) && kept.page.is_some()) {
             files(kept, &format!("  (seed {}, the worst run)", record.seed), &mut out);
@@ -134,7 +138,7 @@ fn run(record: &FullRecord, colour: Colour, out: &mut String) {
         line(out, "planted", &format!("this build has an injected defect: {planted}"));
     }
     for judged in &record.expectations {
-        let measured = words::measured(judged);
+        let measured = words::measured_in(record, judged);
         let mark = if judged.held { "held" } else { "MISSED" };
         line(out, "expected", &format!("{} {}: {measured} ({mark})", judged.name, judged.bound));
     }
@@ -156,8 +160,13 @@ fn run(record: &FullRecord, colour: Colour, out: &mut String) {
     let unchecked = record.properties.iter().filter(|property| !property.was_checked());
     let unchecked: Vec<&str> = unchecked.map(|property| property.name.as_str()).collect();
     if colour == Colour::On || is_own {
+        let reason = if record.is_real() {
+            "that need the simulator or other features"
+        } else {
+            "about other features"
+        };
         let invariants = figures::several(unchecked.len() as u64, "invariant");
-        line(out, "skipped", &format!("not checked: {invariants} about other features"));
+        line(out, "skipped", &format!("not checked: {invariants} {reason}"));
     } else if !unchecked.is_empty() {
         line(out, "skipped", &format!("not checked: {}", unchecked.join(", ")));
     }
@@ -210,7 +219,7 @@ fn line(out: &mut String, name: &str, text: &str) {
     let _ = writeln!(out, "  {name:<9} {}", harmless(text));
 }
 
-/// One line per scenario when there are many runs.
+/// Sums up the runs of each scenario.
 fn table(records: &[FullRecord], out: &mut String) {
     let mut names: Vec<&str> = records.iter().map(|record| record.scenario.as_str()).collect();
     names.sort_unstable();
@@ -224,8 +233,13 @@ fn table(records: &[FullRecord], out: &mut String) {
         settled.sort_unstable();
         let spread = match (settled.get(settled.len() / 2), settled.last()) {
             (Some(median), Some(most)) => {
+                let subject = if runs[0].has_entries() { "documents " } else { "" };
+                let never = match runs.len() - settled.len() {
+                    0 => String::new(),
+                    never => format!(", {never} never converged"),
+                };
                 format!(
-                    "converged in {} (median), {} (slowest)",
+                    "{subject}converged in {} (median), {} (slowest){never}",
                     figures::time(*median),
                     figures::time(*most)
                 )
@@ -238,6 +252,7 @@ fn table(records: &[FullRecord], out: &mut String) {
             .unwrap_or_default();
         let _ =
             writeln!(out, "  {:<width$}  {held} of {} held, {spread}{conflicts}", harmless(name), runs.len());
+        seeds::lines(runs.iter().copied()).iter().for_each(|(label, text)| line(out, label, text));
         let caveats = BTreeSet::from_iter(runs.iter().flat_map(|record| coverage::caveats(record)));
         caveats.iter().for_each(|(label, text)| line(out, label, text));
     }

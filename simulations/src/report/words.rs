@@ -36,8 +36,27 @@ pub fn verdict(record: &RunRecord) -> String {
 
 /// Formats an expectation's measured value, rounding durations.
 pub fn measured(judged: &Judged) -> String {
-    let measured = judged.measured.as_deref().unwrap_or("nothing could be measured");
+    let measured = judged.measured.as_deref().unwrap_or("nothing");
     measured.parse::<Span>().map_or_else(|_| measured.to_owned(), |span| time(span.0))
+}
+
+/// Like [`measured`], with the writes of this run that the expectation leaves out.
+pub(crate) fn measured_in(record: &RunRecord, judged: &Judged) -> String {
+    let lost = record.writes.lost_with_disks;
+    let mut text = measured(judged);
+    if ["no_lost_writes", "converges_within", "propagation_p99_max"].contains(&judged.name.as_str()) {
+        if lost > 0 {
+            text += &format!(", not counting {} lost with a disk", count(lost));
+        }
+        if record.has_entries() {
+            text += if judged.name == "no_lost_writes" {
+                "; entries are not counted"
+            } else {
+                "; entries are not timed"
+            };
+        }
+    }
+    text
 }
 
 /// The title of a violation: `invariant 3, no-acknowledged-write-lost`.
@@ -67,14 +86,19 @@ pub fn cause(record: &RunRecord) -> String {
     let acted = (actions > 0).then(|| format!("{} taken", several(actions, "operator action")));
     let went: Vec<String> = struck.into_iter().chain(lied).chain(acted).collect();
     let went = if went.is_empty() { "No fault was injected.".into() } else { sentence(&went.join(", and ")) };
+    let has_entries = record.has_entries();
+    let subject = if has_entries { "Apart from expiring entries, all" } else { "All" };
+    let heal = if fired == 0 { "the end of the duration" } else { "the last heal" };
     let settled = match record.timings.convergence_us {
-        Some(0) => " All honest nodes had already converged at the last heal.".into(),
-        Some(us) => format!(" All honest nodes converged {} after the last heal.", time(us)),
+        Some(0) if has_entries && record.propagation.arrivals == 0 => String::new(),
+        Some(0) => format!(" {subject} honest nodes had already converged at {heal}."),
+        Some(us) => format!(" {subject} honest nodes converged {} after {heal}.", time(us)),
         None => String::new(),
     };
     let lost = match record.writes.lost_with_disks {
+        0 if has_entries => "and no write to a document lost".to_owned(),
         0 => "none lost".to_owned(),
-        lost => format!("{} lost with a disk before another node had them", count(lost)),
+        lost => format!("{} lost with a disk", count(lost)),
     };
     let kept = format!(" {} acknowledged, {lost}.", several(record.writes.acknowledged, "write"));
     went + &settled + &kept + &filled(record)
@@ -101,7 +125,7 @@ fn violated(record: &RunRecord, violation: &Violation) -> String {
         let fault =
             likely_cause(record, violation).map_or(String::new(), |cause| format!(" Likely cause: {cause}."));
         let uncharged = if judged.name == "offences_min" { uncharged(record) } else { String::new() };
-        let measured = measured(judged);
+        let measured = measured_in(record, judged);
         return format!("Expected {} {}, measured {measured}.{uncharged}{fault}", judged.name, judged.bound);
     }
     let place = match (violation.node, &violation.document) {

@@ -9,7 +9,7 @@ use starling_crdt::id::{ChangeHash, DocumentName};
 use super::run::Run;
 use super::scripted::Scripts;
 use crate::journal::{self, Journal, Version};
-use crate::record::data::{Authored, Conflict, display_conflicting};
+use crate::record::data::{Authored, Conflict, Step, display_conflicting};
 use crate::scenario::Scenario;
 use crate::scenario::extensions::Extensions;
 use crate::scenario::layout::SHARED;
@@ -74,6 +74,17 @@ impl Run<'_> {
         }
     }
 
+    /// Tells the journal which nodes cannot be read although they may have a process.
+    pub(super) fn note_pauses(&mut self) {
+        if self.application.journal.is_own() {
+            let is_paused = |node: &usize| {
+                self.world.node(*node).is_paused() || !self.is_honest(*node) || self.has_bit_rot(*node)
+            };
+            let nodes = (0..self.world.nodes().len()).filter(is_paused).collect();
+            self.application.journal.set_paused(self.world.now(), nodes);
+        }
+    }
+
     fn is_followed(&self, name: &DocumentName) -> bool {
         self.application.names.contains(name) || self.application.journal.asserts(name.as_str())
     }
@@ -106,7 +117,7 @@ impl Run<'_> {
         for &node in &sound {
             for name in self.world.entry_names(node) {
                 if self.application.journal.asserts(name) {
-                    self.application.journal.shown_last(
+                    self.application.journal.shown(
                         self.world.now(),
                         node,
                         &entry(name, self.world.entry(node, name)),
@@ -126,11 +137,21 @@ impl Run<'_> {
             };
             for &node in members[space].iter().filter(|_| self.is_followed(&name)).collect::<Vec<_>>() {
                 if let Some(version) = self.version(node, &name) {
-                    self.application.journal.shown_last(self.world.now(), node, &version);
+                    self.application.journal.shown(self.world.now(), node, &version);
                 }
             }
             if let Some(&node) = members[space].first() {
                 self.note_conflicts(node, &name);
+            }
+        }
+        self.application.journal.end(self.world.now());
+        for ((document, _), _, change) in self.oracle.ledger.entries() {
+            if let Some(at_us) = change.acknowledged.filter(|_| change.excused) {
+                self.application.journal.lost(Step {
+                    at_us,
+                    node: change.author as u32,
+                    text: document.clone(),
+                });
             }
         }
     }
@@ -154,6 +175,10 @@ impl Run<'_> {
         });
         let listed = listed.collect();
         let omitted = conflicts.iter().map(|conflict| conflict.omitted as u64).sum();
+        for conflict in &conflicts {
+            let values = conflict.values.iter().filter(|one| one.value.is_some());
+            self.application.journal.rivals(values.map(|one| one.change.to_string()));
+        }
         self.application.journal.remains(name.as_str(), &json(&value), listed, omitted);
     }
 }

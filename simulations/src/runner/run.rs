@@ -287,6 +287,7 @@ impl<'a> Run<'a> {
         }
         self.oracle.founding(&self.world, nodes);
         self.plan_retention();
+        self.note_pauses();
         self.watch();
         for write in 0..self.writes.len() {
             let at = self.writes[write].at;
@@ -380,6 +381,7 @@ impl<'a> Run<'a> {
             Agenda::Sample => self.sample(),
             Agenda::Healed => {
                 self.heal();
+                self.note_pauses();
                 self.resume_scripts();
             }
             Agenda::Idle => self.idle_from = Some((self.world.now(), self.world.traffic().total())),
@@ -389,6 +391,7 @@ impl<'a> Run<'a> {
                 // Record deaths first, while the observers still count as able to reach the dead node.
                 self.watch();
                 self.update_reachability();
+                self.note_pauses();
                 self.resume_scripts();
             }
         }

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use starling_api::member::Nodes;
 use starling_crdt::document::Annotation;
+use starling_crdt::internal::{Subject, WaitRequest};
 use starling_crdt::replica::{self, Command, Condition, Event, LocalRequest, Refusal, Reply, Write};
 
 use super::run::{Agenda, Run};
@@ -188,13 +189,22 @@ impl Run<'_> {
         }
     }
 
-    fn request_confirmation(&mut self, OwnWrite { node, operation, .. }: &OwnWrite) -> Option<u64> {
+    fn request_confirmation(
+        &mut self,
+        OwnWrite { node, operation, confirm_from, .. }: &OwnWrite,
+    ) -> Option<u64> {
         let confirm = operation.confirm?;
         let nodes = match confirm.nodes {
             Nodes::All => replica::Nodes::All,
             Nodes::AtLeast(count) => replica::Nodes::Count(count as usize),
         };
         let document = Some(operation.document.clone());
+        if let Some(group) = confirm_from {
+            let mut wait = WaitRequest::new(Subject::of(document, None), nodes, confirm.timeout);
+            let others = group.iter().filter(|other| *other != node);
+            wait.groups.push(others.map(|other| self.world.node(*other).key).collect());
+            return self.world.command(*node, Command::Wait(wait));
+        }
         self.world.submit(
             *node,
             LocalRequest::Wait { space: self.founding.space, document, nodes, timeout: confirm.timeout },

@@ -64,6 +64,7 @@ impl Run<'_> {
                 self.started(*node);
                 self.runs_again(*node);
             }
+            Observation::Ended { node } => self.application.journal.stopped(seen.at, *node),
             // Record a full disk before the refusals that it causes, or they would count as violations.
             Observation::Noted { node, note: Note::StoreFault { error: StoreError::Full } } => {
                 self.full(*node, seen.at);
@@ -81,6 +82,7 @@ impl Run<'_> {
             self.harm.bare.insert(node);
         }
         self.show_all(node);
+        self.application.journal.started(self.world.now(), node);
         if destroyed {
             let hostile = &self.oracle.hostile;
             self.oracle.ledger.excuse(&before, |node| !hostile.contains(&node));

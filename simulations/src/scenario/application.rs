@@ -2,6 +2,7 @@
 //! assertions (`[[assert]]`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
@@ -62,6 +63,8 @@ pub(crate) struct Write {
     #[serde(default)]
     wins: bool,
     pub(super) confirm: Option<Nodes>,
+    pub(crate) confirm_from: Option<Selector>,
+    pub(crate) confirmed: Option<bool>,
     pub(super) confirm_timeout: Option<Span>,
     ttl: Option<Span>,
     #[serde(default)]
@@ -74,7 +77,13 @@ pub(crate) struct Assertion {
     pub(crate) name: String,
     #[serde(default)]
     pub(crate) prefix: String,
-    pub(crate) holds: String,
+    pub(crate) holds: Option<String>,
+    pub(super) count_min: Option<u64>,
+    pub(super) count_max: Option<u64>,
+    #[serde(default)]
+    pub(crate) on: Selector,
+    pub(crate) from: Option<Span>,
+    pub(crate) until: Option<Span>,
     #[serde(default)]
     pub(crate) when: When,
     #[serde(default)]
@@ -144,7 +153,28 @@ impl Data {
     }
 }
 
+impl Assertion {
+    /// The allowed numbers of documents, if it limits them.
+    pub(crate) fn counts(&self) -> Option<RangeInclusive<u64>> {
+        self.count_min
+            .or(self.count_max)
+            .map(|_| self.count_min.unwrap_or(0)..=self.count_max.unwrap_or(u64::MAX))
+    }
+
+    /// Its filter and its limits, as text.
+    pub(crate) fn condition(&self) -> String {
+        let min = self.count_min.map(|min| format!("count_min = {min}"));
+        let max = self.count_max.map(|max| format!("count_max = {max}"));
+        Vec::from_iter([self.holds.clone(), min, max].into_iter().flatten()).join(", ")
+    }
+}
+
 impl Write {
+    /// The number of other nodes that it waits for.
+    pub(super) fn confirming_nodes(&self) -> Option<Nodes> {
+        self.confirm.or(self.confirm_from.as_ref().map(|_| Nodes::AtLeast(1)))
+    }
+
     /// The times at which it is made, in a scenario of this duration.
     pub(crate) fn times(&self, duration: Span) -> impl Iterator<Item = u64> + use<> {
         let every = self.every.filter(|every| every.0 > 0);
@@ -179,15 +209,18 @@ impl Write {
             condition: self.condition.as_deref().map(fill),
             always: self.always,
             wins: self.wins,
-            confirm: self.confirm.map(|nodes| super::extensions::confirm(nodes, self.confirm_timeout)),
+            confirm: self
+                .confirming_nodes()
+                .map(|nodes| super::extensions::confirm(nodes, self.confirm_timeout)),
         })
     }
 
     fn entry(&self, name: &DocumentName, edit: &Edit) -> Result<Option<(Put, Duration)>, String> {
         let Some(ttl) = self.ttl.map(|ttl| Duration::from_micros(ttl.0)) else { return Ok(None) };
         match edit {
-            _ if self.confirm.is_some() => {
-                Err("an expiring entry cannot be confirmed: remove \"confirm\"".to_owned())
+            _ if self.confirming_nodes().is_some() => {
+                Err("an expiring entry cannot be confirmed: remove \"confirm\" and \"confirm_from\""
+                    .to_owned())
             }
             Edit::Put { value, base: None } => {
                 Ok(Some((Put::new(name.clone(), value, ttl).map_err(|error| error.to_string())?, ttl)))

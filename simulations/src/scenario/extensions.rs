@@ -81,6 +81,7 @@ pub(crate) enum Transport {
 #[serde(default)]
 pub(crate) struct Expect {
     pub(crate) conflicts_max: Option<u64>,
+    pub(crate) lost_with_disks_max: Option<u64>,
 }
 
 /// Added keys of `[random]`.

@@ -269,6 +269,11 @@ const EXPECT: Shape = Shape::Table(&[
         Shape::Flag,
         "Every acknowledged write reaches every honest node, unless its only copy was on a lost disk.",
     ),
+    added(
+        "lost_with_disks_max",
+        Shape::Whole(0, 1_000_000),
+        "Maximum acknowledged writes that only lost disks held.",
+    ),
     added("conflicts_max", Shape::Whole(0, 1_000_000), "Maximum open conflicts at the end."),
     may("writes_accepted_min", SHARE, "Minimum fraction of writes that healthy nodes acknowledge."),
     may("propagation_p99_max", Shape::Span, "Maximum 99th percentile of delivery latency."),

@@ -414,8 +414,9 @@ impl Lint<'_> {
         let expect = &self.scenario.expect;
         // `no_lost_writes = false` does not count as an expectation.
         let no_lost_writes = expect.no_lost_writes.filter(|wanted| *wanted);
-        let has_own =
-            self.extensions.expect.conflicts_max.is_some() || !self.extensions.application.is_empty();
+        let has_own = self.extensions.expect.conflicts_max.is_some()
+            || self.extensions.expect.lost_with_disks_max.is_some()
+            || !self.extensions.application.is_empty();
         if !has_own && (Expect { no_lost_writes, ..expect.clone() }) == Expect::default() {
             self.complain(
                 &["expect"],

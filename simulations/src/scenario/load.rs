@@ -161,6 +161,7 @@ fn extended(label: &str, text: &str, path: Option<&Path>) -> Result<Node, Compla
         layers.push(tree::read(&label, &text)?);
         here = next;
     }
+    layers.iter_mut().for_each(super::shorthand::expand);
     let layered = layers.into_iter().rev().map(Node::without_extends).reduce(|base, own| own.over(base));
     layered.ok_or_else(|| Place::start(label).complain("the file is empty"))
 }

@@ -52,7 +52,9 @@ fn of(shape: &Shape) -> Value {
                 let tagged = (*tag, variant.name, variant.words);
                 table(common.iter().chain(variant.fields), Some(tagged))
             });
-            json!({ "oneOf": each.collect::<Vec<_>>() })
+            // A latency has a short form.
+            let short = (*tag == "distribution").then(|| of(&Shape::Span));
+            json!({ "oneOf": each.chain(short).collect::<Vec<_>>() })
         }
     }
 }
@@ -77,6 +79,12 @@ fn table<'a>(
     }
     let mut table = json!({ "type": "object", "properties": members, "additionalProperties": false });
     if let Some(table) = table.as_object_mut() {
+        if matches!(tagged, Some(("kind", "partition", _))) && required.contains(&"shape") {
+            required.retain(|key| *key != "shape");
+            let halves =
+                json!({ "required": ["sides"], "properties": { "sides": { "minItems": 2, "maxItems": 2 } } });
+            table.insert("anyOf".into(), json!([{ "required": ["shape"] }, halves]));
+        }
         if !required.is_empty() {
             table.insert("required".into(), json!(required));
         }

@@ -24,7 +24,8 @@ const KEPT: [&str; 10] = [
 /// Keys for which a lower value is a simpler scenario.
 const HALVED: [&str; 6] = ["at", "documents", "duration", "for", "rate", "until"];
 /// Keys that hold names of nodes.
-const SELECTORS: [&str; 9] = ["from", "nodes", "of", "on", "pairs", "per", "sides", "to", "writers"];
+const SELECTORS: [&str; 10] =
+    ["confirm_from", "from", "nodes", "of", "on", "pairs", "per", "sides", "to", "writers"];
 
 /// Keys and list indexes from the top of the file.
 type Path = Vec<String>;
@@ -81,7 +82,7 @@ fn collect(value: &Value, parent: &[String], edits: &mut Vec<Edit>) {
         let is_meaning = path[0] == "data"
             || ["write", "assert"].contains(&path[0].as_str()) && path.len() > 2 && key != "every";
         edits.extend((!is_meaning).then(|| remove(path.clone())));
-        if HALVED.contains(&key.as_str()) {
+        if HALVED.contains(&key.as_str()) && path[0] != "assert" {
             edits.push(Edit::Halve(path.clone()));
         }
         // Without its pairs, a topology would be read from a file that is not part of the run.

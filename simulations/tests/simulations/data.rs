@@ -120,6 +120,14 @@ fn mistakes_are_refused_with_their_line() {
         ("write = [{ always = true, op = { op = 'delete', doc = 'd' } }]", "needs op = \"set\""),
         ("write = [{ ttl = '9s', op = { op = 'delete', doc = 'd' } }]", "needs op = \"put\""),
         ("write = [{ confirm = 2, op = { op = 'delete', doc = 'd' } }]", "at most 1 other"),
+        ("write = [{ confirmed = true, op = { op = 'delete', doc = 'd' } }]", "needs \"confirm\""),
+        ("write = [{ confirm_from = 'a', op = { op = 'delete', doc = 'd' } }]", "its own write"),
+        ("assert = [{ name = 'x' }]", "asserts nothing"),
+        ("assert = [{ name = 'x', count_min = 2, count_max = 1 }]", "must be at least"),
+        ("assert = [{ name = 'x', count_min = 1, on = { random = 1 } }]", "cannot be drawn at random"),
+        ("assert = [{ name = 'x', count_min = 1, from = '2s', until = '2s' }]", "must be later"),
+        ("assert = [{ name = 'x', count_min = 1, from = '1h' }]", "before the end of the drain"),
+        ("assert = [{ name = 'x', count_min = 1, from = '1s', when = 'end' }]", "has no window"),
         ("assert = [{ name = 'x', holds = '@.n >' }]", "invalid filter at position"),
     ] {
         place.write("own.toml", &[FLEET, line].concat());

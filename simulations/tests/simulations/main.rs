@@ -6,6 +6,7 @@ mod charter_model_random;
 mod command;
 mod coverage;
 mod data;
+mod experiments;
 mod faults;
 mod fleets;
 mod fuzz;

@@ -64,7 +64,11 @@ pub(super) async fn judge(
             }
         }
     }
-    let nodes = names.into_iter().map(|name| NodeRecord { name, ..NodeRecord::default() }).collect();
+    let nodes = scenario
+        .nodes()
+        .into_iter()
+        .map(|node| NodeRecord { name: node.name, group: node.group.name.clone(), ..NodeRecord::default() })
+        .collect();
     // A fault has *fired* if it stopped a process or affected traffic. The schedule has recorded the first kind, and
     // the proxies have counted the second.
     lab.schedule.borrow_mut().fired.extend(lab.nodes.borrow().fleet.network().counts().fired.keys());
@@ -73,8 +77,8 @@ pub(super) async fn judge(
     let full = journal.finish(record, coverage, |document, change| contents.dependencies(document, change));
     let mut lines =
         full.data.as_ref().map_or_else(Vec::new, |data| report::data::lines(&full, data, SUMMARY_ITEMS_MAX));
-    // A lab does not measure when writes arrive.
-    lines.retain(|(label, _)| *label != report::data::STALE);
+    // A lab does not measure when writes arrive, and has no seeds.
+    lines.retain(|(label, _)| ![report::data::STALE, report::data::LUCK].contains(label));
     lines.extend(report::coverage::lines(&full, TABLES_LISTED_MAX));
     lines.extend(ignored(scenario).map(|names| ("ignored", names)));
     let warnings = full.warnings().to_vec();

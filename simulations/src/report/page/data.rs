@@ -21,10 +21,12 @@ const COLOURS: usize = 6;
 pub(super) fn section(record: &RunRecord, data: &Data, out: &mut String) {
     let _ = write!(
         out,
-        "<section class=\"data\"><h2>What happened to the data</h2><p>{}; {}.</p>",
-        escape(&words::headline(data)),
-        escape(&words::stale(data)),
+        "<section class=\"data\"><h2>What happened to the data</h2><p>{}.</p>",
+        escape(&words::headline(record, data))
     );
+    for (label, text) in words::findings(record, data, usize::MAX) {
+        let _ = write!(out, "<p><b>{label}:</b> {}.</p>", escape(&text));
+    }
     for checked in &data.assertions {
         let name = escape(&checked.name);
         let holds = escape(&checked.holds);
@@ -32,6 +34,9 @@ pub(super) fn section(record: &RunRecord, data: &Data, out: &mut String) {
             let (class, mark) =
                 if checked.checks == 0 { ("failed", "Never checked:") } else { ("kept", "✓") };
             let _ = write!(out, "<p class=\"{class}\">{mark} <b>{name}</b> <code>{holds}</code></p>");
+            for text in words::passed_over(record, checked) {
+                let _ = write!(out, "<p>{}.</p>", escape(&text));
+            }
             continue;
         };
         let how = escape(&words::failure(record, failure));

@@ -71,4 +71,12 @@ pub(super) fn chart(name: &str, rows: &[Row], out: &mut String) {
     }
     out.push_str(&bars);
     end(out);
+    for row in rows.iter().filter(|row| !row.notes.is_empty()) {
+        let _ = write!(
+            out,
+            "<p><code>{}</code>: {}.</p>",
+            escape(&row.settings()),
+            escape(&row.notes.join("; "))
+        );
+    }
 }

@@ -22,15 +22,28 @@ pub(super) const WRITE: Shape = Shape::Table(&[
         Shape::CountOrAll,
         "Wait for this many other nodes before the node's next write, like --confirm.",
     ),
+    may("confirm_from", Shape::Selector, "Wait for one other node of these, like --confirm-from."),
+    may(
+        "confirmed",
+        Shape::Flag,
+        "Expect that every acknowledged write is confirmed in time, or that none is.",
+    ),
     may("confirm_timeout", Shape::Span, "How long to wait for confirmation. Default 5s."),
     may("ttl", Shape::Span, "Put an expiring entry, like --ttl. 0s removes it."),
     may("optional", Shape::Flag, "The run may pass without these writes."),
 ]);
 
+const COUNT: Shape = Shape::Whole(0, 1_000_000);
+
 pub(super) const ASSERT: Shape = Shape::Table(&[
     must("name", Shape::Text, "What it states, in a few words."),
     may("prefix", Shape::Text, "The documents that it is about. Default all."),
-    must("holds", Shape::Text, "A --where filter that each of them must match."),
+    may("holds", Shape::Text, "A --where filter that each of them must match. An absent document passes."),
+    may("count_min", COUNT, "Each node must have at least this many of them."),
+    may("count_max", COUNT, "Each node must have at most this many of them."),
+    may("on", Shape::Selector, "The nodes that are checked while they run. Default all."),
+    may("from", Shape::Span, "When checking starts. Default 0s."),
+    may("until", Shape::Span, "When checking stops. Default: the end of the drain."),
     may(
         "when",
         Shape::Choice(&["always", "end"]),

@@ -63,7 +63,11 @@ const KINDS: [Variant; 25] = [
         name: "partition",
         words: "Links between some of the nodes carry nothing.",
         fields: &[
-            must("shape", Shape::Choice(SHAPES), "Which links."),
+            must(
+                "shape",
+                Shape::Choice(SHAPES),
+                "The links that are cut, such as \"halves\", which is the default with two sides.",
+            ),
             may("sides", Shape::List(&Shape::Selector), "The sides; by default they are random."),
             may("count", NODES, "How many sides (ways) or nodes alone (isolate)."),
             may("flap", FLAP, "The links go down and up repeatedly."),

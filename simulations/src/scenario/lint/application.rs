@@ -7,7 +7,7 @@ use starling_api::member::Nodes;
 
 use super::Lint;
 use crate::scenario::Span;
-use crate::scenario::application::Write;
+use crate::scenario::application::{Assertion, When, Write};
 
 /// Maximum writes of all `[[write]]` tables in one run.
 const WRITES_MAX: usize = 100_000;
@@ -73,7 +73,7 @@ impl Lint<'_> {
         let mut seen = BTreeSet::new();
         for (index, assertion) in application.assertions.iter().enumerate() {
             let index = index.to_string();
-            self.filter(&assertion.holds, &["assert", &index, "holds"]);
+            self.assertion(assertion, &index);
             if !seen.insert(&assertion.name) {
                 self.complain(&["assert", &index, "name"], "another assertion has this name");
             }
@@ -98,12 +98,24 @@ impl Lint<'_> {
         if matches!(write.confirm, Some(Nodes::AtLeast(count)) if count as usize > others) {
             self.complain(&path("confirm"), format!("at most {others} other nodes can confirm a write"));
         } else if write.confirm_timeout.is_some_and(|timeout| {
-            write.confirm.is_none() || !(1..=CONFIRM_TIMEOUT_MAX.0).contains(&timeout.0)
+            write.confirming_nodes().is_none() || !(1..=CONFIRM_TIMEOUT_MAX.0).contains(&timeout.0)
         }) {
             self.complain(
                 &path("confirm_timeout"),
-                format!("this needs \"confirm\", and must be above zero and at most {CONFIRM_TIMEOUT_MAX}"),
+                format!("this needs \"confirm\" or \"confirm_from\", and must be above zero and at most {CONFIRM_TIMEOUT_MAX}"),
             );
+        }
+        if let Some(from) = &write.confirm_from {
+            self.fixed_selector(from, &path("confirm_from"));
+            if matches!(from.candidates(self.scenario)[..], [only] if write.on.candidates(self.scenario).contains(&only))
+            {
+                self.complain(
+                    &path("confirm_from"),
+                    "a node cannot confirm its own write: name another, or narrow \"on\"",
+                );
+            }
+        } else if write.confirmed.is_some() && write.confirm.is_none() {
+            self.complain(&path("confirmed"), "this needs \"confirm\" or \"confirm_from\"");
         }
         if write.at >= self.scenario.duration {
             self.complain(&path("at"), "this must happen before the end of the duration");
@@ -111,6 +123,31 @@ impl Lint<'_> {
             self.complain(&path("until"), "this needs \"every\", and must be later than \"at\"");
         } else if write.every.is_some_and(|every| every.0 == 0) {
             self.complain(&path("every"), "the interval must be greater than zero");
+        }
+    }
+
+    fn assertion(&mut self, assertion: &Assertion, index: &str) {
+        let path = |key| ["assert", index, key];
+        self.fixed_selector(&assertion.on, &path("on"));
+        if let Some(holds) = &assertion.holds {
+            self.filter(holds, &path("holds"));
+        } else if assertion.counts().is_none() {
+            self.complain(
+                &path("name"),
+                "this asserts nothing: add \"holds\", \"count_min\" or \"count_max\"",
+            );
+        }
+        if assertion.counts().is_some_and(|counts| counts.is_empty()) {
+            self.complain(&path("count_max"), "this must be at least \"count_min\"");
+        }
+        let from = assertion.from.unwrap_or_default();
+        let end = self.scenario.end();
+        if assertion.when == When::End && assertion.from.or(assertion.until).is_some() {
+            self.complain(&path("when"), "the end has no window: remove this, or \"from\" and \"until\"");
+        } else if assertion.until.is_some_and(|until| until <= from) {
+            self.complain(&path("until"), "this must be later than \"from\"");
+        } else if assertion.from >= Some(end) {
+            self.complain(&path("from"), format!("this must be before the end of the drain, at {end}"));
         }
     }
 

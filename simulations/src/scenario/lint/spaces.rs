@@ -87,10 +87,10 @@ impl Lint<'_> {
     }
 
     /// Checks a selector that must give the same nodes for every seed.
-    fn fixed_selector(&mut self, selector: &Selector, path: &[&str]) {
+    pub(super) fn fixed_selector(&mut self, selector: &Selector, path: &[&str]) {
         self.selector(selector, path);
         if selector.percent.is_some() || selector.random.is_some() {
-            self.complain(path, "members cannot be drawn at random: name groups or nodes");
+            self.complain(path, "these cannot be drawn at random: name groups or nodes");
         }
     }
 
