@@ -1,3 +1,5 @@
 # shellcheck shell=bash
 # No node is needed.
-block 'name = "seats"' >mine.toml
+for name in rivals one-way bridge flapping registry lost-disk; do
+    block "name = \"$name\"" >"$name.toml"
+done
