@@ -198,7 +198,7 @@ impl Check {
         let (list, gap) = if *optional || self.failure.is_some() {
             return;
         } else if self.checks == 0 && !self.nodes.values().any(|node| node.is_checked) {
-            (&mut gaps.undecided, "met no running node: correct its \"on\", \"from\" or \"until\"".to_owned())
+            (&mut gaps.undecided, "met no running node (hostile and revoked ones are not checked): correct its \"on\", \"from\" or \"until\"".to_owned())
         } else if !entries && self.documents.is_empty() && !self.entries.is_empty() {
             (&mut gaps.undecided, "found no document to check: add entries = true".to_owned())
         } else if self.checks == 0 {

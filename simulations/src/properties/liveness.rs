@@ -35,16 +35,18 @@ pub fn check(settled: &Settled) -> Vec<Finding> {
             Finding::at(
                 2,
                 *node,
-                format!("lacks {missing} acknowledged writes {seconds} s after the last heal"),
+                format!(
+                    "lacks {missing} acknowledged writes after a drain of {seconds} s, which may be too short"
+                ),
             )
         })
         .collect();
     let down = settled.down.iter();
     findings.extend(
-        down.map(|node| Finding::at(2, *node, format!("is still down {seconds} s after the last heal"))),
+        down.map(|node| Finding::at(2, *node, format!("is still down after a drain of {seconds} s"))),
     );
     if findings.is_empty() && settled.states > 1 {
-        let words = format!("{} different states {seconds} s after the last heal", settled.states);
+        let words = format!("{} different states after a drain of {seconds} s", settled.states);
         findings.push(Finding::fleet(2, words));
     }
     findings

@@ -87,14 +87,15 @@ impl Run<'_> {
         self.revocations.iter().filter(|revocation| revocation.space == SHARED).map(record).collect()
     }
 
+    pub(super) fn is_to_be_revoked(&self, node: usize) -> bool {
+        self.extensions.revoke.iter().any(|revoke| revoke.member.candidates(self.scenario) == [node])
+    }
+
     /// A node that is to be revoked keeps writing, to a field that the workload's checks ignore.
     pub(super) fn write_untrusted(&mut self, write: &PlannedWrite) {
-        let is_target = self
-            .extensions
-            .revoke
-            .iter()
-            .any(|revoke| revoke.member.candidates(self.scenario) == [write.node]);
-        if is_target && let LocalRequest::Write(mut request) = self.request(write) {
+        if self.is_to_be_revoked(write.node)
+            && let LocalRequest::Write(mut request) = self.request(write)
+        {
             let pointer = Pointer::root().child("map").child("untrusted");
             request.edit = Edit::Set { pointer, value: Json::String(write.number.to_string()) };
             self.world.submit(write.node, LocalRequest::Write(request));

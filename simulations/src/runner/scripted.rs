@@ -92,15 +92,16 @@ impl Run<'_> {
             self.application.journal.begin(&write, now);
             // A delayed write is no idle traffic.
             self.idle_from = self.idle_from.map(|_| (now, self.world.traffic().total()));
-            if self.is_honest(node) && (!is_up || self.is_allowed(&write)) {
-                self.clients.counts.asked += 1;
+            if (self.is_honest(node) || self.is_to_be_revoked(node)) && (!is_up || self.is_allowed(&write)) {
+                let counted = u64::from(self.is_honest(node));
+                self.clients.counts.asked += counted;
                 let removes_entry = write.operation.entry.as_ref().is_some_and(|(_, ttl)| ttl.is_zero());
                 if is_up && removes_entry && self.read_value(node, &write.operation.document).is_none() {
-                    self.clients.counts.acknowledged += 1;
+                    self.clients.counts.acknowledged += counted;
                     self.application.journal.unchanged(&write);
                     continue;
                 }
-                self.application.scripts.unanswered += 1;
+                self.application.scripts.unanswered += counted;
                 if is_up && let Some(ticket) = self.submit_own(&write) {
                     self.application
                         .scripts
@@ -168,19 +169,23 @@ impl Run<'_> {
     }
 
     fn record_own_write(&mut self, at: Time, write: &OwnWrite, reply: &Result<Reply, Refusal>) {
-        let is_healthy = !self.is_harmed(write.node);
-        self.application.scripts.unanswered -= 1;
-        // `fair` counts the writes to unimpaired nodes, as (submitted, acknowledged).
-        self.clients.fair.0 += u64::from(is_healthy);
-        self.clients.fair.1 += u64::from(is_healthy && reply.is_ok());
-        self.clients.counts.acknowledged += u64::from(reply.is_ok());
-        self.clients.counts.refused += u64::from(reply.is_err());
+        // The writes of a node that is to be revoked need not arrive.
+        let is_honest = self.is_honest(write.node);
+        if is_honest {
+            let is_healthy = !self.is_harmed(write.node);
+            self.application.scripts.unanswered -= 1;
+            // `fair` counts the writes to unimpaired nodes, as (submitted, acknowledged).
+            self.clients.fair.0 += u64::from(is_healthy);
+            self.clients.fair.1 += u64::from(is_healthy && reply.is_ok());
+            self.clients.counts.acknowledged += u64::from(reply.is_ok());
+            self.clients.counts.refused += u64::from(reply.is_err());
+        }
         let journal = &mut self.application.journal;
         match reply {
             Err(refusal) => journal.refused(write, &refusal.to_string()),
             Ok(_) if write.operation.entry.is_some() => journal.made(at, write, Vec::new()),
             Ok(Reply::Written(written)) if written.changed => {
-                for head in &written.heads {
+                for head in written.heads.iter().filter(|_| is_honest) {
                     self.oracle.ledger.acknowledge(write.operation.document.as_str(), &head.0, at);
                 }
                 journal.made(at, write, written.heads.iter().map(ToString::to_string).collect());

@@ -182,3 +182,20 @@ fn short_forms_load_as_the_long_ones() {
     let short = digest(&FLEET.replace("shape = \"halves\", ", ""), "'40ms'");
     assert_eq!(short, digest(FLEET, "{ distribution = 'constant', mean = '40ms' }"));
 }
+
+#[test]
+fn a_revoked_node_makes_its_writes_and_they_are_taken_back() {
+    let scenario = "version = 1\nname = 'own'\nduration = '40s'
+        group = [{ name = 'east', count = 2, role = 'admin' }, { name = 'west', count = 2 }]
+        fault = [{ kind = 'partition', sides = ['east', 'west'], at = '10s', for = '20s' }]
+        data = [{ json = '{\"d\": {\"n\": 1}}' }]
+        revoke = [{ at = '15s', by = 'east-0', member = 'west-1' }]
+        write = [{ on = 'west-1', at = '20s', op = { op = 'set', doc = 'd', pointer = '/n', value = 2 } }]\n";
+    for (keys, exit) in [("on = 'east'", 0), ("on = 'west-0'", 8), ("when = 'end'", 0)] {
+        run(
+            &Place::new("revoked"),
+            exit,
+            &[scenario, &asserting(&format!("{keys}, holds = '@.n == 1'"))].concat(),
+        );
+    }
+}
