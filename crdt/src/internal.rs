@@ -2,7 +2,9 @@
 
 pub use crate::backoff::Backoff;
 pub use crate::charter::ephemeral::{charter_for_secret, lasting_members, mark_ephemeral};
-pub use crate::document::check::{RULES_DOCUMENT, Validator};
+pub use crate::document::check::{Fields, RULES_DOCUMENT, Validator};
+pub use crate::document::edit::check_edit;
+pub use crate::document::json::count::count_values;
 pub use crate::document::memory::edit_bytes;
 pub use crate::exchange::versions::DocumentSet;
 pub use crate::identity::tables::accepts_with_new_table;

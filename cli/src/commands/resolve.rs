@@ -1,18 +1,22 @@
 //! `starling resolve`: resolves a conflict by choosing one value.
 
 use clap::Args;
+use starling_api::Heads;
 use starling_api::document::Operation;
+use starling_api::past::{DeedKind, HistoryQuery};
 
 use crate::args::{Global, WriteArgs};
 use crate::commands::input;
-use crate::commands::write::Write;
+use crate::commands::write::{Kind, Write};
 use crate::failure::{Failure, Outcome};
-use crate::output::Output;
+use crate::output::{Output, note};
 
 /// Resolve a conflict by choosing one value.
 ///
 /// `starling conflicts` lists the conflicts. The other values stay in the history. Exits with 3 if the document is
 /// absent or deleted.
+///
+/// At a long list or text that a merge has made slow, it writes a fresh copy, which conflicts with concurrent edits.
 #[derive(Debug, Args)]
 pub(crate) struct ResolveArgs {
     /// The document's name.
@@ -32,6 +36,30 @@ pub(crate) async fn run(global: &Global, args: ResolveArgs, out: &mut Output) ->
     let value = text.map(|text| crate::import::strict_json(&text)).transpose().map_err(|why| {
         Failure::usage(format!("invalid JSON value: {why}")).next("a string needs quotes, as in '\"text\"'")
     })?;
-    let operation = Operation::Resolve { pointer: args.pointer, value };
-    Write::open(global, &args.doc, args.write).await?.operate(&operation, out).await
+    let write = Write::open(global, &args.doc, args.write).await?;
+    let client = &write.session.client;
+    let listed = client.conflicts(&write.space, &write.doc).await;
+    let is_needless = listed.is_ok_and(|listed| listed.items.iter().all(|it| it.pointer != args.pointer));
+    let operation = Operation::Resolve { pointer: args.pointer.clone(), value };
+    let written = client.operate(&write.space, &write.doc, &operation, &write.options).await?;
+    if is_needless && written.changed && is_rewritten(&write, &args.pointer, &written.heads).await {
+        note(&format!(
+            "rewrote {} as a fresh copy, which is fast to edit; concurrent edits of the old one become conflicts",
+            args.pointer
+        ));
+    }
+    write.end(Kind::Part, written.into(), out).await
+}
+
+/// Returns true if the change at `heads` has put a new list or text at the pointer.
+async fn is_rewritten(write: &Write, pointer: &str, heads: &Heads) -> bool {
+    let query = HistoryQuery { limit: Some(1), ..HistoryQuery::default() };
+    let page = write.session.client.history(&write.space, Some(&write.doc), &query).await;
+    let own = page
+        .iter()
+        .flat_map(|page| &page.items)
+        .filter(|change| heads.hashes().contains(&change.writer.change));
+    own.flat_map(|change| &change.did).any(|deed| {
+        deed.pointer == pointer && matches!(&deed.what, DeedKind::Set { value } if value.is_array() || value.get("$text").is_some())
+    })
 }

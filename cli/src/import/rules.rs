@@ -4,8 +4,9 @@
 //! Permissions, quotas and the current content of documents are not known here.
 
 use starling_api::document::BatchLine;
-use starling_crdt::document::{Commit, Edit, EditError, PlainDocument, body};
-use starling_crdt::id::{Actor, DocumentName};
+use starling_crdt::document::{Edit, EditError, body};
+use starling_crdt::id::DocumentName;
+use starling_crdt::internal::check_edit;
 use starling_crdt::limits::CHANGE_OPS_MAX;
 
 use super::{Size, steps};
@@ -31,10 +32,4 @@ pub(crate) fn check(line: &BatchLine, size: Size) -> Result<(), String> {
     let checked =
         if operations as u64 > CHANGE_OPS_MAX { Err(EditError::TooLarge) } else { check_edit(&edit) };
     checked.map_err(|error| error.to_string())
-}
-
-/// Runs the checks that hold whatever the document contains.
-pub(super) fn check_edit(edit: &Edit) -> Result<(), EditError> {
-    let commit = Commit { actor: Actor([1; 16]), time_seconds: 0, message: None };
-    PlainDocument::new().edit(commit, edit).map(drop)
 }

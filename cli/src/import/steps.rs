@@ -6,9 +6,10 @@ use serde_json::{Value, json};
 use starling_api::document::BatchLine;
 use starling_api::{Code, Problem};
 use starling_crdt::document::{Edit, EditError, Json, Pointer, body};
+use starling_crdt::internal::check_edit;
 use starling_crdt::limits::{CHANGE_BYTES_MAX, CHANGE_OPS_MAX, DOCUMENT_DEPTH_MAX, PATCH_STEPS_MAX};
 
-use super::{Size, rules};
+use super::Size;
 
 /// Limits of one step, with headroom for the encoding of each operation.
 const STEP_OPERATIONS_MAX: usize = CHANGE_OPS_MAX as usize / 4;
@@ -45,8 +46,7 @@ pub(crate) fn plan(value: &Value) -> Result<Vec<Step>, Box<Problem>> {
         .map_err(|error| Problem::new(Code::BadJson, error.to_string()))?;
     let mut plan = Plan { steps: vec![Step::Put("{}".to_owned())], last: Cost::default() };
     plan.fill(&Pointer::root(), &value)?;
-    // `Edit::Resolve` runs the checks of a put without building a change.
-    rules::check_edit(&Edit::Resolve { pointer: Pointer::root(), value: Some(value) }).map_err(|error| {
+    check_edit(&Edit::Put { value, base: None }).map_err(|error| {
         let code = if error == EditError::TooDeep { Code::DocumentTooDeep } else { Code::BadJson };
         Problem::new(code, error.to_string())
     })?;

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use super::check::{Check, Validator};
 use super::undo::Inverse;
-use super::{Edit, Pointer};
+use super::{Edit, Json, Pointer};
 use crate::chunk::{ChangeChunk, Serial};
 use crate::id::Actor;
 use crate::time::WallTime;
@@ -61,6 +61,8 @@ pub struct Annotation {
     pub(crate) inverse: Option<Arc<Inverse>>,
     /// The rules that the result must pass. They are no part of the message either.
     pub(crate) check: Option<Check>,
+    /// For a revert, the value to restore if it has been read already; `None` inside for a deleted document.
+    restored: Option<Arc<Option<Json>>>,
 }
 
 /// An invalid part of an annotation.
@@ -191,6 +193,18 @@ impl Annotation {
         Self { check: validator.map(Check), ..self }
     }
 
+    /// Gives a revert the value of its version, so that the replica need not load the changes since.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_restored(self, value: Option<Json>) -> Self {
+        Self { restored: Some(Arc::new(value)), ..self }
+    }
+
+    /// The edit that [`Self::with_restored`] makes of a revert.
+    pub(crate) fn restoring_edit(&self) -> Option<Edit> {
+        Some(self.restored.as_deref()?.clone().map_or(Edit::Remove, |value| Edit::Put { value, base: None }))
+    }
+
     /// The user's message.
     pub fn message(&self) -> Option<&str> {
         self.message.as_deref()
@@ -264,7 +278,8 @@ impl Annotation {
 
     /// The commit message that gives an edit this annotation; `None` if it is empty.
     pub(crate) fn commit_message(&self) -> Option<String> {
-        (*self != Self { check: self.check.clone(), ..Self::default() }).then(|| self.tagged(PENDING_INTENT))
+        (*self != Self { check: self.check.clone(), restored: self.restored.clone(), ..Self::default() })
+            .then(|| self.tagged(PENDING_INTENT))
     }
 
     /// Like [`Self::commit_message`], with a serial number.

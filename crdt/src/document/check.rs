@@ -1,5 +1,6 @@
 //! The check of a write's result against validation rules. The shell supplies the rules, since the core has no filters.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::RefUnwindSafe;
 use std::sync::Arc;
@@ -15,8 +16,39 @@ pub trait Validator: Send + Sync + RefUnwindSafe {
     /// Returns true if a condition applies to the document.
     fn covers(&self, name: &DocumentName) -> bool;
 
+    /// The fields on which the result of [`Self::violation`] depends.
+    fn fields(&self, name: &DocumentName) -> Fields;
+
     /// Describes the condition that `value` fails, if there is one.
     fn violation(&self, name: &DocumentName, value: &Json) -> Option<String>;
+}
+
+/// A part of a map. Any other value is read whole.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Fields {
+    /// Everything.
+    All,
+    /// These fields, each with the part of its value.
+    Named(BTreeMap<String, Fields>),
+}
+
+impl Fields {
+    /// The values at these paths.
+    pub fn at<'a>(paths: impl IntoIterator<Item = Vec<&'a str>>) -> Self {
+        let mut fields = Self::Named(BTreeMap::new());
+        paths.into_iter().for_each(|path| fields.add(&path));
+        fields
+    }
+
+    fn add(&mut self, path: &[&str]) {
+        match (&mut *self, path.split_first()) {
+            // Without its neighbours, a field such as `$counter` would be escaped.
+            (Self::Named(named), Some((key, rest))) if !key.starts_with('$') => {
+                named.entry((*key).to_owned()).or_insert(Self::Named(BTreeMap::new())).add(rest);
+            }
+            _ => *self = Self::All,
+        }
+    }
 }
 
 /// A shared validator, compared by identity.

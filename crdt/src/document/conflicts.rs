@@ -20,7 +20,7 @@ mod lost;
 mod sequence;
 mod versions;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use automerge::{ObjId, ReadDoc};
 
@@ -100,8 +100,9 @@ impl Document {
         }
         let (path, descends) = reach(edit);
         self.with_view(None, |view| {
+            let patch = if let Edit::Merge { patch, .. } = edit { Some(patch) } else { None };
             let mut walk =
-                ConflictCollector { path, descends, lists_all: false, ..ConflictCollector::new(view) };
+                ConflictCollector { path, descends, patch, lists_all: false, ..ConflictCollector::new(view) };
             walk.members(view.root().node.objects())?;
             Ok(walk.dormant)
         })
@@ -145,6 +146,8 @@ struct ConflictCollector<'a, R> {
     /// Only the values along this path are visited, and those below its end if `descends` is set.
     path: &'a [String],
     descends: bool,
+    /// A merge patch at the end of the path. Of the maps that it edits, only the fields that it names are visited.
+    patch: Option<&'a Json>,
     /// False if one alternative of each list or text is enough.
     lists_all: bool,
     /// Pointer to the value being visited.
@@ -164,6 +167,7 @@ impl<'a, R: ReadDoc> ConflictCollector<'a, R> {
             view,
             path: &[],
             descends: true,
+            patch: None,
             lists_all: true,
             place: Pointer::root(),
             found,
@@ -188,7 +192,13 @@ impl<'a, R: ReadDoc> ConflictCollector<'a, R> {
         let view = self.view;
         let members = match self.path.get(self.place.steps().len()) {
             Some(key) => [(key.clone(), view.live_member(maps, key)?)].into(),
-            None if self.descends => view.live_and_raced_members(maps)?,
+            None if self.descends => match self.patched_fields() {
+                Some(changes) => changes
+                    .keys()
+                    .map(|key| Ok((key.clone(), view.live_member(maps, key)?)))
+                    .collect::<Result<_, Crashed>>()?,
+                None => view.live_and_raced_members(maps)?,
+            },
             None => return Ok(()),
         };
         members.into_iter().try_for_each(|(key, live)| {
@@ -197,6 +207,14 @@ impl<'a, R: ReadDoc> ConflictCollector<'a, R> {
             let removals = entry.as_ref().map(|entry| view.scope.lost_removals(&places, entry));
             self.visit(key, entry.as_ref(), &lost, &removals.unwrap_or_default())
         })
+    }
+
+    /// The patch's changes to the map being visited; `None` if that may be replaced whole.
+    fn patched_fields(&self) -> Option<&'a BTreeMap<String, Json>> {
+        let fields = |patch: &'a Json| if let Json::Map(fields) = patch { Some(fields) } else { None };
+        self.place.steps()[self.path.len()..]
+            .iter()
+            .try_fold(fields(self.patch?)?, |above, step| fields(above.get(step)?))
     }
 
     /// The elements of a list to visit, with their positions.
@@ -351,6 +369,13 @@ impl<'a, R: ReadDoc> ConflictCollector<'a, R> {
     }
 }
 
+/// Returns true if a conflict is listed at a value or below it.
+pub(super) fn has_conflict(view: &View<'_, impl ReadDoc>, entry: &Entry) -> Result<bool, Crashed> {
+    let mut walk = ConflictCollector::new(view);
+    walk.visit(String::new(), Some(entry), &[], &[])?;
+    Ok(!walk.found.is_empty())
+}
+
 /// Returns the concurrent values that differ from the visible one. An equal counter is returned too: it is untagged, so
 /// it may stand for a separate increment.
 pub(super) fn hidden(view: &View<'_, impl ReadDoc>, entry: &Entry) -> Result<Vec<ConflictValue>, Crashed> {
@@ -379,6 +404,18 @@ pub(super) fn attributed_to_change(
     op: u64,
 ) -> ConflictValue {
     ConflictValue { value, actor: scope.index.actor_of(change), change: scope.index.node(change).hash, op }
+}
+
+#[cfg(test)]
+impl Document {
+    /// The settlements of all dormant conflicts, by the walk that lists conflicts.
+    pub(super) fn all_dormant_settlements(&self) -> Result<BTreeSet<Settlement>, ReadError> {
+        self.with_view(None, |view| {
+            let mut walk = ConflictCollector::new(view);
+            walk.members(view.root().node.objects())?;
+            Ok(walk.dormant)
+        })
+    }
 }
 
 #[cfg(test)]

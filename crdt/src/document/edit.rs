@@ -3,6 +3,7 @@
 //! Each edit produces one automerge change, or none.
 
 mod commit;
+mod cost;
 mod made;
 mod patch;
 mod resolve;
@@ -25,6 +26,7 @@ use crate::limits::{
 };
 use commit::{Finish, Start};
 pub(super) use commit::{carrier, hashes};
+pub(super) use cost::Cost;
 pub(super) use made::{RecordedOps, admit, build_change, op_id};
 pub(super) use script::{Script, Step};
 pub(super) use steps::patched;
@@ -371,6 +373,7 @@ impl Document {
         let is_deleted = self.is_deleted(None);
         // Ignore a base equal to the current heads, which are cheaper to read. A deleted document is recreated in full.
         let base = base.filter(|base| !is_deleted && !same_heads(base, &self.heads()));
+        self.check_cost(edit, base)?;
         let mut start = Start {
             base,
             script,
@@ -459,6 +462,14 @@ fn check(commit: Commit<'_>, edit: &Edit) -> Result<(), EditError> {
             return Err(EditError::ReservedMessage);
         }
     }
+    check_edit(edit)
+}
+
+/// Runs the checks that hold whatever the document contains.
+///
+/// # Errors
+/// [`EditError`] if no document accepts the edit.
+pub fn check_edit(edit: &Edit) -> Result<(), EditError> {
     match edit {
         Edit::Put { value, .. } => check_value(&Pointer::root(), value),
         Edit::Set { pointer, value } | Edit::Insert { pointer, value } => check_value(pointer, value),

@@ -8,6 +8,7 @@
 //! represents the plain object `{"$counter": 3}`, and likewise for any number of `$`. Other field names that start with
 //! `$` have no special meaning.
 
+pub(crate) mod count;
 mod forms;
 mod parse;
 mod time;

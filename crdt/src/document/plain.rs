@@ -18,6 +18,7 @@ use automerge::legacy::{ObjectId, OpId};
 use super::Document;
 use super::annotation::is_always;
 use super::capacity::Capacity;
+use super::check::Fields;
 use super::conflicts::DeletionConflict;
 use super::edit::{self, MERGED_HEADS_MAX};
 use super::index::Index;
@@ -29,8 +30,7 @@ use super::{Commit, Deletion, Edit, EditError, Edited};
 use crate::id::ChangeHash;
 use draft::Draft;
 
-/// Maximum number of fields tracked per document. Beyond this, comparing all fields on each edit costs more than
-/// looking up one field in automerge.
+/// Maximum number of fields of an existing document that is loaded into the fast path.
 const FIELDS_MAX: usize = 1_000;
 /// Estimated bytes of an empty `PlainDocument`.
 const PLAIN_BYTES: usize = 4 * 1024;
@@ -46,6 +46,9 @@ pub struct PlainDocument {
     index: Index,
     capacity: Capacity,
     members: Members,
+    /// The last result of `maps_bytes`, and the most that later operations can have added.
+    measured_bytes: usize,
+    added_bytes: usize,
 }
 
 type Members = BTreeMap<String, Member>;
@@ -75,7 +78,11 @@ enum Value {
 impl PlainDocument {
     /// Creates an empty document.
     pub fn new() -> Self {
-        Self { index: Index::new(), capacity: Capacity::new(), members: Members::new() }
+        Self::of(Index::new(), Capacity::new(), Members::new())
+    }
+
+    fn of(index: Index, capacity: Capacity, members: Members) -> Self {
+        Self { index, capacity, measured_bytes: maps_bytes(&members), added_bytes: 0, members }
     }
 
     /// As [`Document::heads`].
@@ -104,7 +111,16 @@ impl PlainDocument {
 
     /// As [`Document::approximate_bytes`].
     pub fn approximate_bytes(&self) -> usize {
-        PLAIN_BYTES + self.index.changes_bytes() + maps_bytes(&self.members)
+        PLAIN_BYTES + self.index.changes_bytes() + self.measured_bytes + self.added_bytes
+    }
+
+    /// Measures the maps again once they may have grown by an eighth, so that a small edit does not walk them all.
+    fn account_for(&mut self, operations: usize) {
+        self.added_bytes += operations * MAP_BYTES;
+        if self.added_bytes > self.measured_bytes / 8 {
+            self.measured_bytes = maps_bytes(&self.members);
+            self.added_bytes = 0;
+        }
     }
 
     /// Makes one edit as [`Document::edit`] does. Returns `None` if the edit needs the full document; `self` must then
@@ -164,8 +180,12 @@ impl PlainDocument {
                 false
             }
             Edit::Merge { pointer, patch } => {
-                let present = self.read(pointer)?;
-                self.set(&mut draft, pointer, &edit::patched(present, patch))?;
+                match (self.map(pointer.steps()), patch) {
+                    (Some((map, members)), Json::Map(changes)) => {
+                        draft.patch_members(&map, members, changes)?
+                    }
+                    _ => self.set(&mut draft, pointer, &edit::patched(None, patch))?,
+                }
                 false
             }
             Edit::Increment { pointer, by } => self.increment(&mut draft, pointer, *by)?,
@@ -173,6 +193,7 @@ impl PlainDocument {
             _ => return None,
         };
         let operations = draft.operations();
+        self.account_for(operations.len());
         // No operations means no change, unless the edit creates or deletes the document, which needs an empty change.
         if operations.is_empty() && exists != matches!(edit, Edit::Remove) {
             return Some(Edited::default());
@@ -228,16 +249,9 @@ impl PlainDocument {
         Some(place)
     }
 
-    /// Reads the value at `pointer`: `Some(None)` if it is absent, `None` if it contains an unknown list or text or its parent
-    /// is not a map.
-    pub(crate) fn read(&self, pointer: &Pointer) -> Option<Option<Json>> {
-        let mut members = &self.members;
-        let Some((parent, key)) = pointer.split_last() else { return json(members).map(Some) };
-        for step in parent.steps() {
-            let Value::Map(inner) = &members.get(step)?.value else { return None };
-            members = inner;
-        }
-        members.get(key).map_or(Some(None), |member| member.value.json().map(Some))
+    /// Reads these fields; `None` if they contain an unknown list or text.
+    pub(crate) fn read_fields(&self, fields: &Fields) -> Option<Json> {
+        select(&self.members, fields)
     }
 }
 
@@ -255,6 +269,18 @@ impl Value {
             Self::Sequence(text) => Json::parse(text.as_ref()?).ok(),
         }
     }
+}
+
+fn select(members: &Members, fields: &Fields) -> Option<Json> {
+    let Fields::Named(named) = fields else { return json(members) };
+    let found = named.iter().filter_map(|(key, below)| {
+        let value = match &members.get(key)?.value {
+            Value::Map(inner) => select(inner, below),
+            other => other.json(),
+        };
+        Some(value.map(|value| (key.clone(), value)))
+    });
+    found.collect::<Option<_>>().map(Json::Map)
 }
 
 fn json(members: &Members) -> Option<Json> {

@@ -15,6 +15,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use automerge::{ObjId, ObjType, ReadDoc, Value, ValueRef};
 
+use super::check::Fields;
 use super::digest;
 use super::index::{Kind, OpRef, Place};
 use super::json::Json;
@@ -323,6 +324,17 @@ impl<R: ReadDoc> View<'_, R> {
         }
     }
 
+    fn select(&self, node: &Node, fields: &Fields) -> Result<Json, Crashed> {
+        let (Node::Map(maps), Fields::Named(named)) = (node, fields) else { return self.json(node) };
+        let mut members = BTreeMap::new();
+        for (key, below) in named {
+            if let Some(entry) = self.member(maps, key)? {
+                members.insert(key.clone(), self.select(&entry.node, below)?);
+            }
+        }
+        Ok(Json::Map(members))
+    }
+
     /// Looks up the entry at a path.
     pub(super) fn find(&self, steps: &[String]) -> Result<Option<Entry>, Crashed> {
         let mut entry = self.root();
@@ -373,6 +385,11 @@ impl Document {
             None => Ok(None),
         })?;
         found.ok_or_else(|| ReadError::NotFound(pointer.cloned().unwrap_or_default()))
+    }
+
+    /// The current value, with only these fields.
+    pub(crate) fn read_fields(&self, fields: &Fields) -> Result<Json, ReadError> {
+        self.with_view(None, |view| view.select(&view.root().node, fields))
     }
 
     /// Checks that each head is a change of this document. In a trimmed document, the heads must also include the whole

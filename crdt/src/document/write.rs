@@ -29,7 +29,7 @@ use automerge::{AutomergeError, ObjId, ObjType, ReadDoc};
 pub(super) use last_put::LastPut;
 
 use super::bridge;
-use super::edit::RecordedOps;
+use super::edit::{RecordedOps, patched};
 use super::json::Json;
 use super::merge::Scope;
 use super::pointer::Pointer;
@@ -92,6 +92,9 @@ pub(super) struct Writer<'a, 'd> {
     pub(super) whole_lines: bool,
     /// Set if a `resolve` may write a slow text anew: a user makes it now, and it has not proved too large.
     pub(super) may_compact: bool,
+    /// Set for a part of a bulk write, such as one by `apply`.
+    pub(super) is_bulk: bool,
+    pub(super) last_text: Option<text::KnownText>,
 }
 
 impl<'d> Writer<'_, 'd> {
@@ -167,6 +170,26 @@ impl<'d> Writer<'_, 'd> {
                 None if self.is_unchanged(base, current)? => self.remove_member(present, key)?,
                 // Another write has changed the field since the client read it.
                 None => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies a JSON Merge Patch to a map, and reads only the fields that it names.
+    pub(super) fn patch_map(&mut self, maps: &[ObjId], changes: &BTreeMap<String, Json>) -> WriteResult {
+        for (key, change) in changes {
+            let current = self.view().member(maps, key)?;
+            match (change, current.as_ref()) {
+                (Json::Null, None) => {}
+                (Json::Null, Some(_)) => self.remove_member(maps, key)?,
+                (Json::Map(inner), Some(entry @ Entry { node: Node::Map(below), .. })) => {
+                    self.discard_equal_rivals(entry)?;
+                    self.patch_map(below, inner)?;
+                }
+                (_, current) => {
+                    let slot = Slot::Member { maps: maps.to_vec(), key: key.clone() };
+                    self.change(&slot, current, current, &patched(None, change))?;
+                }
             }
         }
         Ok(())

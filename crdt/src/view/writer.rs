@@ -2,9 +2,9 @@
 
 use super::peek::replay;
 use super::{BuiltView, Effort, Refreshed};
+use crate::document::check::Fields;
 use crate::document::{
-    Commit, Deletion, Document, Edit, EditError, Edited, Extent, Json, LocalChange, PlainDocument, Pointer,
-    Poison,
+    Commit, Deletion, Document, Edit, EditError, Edited, Extent, Json, LocalChange, PlainDocument, Poison,
 };
 use crate::history::Source;
 use crate::id::{Actor, ChangeHash, DocumentName};
@@ -92,16 +92,16 @@ impl WriterView {
         if let Self::Built(view) = self { Some(view.document_mut()) } else { None }
     }
 
-    /// The value, with `concurrent` changes merged in. `None` if the fast path does not track all of it, or if a snapshot
+    /// Some fields, with `concurrent` changes merged in. `None` if the fast path does not track them all, or if a snapshot
     /// cannot take those changes.
-    pub(crate) fn value(&self, concurrent: &[LocalChange]) -> Option<Json> {
+    pub(crate) fn value(&self, concurrent: &[LocalChange], fields: &Fields) -> Option<Json> {
         match self {
-            Self::Plain(plain) => plain.read(&Pointer::root()).flatten(),
-            Self::Built(view) if concurrent.is_empty() => view.document().read(None, None).ok(),
+            Self::Plain(plain) => plain.read_fields(fields),
+            Self::Built(view) if concurrent.is_empty() => view.document().read_fields(fields).ok(),
             Self::Built(view) => {
                 let mut merged = view.document().clone();
                 let changes = Vec::from_iter(concurrent.iter().map(|change| change.bytes.as_slice()));
-                merged.apply(&changes).is_empty().then(|| merged.read(None, None).ok())?
+                merged.apply(&changes).is_empty().then(|| merged.read_fields(fields).ok())?
             }
         }
     }
@@ -112,11 +112,14 @@ impl WriterView {
         &mut self,
         commit: Commit<'_>,
         edit: &Edit,
+        fields: &Fields,
     ) -> Result<Option<Edited>, EditError> {
         if let Self::Built(view) = self {
             view.may_use_fast_path = false;
         }
-        Ok(self.edit(commit, edit)?.filter(|_| matches!(self, Self::Built(_)) || self.value(&[]).is_some()))
+        Ok(self
+            .edit(commit, edit)?
+            .filter(|_| matches!(self, Self::Built(_)) || self.value(&[], fields).is_some()))
     }
 
     /// As [`crate::document::Document::limit_live_size`].

@@ -1,7 +1,7 @@
 //! Reads the validation rules of each space, with the node's own access, and keeps them parsed.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use serde_json::{Map, Value};
 use starling_api::Code;
@@ -9,7 +9,7 @@ use starling_api::filter::rules::Rules;
 use starling_api::transaction::RuleList;
 use starling_crdt::document::Json;
 use starling_crdt::id::{ChangeHash, DocumentName, SpaceId};
-use starling_crdt::internal::{RULES_DOCUMENT, Validator, lock};
+use starling_crdt::internal::{Fields, RULES_DOCUMENT, Validator, lock};
 use starling_crdt::view::ReadFault;
 
 use super::backend::Backend;
@@ -26,7 +26,15 @@ pub(super) struct RuleCache {
 #[derive(Default)]
 pub(super) struct SpaceRules {
     heads: Vec<ChangeHash>,
-    rules: Rules,
+    text: String,
+    compiled: OnceLock<Rules>,
+}
+
+impl SpaceRules {
+    /// Concurrent callers wait for the first.
+    fn rules(&self) -> &Rules {
+        self.compiled.get_or_init(|| parse(&self.text))
+    }
 }
 
 fn parse(document: &str) -> Rules {
@@ -35,7 +43,15 @@ fn parse(document: &str) -> Rules {
 
 impl Validator for SpaceRules {
     fn covers(&self, name: &DocumentName) -> bool {
-        name.as_str() == RULES_DOCUMENT || self.rules.covers(name.as_str())
+        name.as_str() == RULES_DOCUMENT || self.rules().covers(name.as_str())
+    }
+
+    fn fields(&self, name: &DocumentName) -> Fields {
+        if name.as_str() == RULES_DOCUMENT {
+            Fields::All
+        } else {
+            Fields::at(self.rules().paths(name.as_str()))
+        }
     }
 
     fn violation(&self, name: &DocumentName, value: &Json) -> Option<String> {
@@ -43,7 +59,7 @@ impl Validator for SpaceRules {
         if name.as_str() == RULES_DOCUMENT {
             return parse(&text).fault();
         }
-        self.rules.violation(name.as_str(), &serde_json::from_str(&text).unwrap_or_default())
+        self.rules().violation(name.as_str(), &serde_json::from_str(&text).unwrap_or_default())
     }
 }
 
@@ -57,18 +73,35 @@ impl Backend {
             Err(ReadFault::Store(error)) => return Err(error.into()),
             _ => return Ok(empty.clone()),
         };
-        if let Some(cached) = lock(spaces).get(&space).filter(|cached| cached.heads == heads) {
+        if let Some(cached) =
+            lock(spaces).get(&space).filter(|cached| cached.heads == heads && cached.compiled.get().is_some())
+        {
             return Ok(cached.clone());
         }
         let document = match self.current_text(space, name).await {
             Err(error) if error.code() == Code::UnknownDocument => return Ok(empty.clone()),
             document => document?,
         };
-        let rules = Arc::new(SpaceRules { heads: document.heads, rules: parse(&document.text) });
         let held = self.space_names()?;
-        lock(spaces).retain(|space, _| held.contains_key(space));
-        lock(spaces).insert(space, rules.clone());
-        Ok(rules)
+        let rules = {
+            let mut spaces = lock(spaces);
+            spaces.retain(|space, _| held.contains_key(space));
+            let cached = spaces.entry(space).or_default();
+            if cached.heads != document.heads {
+                *cached = Arc::new(SpaceRules {
+                    heads: document.heads,
+                    text: document.text.to_string(),
+                    compiled: OnceLock::new(),
+                });
+            }
+            cached.clone()
+        };
+        // Compiling patterns can take seconds.
+        self.run_blocking(move |_| {
+            rules.rules();
+            rules
+        })
+        .await
     }
 
     /// The rules, if any applies to one of these documents.
@@ -84,7 +117,7 @@ impl Backend {
     }
 
     pub(super) async fn has_rules(&self, space: SpaceId) -> bool {
-        self.rules(space).await.is_ok_and(|found| !found.rules.under("").rules.is_empty())
+        self.rules(space).await.is_ok_and(|found| !found.rules().under("").rules.is_empty())
     }
 }
 
@@ -93,6 +126,6 @@ impl Service {
     pub(crate) async fn rules(&self, space: &str, prefix: Option<&str>) -> Result<RuleList, ServiceError> {
         let (node, space, prefix) = self.authorize_listing(space, prefix)?;
         node.reader().space(space)?;
-        Ok(node.rules(space).await?.rules.under(&prefix))
+        Ok(node.rules(space).await?.rules().under(&prefix))
     }
 }

@@ -93,7 +93,8 @@ pub(in crate::document) struct SequenceConflicts {
 
 impl<R: ReadDoc> View<'_, R> {
     /// Returns the unresolved conflicts of a list or text; none for other values. Comparing a whole version takes a
-    /// replay, so that stops at the first alternative unless `lists_all` is set.
+    /// replay, so that stops at the first alternative unless `lists_all` is set. Alternatives are then also
+    /// left out if no value is lost and none can be dormant.
     pub(in crate::document) fn sequence_conflicts(
         &self,
         node: &Node,
@@ -120,6 +121,14 @@ impl<R: ReadDoc> View<'_, R> {
         }
         // The full layout has every element that the sequence has ever had. `true` asks for its disputes too.
         let full_layout = self.full_layout(ids, true)?;
+        if !lists_all
+            && opposite.is_empty()
+            && !full_layout.disputes.iter().any(|dispute| is_open(&dispute.changes.concat()))
+            && scope.latest(makers.iter().flat_map(|maker| scope.last_edits(*maker)).collect()).len() < 2
+            && !self.has_lost_element(node, &full_layout)?
+        {
+            return Ok(findings);
+        }
         let shown = self.json(node)?;
         if let Json::List(items) = &shown {
             findings = self.element_conflicts(ids, &full_layout, items, &is_open)?;
@@ -158,6 +167,20 @@ impl<R: ReadDoc> View<'_, R> {
             }
         }
         Ok(findings)
+    }
+
+    /// Returns true if an element of a list has a lost edit. It reads only those with concurrent writes.
+    fn has_lost_element(&self, node: &Node, full_layout: &FullLayout) -> Result<bool, Crashed> {
+        let Node::List(lists) = node else { return Ok(false) };
+        let index = self.scope.index;
+        for (Element { places, spots }, _) in &full_layout.elements {
+            let is_calm = matches!(places[..], [only] if !index.is_contested(only) && index.raced_values_at(only).next().is_none());
+            if !is_calm && !self.merge_with_lost_edits(places, self.live_element(lists, spots)?)?.1.is_empty()
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Adds the candidates that differ from what is shown.

@@ -93,6 +93,7 @@ impl Document {
         // The edit needs the root map even if the document is deleted.
         scope.is_deleted = false;
         let base = start.base.map(|heads| Scope::new(&self.index, Some(heads)));
+        let annotation = Annotation::parse(commit.message);
         let mut writer = Writer {
             tx: &mut tx,
             scope: &scope,
@@ -102,11 +103,11 @@ impl Document {
             tag: Tag { intent: declared.unwrap_or(Intent::of(edit, false)), settlements, ..Tag::default() },
             whole_lines: start.whole_lines,
             may_compact: start.whole_lines && Origin::parse(commit.message).is_none(),
+            is_bulk: annotation.unit().is_some(),
+            last_text: None,
             resolves_conflict: false,
             always: matches!(edit, Edit::Set { .. }) && is_always(commit.message),
-            wins: start.script.is_none()
-                && is_always(commit.message)
-                && Annotation::parse(commit.message).wins(),
+            wins: start.script.is_none() && is_always(commit.message) && annotation.wins(),
         };
         let last_put = self.last_put.as_ref().filter(|_| base.is_none() && matches!(edit, Edit::Put { .. }));
         let known = last_put.and_then(|put| put.fields(&self.index));

@@ -13,10 +13,11 @@
 //! | The same, and a value of `set --wins` is kept | `Settlement::Discard` for each rival, so that it keeps its priority |
 //! | Concurrent edits of a list or text clash | `Settlement::Sequence`, or a rewrite if the work limit was hit |
 //! | None, but every read of a text replays an earlier merge | The text is written anew |
+//! | The same for a list, with no conflict or value of `set --wins` below it | The list is written anew |
 
-use super::EditError;
 use super::steps::set;
-use crate::document::conflicts::{DeletionConflict, hidden};
+use super::{Cost, EditError};
+use crate::document::conflicts::{DeletionConflict, has_conflict, hidden};
 use crate::document::json::Json;
 use crate::document::pointer::{Pointer, list_position};
 use crate::document::read::Node;
@@ -25,6 +26,8 @@ use crate::document::write::{Slot, Writer};
 
 /// Characters, including removed ones, from which replaying a merged text costs more than the rest of a write.
 const SLOW_TEXT_CHARS_MIN: usize = 1_024;
+/// The same for the elements of a list.
+const SLOW_LIST_ELEMENTS_MIN: usize = 256;
 
 /// Resolves the conflicts at `pointer`. A `value` of `None` keeps what is shown there, so a removed value stays
 /// removed. With `None`, it is an error if the pointer has neither a value nor lost edits.
@@ -73,16 +76,27 @@ pub(super) fn write(
             Slot::Element { .. } => Vec::new(),
         };
         let removals = scope.lost_removals(&places, entry);
+        let shown = view.json(&entry.node)?;
+        let is_kept = value.is_none_or(|value| *value == shown);
         let is_slow = match &entry.node {
             Node::Text(texts) if writer.may_compact && scope.may_have_copies(texts) => {
                 let all = view.full_layout(texts, false)?.elements.len();
                 // A rewrite conflicts with every concurrent edit, so settling a dispute does it only for a large gain.
                 all >= SLOW_TEXT_CHARS_MIN && (!is_disputed || all > 2 * view.length(texts)?)
             }
+            // A bulk write may resolve a conflict that has ended since it was listed.
+            Node::List(lists) if writer.may_compact && !writer.is_bulk && scope.may_have_copies(lists) => {
+                is_kept
+                    && lost.is_empty()
+                    && removals.is_empty()
+                    && view.full_layout(lists, false)?.elements.len() >= SLOW_LIST_ELEMENTS_MIN
+                    && Cost::of(&shown).fits()
+                    && !has_conflict(&view, entry)?
+                    && !view.has_winning_value(entry)?
+            }
             _ => false,
         };
-        let shown = view.json(&entry.node)?;
-        let is_kept = value.is_none_or(|value| *value == shown);
+
         if is_partial || is_slow || !removals.is_empty() || !hidden(&view, entry)?.is_empty() {
             if is_partial || !is_kept || !view.has_winning_value(entry)? {
                 return Ok(writer.replace(&slot, value.unwrap_or(&shown))?);

@@ -93,7 +93,7 @@ fn splice(
         (Some(Node::Text(texts)), Json::Text(text)) => writer.replace_text(&texts, range, text)?,
         (Some(Node::List(lists)), Json::List(items)) => {
             writer.remove_elements(&lists, range.clone())?;
-            items.iter().zip(range.start..).try_for_each(|(item, at)| writer.insert(&lists, at, item))?;
+            writer.insert_all(&lists, range.start, items)?;
         }
         _ => return Err(EditError::NotFound(pointer.clone())),
     }

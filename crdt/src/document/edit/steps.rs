@@ -152,10 +152,17 @@ fn splice(
 }
 
 fn merge_patch(writer: &mut Writer<'_, '_>, pointer: &Pointer, patch: &Json) -> Result<(), EditError> {
-    let found = writer.view().find(pointer.steps())?;
-    let present = found.map(|entry| writer.view().json(&entry.node)).transpose()?;
-    let patched = patched(present, patch);
-    set(writer, pointer, &patched)
+    let view = writer.view();
+    let found = view.find(pointer.steps())?.map(|entry| entry.node);
+    let parent = pointer.split_last().map(|(parent, _)| view.find(parent.steps())).transpose()?.flatten();
+    // The whole value of an element decides whether it is still the same record.
+    let is_element = parent.is_some_and(|parent| matches!(parent.node, Node::List(_)));
+    if let (Some(Node::Map(maps)), Json::Map(changes), false) = (&found, patch, is_element) {
+        writer.find_for_write(pointer)?;
+        return Ok(writer.patch_map(maps, changes)?);
+    }
+    let present = found.map(|node| view.json(&node)).transpose()?;
+    set(writer, pointer, &patched(present, patch))
 }
 
 /// MergePatch of RFC 7396, section 2. Recursion is bounded by the depth of the patch.

@@ -8,13 +8,11 @@ use automerge::{ActorId, ObjType, ScalarValue};
 
 use super::{Member, Members, Value};
 use crate::document::bridge;
+use crate::document::edit::patched;
 use crate::document::json::Json;
 use crate::document::write::intermediate_value;
 use crate::id::Actor;
-use crate::limits::COUNTER_STEP_MAX;
-
-/// Maximum number of operations in one change. For a larger change, automerge is hardly slower than the fast path.
-const OPERATIONS_MAX: usize = 1_000;
+use crate::limits::{CHANGE_OPS_MAX, COUNTER_STEP_MAX};
 
 /// A change under construction. A method returns `None` if the edit needs the full document.
 pub(super) struct Draft {
@@ -35,7 +33,7 @@ impl Draft {
     }
 
     fn push(&mut self, action: OpType, obj: &ObjectId, key: Key, before: Option<&OpId>) -> Option<OpId> {
-        if self.operations.len() >= OPERATIONS_MAX {
+        if self.operations.len() as u64 >= CHANGE_OPS_MAX {
             return None;
         }
         let insert = matches!(key, Key::Seq(_));
@@ -66,6 +64,23 @@ impl Draft {
             self.change_member(map, members, key, value)?;
         }
         gone.try_for_each(|key| self.remove_member(map, members, &key))
+    }
+
+    /// Applies a JSON Merge Patch to a map's fields.
+    pub(super) fn patch_members(
+        &mut self,
+        map: &ObjectId,
+        members: &mut Members,
+        changes: &BTreeMap<String, Json>,
+    ) -> Option<()> {
+        changes.iter().try_for_each(|(key, change)| match (change, members.get_mut(key)) {
+            (Json::Null, None) => Some(()),
+            (Json::Null, Some(_)) => self.remove_member(map, members, key),
+            (Json::Map(inner), Some(Member { id, value: Value::Map(below) })) => {
+                self.patch_members(&ObjectId::Id(id.clone()), below, inner)
+            }
+            _ => self.change_member(map, members, key, &patched(None, change)),
+        })
     }
 
     /// Removes a field, which must exist.

@@ -26,7 +26,7 @@ impl PlainDocument {
         let mut fields_left = FIELDS_MAX;
         let members =
             document.with_view(None, |view| members(view, &automerge::ROOT, &mut fields_left)).ok()??;
-        Some(Self { index: document.index.clone(), capacity: document.capacity, members })
+        Some(Self::of(document.index.clone(), document.capacity, members))
     }
 
     /// Reads a whole history without automerge. Returns `None` where [`linear::linear_value`] does, and if there are too
@@ -35,7 +35,7 @@ impl PlainDocument {
         let (index, mut values) = linear::replay(changes)?;
         let mut fields_left = FIELDS_MAX;
         let members = replayed_members(&index, &mut values, 0, &mut fields_left)?;
-        Some(Self { index, capacity: Capacity::new(), members })
+        Some(Self::of(index, Capacity::new(), members))
     }
 }
 

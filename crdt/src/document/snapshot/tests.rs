@@ -9,6 +9,8 @@ use crate::chunk::ChangeChunk;
 use crate::codec;
 use crate::document::{BlameRange, Commit, Deletion, Edit, Json, LocalChange, Pointer, bridge, linear_value};
 
+mod shortcuts;
+
 const START: &str =
     r#"{"a":1,"m":{"a":1},"n":{"$counter":1},"l":[{"id":1},2,{"$counter":0}],"t":{"$text":"a b"}}"#;
 

@@ -18,10 +18,15 @@ use super::sequence::Drift;
 use super::{Slot, WriteError, WriteResult, Writer};
 use crate::document::conflicts::hidden;
 use crate::document::diff::{self, Hunk};
+use crate::document::edit::Cost;
 use crate::document::json::Json;
 use crate::document::read::{Entry, Node};
 use crate::document::record;
 use crate::limits::SEQUENCE_DIFF_EDITS_MAX;
+
+/// Automerge scans the removed elements behind each insertion. A run of this many is therefore inserted before the first
+/// element that it replaces is removed, which ends the scan.
+const LONG_RUN_MIN: usize = 32;
 
 /// Planned edits to the current list, by position.
 #[derive(Default)]
@@ -48,22 +53,39 @@ impl Writer<'_, '_> {
             Planner::new(&old, wanted, present.as_deref().unwrap_or(&old), &drift, self.replaced(current)?)
                 .plan();
         self.keep_conflicts(current, &old, &mut plan)?;
+        let written =
+            plan.insertions.values().flatten().chain(plan.overwrites.values().map(|(_, value)| value));
+        self.charge_bytes(
+            0,
+            plan.removals.len() + written.map(|value| Cost::of(value).operations).sum::<usize>(),
+        )?;
         let slot = |position| Slot::Element { lists: current.to_vec(), position };
         // Work backwards, so that earlier positions stay valid.
         for position in (0..=drift.length).rev() {
+            let mut inserted = plan.insertions.remove(&position).unwrap_or_default();
             if let Some((from, value)) = plan.edits.remove(&position) {
                 let entry = self.view().element(current, position)?;
                 self.change(&slot(position), Some(&entries[from]), entry.as_ref(), &value)?;
             } else if let Some((_, value)) = plan.overwrites.remove(&position) {
                 self.replace(&slot(position), &value)?;
             } else if plan.removals.contains(&position) {
-                self.remove_elements(current, position..position + 1)?;
+                let early =
+                    if inserted.len() >= LONG_RUN_MIN { std::mem::take(&mut inserted) } else { Vec::new() };
+                self.insert_all(current, position, &early)?;
+                self.remove_elements(current, position + early.len()..position + early.len() + 1)?;
             }
-            for (offset, value) in plan.insertions.remove(&position).unwrap_or_default().iter().enumerate() {
-                self.insert(current, position + offset, value)?;
-            }
+            self.insert_all(current, position, &inserted)?;
         }
         Ok(())
+    }
+
+    pub(in crate::document) fn insert_all(
+        &mut self,
+        lists: &[ObjId],
+        position: usize,
+        values: &[Json],
+    ) -> WriteResult {
+        values.iter().zip(position..).try_for_each(|(value, at)| self.insert(lists, at, value))
     }
 
     /// Edits the records with an open conflict in place. A replacement would drop their hidden versions unlisted.

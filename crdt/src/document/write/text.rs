@@ -11,6 +11,7 @@
 use std::ops::Range;
 
 use automerge::ObjId;
+use automerge::transaction::Transactable as _;
 
 use super::{WriteError, WriteResult, Writer, lines};
 use crate::document::diff::{self, Hunk};
@@ -21,6 +22,14 @@ use crate::limits::SEQUENCE_DIFF_EDITS_MAX;
 const LINE_CHARS_MAX: usize = 4_096;
 /// Start of the CJK scripts, which do not put spaces between words.
 const CJK_START: char = '\u{2e80}';
+
+/// A text after a write, so that a script with many hunks reads it once.
+pub(in crate::document) struct KnownText {
+    texts: Vec<ObjId>,
+    characters: Vec<char>,
+    /// The transaction's operations at that time. Any further one may have changed the text.
+    operations: usize,
+}
 
 impl Writer<'_, '_> {
     /// Applies the difference between the text that the client `read` and `wanted` to the `current` text.
@@ -37,7 +46,11 @@ impl Writer<'_, '_> {
         // Work backwards, so that earlier positions stay valid.
         let mut end = present.len();
         let whole_lines = self.whole_lines && !self.is_spliced(current)?;
-        for (hunk, is_whole) in hunks(&old, &new, whole_lines).into_iter().rev() {
+        let hunks = hunks(&old, &new, whole_lines);
+        if self.base.is_none() {
+            self.charge_bytes(0, hunks.iter().map(|(hunk, _)| hunk.old.len() + hunk.new.len()).sum())?;
+        }
+        for (hunk, is_whole) in hunks.into_iter().rev() {
             let gap = drift.gap(&hunk.old);
             let mut gone: Vec<usize> = drift.positions[hunk.old.clone()].iter().flatten().copied().collect();
             let declared: Vec<usize> = drift.declared.iter().copied().filter(|at| gap.contains(at)).collect();
@@ -87,7 +100,26 @@ impl Writer<'_, '_> {
         if !self.whole_lines || !matches!(self.tag.intent, Intent::Set | Intent::Add) {
             return self.splice(texts, gone, inserted);
         }
-        let present = Vec::from_iter(self.view().text(texts)?.chars());
+        let mut characters = match self.last_text.take() {
+            Some(known) if known.texts == texts && known.operations == self.tx.pending_ops() => {
+                known.characters
+            }
+            _ => Vec::from_iter(self.view().text(texts)?.chars()),
+        };
+        self.replace_by_lines(texts, &characters, gone.clone(), inserted)?;
+        characters.splice(gone, inserted.chars());
+        self.last_text =
+            Some(KnownText { texts: texts.to_vec(), characters, operations: self.tx.pending_ops() });
+        Ok(())
+    }
+
+    fn replace_by_lines(
+        &mut self,
+        texts: &[ObjId],
+        present: &[char],
+        gone: Range<usize>,
+        inserted: &str,
+    ) -> WriteResult {
         let is_boundary =
             |at: usize| at == 0 || present[at - 1] == '\n' || present.get(at).is_none_or(|c| *c == '\n');
         if !is_boundary(gone.start) || !is_boundary(gone.end) {
@@ -97,10 +129,10 @@ impl Writer<'_, '_> {
         let last = gone.clone().rfind(|at| present[*at] == '\n').map_or(gone.start, |at| at + 1);
         let (lines, content) = inserted.split_at(inserted.rfind('\n').map_or(0, |at| at + 1));
         if last == gone.end || content.is_empty() {
-            return self.replace_lines(texts, &present, gone, inserted);
+            return self.replace_lines(texts, present, gone, inserted);
         }
-        self.replace_lines(texts, &present, last..gone.end, content)?;
-        self.replace_lines(texts, &present, gone.start..last, lines)
+        self.replace_lines(texts, present, last..gone.end, content)?;
+        self.replace_lines(texts, present, gone.start..last, lines)
     }
 
     /// Inserts inside the first line that it removes, so that concurrent insertions around that line keep their order.

@@ -3,7 +3,7 @@
 
 use super::loads::WriteError;
 use super::stale_base::Made;
-use crate::document::check::Validator;
+use crate::document::check::{Fields, Validator};
 use crate::document::{Annotation, Edit, Json, LocalChange};
 use crate::id::{Actor, ChangeHash};
 use crate::replica::interface::effect::{Refusal, Written};
@@ -75,6 +75,10 @@ impl<'a> Validation<'a> {
         let validator = &*annotation.check.as_ref()?.0;
         let is_exempt = matches!(write.edit, Edit::Remove | Edit::Revert { .. });
         (!is_exempt && validator.covers(&write.document)).then_some(Self(validator, write))
+    }
+
+    pub(super) fn fields(&self) -> Fields {
+        self.0.fields(&self.1.document)
     }
 
     /// The result of the write, if that does not depend on the document.

@@ -12,6 +12,7 @@ use super::request_ids::RequestId;
 use super::stale_base::{Made, NextBase, SpareActors, StalePut, stale_put};
 use super::transaction::{Failure, Prepared, Validation, WriteOutcome};
 use super::undo;
+use crate::document::check::Fields;
 use crate::document::{
     Annotation, Commit, Deletion, Edit, EditError, LocalChange, fits, has_capacity, percent_used,
 };
@@ -384,17 +385,22 @@ impl Core {
         }
         let history = self.loaded_history(write.space, &write.document)?;
         let existed = !history.view_heads().is_empty() && !history.deleted();
-        let made = self.edit(step, write, annotation, validation.is_some())?.map_err(|error| {
-            priority::refusal(annotation, &write.edit, &error)
-                .unwrap_or_else(|| self.edit_failed(step, write, error))
-        })?;
+        let fields = validation.as_ref().map(Validation::fields);
+        let restoring = annotation.restoring_edit().map(|edit| Write { edit, ..write.clone() });
+        let made = self
+            .edit(step, restoring.as_ref().unwrap_or(write), annotation, fields.as_ref())?
+            .map_err(|error| {
+                priority::refusal(annotation, &write.edit, &error)
+                    .unwrap_or_else(|| self.edit_failed(step, write, error))
+            })?;
         self.documents.measure_view(&self.document_key(write.space, &write.document)?);
         let own = self.spaces.require_mut(write.space)?.own.as_mut();
         let prepared =
             Prepared { made, existed, own: own.as_ref().map(|own| (own.incarnation.actor(), own.writes)) };
         own.into_iter().for_each(|own| own.writes += u64::from(prepared.is_change()));
-        if let Some(validation) = validation {
-            let result = self.loaded_view(write.space, &write.document)?.value(prepared.concurrent());
+        if let Some((validation, fields)) = validation.zip(fields) {
+            let result =
+                self.loaded_view(write.space, &write.document)?.value(prepared.concurrent(), &fields);
             validation.check(result.as_ref()).inspect_err(|_| self.discard(step, write, &prepared))?;
         }
         Ok(prepared)
@@ -474,7 +480,7 @@ impl Core {
         step: &mut Step<'_>,
         write: &Write,
         annotation: &Annotation,
-        needs_value: bool,
+        validated: Option<&Fields>,
     ) -> Result<Result<Made, EditError>, WriteError> {
         let deletion = if matches!(write.edit, Edit::Remove) {
             self.space(write.space)?.deletion()
@@ -532,8 +538,10 @@ impl Core {
                         None => None,
                     }
                 }
-                None if needs_value => view.edit_readably(commit, &write.edit).transpose(),
-                None => view.edit_with(commit, &write.edit, deletion).transpose(),
+                None => match validated {
+                    Some(fields) => view.edit_readably(commit, &write.edit, fields).transpose(),
+                    None => view.edit_with(commit, &write.edit, deletion).transpose(),
+                },
             };
             match edited {
                 Some(Err(EditError::UnknownBase(base))) if may_use_older_snapshot => {

@@ -5,7 +5,7 @@
 //! counter than the heads, so the first replay takes every change up to that counter. If it took any that are not
 //! ancestors, a second replay omits them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ReadFault, Reader};
 use crate::chunk::ChangeChunk;
@@ -13,8 +13,8 @@ use crate::document::Document;
 use crate::history::{Frontier, Source, Stream};
 use crate::id::{ChangeHash, DocumentName, SpaceId};
 use crate::store::tables::{FrontierRecord, QuarantineRecord, record};
-use crate::store::{StoreError, Table, cache};
-use crate::view::BuiltView;
+use crate::store::{StoreError, Table};
+use crate::view::{BuiltView, Size};
 
 impl Reader {
     /// Returns a bounded number of visible changes whose hashes begin with these lower-case hex digits. `None` for a
@@ -113,13 +113,61 @@ impl Reader {
         Ok(BuiltView::version(source, tips_at(source, time_seconds)?)?)
     }
 
+    /// Returns true if the headers of its changes show that the document's version at a time is the current one.
+    /// The compatibility guarantees do not cover it.
+    #[doc(hidden)]
+    pub fn is_unchanged_after(
+        &self,
+        space: SpaceId,
+        name: &DocumentName,
+        time_seconds: i64,
+    ) -> Result<bool, ReadFault> {
+        let source = Source { store: self.store(), space: self.space(space)?.index, name };
+        Ok(self.document(space, name)?.time.0.div_euclid(1_000) <= time_seconds
+            && source.outline()?.is_none_or(|base| base.time_seconds <= time_seconds)
+            && tips_at(source, time_seconds)? == source.shown_frontier()?)
+    }
+
+    /// Visits the shown changes that `version` lacks in causal order, each with true if it is concurrent with that.
+    /// The compatibility guarantees do not cover it.
+    #[doc(hidden)]
+    pub fn each_change_after(
+        &self,
+        space: SpaceId,
+        name: &DocumentName,
+        version: &Document,
+        mut visit: impl FnMut(ChangeChunk, bool) -> Result<(), StoreError>,
+    ) -> Result<(), ReadFault> {
+        let source = Source { store: self.store(), space: self.space(space)?.index, name };
+        let short = |hash: &ChangeHash| hash.0.first_chunk::<8>().copied();
+        // For each change, one bit for each of the first 64 heads that it has seen.
+        let mut seen = BTreeMap::from_iter(
+            version.heads().iter().map(short).zip((0..u64::BITS).map(|bit| 1_u64 << bit)),
+        );
+        let all: u64 = seen.values().sum();
+        let mut stream = Stream::new(source, &version.tips(), &source.shown_frontier()?)?;
+        while let Some(group) = stream.next_group()? {
+            for chunk in group.into_iter().map(|change| change.chunk) {
+                let heads = chunk
+                    .dependencies
+                    .iter()
+                    .filter_map(|hash| seen.get(&short(hash)))
+                    .fold(0, |heads, more| heads | more);
+                seen.insert(short(&chunk.hash), heads);
+                visit(chunk, heads != all)?;
+            }
+        }
+        Ok(())
+    }
+
     fn long_source<'a>(
         &'a self,
         space: SpaceId,
         name: &'a DocumentName,
     ) -> Result<Option<Source<'a>>, ReadFault> {
         let source = Source { store: self.store(), space: self.space(space)?.index, name };
-        Ok((self.document(space, name)?.changes >= cache::interval()).then_some(source))
+        let record = self.document(space, name)?;
+        Ok(Size { changes: record.changes, bytes: record.bytes.unwrap_or(0) }.is_long().then_some(source))
     }
 }
 

@@ -51,6 +51,14 @@ impl Rules {
         self.0.iter().any(|rule| name.starts_with(&rule.prefix))
     }
 
+    /// The paths of the values that a document's rules read.
+    #[must_use]
+    pub fn paths(&self, name: &str) -> Vec<Vec<&str>> {
+        let filters =
+            self.0.iter().filter(|rule| name.starts_with(&rule.prefix)).flat_map(|rule| &rule.filter);
+        filters.flat_map(|filter| filter.0.queries()).map(|query| query.path()).collect()
+    }
+
     /// The rules that can apply to a document under `prefix`.
     #[must_use]
     pub fn under(&self, prefix: &str) -> RuleList {

@@ -17,6 +17,21 @@ pub(super) enum Test {
     MatchesTerm(Term, Term, Extent),
 }
 
+impl Test {
+    /// The queries that start at the tested value.
+    pub(super) fn queries(&self) -> Vec<&Query> {
+        match self {
+            Self::Any(tests) | Self::All(tests) => tests.iter().flat_map(Self::queries).collect(),
+            Self::Not(test) => test.queries(),
+            Self::Exists(query) => vec![query],
+            Self::Matches(term, _) => Vec::from_iter(term.query()),
+            Self::Compare(one, _, other) | Self::MatchesTerm(one, other, _) => {
+                one.query().into_iter().chain(other.query()).collect()
+            }
+        }
+    }
+}
+
 #[derive(Clone, Copy)]
 pub(super) enum Comparison {
     Equal,
@@ -36,10 +51,30 @@ pub(super) enum Term {
     Count(Query),
 }
 
+impl Term {
+    fn query(&self) -> Option<&Query> {
+        match self {
+            Self::Literal(_) => None,
+            Self::Only(query) | Self::Count(query) => Some(query),
+            Self::Length(term) => term.query(),
+        }
+    }
+}
+
 /// A path from `@`.
 pub(super) struct Query(pub(super) Vec<Selector>);
 
 impl Query {
+    /// The names with which it begins.
+    pub(super) fn path(&self) -> Vec<&str> {
+        self.0
+            .iter()
+            .map_while(
+                |selector| if let Selector::Name(name) = selector { Some(name.as_str()) } else { None },
+            )
+            .collect()
+    }
+
     pub(super) fn is_singular(&self) -> bool {
         self.0.iter().all(|selector| matches!(selector, Selector::Name(_) | Selector::Index(_)))
     }

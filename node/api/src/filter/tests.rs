@@ -196,3 +196,14 @@ fn mutated_filters_are_refused_or_evaluated_without_a_panic() {
     }
     assert!(accepted > rounds / 100, "only {accepted} mutations reached the evaluator");
 }
+
+#[test]
+fn rules_name_every_value_that_they_read() {
+    let filter = "@.a.b > 1 && !(length(@.c[0].d) == count(@.e.*)) || match(@.f, @.g) || @.h[?@.i] || @..j";
+    let rules =
+        super::rules::Rules::new([("d".to_owned(), filter.into()), ("other".to_owned(), "@.k".into())]);
+    assert_eq!(
+        Vec::from_iter(rules.paths("d").iter().map(|path| path.join("."))),
+        ["a.b", "c", "e", "f", "g", "h", ""]
+    );
+}

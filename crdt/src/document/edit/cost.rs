@@ -1,0 +1,130 @@
+//! Refuses an edit that cannot fit one change before any operation is written, which takes seconds near the limit.
+//!
+//! The cost is a lower bound, so no edit that fits is refused. The document is read only for a body above the limit.
+
+use std::collections::BTreeMap;
+
+use super::{Edit, EditError, patched};
+use crate::document::{Document, Json, PatchStep, Pointer, ReadError};
+use crate::id::ChangeHash;
+use crate::limits::{CHANGE_BYTES_MAX, CHANGE_OPS_MAX};
+
+/// The least that a change must contain.
+#[derive(Default)]
+pub(in crate::document) struct Cost<'a> {
+    pub(in crate::document) operations: usize,
+    bytes: usize,
+    /// A run of equal keys is encoded once.
+    last_key: &'a str,
+}
+
+impl<'a> Cost<'a> {
+    /// The cost of writing a whole value.
+    pub(in crate::document) fn of(value: &'a Json) -> Self {
+        let mut cost = Self::default();
+        cost.add("", value, &[]);
+        cost
+    }
+
+    pub(super) fn fits(&self) -> bool {
+        self.operations as u64 <= CHANGE_OPS_MAX && self.bytes <= CHANGE_BYTES_MAX
+    }
+
+    /// Adds the part of `value` that none of the `known` versions has.
+    fn add(&mut self, key: &'a str, value: &'a Json, known: &[&Json]) {
+        let is_new = known.iter().all(|old| std::mem::discriminant(*old) != std::mem::discriminant(value));
+        if is_new
+            || !(matches!(value, Json::Map(_) | Json::List(_) | Json::Text(_) | Json::Counter(_))
+                || known.contains(&value))
+        {
+            self.add_operation(key, value);
+        }
+        match value {
+            Json::Map(members) => {
+                for (key, member) in members {
+                    let below = known
+                        .iter()
+                        .filter_map(|old| if let Json::Map(old) = old { old.get(key) } else { None });
+                    self.add(key, member, &Vec::from_iter(below));
+                }
+            }
+            Json::List(items) if is_new => items.iter().for_each(|item| self.add("", item, &[])),
+            Json::Text(text) if is_new => self.operations += text.chars().count(),
+            Json::List(_) | Json::Text(_) => {
+                let kept = known.iter().map(|old| Cost::of(old).operations).sum();
+                self.operations += Self::of(value).operations.saturating_sub(kept);
+            }
+            _ => {}
+        }
+    }
+
+    fn add_operation(&mut self, key: &'a str, value: &Json) {
+        self.operations += 1;
+        if std::mem::replace(&mut self.last_key, key) != key && !key.is_empty() {
+            self.bytes += 1 + key.len();
+        }
+        self.bytes += match value {
+            Json::String(text) | Json::Text(text) => text.len(),
+            Json::Bytes(bytes) => bytes.len(),
+            Json::Float(_) => size_of::<f64>(),
+            Json::Integer(_) => 1,
+            _ => 0,
+        };
+    }
+}
+
+impl Document {
+    pub(super) fn check_cost(&self, edit: &Edit, base: Option<&[ChangeHash]>) -> Result<(), EditError> {
+        let fits = match edit {
+            Edit::Put { value, .. } => self.may_fit(&Pointer::root(), value, base)?,
+            Edit::Set { pointer, value } | Edit::Resolve { pointer, value: Some(value) } => {
+                self.may_fit(pointer, value, None)?
+            }
+            Edit::Merge { pointer, patch } => {
+                Cost::of(patch).fits() || self.may_fit(pointer, &patched(None, patch), None)?
+            }
+            Edit::Insert { value, .. } => Cost::of(value).fits(),
+            Edit::Patch(patch) => self.may_fit_steps(patch.steps())?,
+            _ => true,
+        };
+        if fits { Ok(()) } else { Err(EditError::TooLarge) }
+    }
+
+    fn may_fit(
+        &self,
+        pointer: &Pointer,
+        value: &Json,
+        base: Option<&[ChangeHash]>,
+    ) -> Result<bool, ReadError> {
+        if Cost::of(value).fits() {
+            return Ok(true);
+        }
+        let current = self.value_or_none(pointer, None)?;
+        let read = base.map(|base| self.value_or_none(pointer, Some(base))).transpose()?.flatten();
+        let mut cost = Cost::default();
+        cost.add("", value, &Vec::from_iter(current.iter().chain(&read)));
+        Ok(cost.fits())
+    }
+
+    /// A step can repeat an earlier one or a part of it at no cost, so only the first at each outermost path counts.
+    fn may_fit_steps(&self, steps: &[PatchStep]) -> Result<bool, ReadError> {
+        let mut written = BTreeMap::new();
+        for step in steps {
+            if let PatchStep::Add { path, value } | PatchStep::Replace { path, value } = step {
+                written.entry(path.steps()).or_insert(Cost::of(value).operations);
+            }
+        }
+        let is_outermost =
+            |path: &[String]| (0..path.len()).all(|depth| !written.contains_key(&path[..depth]));
+        let all: usize = written.iter().filter(|(path, _)| is_outermost(path)).map(|(_, count)| count).sum();
+        let excess = all.saturating_sub(CHANGE_OPS_MAX as usize);
+        Ok(excess == 0 || excess <= Cost::of(&self.read(None, None)?).operations)
+    }
+
+    fn value_or_none(&self, pointer: &Pointer, at: Option<&[ChangeHash]>) -> Result<Option<Json>, ReadError> {
+        match self.read(Some(pointer), at) {
+            Err(ReadError::NotFound(_)) => Ok(None),
+            found => found.map(Some),
+        }
+    }
+}
