@@ -18,6 +18,7 @@ mod moment;
 mod overtaken;
 mod people;
 mod pruned;
+mod revert;
 mod undo;
 
 use std::{collections::BTreeMap, time::Duration};

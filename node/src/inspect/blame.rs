@@ -72,6 +72,8 @@ impl Inspector<'_> {
         witness: &mut Witness<'_>,
     ) -> Inspected<FullBlamePage> {
         let at = query.at.as_deref().map(|text| moment::heads(document, text)).transpose()?;
+        // The current version is cheaper to read without its heads.
+        let at = at.filter(|heads| *heads != document.heads());
         let range = BlameRange {
             skip: query.skip.map_or(0, |skip| usize::try_from(skip).unwrap_or(usize::MAX)),
             limit: page_items(query.limit),

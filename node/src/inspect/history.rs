@@ -175,6 +175,11 @@ impl Inspector<'_> {
         after: Option<ChangeHash>,
         bytes_max: usize,
     ) -> Inspected<PagePart> {
+        if let Some(since) = history_filter.changes.since
+            && self.is_unchanged_after(name, since - 1)?
+        {
+            return Ok(PagePart::default());
+        }
         let mut witness = self.reader.witness(self.space).map_err(|fault| load_problem(&fault))?;
         // These filters usually match few documents, and need no build to rule out the others.
         let mut selected = None;

@@ -45,7 +45,8 @@ impl super::Inspector<'_> {
         let reader = self.reader;
         let space = self.space;
         let failed = |fault| super::load_problem(&fault);
-        if text.trim() == NOW {
+        let current = reader.document(space, name).map_err(failed)?.heads;
+        if text.trim() == NOW || current.iter().map(ToString::to_string).eq(parts(text)) {
             return Ok(None);
         }
         if let Some(seconds) = seconds(text) {
@@ -76,6 +77,20 @@ impl super::Inspector<'_> {
         }
         let heads = Vec::from_iter(heads);
         Ok(reader.version(space, name, &heads).map_err(failed)?.map(|document| (document, heads)))
+    }
+
+    /// Returns true if the document's version at a time is the current one. It builds nothing.
+    pub(super) fn is_unchanged_after(&self, name: &DocumentName, seconds: i64) -> Inspected<bool> {
+        self.reader.is_unchanged_after(self.space, name, seconds).map_err(|fault| super::load_problem(&fault))
+    }
+
+    /// Loads the version of a long history at these heads, as a separate document.
+    pub(crate) fn version_of(
+        &self,
+        name: &DocumentName,
+        heads: &[ChangeHash],
+    ) -> Inspected<Option<Document>> {
+        self.reader.version(self.space, name, heads).map_err(|fault| super::load_problem(&fault))
     }
 
     /// A document's value and heads at a time, or now. The value is `None` if it was absent or deleted.

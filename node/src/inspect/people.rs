@@ -6,7 +6,7 @@ use starling_api::{Code, Problem, past::Writer};
 use starling_crdt::{
     charter::Charter,
     document::PastChange,
-    id::{AuthorKey, ChangeHash},
+    id::{Actor, AuthorKey, ChangeHash},
     internal::has_had_name,
 };
 
@@ -52,12 +52,22 @@ impl Inspector<'_> {
     }
 
     pub(super) fn writer(&self, change: &PastChange, author: AuthorKey) -> Writer {
+        self.writer_of(change.hash, change.actor, change.time_seconds, author)
+    }
+
+    pub(super) fn writer_of(
+        &self,
+        hash: ChangeHash,
+        actor: Actor,
+        time_seconds: i64,
+        author: AuthorKey,
+    ) -> Writer {
         Writer {
-            change: change.hash.to_string(),
+            change: hash.to_string(),
             author: author.to_string(),
             author_name: self.names.get(&author).cloned(),
-            actor: change.actor.to_string(),
-            claimed_time: moment::rfc3339(change.time_seconds),
+            actor: actor.to_string(),
+            claimed_time: moment::rfc3339(time_seconds),
         }
     }
 }

@@ -11,7 +11,7 @@ use starling_api::{
     undo::{DiffPage, DocumentDiff, Effect, KeptValue, Revert, SpaceDiffQuery, Undo},
 };
 use starling_crdt::{
-    document::{Annotation, Document, Edit, EditError, Json},
+    document::{Annotation, Edit, EditError, Json},
     id::{AuthorKey, ChangeHash, DocumentName},
     replica::{Condition, Write},
     view::ChangeFilter,
@@ -20,13 +20,11 @@ use starling_crdt::{
 use super::{
     Inspected, Inspector, PAGE_BYTES_MAX, PAGE_DOCUMENTS_MAX,
     differences::{document_diff, summary},
-    heads_of, load_problem, moment, problem, read_problem, store_problem,
+    load_problem, moment, problem, read_problem, store_problem,
 };
 
 /// Maximum writes of one page, which are all in flight at once.
 const PAGE_WRITES_MAX: usize = 256;
-/// Maximum changes that a revert names for one document.
-const NAMED_CHANGES_MAX: usize = 10;
 
 /// One page of results, and the writes that bring them about.
 #[derive(Default)]
@@ -179,25 +177,20 @@ impl Inspector<'_> {
             dry_run: *dry_run,
         };
         self.plan(&documents, |inspector, name| {
-            let (mut target, later, version) = inspector.with_document(name, |document, _| {
-                let (version, keeps_same_second) = version_to_restore(document, to)?;
-                let read = |at| document.existing_value(at).map_err(|error| read_problem(&error));
-                let current = read(None)?;
-                let wanted = read(Some(&version))?;
-                let mut target = Target { heads: document.heads(), current, wanted, ..Target::default() };
-                target.remarks.keeps_same_second = keeps_same_second;
-                Ok((target, document.changes_since(&version).map_err(|error| read_problem(&error))?, version))
-            })??;
-            inspector.check_not_erased(name, &version)?;
+            if let Some(seconds) = moment::seconds(to)
+                && inspector.is_unchanged_after(name, seconds - 1)?
+            {
+                return Ok(None);
+            }
+            let (version, keeps_same_second) = inspector.version_to_restore(name, to)?;
+            let (current, heads) = inspector.value_at(name, None)?;
+            let (wanted, also_undoes) = inspector.restored(name, &version, own, &mut witness)?;
+            let mut target = Target { heads, current, wanted, ..Target::default() };
+            target.remarks.keeps_same_second = keeps_same_second;
             if target.current == target.wanted {
-                return Ok(target.remarks.keeps_same_second.then_some(target));
+                return Ok(keeps_same_second.then_some(target));
             }
-            for (change, is_concurrent) in later {
-                let author = witness.author(change.actor).map_err(|error| store_problem(&error))?;
-                if (author != own || is_concurrent) && target.remarks.also_undoes.len() < NAMED_CHANGES_MAX {
-                    target.remarks.also_undoes.push(inspector.writer(&change, author));
-                }
-            }
+            target.remarks.also_undoes = also_undoes;
             Ok(Some(Target { annotation: annotation.clone(), ..target }))
         })
     }
@@ -213,19 +206,16 @@ impl Inspector<'_> {
             dry_run: true,
         };
         let plan = self.plan(&documents, |inspector, name| {
+            if let Some(earlier) = from.into_iter().chain(to).min()
+                && inspector.is_unchanged_after(name, earlier)?
+            {
+                return Ok(None);
+            }
             let current = inspector.value_at(name, from)?.0;
             let wanted = inspector.value_at(name, to)?.0;
             Ok((current != wanted).then(|| Target { current, wanted, ..Target::default() }))
         })?;
         Ok(plan.page)
-    }
-
-    /// Resolves the version that a revert restores.
-    pub(crate) fn revert_target(&mut self, name: &DocumentName, to: &str) -> Inspected<Vec<ChangeHash>> {
-        if moment::has_fraction(to) {
-            self.with_document(name, |document, _| version_to_restore(document, to))??;
-        }
-        self.heads(name, to)
     }
 
     /// Calls `target` on each document of a page, deleted ones included. A failure affects only that document, unless
@@ -318,29 +308,4 @@ impl Inspector<'_> {
 
 fn document_name(text: &str) -> Inspected<DocumentName> {
     DocumentName::new(text).map_err(|error| problem(Code::BadDocumentName, error.to_string()))
-}
-
-/// Resolves the target of a revert. The flag is true if `to` is a time, and the version includes a change of that very
-/// second.
-///
-/// Changes are dated in whole seconds, so such a change may have been made before or after a time inside the second.
-fn version_to_restore(document: &Document, to: &str) -> Inspected<(Vec<ChangeHash>, bool)> {
-    let Some(seconds) = moment::seconds(to) else { return Ok((moment::heads(document, to)?, false)) };
-    let with = moment::heads_up_to(document, seconds)?;
-    let without = match moment::heads_up_to(document, seconds - 1) {
-        // The oldest available version is dated in this very second.
-        Err(_) if !moment::has_fraction(to) => Vec::new(),
-        without => without?,
-    };
-    if with == without || !moment::has_fraction(to) {
-        let is_same_second = with != without;
-        return Ok((with, is_same_second));
-    }
-    let [before, end] = [seconds - 1, seconds].map(|seconds| moment::rfc3339(seconds).unwrap_or_default());
-    let detail = format!("a change is dated {end}, and may have been made before or after {}", to.trim());
-    let versions = [without, with].into_iter().filter(|heads| !heads.is_empty());
-    let problem = Problem::new(Code::AmbiguousHeads, detail)
-        .with_hint(format!("revert to {before} to undo the changes of that second, or to {end} to keep them"))
-        .with_candidates(versions.map(|heads| heads_of(&heads).to_string()).collect());
-    Err(Box::new(problem))
 }

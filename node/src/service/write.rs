@@ -67,7 +67,12 @@ impl Service {
         }
         let annotation = if always { annotation.with_always(&edit) } else { annotation };
         let annotation = if wins { annotation.with_wins(&edit) } else { annotation };
-        let annotation = self.with_token_name(annotation.with_next_base(&edit));
+        let mut annotation = self.with_token_name(annotation.with_next_base(&edit));
+        if let Edit::Revert { to } = &edit
+            && let Some(value) = node.old_value(id, document.clone(), to.clone()).await
+        {
+            annotation = annotation.with_restored(value);
+        }
         let write = Write { space: id, document: document.clone(), edit, condition, request_id };
         // A value that has to wait takes far less memory as text.
         let part = if node.handle.has_backlog() { Part::packed(write) } else { write.into() };

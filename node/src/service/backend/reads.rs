@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use starling_api::Code;
 use starling_crdt::{
-    document::Poison,
-    id::{AuthorKey, DocumentName, SpaceId},
+    document::{Json, Poison},
+    id::{AuthorKey, ChangeHash, DocumentName, SpaceId},
     replica::LocalRequest,
     view::{Built, Reader},
 };
@@ -53,6 +53,22 @@ impl Backend {
 
     fn cached_text(&self, space: SpaceId, name: &DocumentName) -> Option<Rendered> {
         self.handle.values().get(space, name, &read::heads(self.reader(), space, name).ok()?)
+    }
+
+    /// The value of a long history at these heads, which is `None` if it was deleted. The replica reads any other
+    /// version itself, and reports any error.
+    pub(in crate::service) async fn old_value(
+        &self,
+        space: SpaceId,
+        name: DocumentName,
+        heads: Vec<ChangeHash>,
+    ) -> Option<Option<Json>> {
+        let target = ReadTarget::Historical(space, Some(name.clone()));
+        let read = move |inspector: &mut Inspector<'_>| {
+            let version = inspector.version_of(&name, &heads)?.filter(|_| !heads.is_empty());
+            Ok(version.and_then(|version| version.existing_value(None).ok()))
+        };
+        self.inspect(target, BTreeMap::new(), read).await.ok()?
     }
 
     /// Exports the current document with its history as an Automerge file.
