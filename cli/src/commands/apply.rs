@@ -97,13 +97,13 @@ pub(crate) async fn run(global: &Global, args: ApplyArgs, out: &mut Output) -> O
     }
     let writes = Writes::check(&catch_up, plan.lines(&directory), args.atomic).await.map_err(unwritten)?;
     if args.dry_run && !plan.is_empty() {
-        plan.print(&Unit::default(), out)?;
+        plan.print(&directory, &agreement.documents, &Unit::default(), out)?;
         note_not_asked(&agreement);
         return Err(unwritten(drift(&plan)).next("run it without --dry-run to write the differences"));
     }
     if !plan.is_empty() {
         let unit = Unit::start(&mut session, space, &args.message, None).await?;
-        plan.print(&unit, out)?;
+        plan.print(&directory, &agreement.documents, &unit, out)?;
         unit.announce(out);
         let mut written = writes.send(&session.client, space).await?;
         written.extend(plan.resolve_conflicts(&session.client, space).await.map_err(after_writes)?);
@@ -163,7 +163,7 @@ fn read_bundle(args: &ApplyArgs, name: &str) -> Result<Directory, Failure> {
         ))
         .next("check the path, or pass --allow-empty"));
     }
-    Directory::single(name, source.bundle.to_document())
+    Directory::single(name, &source.bundle.to_document())
         .map_err(|why| Failure::usage("invalid name for a bundle").because(why))
 }
 

@@ -14,7 +14,6 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use serde_json::Value;
 use starling_api::compare::{Compare, Compared, DifferenceKind, Outcome, UnaskedCode};
 use starling_api::internal::follow::may_pass;
 use starling_api::listing::ListingQuery;
@@ -32,6 +31,7 @@ use super::write::{is_final, names};
 use crate::args::ConfirmArgs;
 use crate::backoff::{Backoff, random};
 use crate::failure::Failure;
+use crate::import::Packed;
 use crate::output::note;
 
 /// Members that are compared in one request.
@@ -44,6 +44,8 @@ const COMPARE_ROUND_TRIPS: u64 = 10;
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(20);
 /// Most waits in progress at once, each for a page of names.
 const WAITS_MAX: usize = 16;
+/// Documents in a page with values, which are all parsed at once.
+const VALUES_PER_PAGE: u32 = 250;
 /// Requests for one answer from a certain node behind a load balancer.
 const TRIES_MAX: usize = 8;
 const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(3));
@@ -51,7 +53,7 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_se
 const WAIT_SILENT_MAX: Duration = Duration::from_secs(5);
 
 /// The heads and, if asked for, the value of each document.
-pub(crate) type Documents = BTreeMap<String, (Heads, Option<Value>)>;
+pub(crate) type Documents = BTreeMap<String, (Heads, Option<Packed>)>;
 
 pub(crate) struct CatchUp<'a> {
     pub(crate) client: &'a Client,
@@ -314,12 +316,24 @@ impl CatchUp<'_> {
 
     /// Returns true if the documents are unchanged. Otherwise the answers so far no longer count.
     async fn read_documents(&self, state: &mut Agreement) -> Result<bool, ClientError> {
-        let documents = self.list(&mut state.store).await?;
+        let has_same_heads = |listed: &Documents| {
+            listed.keys().eq(state.documents.keys())
+                && listed.values().zip(state.documents.values()).all(|(new, old)| new.0 == old.0)
+        };
+        let mut query = ListingQuery::default();
+        query.prefix = Some(self.prefix.to_owned());
+        query.limit = Some(PAGE_ITEMS);
+        let mut documents = self.list(query.clone(), &mut state.store).await?;
+        let is_unchanged = documents.as_ref().is_some_and(has_same_heads);
+        if self.reads_values && !is_unchanged && documents.is_some() {
+            query.values = true;
+            query.limit = Some(VALUES_PER_PAGE);
+            documents = self.list(query, &mut state.store).await?;
+        }
         if documents.is_none() {
             // The node has restarted, or another has taken over.
             *state = Agreement::default();
         }
-        let is_unchanged = documents.as_ref() == Some(&state.documents);
         if !is_unchanged {
             // The members that agreed count as possibly ahead (`true`) until the next round.
             state.differing.extend(std::mem::take(&mut state.equal).into_iter().map(|key| (key, true)));
@@ -329,11 +343,11 @@ impl CatchUp<'_> {
     }
 
     /// Returns `None` if the node with this store no longer answers.
-    async fn list(&self, store: &mut Option<String>) -> Result<Option<Documents>, ClientError> {
-        let mut query = ListingQuery::default();
-        query.prefix = Some(self.prefix.to_owned());
-        query.values = self.reads_values;
-        query.limit = Some(PAGE_ITEMS);
+    async fn list(
+        &self,
+        mut query: ListingQuery,
+        store: &mut Option<String>,
+    ) -> Result<Option<Documents>, ClientError> {
         let mut documents = Documents::new();
         let mut misses = 0;
         while misses < TRIES_MAX {
@@ -348,7 +362,9 @@ impl CatchUp<'_> {
                 continue;
             }
             let selected = page.items.into_iter().filter(|item| self.selects(&item.document.name));
-            documents.extend(selected.map(|item| (item.document.name, (item.document.heads, item.value))));
+            documents.extend(selected.map(|item| {
+                (item.document.name, (item.document.heads, item.value.as_ref().map(Packed::of)))
+            }));
             if page.next.is_none() {
                 return Ok(Some(documents));
             }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use starling_api::document::BatchLine;
 
-use super::{Fault, FileFormat, Item, Naming, Origin, Reader, Record, Size, Sources, rules};
+use super::{Fault, FileFormat, Item, Naming, Origin, Packed, Reader, Record, Size, Sources, rules};
 
 const EMPTY: &str = "the file is empty; remove it, or use a JSON file with {} for an empty document";
 
@@ -30,7 +30,7 @@ fn without_import_flags(mut fault: Fault) -> Fault {
 
 #[derive(Default)]
 pub(crate) struct Directory {
-    pub(crate) documents: BTreeMap<String, Value>,
+    pub(crate) documents: BTreeMap<String, Packed>,
     pub(crate) faults: Vec<Fault>,
     pub(crate) warnings: Vec<Fault>,
     /// Files of other formats.
@@ -70,24 +70,25 @@ impl Directory {
     }
 
     /// A directory that is stored as one document.
-    pub(crate) fn single(name: &str, value: Value) -> Result<Self, String> {
+    pub(crate) fn single(name: &str, value: &Value) -> Result<Self, String> {
         rules::check(
             &BatchLine::Put { doc: name.to_owned(), value: serde_json::json!({}), base: None },
             Size::measure("{}", usize::MAX)?,
         )?;
-        Ok(Self { documents: [(name.to_owned(), value)].into(), ..Self::default() })
+        Ok(Self { documents: [(name.to_owned(), Packed::of(value))].into(), ..Self::default() })
     }
 
     fn add(&mut self, Record { name, body, size, origin }: Record) {
+        self.documents.insert(name.clone(), Packed::of(&body));
         let checked = if !size.fits_one_write() {
             Err("too large for one write; split the file, or use `starling import`".to_owned())
         } else if FileFormat::of(&origin.file) == Some(FileFormat::Toml) && body == serde_json::json!({}) {
             Err(EMPTY.to_owned())
         } else {
-            rules::check(&BatchLine::Put { doc: name.clone(), value: body.clone(), base: None }, size)
+            rules::check(&BatchLine::Put { doc: name, value: body, base: None }, size)
         };
         self.faults.extend(checked.err().map(|why| origin.fault(why)));
-        self.documents.insert(name, body);
+
         self.read.insert(origin.file);
     }
 
@@ -97,17 +98,30 @@ impl Directory {
         self.documents.contains_key(&moved).then(|| (moved, self.root.join(self.prefix.trim_matches('/'))))
     }
 
-    /// A file with a document's name that was not read, because it is hidden or has an unknown extension.
-    pub(crate) fn unread_file_of(&self, name: &str) -> Option<PathBuf> {
-        let relative = name.strip_prefix(&self.prefix)?;
-        let (folder, stem) = relative.rsplit_once('/').unwrap_or(("", relative));
-        let entries = self.root.join(folder.trim_start_matches('/')).read_dir().ok()?.flatten();
-        let named = entries.filter(|entry| {
-            let file = entry.file_name();
-            file.to_string_lossy()
-                .strip_prefix(stem)
-                .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
-        });
-        named.map(|entry| entry.path()).find(|path| !self.read.contains(path) && !path.is_dir())
+    /// The first of these documents whose file was not read, because it is hidden or has an unknown extension.
+    pub(crate) fn first_unread<'a>(
+        &self,
+        mut names: impl Iterator<Item = &'a String>,
+    ) -> Option<(&'a String, PathBuf)> {
+        let mut folders = BTreeMap::new();
+        names.find_map(|name| {
+            let relative = name.strip_prefix(&self.prefix)?;
+            let (folder, stem) = relative.rsplit_once('/').unwrap_or(("", relative));
+            Some((name, folders.entry(folder).or_insert_with(|| self.unread_files(folder)).remove(stem)?))
+        })
+    }
+
+    /// The unread files of a folder, by their names and by each part that precedes a dot.
+    fn unread_files(&self, folder: &str) -> BTreeMap<String, PathBuf> {
+        let mut files = BTreeMap::new();
+        for entry in self.root.join(folder.trim_start_matches('/')).read_dir().into_iter().flatten().flatten()
+        {
+            let path = entry.path();
+            if !self.read.contains(&path) && !path.is_dir() {
+                let name = format!("{}.", entry.file_name().display());
+                files.extend(name.match_indices('.').map(|(end, _)| (name[..end].to_owned(), path.clone())));
+            }
+        }
+        files
     }
 }

@@ -55,6 +55,9 @@ pub(super) async fn run(
         ..WriteOptions::default()
     };
     let Body { writes } = parse_json(&sent)?;
+    for (index, line) in writes.iter().enumerate() {
+        service.check_line_size(&space, line.get()).await.map_err(|error| error.at_index(index))?;
+    }
     let lines = (0..writes.len())
         .map(|index| TransactionLine::parse(writes[index].get().as_bytes()).map_err(input::wrong_body));
     let committed = service.transact(&space, lines, options).await?;

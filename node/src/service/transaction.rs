@@ -5,9 +5,11 @@ use std::collections::BTreeSet;
 use starling_api::space::Role;
 use starling_api::transaction::{Committed, LineResult, WRITES_MAX};
 use starling_api::{Code, Problem};
+use starling_crdt::document::EditError;
 use starling_crdt::document::body::TransactionLine;
-use starling_crdt::internal;
-use starling_crdt::replica::{Condition, Write};
+use starling_crdt::internal::{self, count_values};
+use starling_crdt::limits::{CHANGE_OPS_MAX, HEADS_NAMED_MAX, PATCH_STEPS_MAX};
+use starling_crdt::replica::{Condition, Refusal, Write};
 
 use super::access::{Part, Target};
 use super::backend::random;
@@ -21,7 +23,32 @@ impl ServiceError {
     }
 }
 
+/// The part of a line that can be read without building its value.
+#[derive(serde::Deserialize)]
+struct Envelope {
+    doc: String,
+    op: String,
+}
+
 impl Service {
+    /// Refuses a line with more new values than one change may hold, before it is parsed.
+    pub(crate) async fn check_line_size(&self, space: &str, line: &str) -> Result<(), ServiceError> {
+        let excess = count_values(line).saturating_sub(CHANGE_OPS_MAX as usize + 2 * HEADS_NAMED_MAX);
+        if excess == 0 {
+            return Ok(());
+        }
+        let Envelope { doc, op } =
+            serde_json::from_str(line).map_err(|error| refused(Code::BadRequest, error.to_string()))?;
+        let (node, space, name) = self.authorize_document(Role::Writer, space, &doc)?;
+        let present = match node.current_text(space, name).await {
+            Err(error) if error.code() == Code::UnknownDocument => 0,
+            document => count_values(&document?.text),
+        };
+        // A JSON Patch may test a value and then replace it, and each step has up to four values of its own.
+        let unwritten = if op == "patch" { 2 * present + 4 * PATCH_STEPS_MAX } else { present };
+        if excess > unwritten { Err(Refusal::Edit(EditError::TooLarge).into()) } else { Ok(()) }
+    }
+
     /// Applies all writes or none, and returns once they are durable. Dropping the future does not undo them.
     pub(crate) async fn transact(
         &self,

@@ -2,30 +2,30 @@
 //! directory.
 
 use std::collections::BTreeSet;
-use std::io;
 
 use serde_json::{Value, json};
 use starling_api::client::WriteOptions;
-use starling_api::document::{BatchLine, Operation};
+use starling_api::document::Operation;
 use starling_api::member::DocumentVersion;
 use starling_api::past::ConflictsQuery;
 use starling_api::undo::{DocumentDiff, Effect};
 use starling_api::{Client, ClientError, ExitCode as Exit};
 
+use super::send::Line;
 use crate::bundle::{Bundle, FileDiff, POINTER};
 use crate::commands::bulk::print_diff;
 use crate::commands::bundle_diff;
 use crate::commands::catch_up::{CatchUp, Documents};
 use crate::commands::unit::Unit;
 use crate::failure::Failure;
-use crate::import::{Directory, diff};
+use crate::import::{Directory, Packed, diff};
 use crate::output::{Output, note};
 
 /// Most times that a document's conflicts are listed. A long list is cut, and one conflict can hide another.
 const RESOLVE_ROUNDS_MAX: usize = 16;
 
 pub(super) struct Plan {
-    /// The documents that differ or have conflicts.
+    /// The documents that differ or have conflicts. Their patches are computed one at a time, for printing.
     diffs: Vec<DocumentDiff>,
     conflicted: BTreeSet<String>,
     /// A bundle's files that differ.
@@ -42,9 +42,8 @@ impl Plan {
         conflicted.retain(|name| directory.documents.contains_key(name));
         let mut diffs = Vec::new();
         for (name, wanted) in &directory.documents {
-            let value = current.get(name).and_then(|(_, value)| value.as_ref());
-            let diff = diff::document(name, value, wanted)
-                .map_err(|why| Failure::failed(format!("cannot compare {name}")).because(why))?;
+            let mut diff = difference(name, current, wanted)?;
+            diff.patch = Vec::new();
             if diff.effect != Effect::Unchanged || conflicted.contains(name) {
                 diffs.push(diff);
             }
@@ -79,7 +78,7 @@ impl Plan {
                 .because("the paths already contain the prefix, as those of `starling export --dir` do")
                 .next(format!("apply the directory {} instead", root.display())));
         }
-        let unread = self.deletions().find_map(|name| Some((name, directory.unread_file_of(name)?)));
+        let unread = directory.first_unread(self.deletions());
         let Some((name, file)) = unread else { return Ok(()) };
         Err(Failure::usage(format!("{name} would be deleted, although {} exists", file.display()))
             .because("that file is hidden, or its extension is not .json, .yaml or .toml")
@@ -96,23 +95,33 @@ impl Plan {
         directory: &Directory,
         current: &Documents,
     ) -> Result<(), Failure> {
-        for diff in &mut self.diffs {
+        for diff in &self.diffs {
             let old = current.get(&diff.doc).and_then(|(_, value)| value.as_ref());
-            if old.is_some_and(|old| !old.pointer(POINTER).is_some_and(Value::is_string)) {
+            if old.is_some_and(|old| !old.value().pointer(POINTER).is_some_and(Value::is_string)) {
                 return Err(Failure::usage(format!("{} exists, and is not a bundle", diff.doc))
                     .next("choose another name, or delete that document"));
             }
             // An invalid bundle can be replaced.
-            let [old, new] = [old, directory.documents.get(&diff.doc)]
-                .map(|value| value.and_then(|value| Bundle::of_document(value).ok()).unwrap_or_default());
+            let [old, new] = [old, directory.documents.get(&diff.doc)].map(|value| {
+                value.and_then(|value| Bundle::of_document(&value.value()).ok()).unwrap_or_default()
+            });
             self.files = Some(old.diff(&new));
-            diff.patch.clear();
         }
         Ok(())
     }
 
-    pub(super) fn print(&self, unit: &Unit, out: &mut Output) -> io::Result<()> {
+    pub(super) fn print(
+        &self,
+        directory: &Directory,
+        current: &Documents,
+        unit: &Unit,
+        out: &mut Output,
+    ) -> Result<(), Failure> {
         for diff in &self.diffs {
+            let diff = match directory.documents.get(&diff.doc).filter(|_| self.files.is_none()) {
+                Some(wanted) => &difference(&diff.doc, current, wanted)?,
+                None => diff,
+            };
             if out.is_json() {
                 let mut line = unit.add_to(diff);
                 self.files.iter().for_each(|files| line["files"] = json!(files));
@@ -133,15 +142,10 @@ impl Plan {
     }
 
     /// The puts, and then the deletions.
-    pub(super) fn lines(&self, directory: &Directory) -> Vec<BatchLine> {
-        let puts = self.names().filter_map(|name| {
-            Some(BatchLine::Put {
-                doc: name.to_owned(),
-                value: directory.documents.get(name)?.clone(),
-                base: None,
-            })
-        });
-        puts.chain(self.deletions().map(|name| BatchLine::Delete { doc: name.clone() })).collect()
+    pub(super) fn lines<'a>(&'a self, directory: &'a Directory) -> Vec<Line<'a>> {
+        let puts =
+            self.names().filter_map(|doc| Some(Line::Put { doc, value: directory.documents.get(doc)? }));
+        puts.chain(self.deletions().map(|doc| Line::Delete { doc })).collect()
     }
 
     pub(super) async fn resolve_conflicts(
@@ -155,6 +159,12 @@ impl Plan {
         }
         Ok(written)
     }
+}
+
+fn difference(name: &str, current: &Documents, wanted: &Packed) -> Result<DocumentDiff, Failure> {
+    let value = current.get(name).and_then(|(_, value)| value.as_ref()).map(Packed::value);
+    diff::document(name, value.as_ref(), &wanted.value())
+        .map_err(|why| Failure::failed(format!("cannot compare {name}")).because(why))
 }
 
 async fn conflicted(source: &CatchUp<'_>) -> Result<BTreeSet<String>, ClientError> {

@@ -4,7 +4,7 @@ use starling_api::client::WriteOptions;
 use starling_api::document::BatchLine;
 use starling_api::filter::rules::{Rules, refusal};
 use starling_api::member::DocumentVersion;
-use starling_api::transaction::{BYTES_MAX, Line, WRITES_MAX};
+use starling_api::transaction::{BYTES_MAX, WRITES_MAX};
 use starling_api::{Client, ClientError, Code};
 
 use super::{NAMED_MAX, after_writes};
@@ -12,25 +12,52 @@ use crate::commands::batch::atomic::wrote_nothing;
 use crate::commands::catch_up::CatchUp;
 use crate::commands::import::{BATCH_RECORDS_MAX, describe_problem, send_lines};
 use crate::failure::Failure;
+use crate::import::Packed;
 use crate::output::note;
 
 const OLDER_NODE: &str = "the node is older than 0.6.0";
 
-pub(super) struct Writes {
-    lines: Vec<Line>,
+/// Bytes of values after which a batch ends. Its lines are parsed at once.
+const BATCH_BYTES_MAX: usize = 512 * 1024;
+
+/// A [`BatchLine`] that borrows its value.
+#[derive(Clone, Copy, serde::Serialize)]
+#[serde(tag = "op", rename_all = "lowercase")]
+pub(super) enum Line<'a> {
+    Put { doc: &'a str, value: &'a Packed },
+    Delete { doc: &'a str },
+}
+
+impl Line<'_> {
+    fn parse(self) -> BatchLine {
+        match self {
+            Self::Put { doc, value } => {
+                BatchLine::Put { doc: doc.to_owned(), value: value.value(), base: None }
+            }
+            Self::Delete { doc } => BatchLine::Delete { doc: doc.to_owned() },
+        }
+    }
+
+    /// Its length in a request, with a separator.
+    fn bytes(&self) -> usize {
+        serde_json::to_vec(self).map_or(0, |text| text.len() + 1)
+    }
+}
+
+pub(super) struct Writes<'a> {
+    lines: Vec<Line<'a>>,
     must_be_atomic: bool,
     is_atomic: bool,
 }
 
-impl Writes {
+impl<'a> Writes<'a> {
     /// Needs only a reader's access, so a dry run finds the same faults.
     pub(super) async fn check(
         source: &CatchUp<'_>,
-        lines: Vec<BatchLine>,
+        lines: Vec<Line<'a>>,
         must_be_atomic: bool,
     ) -> Result<Self, Failure> {
-        let mut writes =
-            Self { lines: lines.into_iter().map(Line::from).collect(), must_be_atomic, is_atomic: true };
+        let mut writes = Self { lines, must_be_atomic, is_atomic: true };
         if writes.lines.is_empty() {
             return Ok(writes);
         }
@@ -41,7 +68,8 @@ impl Writes {
             answer => {
                 writes.check_rules(&Rules::new(answer?.rules))?;
                 if writes.lines.len() > WRITES_MAX
-                    || serde_json::json!({ "writes": writes.lines }).to_string().len() > BYTES_MAX
+                    || r#"{"writes":[}"#.len() + writes.lines.iter().map(Line::bytes).sum::<usize>()
+                        > BYTES_MAX
                 {
                     writes
                         .split(&format!("the limit is {WRITES_MAX} documents and {} MiB", BYTES_MAX >> 20))?;
@@ -55,8 +83,8 @@ impl Writes {
         let mut violations = self
             .lines
             .iter()
-            .filter_map(|line| match &line.write {
-                BatchLine::Put { doc, value, .. } => rules.violation(doc, value),
+            .filter_map(|line| match line {
+                Line::Put { doc, value } if rules.covers(doc) => rules.violation(doc, &value.value()),
                 _ => None,
             })
             .take(NAMED_MAX);
@@ -86,7 +114,7 @@ impl Writes {
         space: &str,
     ) -> Result<Vec<DocumentVersion>, Failure> {
         if self.is_atomic {
-            match client.transact(space, &self.lines, &WriteOptions::default()).await {
+            match client.transact_lines(space, &self.lines, &WriteOptions::default()).await {
                 Ok(done) => {
                     return Ok(done
                         .results
@@ -103,19 +131,17 @@ impl Writes {
                 }
                 Err(ClientError::Refused(problem)) if wrote_nothing(&problem) => {
                     let line = problem.line().and_then(|line| self.lines.get(line.checked_sub(1)?));
-                    let cause =
-                        line.map(|line| format!("{} was refused, so ", line.write.doc())).unwrap_or_default();
+                    let cause = line
+                        .map(|line| format!("{} was refused, so ", line.parse().doc()))
+                        .unwrap_or_default();
                     return Err(Failure::from(*problem).because(format!("{cause}nothing was written")));
                 }
                 Err(error) => return Err(after_writes(error.into())),
             }
         }
         // Deletions are sent only if every put succeeded.
-        let (puts, deletions): (Vec<_>, Vec<_>) = self
-            .lines
-            .into_iter()
-            .map(|line| line.write)
-            .partition(|line| matches!(line, BatchLine::Put { .. }));
+        let (puts, deletions): (Vec<_>, Vec<_>) =
+            self.lines.into_iter().partition(|line| matches!(line, Line::Put { .. }));
         let mut written = send_singly(client, space, &puts).await.map_err(after_writes)?;
         written.extend(send_singly(client, space, &deletions).await.map_err(after_writes)?);
         Ok(written)
@@ -125,10 +151,11 @@ impl Writes {
 async fn send_singly(
     client: &Client,
     space: &str,
-    lines: &[BatchLine],
+    mut lines: &[Line<'_>],
 ) -> Result<Vec<DocumentVersion>, Failure> {
     let mut written = Vec::new();
-    for batch in lines.chunks(BATCH_RECORDS_MAX) {
+    while !lines.is_empty() {
+        let batch = &next_batch(&mut lines);
         let mut refusal = None;
         let sent = send_lines(client, space, batch, |index, result| match result.outcome {
             Ok(heads) => written.push(DocumentVersion::new(batch[index].doc().to_owned(), heads)),
@@ -146,4 +173,17 @@ async fn send_singly(
         }
     }
     Ok(written)
+}
+
+fn next_batch(lines: &mut &[Line<'_>]) -> Vec<BatchLine> {
+    let mut batch = Vec::new();
+    let mut bytes = 0;
+    while batch.len() < BATCH_RECORDS_MAX
+        && bytes < BATCH_BYTES_MAX
+        && let Some(line) = lines.split_off_first()
+    {
+        bytes += line.bytes();
+        batch.push(line.parse());
+    }
+    batch
 }

@@ -1,12 +1,13 @@
 //! `starling batch --atomic`: sends all lines as one transaction.
 
-use std::collections::BTreeSet;
-
 use serde_json::json;
+use serde_json::value::{RawValue, to_raw_value};
 use starling_api::client::WriteOptions;
 use starling_api::document::{BatchLine, BatchResult};
 use starling_api::transaction::{BYTES_MAX, Line, WRITES_MAX};
 use starling_api::{ClientError, Code, ExitCode as Exit, Problem};
+use starling_crdt::internal::count_values;
+use starling_crdt::limits::CHANGE_OPS_MAX;
 
 use super::{BatchArgs, Tally, open};
 use crate::args::Global;
@@ -15,12 +16,17 @@ use crate::commands::write::{OwnWrites, undelivered};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::import::{EXPORT_VALUES_MAX, Lines, Size, rules, strict_json};
-use crate::output::Output;
+use crate::output::{Output, note};
 
 pub(super) async fn run(global: &Global, args: &BatchArgs, out: &mut Output) -> Outcome {
-    let Input { lines, origins, .. } = Input::read(args)?;
+    let Input { lines, origins, names, .. } = Input::read(args)?;
     if args.dry_run || lines.is_empty() {
-        for doc in lines.iter().map(|line| line.write.doc()) {
+        for (_, origin) in lines.iter().zip(&origins).filter(|(line, _)| is_long(line.get())) {
+            note(&format!(
+                "warning: {origin}: not checked; the node refuses it if over {CHANGE_OPS_MAX} of its values are new"
+            ));
+        }
+        for doc in &names {
             if out.is_json() { out.json_line(&json!({ "doc": doc }))? } else { out.line(doc)? }
         }
         return Ok(Exit::Done);
@@ -33,7 +39,7 @@ pub(super) async fn run(global: &Global, args: &BatchArgs, out: &mut Output) -> 
         confirm: args.confirm.count(),
         ..WriteOptions::default()
     };
-    let mut committed = match session.client.transact(&space, &lines, &options).await {
+    let mut committed = match session.client.transact_lines(&space, &lines, &options).await {
         Err(ClientError::Refused(problem)) if problem.code == Code::UnknownRoute => {
             return Err(Failure::usage("the node is older than 0.6.0, so nothing was written")
                 .next("upgrade it, or use another node"));
@@ -71,9 +77,9 @@ pub(crate) fn wrote_nothing(problem: &Problem) -> bool {
 
 #[derive(Default)]
 struct Input {
-    lines: Vec<Line>,
+    lines: Vec<Box<RawValue>>,
     origins: Vec<String>,
-    names: BTreeSet<String>,
+    names: Vec<String>,
     bytes: usize,
 }
 
@@ -99,24 +105,44 @@ impl Input {
             ));
         }
         let size = Size::measure(text, EXPORT_VALUES_MAX)?;
-        let value = strict_json(text).map_err(|error| format!("invalid JSON: {error}"))?;
-        // A script whose variable is unset must not make an unconditional write.
-        if value.get("if_heads").is_some_and(|heads| !heads.is_array()) {
-            return Err("if_heads must be a list of change hashes".to_owned());
+        let (name, line) = if is_long(text) {
+            unparsed(text).map_err(|error| format!("invalid operation: {error}"))?
+        } else {
+            checked(text, size)?
+        };
+        if self.names.contains(&name) {
+            return Err(format!("{name} is written twice; combine its writes, for example in one patch"));
         }
-        let line: Line =
-            serde_json::from_value(value).map_err(|error| format!("invalid operation: {error}"))?;
-        if matches!(line.write, BatchLine::Put { base: Some(_), .. }) {
-            return Err("a transaction takes no base; use if_heads".to_owned());
-        }
-        rules::check(&line.write, size)?;
-        if !self.names.insert(line.write.doc().to_owned()) {
-            return Err(format!(
-                "{} is written twice; combine its writes, for example in one patch",
-                line.write.doc()
-            ));
-        }
+        self.names.push(name);
         self.lines.push(line);
         Ok(())
     }
+}
+
+/// Such a line fits only if the document has most of its values, so the node decides before anyone parses it.
+fn is_long(line: &str) -> bool {
+    count_values(line) as u64 > CHANGE_OPS_MAX
+}
+
+/// A line with the name of its document.
+fn unparsed(text: &str) -> serde_json::Result<(String, Box<RawValue>)> {
+    #[derive(serde::Deserialize)]
+    struct Named {
+        doc: String,
+    }
+    Ok((serde_json::from_str::<Named>(text)?.doc, serde_json::from_str(text)?))
+}
+
+fn checked(text: &str, size: Size) -> Result<(String, Box<RawValue>), String> {
+    let value = strict_json(text).map_err(|error| format!("invalid JSON: {error}"))?;
+    // A script whose variable is unset must not make an unconditional write.
+    if value.get("if_heads").is_some_and(|heads| !heads.is_array()) {
+        return Err("if_heads must be a list of change hashes".to_owned());
+    }
+    let line: Line = serde_json::from_value(value).map_err(|error| format!("invalid operation: {error}"))?;
+    if matches!(line.write, BatchLine::Put { base: Some(_), .. }) {
+        return Err("a transaction takes no base; use if_heads".to_owned());
+    }
+    rules::check(&line.write, size)?;
+    Ok((line.write.doc().to_owned(), to_raw_value(&line).map_err(|error| error.to_string())?))
 }

@@ -8,8 +8,8 @@ use crate::route;
 use crate::transaction::{Committed, Line, RuleList};
 
 #[derive(serde::Serialize)]
-struct Body<'a> {
-    writes: &'a [Line],
+struct Body<'a, L> {
+    writes: &'a [L],
 }
 
 impl Client {
@@ -22,6 +22,17 @@ impl Client {
         &self,
         space: &str,
         writes: &[Line],
+        options: &WriteOptions,
+    ) -> Result<Committed, ClientError> {
+        self.transact_lines(space, writes, options).await
+    }
+
+    /// Like [`Self::transact`], for lines in any form, such as JSON text. The compatibility guarantees do not cover it.
+    #[doc(hidden)]
+    pub async fn transact_lines(
+        &self,
+        space: &str,
+        writes: &[impl serde::Serialize],
         options: &WriteOptions,
     ) -> Result<Committed, ClientError> {
         let path = route::of_space(route::TRANSACTIONS, space);
