@@ -50,7 +50,7 @@ export async function sendBatch(transport: Transport, path: string, lines: Itera
   for (const part of parts(encoded)) {
     const query = { message, always, wins, first: results.length > 0 && results.length + 1 };
     const request = { method: "POST", path, query, headers, body: part.join("") };
-    results.push(...(await transport.retry(request, () => attempt(transport, request, part.length))));
+    results.push(...(await transport.retry(request, (limited) => attempt(transport, limited, part.length))));
   }
   return results;
 }

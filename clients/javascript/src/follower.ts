@@ -7,7 +7,7 @@ import { events, type Fields } from "./events.js";
 import { Failover } from "./failover.js";
 import type { JsonObject } from "./json.js";
 import { type Applied, LocalCopy, type WatchEvent } from "./local-copy.js";
-import { SILENCE_MAX_MS } from "./platform.js";
+import { FIRST_CONNECT_MAX_MS, nextConnectMaxMs, SILENCE_MAX_MS } from "./platform.js";
 import type { Request, Transport } from "./transport.js";
 
 /** Parameters of a watch that older nodes refuse. */
@@ -149,11 +149,13 @@ export class Follower {
 
   async #run(): Promise<void> {
     const { signal } = this.#closed;
+    let connectMaxMs = FIRST_CONNECT_MAX_MS;
     for (let failures = 0; !signal.aborted; ) {
-      const error = await this.#watch().catch((error: Error) => error);
+      const error = await this.#watch(connectMaxMs).catch((error: Error) => error);
       const wasLive = this.#isLive;
       this.#isLive = false;
       if (wasLive) failures = 0;
+      connectMaxMs = wasLive ? FIRST_CONNECT_MAX_MS : nextConnectMaxMs(connectMaxMs, error);
       if (!error || signal.aborted || (wasLive && this.#catchUpsAsked > this.#catchUpsDone)) continue;
       if (this.#dropUnknownParameter(error)) continue;
       if (!this.#recover(error)) return;
@@ -191,7 +193,7 @@ export class Follower {
   }
 
   /** Returns if the next connection is due at once. */
-  async #watch(): Promise<void> {
+  async #watch(connectMaxMs: number): Promise<void> {
     const { position } = this.#copy;
     const { where } = this.#options;
     const query: Request["query"] = { prefix: this.#prefix, where, initial: true, entries: true, replaces: this.#replaces, waiting: true };
@@ -200,7 +202,8 @@ export class Follower {
     const catchUps = this.#catchUpsAsked;
     this.#connection = new AbortController();
     this.#copy.beginWatch();
-    const answer = await this.#transport.send({ method: "GET", path: `${this.#path}/watch`, query, headers }, this.#connection.signal);
+    const request = { method: "GET", path: `${this.#path}/watch`, query, headers, connectMaxMs };
+    const answer = await this.#transport.send(request, this.#connection.signal);
     await this.#consume(events(answer.body), answer.headers["starling-node"]?.toString(), catchUps);
   }
 

@@ -5,7 +5,10 @@ import http from "node:http";
 import https from "node:https";
 import { urlToHttpOptions } from "node:url";
 import { connectionLost } from "./errors.js";
-import type { Exchange, Platform } from "./platform.js";
+import { type Exchange, FIRST_CONNECT_MAX_MS, type Platform, SILENCE_MAX_MS } from "./platform.js";
+
+/** Time after which a name's next address is tried (RFC 8305, section 5). It grows with the limit for connecting. */
+const FIRST_ADDRESS_MAX_MS = 250;
 
 export const nodePlatform: Platform = {
   open(node, ca) {
@@ -21,12 +24,26 @@ export const nodePlatform: Platform = {
 
 function exchange(options: https.RequestOptions, root: string): Exchange {
   const protocol = options.protocol === "https:" ? https : http;
-  return async ({ method, target, headers, body, silenceMaxMs, signal }) => {
+  return async ({ method, target, headers, body, silenceMaxMs, connectMaxMs, signal }) => {
+    const growth = (connectMaxMs ?? SILENCE_MAX_MS) / FIRST_CONNECT_MAX_MS;
+    const connection = { ...options, autoSelectFamily: true, autoSelectFamilyAttemptTimeout: growth * FIRST_ADDRESS_MAX_MS };
     const response = await new Promise<http.IncomingMessage>((resolve, reject) => {
-      const request = protocol.request({ ...options, method, path: root + target, headers, signal, timeout: silenceMaxMs }, resolve);
+      const request = protocol.request({ ...connection, method, path: root + target, headers, signal, timeout: silenceMaxMs }, resolve);
+      if (connectMaxMs) limitConnecting(request, connectMaxMs);
       request.on("timeout", () => request.destroy(connectionLost("the node does not answer")));
       request.on("error", reject).end(body);
     });
     return { status: response.statusCode ?? 0, headers: response.headers, body: response.setEncoding("utf8") };
   };
+}
+
+/** Fails a request that has no connection in time, including the TLS handshake. None of it has been sent by then. */
+function limitConnecting(request: http.ClientRequest, connectMaxMs: number): void {
+  request.once("socket", (socket) => {
+    if (!socket.connecting) return;
+    const fail = () => request.destroy(Object.assign(new Error("the connection attempt timed out"), { code: "ETIMEDOUT" }));
+    const timer = setTimeout(fail, connectMaxMs);
+    socket.once("encrypted" in socket ? "secureConnect" : "connect", () => clearTimeout(timer));
+    request.once("close", () => clearTimeout(timer));
+  });
 }

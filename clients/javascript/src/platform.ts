@@ -2,6 +2,15 @@
 
 /** Longest silence on a connection. The node answers `busy` after 30 s, and an idle watch sends a comment every 15 s. */
 export const SILENCE_MAX_MS = 45_000;
+/** Allows for two lost SYN packets, which TCP repeats after 1 s and 3 s. */
+export const FIRST_CONNECT_MAX_MS = 5000;
+
+/** Doubles the limit after a timeout, so that a slow link still connects. */
+export function nextConnectMaxMs(lastMs: number, error: unknown): number {
+  const causes: unknown[] = error instanceof AggregateError ? error.errors : [error];
+  const timedOut = causes.some((cause) => cause instanceof Error && "code" in cause && cause.code === "ETIMEDOUT");
+  return timedOut ? Math.min(2 * lastMs, SILENCE_MAX_MS) : lastMs;
+}
 
 export interface Outgoing {
   method: string;
@@ -10,6 +19,8 @@ export interface Outgoing {
   headers: Record<string, string>;
   body?: string;
   silenceMaxMs: number;
+  /** A browser ignores this, because `fetch` does not report when it has connected. */
+  connectMaxMs?: number;
   signal?: AbortSignal;
 }
 

@@ -2,6 +2,7 @@
 
 import { pauseMs, sleep } from "./backoff.js";
 import { Refused } from "./errors.js";
+import { FIRST_CONNECT_MAX_MS, nextConnectMaxMs } from "./platform.js";
 import type { Request, Transport } from "./transport.js";
 
 /** Refreshes per TTL. The entry survives the loss of one. */
@@ -46,14 +47,17 @@ async function claim(transport: Transport, put: Request): Promise<Request> {
 async function refresh(transport: Transport, put: Request, intervalMs: number, stop: AbortSignal): Promise<void> {
   let failures = 0;
   let pause = intervalMs;
+  let connectMaxMs = FIRST_CONNECT_MAX_MS;
   while (await sleep(pause, stop)) {
     const due = performance.now() + intervalMs;
     try {
-      await transport.attempt({ ...put, silenceMaxMs: intervalMs });
+      await transport.attempt({ ...put, silenceMaxMs: intervalMs, connectMaxMs });
+      connectMaxMs = FIRST_CONNECT_MAX_MS;
       failures = 0;
       pause = intervalMs;
     } catch (error) {
       transport.onRetry(error as Error);
+      connectMaxMs = nextConnectMaxMs(connectMaxMs, error);
       pause = Math.max(0, Math.min(pauseMs(++failures), due - performance.now()));
     }
   }

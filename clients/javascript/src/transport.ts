@@ -2,7 +2,7 @@
 
 import { pauseMs, sleep } from "./backoff.js";
 import { connectionLost, isTransient, Refused, Unavailable, Waiting } from "./errors.js";
-import { type Exchange, type Platform, SILENCE_MAX_MS } from "./platform.js";
+import { type Exchange, FIRST_CONNECT_MAX_MS, nextConnectMaxMs, type Platform, SILENCE_MAX_MS } from "./platform.js";
 
 export interface Options {
   /** A function is called for each request, and a 401 is then retried. */
@@ -28,6 +28,8 @@ export interface Request {
   /** Time for which the request asks the node to wait. */
   waitMs?: number;
   silenceMaxMs?: number;
+  /** A shorter limit for connecting, set by callers that will retry. */
+  connectMaxMs?: number;
 }
 
 export interface Answer<Body> {
@@ -72,6 +74,7 @@ export class Transport {
       headers: { "Content-Type": "application/json", ...(await this.#authorization()), ...headers },
       body,
       silenceMaxMs: silenceMaxMs + waitMs,
+      connectMaxMs: request.connectMaxMs,
       signal,
     });
     if (response.status >= 300) throw new Refused(response.status, await text(response.body));
@@ -92,19 +95,22 @@ export class Transport {
 
   /** Like `attempt`, with retries. */
   call<Body>(request: Request): Promise<Decoded<Body>> {
-    return this.retry(request, () => this.attempt<Body>(request));
+    return this.retry(request, (limited) => this.attempt<Body>(limited));
   }
 
   /** Repeats an idempotent request until it gets a final answer or `retryMs` has passed. */
-  async retry<Result>(request: Request, attempt: () => Promise<Result>): Promise<Result> {
+  async retry<Result>(request: Request, attempt: (request: Request) => Promise<Result>): Promise<Result> {
     const deadline = performance.now() + this.retryMs;
+    let connectMaxMs = FIRST_CONNECT_MAX_MS;
     for (let failures = 0; ; failures++) {
+      const canRetry = performance.now() + connectMaxMs < deadline;
       try {
-        return await attempt();
+        return await attempt(canRetry ? { ...request, connectMaxMs } : request);
       } catch (error) {
         if (!this.isTransient(error)) throw error;
         const remaining = deadline - performance.now();
         if (remaining <= 0) throw this.unavailable(error as Error, request.headers?.["Idempotency-Key"]);
+        connectMaxMs = nextConnectMaxMs(connectMaxMs, error);
         await sleep(Math.min(pauseMs(failures), remaining));
       }
     }

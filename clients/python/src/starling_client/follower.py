@@ -18,7 +18,7 @@ from .errors import Refused, StarlingError, Waiting
 from .events import events
 from .failover import Failover
 from .local_copy import Applied, LocalCopy, Update, Value, Version
-from .transport import SILENCE_MAX_S, Request, Transport
+from .transport import FIRST_CONNECT_MAX_S, SILENCE_MAX_S, Request, Transport, connect, next_connect_max_s
 
 # Parameters of a watch that older nodes refuse.
 NEWER_PARAMETERS = ("replaces", "waiting")
@@ -172,9 +172,10 @@ class Follower:
 
     def _run(self) -> None:
         backoff = pauses()
+        connect_max_s = FIRST_CONNECT_MAX_S
         while not self._is_closed and not self._failure:
             try:
-                self._watch()
+                self._watch(connect_max_s)
             except Exception as error:
                 with self._changed:
                     was_live, self._is_live = self._is_live, False
@@ -182,6 +183,7 @@ class Follower:
                         continue
                 if was_live:
                     backoff = pauses()
+                connect_max_s = FIRST_CONNECT_MAX_S if was_live else next_connect_max_s(connect_max_s, error)
                 if not self._drop_unknown_parameter(error):
                     self._recover(error, next(backoff))
 
@@ -217,14 +219,14 @@ class Follower:
         # wrong URL.
         return error.status >= 500 or error.status == 429 or (error.code is None and self._copy.version > 0)
 
-    def _watch(self) -> None:
+    def _watch(self, connect_max_s: float) -> None:
         """Returns if the next connection is due at once."""
         query = {"prefix": self._options.prefix, "where": self._options.where, "initial": True, "entries": True}
         newer = {"replaces": self._replaces, "waiting": True}
         query.update({name: value for name, value in newer.items() if name not in self._unknown_parameters})
         headers = {"Last-Event-ID": self._copy.position} if self._copy.position else {}
         with closing(self._transport.connection()) as connection:
-            connection.connect()
+            connect(connection, connect_max_s)
             with self._changed:
                 if self._is_closed:
                     return

@@ -10,7 +10,7 @@ from threading import Event, Thread
 
 from .backoff import pauses
 from .errors import Refused
-from .transport import Request, Transport
+from .transport import FIRST_CONNECT_MAX_S, Request, Transport, next_connect_max_s
 
 # Refreshes per TTL. The entry survives the loss of one.
 REFRESHES = 3
@@ -64,11 +64,14 @@ def _claim(transport: Transport, put: Request) -> Request:
 
 def _refresh(transport: Transport, put: Request, interval_s: float, stop: Event) -> None:
     pause, backoff = interval_s, pauses()
+    connect_max_s = FIRST_CONNECT_MAX_S
     while not stop.wait(pause):
         began = time.monotonic()
         try:
-            transport.attempt(replace(put, silence_max_s=interval_s))
+            transport.attempt(replace(put, silence_max_s=interval_s, connect_max_s=connect_max_s))
+            connect_max_s = FIRST_CONNECT_MAX_S
             pause, backoff = interval_s, pauses()
         except Exception as error:
             log.warning("cannot refresh %s, retrying: %s", put.path, error)
+            connect_max_s = next_connect_max_s(connect_max_s, error)
             pause = min(next(backoff), began + interval_s - time.monotonic())

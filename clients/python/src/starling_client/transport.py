@@ -2,13 +2,14 @@
 
 import http.client
 import json
+import math
 import os
 import socket
 import ssl
 import time
 from collections.abc import Callable, Mapping
 from contextlib import closing
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, TypeVar
 from urllib.parse import urlencode, urlsplit
 
@@ -18,6 +19,8 @@ from .errors import Refused, Unavailable, is_transient
 
 # Longest silence on a connection. The node answers `busy` after 30 s, and an idle watch sends a comment every 15 s.
 SILENCE_MAX_S = 45.0
+# Allows for two lost SYN packets, which TCP repeats after 1 s and 3 s.
+FIRST_CONNECT_MAX_S = 5.0
 
 Token = str | Callable[[], str]
 Result = TypeVar("Result")
@@ -36,6 +39,8 @@ class Request:
     # An encoded body, in place of `body`.
     content: bytes | None = None
     silence_max_s: float = SILENCE_MAX_S
+    # A shorter limit for connecting, set by callers that will retry.
+    connect_max_s: float = math.inf
 
     def target(self) -> str:
         given = {name: value for name, value in self.query.items() if value is not None and value is not False}
@@ -51,6 +56,26 @@ class UnixConnection(http.client.HTTPConnection):
         self.sock = socket.socket(socket.AF_UNIX)
         self.sock.settimeout(self.timeout)
         self.sock.connect(self.path)
+
+
+def connect(connection: http.client.HTTPConnection, connect_max_s: float) -> None:
+    """Gives each address and the TLS handshake `connect_max_s`. The answer keeps the connection's own timeout."""
+    silence_max_s = connection.timeout
+    connection.timeout = min(connect_max_s, silence_max_s or SILENCE_MAX_S)
+    deadline = time.monotonic() + connection.timeout
+    try:
+        connection.connect()
+    except OSError as error:
+        # Python raises only the last address's error, which can hide the timeout of an earlier one.
+        if is_transient(error) and time.monotonic() >= deadline:
+            raise TimeoutError("the connection attempt timed out") from error
+        raise
+    connection.sock.settimeout(silence_max_s)
+
+
+def next_connect_max_s(last_s: float, error: Exception) -> float:
+    """Doubles the limit after a timeout, so that a slow link still connects."""
+    return min(2 * last_s, SILENCE_MAX_S) if isinstance(error, TimeoutError) else last_s
 
 
 class Transport:
@@ -76,6 +101,8 @@ class Transport:
         root = "" if self._socket else self._url.path.rstrip("/")
         headers = {"Content-Type": "application/json", **self._authorization(), **request.headers}
         body = request.content if request.body is None else encode(request.body)
+        if not connection.sock:
+            connect(connection, request.connect_max_s)
         connection.request(request.method, root + request.target(), body, headers)
         response = connection.getresponse()
         if response.status >= 300:
@@ -100,15 +127,18 @@ class Transport:
     def retry(self, request: Request, attempt: Callable[[Request], Result]) -> Result:
         """Repeats an idempotent request until it gets a final answer or `retry_s` has passed."""
         deadline, backoff = time.monotonic() + self.retry_s, pauses()
+        connect_max_s = FIRST_CONNECT_MAX_S
         while True:
+            can_retry = time.monotonic() + connect_max_s < deadline
             try:
-                return attempt(request)
+                return attempt(replace(request, connect_max_s=connect_max_s) if can_retry else request)
             except Exception as error:
                 if not self.is_transient(error):
                     raise
                 remaining = deadline - time.monotonic()
                 if remaining <= 0:
                     raise self.unavailable(error, request.headers.get("Idempotency-Key")) from error
+                connect_max_s = next_connect_max_s(connect_max_s, error)
                 time.sleep(min(next(backoff), remaining))
 
     def is_transient(self, error: Exception) -> bool:
