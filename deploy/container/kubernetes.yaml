@@ -3,23 +3,23 @@
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: starling
+  name: "starling"
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: {app.kubernetes.io/name: starling}
+    matchLabels: {app.kubernetes.io/name: "starling"}
 
 ---
 # Source: starling/templates/services.yaml
 apiVersion: v1
 kind: Service
 metadata:
-  name: starling-peers
+  name: "starling-peers"
 spec:
   clusterIP: None
   # A pod must find its peers before it can become ready.
   publishNotReadyAddresses: true
-  selector: {app.kubernetes.io/name: starling}
+  selector: {app.kubernetes.io/name: "starling"}
   ports:
     - {name: peers-tcp, port: 4710, protocol: TCP}
     - {name: peers-quic, port: 4710, protocol: UDP}
@@ -30,11 +30,11 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: starling
+  name: "starling"
 spec:
   # Idempotency keys, preconditions and expiring entries belong to one node.
   sessionAffinity: ClientIP
-  selector: {app.kubernetes.io/name: starling}
+  selector: {app.kubernetes.io/name: "starling"}
   ports:
     - {name: api, port: 4711}
 
@@ -45,16 +45,16 @@ spec:
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: starling
+  name: "starling"
 spec:
-  serviceName: starling-peers
+  serviceName: "starling-peers"
   replicas: 3
   podManagementPolicy: Parallel
   selector:
-    matchLabels: {app.kubernetes.io/name: starling}
+    matchLabels: {app.kubernetes.io/name: "starling"}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: starling}
+      labels: {app.kubernetes.io/name: "starling"}
     spec:
       automountServiceAccountToken: false
       # Service links would add STARLING_* variables.
@@ -71,10 +71,10 @@ spec:
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
-            matchLabels: {app.kubernetes.io/name: starling}
+            matchLabels: {app.kubernetes.io/name: "starling"}
       containers:
         - name: starling
-          image: starling:0.7.0
+          image: "starling:0.7.0"
           args: [up, --log-format, json, --output, json]
           env:
             - {name: STARLING_BOOTSTRAP, value: /run/secrets/starling/bootstrap}
@@ -99,9 +99,13 @@ spec:
             httpGet: {path: /healthz, port: metrics}
             timeoutSeconds: 5
           readinessProbe:
-            httpGet: {path: "/readyz?synced&confirmed", port: metrics}
+            httpGet: {path: "/readyz?synced&confirmed&fresh", port: metrics}
             periodSeconds: 5
             timeoutSeconds: 5
+          # The Service sends requests to a stopping pod for a moment. This uses 5 s of the default grace period of 30 s.
+          lifecycle:
+            preStop:
+              exec: {command: [sleep, "5"]}
           resources:
             requests:
               cpu: 100m
@@ -121,9 +125,9 @@ spec:
         - name: tmp
           emptyDir: {}
         - name: bootstrap
-          secret: {secretName: starling-bootstrap, defaultMode: 0440}
+          secret: {secretName: "starling-bootstrap", defaultMode: 0440}
         - name: tokens
-          secret: {secretName: starling-tokens, defaultMode: 0440, optional: true}
+          secret: {secretName: "starling-tokens", defaultMode: 0440, optional: true}
   volumeClaimTemplates:
     - metadata:
         name: data

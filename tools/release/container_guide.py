@@ -155,7 +155,7 @@ def check_compose() -> None:
     shell("docker compose rm --stop --force app")
     shell("starling token revoke app --file secrets/tokens/tokens.json")
     SERVICES.token_gets(DENIED)
-    shell(DOWN)
+    follow("Remove the services and their volumes")
 
 
 def check_compose_upgrade() -> None:
@@ -172,6 +172,41 @@ def check_chart() -> None:
     shell("helm lint --strict chart")
     # Versions of Helm differ in their blank lines.
     shell("helm template starling chart | diff -uB kubernetes.yaml - >&2")
+    check_chart_names()
+    check_chart_images()
+    check_chart_as_dependency()
+
+
+def render(arguments: str) -> list[Any]:
+    return list(yaml.safe_load_all(shell(f"helm template {arguments}")))
+
+
+def check_chart_names() -> None:
+    for name in ["west", "2024", "x" * 52]:
+        objects = render(f"{name} chart")
+        assert {x["metadata"]["name"] for x in objects} == {name, f"{name}-peers"}
+        labels = re.findall(r'"app.kubernetes.io/name": (.*?)}', json.dumps(objects))
+        assert set(labels) == {f'"{name}"'}
+        assert render(f"other chart --set fullnameOverride={name}") == objects
+    assert "52 characters" in attempt(f"helm template {'x' * 53} chart").stderr
+
+
+def check_chart_images() -> None:
+    for values, image in [
+        ("image=example.org/s:1", "example.org/s:1"),
+        ("image.tag=20240101", "starling:20240101"),
+        ("image.repository=example.org/s,image.tag=1.10", "example.org/s:1.10"),
+    ]:
+        assert f'image: "{image}"' in shell(f"helm template chart --set {values}")
+    unquoted = attempt("echo 'image: {tag: 1.10}' | helm template chart -f -")
+    assert "put it in quotes" in unquoted.stderr
+
+
+def check_chart_as_dependency() -> None:
+    shell("helm create shop; cp -r chart shop/charts/starling")
+    Path("shop.yaml").write_text(blocks("The chart as a dependency")[0])
+    objects = render("shop shop -f shop.yaml")
+    assert all(x in objects for x in render("shop-starling chart"))
 
 
 def check_kubernetes() -> None:
@@ -196,6 +231,10 @@ def check_kubernetes() -> None:
         PODS.restore("Back up and restore a pod", 0)
         shell("kubectl scale deployment/starling-app --replicas=0")
         renew_certificate()
+        # This cluster has no garbage collector to delete a StatefulSet's pods.
+        shell("kubectl scale statefulset/starling --replicas=0")
+        follow("Remove the pods and their volumes")
+        assert not shell("kubectl get statefulset,pvc -o name")
 
 
 def run_sidecar() -> None:

@@ -164,7 +164,7 @@ def build_old_image(directory: Path, binary: str, commit: str) -> None:
     shell(f"""install -D '{binary}' {directory}/bin/starling
         cd {directory}
         git -C {guide.ROOT} archive {commit}:deploy/container | tar -x
-        sed -i 's/image: starling:.*/image: starling:old/' *.yaml
+        sed -i 's/image: "*starling:.*/image: starling:old/' *.yaml
         docker build --build-context package=$PWD -t starling:old {DEPLOY}/container""")
 
 

@@ -170,6 +170,8 @@ def haproxy(site: Site) -> None:
     for node, command in zip([site.east, site.west], tokens, strict=True):
         site.run(node, command)
     Path("haproxy.cfg").write_text(site.recipe("operate/remote-api.md", "listen starling"))
+    probe = "/readyz?synced&confirmed&fresh"
+    expect("both are fresh", lambda: all(node.request("GET", probe)[0] == 200 for node in [site.east, site.west]))
     site.spawn(site.east, "haproxy -n 50 -f haproxy.cfg")
     url = f"http://{site.local['127.0.0.1:4700']}"
     expect("HAProxy listens", lambda: site.run(url, "starling ls flags/; echo $?") == "0")

@@ -1,7 +1,12 @@
 # docs/operate/containers.md shows how to create the secrets.
 
-# Replace with the image in your registry.
-image: starling:0.7.0
+# Names all objects and selectors. Empty selects the release's name. A fleet that changes its name gets empty volumes.
+fullnameOverride: ""
+
+# Replace with the image in your registry. A string such as `starling:0.7.0` works too.
+image:
+  repository: starling
+  tag: "0.7.0"
 
 replicas: 3
 

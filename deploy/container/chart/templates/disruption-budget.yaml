@@ -1,8 +1,9 @@
+{{- $name := include "starling.fullname" . -}}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ quote $name }}
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: {app.kubernetes.io/name: {{ .Release.Name -}} }
+    matchLabels: {app.kubernetes.io/name: {{ quote $name -}} }

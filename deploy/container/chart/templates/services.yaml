@@ -1,12 +1,13 @@
+{{- $name := include "starling.fullname" . -}}
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-peers
+  name: {{ print $name "-peers" | quote }}
 spec:
   clusterIP: None
   # A pod must find its peers before it can become ready.
   publishNotReadyAddresses: true
-  selector: {app.kubernetes.io/name: {{ .Release.Name -}} }
+  selector: {app.kubernetes.io/name: {{ quote $name -}} }
   ports:
     - {name: peers-tcp, port: 4710, protocol: TCP}
     - {name: peers-quic, port: 4710, protocol: UDP}
@@ -16,10 +17,10 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ quote $name }}
 spec:
   # Idempotency keys, preconditions and expiring entries belong to one node.
   sessionAffinity: ClientIP
-  selector: {app.kubernetes.io/name: {{ .Release.Name -}} }
+  selector: {app.kubernetes.io/name: {{ quote $name -}} }
   ports:
     - {name: api, port: 4711}

@@ -1,22 +1,23 @@
+{{- $name := include "starling.fullname" . -}}
 {{- $seeds := list }}
 {{- range until (int (min 3 .Values.replicas)) }}
-  {{- $seeds = append $seeds (printf "%s-%d.%s-peers" $.Release.Name . $.Release.Name) }}
+  {{- $seeds = append $seeds (printf "%s-%d.%s-peers" $name . $name) }}
 {{- end -}}
 # Use `kubectl apply --server-side`: a client-side apply confuses the TCP and UDP entries of port 4710.
 # serviceName, podManagementPolicy, selector and volumeClaimTemplates cannot change in an existing fleet.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ quote $name }}
 spec:
-  serviceName: {{ .Release.Name }}-peers
+  serviceName: {{ print $name "-peers" | quote }}
   replicas: {{ .Values.replicas }}
   podManagementPolicy: Parallel
   selector:
-    matchLabels: {app.kubernetes.io/name: {{ .Release.Name -}} }
+    matchLabels: {app.kubernetes.io/name: {{ quote $name -}} }
   template:
     metadata:
-      labels: {app.kubernetes.io/name: {{ .Release.Name -}} }
+      labels: {app.kubernetes.io/name: {{ quote $name -}} }
     spec:
       automountServiceAccountToken: false
       # Service links would add STARLING_* variables.
@@ -33,10 +34,10 @@ spec:
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
-            matchLabels: {app.kubernetes.io/name: {{ .Release.Name -}} }
+            matchLabels: {app.kubernetes.io/name: {{ quote $name -}} }
       containers:
         - name: starling
-          image: {{ .Values.image }}
+          image: {{ include "starling.image" . | quote }}
           args: [up, --log-format, json, --output, json]
           env:
             - {name: STARLING_BOOTSTRAP, value: /run/secrets/starling/bootstrap}
@@ -69,9 +70,13 @@ spec:
             httpGet: {path: /healthz, port: metrics}
             timeoutSeconds: 5
           readinessProbe:
-            httpGet: {path: "/readyz?synced&confirmed", port: metrics}
+            httpGet: {path: "/readyz?synced&confirmed&fresh", port: metrics}
             periodSeconds: 5
             timeoutSeconds: 5
+          # The Service sends requests to a stopping pod for a moment. This uses 5 s of the default grace period of 30 s.
+          lifecycle:
+            preStop:
+              exec: {command: [sleep, "5"]}
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
           securityContext:
@@ -92,12 +97,12 @@ spec:
         - name: tmp
           emptyDir: {}
         - name: bootstrap
-          secret: {secretName: {{ .Values.secrets.bootstrap }}, defaultMode: 0440}
+          secret: {secretName: {{ quote .Values.secrets.bootstrap }}, defaultMode: 0440}
         - name: tokens
-          secret: {secretName: {{ .Values.secrets.tokens }}, defaultMode: 0440, optional: true}
+          secret: {secretName: {{ quote .Values.secrets.tokens }}, defaultMode: 0440, optional: true}
         {{- with .Values.secrets.tls }}
         - name: tls
-          secret: {secretName: {{ . }}, defaultMode: 0440}
+          secret: {secretName: {{ quote . }}, defaultMode: 0440}
         {{- end }}
   volumeClaimTemplates:
     - metadata:
@@ -105,7 +110,7 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         {{- with .Values.storage.className }}
-        storageClassName: {{ . }}
+        storageClassName: {{ quote . }}
         {{- end }}
         resources:
           requests: {storage: {{ .Values.storage.size -}} }
