@@ -7,5 +7,8 @@ git() { echo 9fceb02d0ae598e95dc970b74767f19372d61af8; }
 #: before git rev-parse
 sed -i s/800/500/ config/web.json
 rm config/legacy.json
+#: before cat .starling-rules.yaml
+block 'cat .starling-rules.yaml' | grep ^config/ >.starling-rules.yaml
 #: settles --timeout
+starling get .starling-rules | grep timeout_ms
 stop west-1

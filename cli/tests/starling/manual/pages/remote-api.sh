@@ -17,8 +17,24 @@ export -n STARLING_NODE STARLING_CA_CERT STARLING_TOKEN_FILE
 #: before get flags/checkout
 export STARLING_NODE STARLING_CA_CERT STARLING_TOKEN_FILE
 #: before token create app
-unset STARLING_NODE STARLING_CA_CERT STARLING_TOKEN_FILE
+export -n STARLING_NODE STARLING_CA_CERT STARLING_TOKEN_FILE
+write_with() { # TOKEN_FILE
+    starling --node "$url" --ca-cert api.crt --token-file "$1" inc requests /n
+}
+#: before token create app-2
+# From its first success on, no request with the client's file may be refused.
+await 'write_with app.token'
+cp app.token old.token
+#: settles --token-file app-2.token
+write_with app.token
+export STARLING_NODE STARLING_CA_CERT STARLING_TOKEN_FILE
+#: before mv app-2.token
+export -n STARLING_NODE STARLING_CA_CERT STARLING_TOKEN_FILE
+write_with app.token
 #: before token revoke app
-await "starling --node $url --ca-cert api.crt --token-file app.token ls"
+write_with app.token
+write_with old.token
 #: end
-await "! starling --node $url --ca-cert api.crt --token-file app.token ls"
+write_with app.token
+await '! write_with old.token'
+write_with app.token
