@@ -63,6 +63,11 @@ pub(crate) struct FileDiff {
     pub(crate) effect: Effect,
     /// Its new size, or the last size of a deleted file.
     pub(crate) bytes: usize,
+    /// The changes of its mode, in words.
+    #[serde(skip)]
+    pub(crate) modes: Vec<String>,
+    #[serde(skip)]
+    pub(crate) has_same_bytes: bool,
 }
 
 impl Bundle {
@@ -107,7 +112,22 @@ impl Bundle {
                 (None, Some(new)) => (Effect::Created, new),
                 (old, new) => (Effect::Changed, new.filter(|_| old != new)?),
             };
-            Some(FileDiff { path: path.clone(), effect, bytes: file.bytes.len() })
+            let old = self.0.get(path).unwrap_or(file);
+            let modes = [
+                ("executable", old.is_executable, file.is_executable),
+                ("private", old.is_private, file.is_private),
+            ];
+            let changed = modes.into_iter().filter(|(_, was, is)| was != is);
+            let modes = changed
+                .map(|(mode, _, is)| format!("{} {mode}", if is { "now" } else { "no longer" }))
+                .collect();
+            Some(FileDiff {
+                path: path.clone(),
+                effect,
+                bytes: file.bytes.len(),
+                modes,
+                has_same_bytes: old.bytes == file.bytes,
+            })
         });
         diffs.collect()
     }

@@ -15,11 +15,21 @@ pub(crate) fn replace_file(
     mode: Mode,
     write: impl FnOnce(&mut File) -> io::Result<()>,
 ) -> io::Result<()> {
+    create_temporary(directory, temporary, mode, write)?;
+    Ok(renameat(directory, temporary, directory, name)
+        .inspect_err(|_| _ = unlinkat(directory, temporary, AtFlags::empty()))?)
+}
+
+/// The first half of [`replace_file`].
+pub(crate) fn create_temporary(
+    directory: &impl AsFd,
+    name: &OsStr,
+    mode: Mode,
+    write: impl FnOnce(&mut File) -> io::Result<()>,
+) -> io::Result<()> {
     // A crash may have left one, and a failure must leave none, because the disk may be full.
-    let remove = || _ = unlinkat(directory, temporary, AtFlags::empty());
+    let remove = || _ = unlinkat(directory, name, AtFlags::empty());
     remove();
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-    write(&mut File::from(openat(directory, temporary, flags, mode)?))
-        .and_then(|()| Ok(renameat(directory, temporary, directory, name)?))
-        .inspect_err(|_| remove())
+    write(&mut File::from(openat(directory, name, flags, mode)?)).inspect_err(|_| remove())
 }

@@ -33,14 +33,7 @@ pub(super) fn lines(old: &Bundle, new: &Bundle) -> Lines {
     for file in old.diff(new) {
         lines.push((Some(Colour::Yellow), format!("  {}", title(&file))));
         let Some((old, new)) = old.0.get(&file.path).zip(new.0.get(&file.path)) else { continue };
-        for (mode, was, is) in [
-            ("executable", old.is_executable, new.is_executable),
-            ("private", old.is_private, new.is_private),
-        ] {
-            lines.extend(
-                (was != is).then(|| (None, format!("    {} {mode}", if is { "now" } else { "no longer" }))),
-            );
-        }
+        lines.extend(file.modes.iter().map(|mode| (None, format!("    {mode}"))));
         let Some((before, after)) = old.text().zip(new.text()).filter(|_| !old.is_private && !new.is_private)
         else {
             continue;

@@ -62,7 +62,18 @@ impl BundleSource {
         let path = entry.path();
         let metadata = if is_volume_link(directory, &path) { path.metadata()? } else { entry.metadata()? };
         if metadata.is_dir() {
-            self.walk(&path, &format!("{relative}/"))
+            let inside = format!("{relative}/");
+            self.walk(&path, &inside)?;
+            // Others cannot enter it. The root's mode is ignored, because that of a temporary directory is 700.
+            if metadata.mode() & 0o001 == 0 {
+                let files = self
+                    .bundle
+                    .0
+                    .range_mut(inside.clone()..)
+                    .take_while(|(path, _)| path.starts_with(&inside));
+                files.for_each(|(_, file)| file.is_private = true);
+            }
+            Ok(())
         } else if metadata.is_file() {
             self.add_file(&path, relative, &metadata)
         } else if metadata.is_symlink() {

@@ -135,6 +135,10 @@ impl Plan {
             }
         }
         out.flush()?;
+        for file in self.files.iter().flatten().filter(|file| !file.modes.is_empty()) {
+            let what = if file.has_same_bytes { "only its mode changes" } else { "its mode changes too" };
+            note(&format!("{}: {what}: {}", file.path, file.modes.join(", ")));
+        }
         self.conflicted
             .iter()
             .for_each(|name| note(&format!("{name} has conflicts, which its file decides")));

@@ -6,13 +6,15 @@
 //! The record also says whether the files are announced, which means that the `--exec` command has succeeded since they
 //! last changed. Its versions are the heads of their documents, by which a node that is behind is detected.
 
+mod staging;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, TryLockError};
-use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::io::{self, ErrorKind, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, FileType, Mode, OFlags, mkdirat, openat, statat, unlinkat};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, openat, statat, unlinkat};
 use serde::{Deserialize, Serialize};
 use starling_api::ExitCode as Exit;
 use starling_api::internal::versions::Versions;
@@ -22,7 +24,6 @@ use crate::bundle::{Content, directories};
 use crate::commands::counted;
 use crate::failure::Failure;
 use crate::output::note;
-use crate::replace::replace_file;
 
 /// The end of the record's name. No document's file name starts with a dot.
 const RECORD_SUFFIX: &str = ".starling-sync";
@@ -84,6 +85,7 @@ impl Files {
     /// Fails if the files at `path` come from another source, because they would all be replaced.
     fn with_source(self, path: &Path, source: String) -> Result<Self, Failure> {
         let mut files = self;
+        files.remove_temporaries();
         // Even with --adopt, a forgotten flag must not replace the files with one that shows their keys.
         if let Some(rest) = source.strip_prefix("the prefix")
             && files.record.source == Some(format!("the bundle{rest}"))
@@ -219,7 +221,8 @@ impl Files {
         )
     }
 
-    /// Removes and then writes the files that differ. Outside a bundle, a file that fails does not stop the others.
+    /// Removes and then writes the files that differ. A bundle's are all staged first. Outside a bundle, a file that fails
+    /// does not stop the others.
     pub(super) fn apply(&mut self, mut wanted: Wanted, versions: &Versions) -> Result<(), Failure> {
         let mut failures = Vec::new();
         let differing = BTreeSet::from_iter(
@@ -240,11 +243,16 @@ impl Files {
         let mut removed = 0;
         let (writes, removals): (Vec<_>, Vec<_>) = wanted.iter().partition(|(_, content)| content.is_some());
         let needed = BTreeSet::from_iter(writes.iter().flat_map(|(path, _)| directories(path)));
+        let mut staged = BTreeMap::new();
+        if self.is_bundle && failures.is_empty() {
+            staged = self.stage_all(&wanted).map_err(|failure| failures.push(failure)).unwrap_or_default();
+        }
         for (path, content) in removals.into_iter().chain(writes) {
             let is_done = (failures.is_empty() || !self.is_bundle) && {
-                let done = match content {
-                    Some(content) => self.write(path, content, self.access_to(content)),
-                    None => self.remove(path, &needed, &mut record),
+                let done = match (content, staged.get(path)) {
+                    (Some(_), Some(temporary)) => self.install(temporary, path),
+                    (Some(content), None) => self.write(path, content, self.access_to(content)),
+                    (None, _) => self.remove(path, &needed, &mut record),
                 };
                 done.map_err(|error| failures.push(format!("{path}: {error}"))).is_ok()
             };
@@ -253,8 +261,18 @@ impl Files {
             if is_done && content.as_ref().is_none_or(|content| !content.is_private) {
                 record.private.remove(path);
             }
+        }
+        failures.extend(self.sync_directories(staged.keys().copied()).err().map(|error| error.to_string()));
+        if !failures.is_empty() {
+            self.remove_temporaries();
             // A file that could not be created leaves the record, or the sync would own whatever appears there later.
-            if content.is_some() && self.kind(path).is_ok_and(|kind| kind.is_none()) {
+            for path in wanted.keys().filter(|path| {
+                matches!(
+                    self.kind(path).map_err(|error| error.kind()),
+                    Ok(None | Some(FileType::Directory)) | Err(ErrorKind::NotADirectory)
+                )
+            }) {
+                self.remove(path, &BTreeSet::new(), &mut record).ok();
                 record.files.remove(path);
             }
         }
@@ -354,36 +372,6 @@ impl Files {
             record.directories.extend(missing.map(str::to_owned));
         }
         self.save(record)
-    }
-
-    fn write(&self, path: &str, content: &Content, access: Access) -> io::Result<()> {
-        for directory in directories(path) {
-            let (parent, name) = self.parent(directory)?;
-            match mkdirat(&parent, name, Mode::from_raw_mode(0o777)) {
-                Ok(()) | Err(rustix::io::Errno::EXIST) => {}
-                Err(error) => return Err(error.into()),
-            }
-            if self.record.directories.contains(directory) {
-                self.access.apply_to_directory(&open(&parent, name, OFlags::RDONLY | OFlags::DIRECTORY)?)?;
-            }
-        }
-        let (parent, name) = self.parent(path)?;
-        let new = format!("{}.new", self.record_name);
-        let old = statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW)
-            .ok()
-            .filter(|old| FileType::from_raw_mode(old.st_mode) == FileType::RegularFile);
-        let old = old.filter(|_| content.is_private || !self.record.private.contains(path));
-        // A private file inherits no ACL.
-        let old =
-            old.map(|stat| (stat, open(&parent, name, OFlags::RDONLY).ok().filter(|_| !content.is_private)));
-        // Nobody may open the file before it has its final mode.
-        let first_mode = if old.is_some() || access.mode.is_some() { 0o600 } else { 0o666 };
-        replace_file(&parent, (new.as_ref(), name.as_ref()), Mode::from_raw_mode(first_mode), |file| {
-            access.apply(file, old.as_ref())?;
-            file.write_all(&content.bytes)?;
-            file.sync_all()
-        })?;
-        parent.sync_all()
     }
 
     /// Removes a file, and the directories that the sync made for it once they are empty.

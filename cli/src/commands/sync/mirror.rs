@@ -21,7 +21,7 @@ use starling_api::{Client, Code};
 use super::access::with_execute_bits;
 use super::files::{Files, Wanted};
 use super::template::Template;
-use crate::bundle::Bundle;
+use crate::bundle::{Bundle, Content};
 use crate::commands::export::files::components;
 use crate::failure::Failure;
 use crate::output::note;
@@ -193,7 +193,11 @@ impl Mirror {
         for name in names {
             let path = components(name, "json").join("/");
             match self.values.get(name) {
-                Some(Some(value)) => wanted.insert(path, Some(format!("{value:#}\n").into())),
+                Some(Some(value)) => {
+                    let is_private = Bundle::of_document(value)
+                        .is_ok_and(|bundle| bundle.0.values().any(|file| file.is_private));
+                    wanted.insert(path, Some(Content { is_private, ..format!("{value:#}\n").into() }))
+                }
                 // The file keeps its last value until the new one can be read.
                 Some(None) => wanted.remove(&path),
                 None => wanted.insert(path, None),
