@@ -4,7 +4,6 @@
 //! runs as a child, and this process forwards signals and reaps.
 
 use std::env;
-use std::io::{self, IsTerminal as _};
 use std::process::{Command, ExitCode};
 
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait};
@@ -38,8 +37,8 @@ pub(crate) fn supervise() -> Option<ExitCode> {
             let received = tokio::select! {
                 _ = terminations.recv() => Signal::TERM,
                 _ = hangups.recv() => Signal::HUP,
-                // A terminal sends Ctrl-C to the child too.
-                _ = interrupts.recv(), if !io::stdin().is_terminal() => Signal::INT,
+                // A typed Ctrl-C thus arrives twice, which no command minds.
+                _ = interrupts.recv() => Signal::INT,
                 _ = exits.recv() => continue,
             };
             kill_process(child, received).ok();

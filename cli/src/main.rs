@@ -46,7 +46,12 @@ const STACK_BYTES: usize = 64 * 1024 * 1024;
 const PANICKED: u8 = 101;
 
 fn main() -> ExitCode {
-    let command = thread::Builder::new().name("command".to_owned()).stack_size(STACK_BYTES).spawn(run);
+    let death_signal = signals::ParentDeathSignal::take();
+    let command =
+        thread::Builder::new().name("command".to_owned()).stack_size(STACK_BYTES).spawn(move || {
+            drop(death_signal);
+            run()
+        });
     match command.map(JoinHandle::join) {
         Ok(Ok(exit)) => exit,
         // The panic hook has printed the message.
