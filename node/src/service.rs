@@ -10,6 +10,7 @@ mod access;
 mod backend;
 mod batch;
 mod bootstrap;
+mod catch_up;
 mod census;
 mod charter;
 mod compare;

@@ -210,3 +210,22 @@ fn a_new_fleet_needs_its_seeds_and_a_host_that_has_left_it_waits() {
     let second = Node::start(path("second").as_ref(), &secret);
     assert!(warning(&second, "not-synced").unwrap().contains("the fleet is not new"));
 }
+
+#[test]
+fn a_returning_node_is_fresh_once_it_has_caught_up_or_found_nobody() {
+    let (fleet, hub, till) = Fleet::new();
+    let is_fresh = || passes(fleet.path("till/api.sock"), "fresh");
+    text(&hub, "put first {} --confirm 1");
+    stop(till);
+    let lines = (0..1_000).map(|n| format!("{{\"op\":\"put\",\"doc\":\"d/{n}\",\"value\":{{}}}}\n"));
+    crate::support::run_with_input(hub.command(&["batch"]), &String::from_iter(lines)).expect(0);
+    let till = fleet.start("till");
+    connect(&till, &hub);
+    until("it has caught up", TIMEOUT, is_fresh);
+    assert_eq!(text(&till, "ls --count d/"), "1000");
+    stop(hub);
+    assert!(is_fresh());
+    stop(till);
+    let _till = fleet.start("till");
+    until("it gives up waiting", TIMEOUT, is_fresh);
+}

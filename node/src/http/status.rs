@@ -43,6 +43,9 @@ pub(super) async fn ready(service: Service, RawQuery(query): RawQuery) -> JsonRe
     } else {
         service.ready().await?;
     }
+    if asks("fresh") {
+        service.fresh().await?;
+    }
     Ok(health().await)
 }
 

@@ -114,6 +114,11 @@ impl Service {
         self.takes_writes_and(Ready::Confirmed).await
     }
 
+    /// Succeeds once the node has caught up since its start with the members that it reaches.
+    pub(crate) async fn fresh(&self) -> Result<(), ServiceError> {
+        self.authorize(Role::Reader, Target::Any)?.catch_up.check().await
+    }
+
     async fn takes_writes_and(&self, check: Ready) -> Result<(), ServiceError> {
         let node = self.authorize(Role::Reader, Target::Any)?;
         let spaces = monitor::within(STATUS_TIME_MAX, node.status()).await?.spaces;
@@ -153,6 +158,7 @@ impl Service {
             tokio::select! {
                 () = monitor::watch(node, self.stopping()) => {}
                 () = node.freshness().track() => {}
+                () = node.catch_up.run(node) => {}
                 () = super::entries::saving::track(node) => {}
                 () = node.sample_sync_rates() => {}
                 () = census::run(node) => {}

@@ -15,8 +15,9 @@ use hyper::{
 };
 use hyper_util::rt::TokioIo;
 use tokio::{
-    net::{TcpStream, UnixStream},
+    net::{TcpStream, UnixStream, lookup_host},
     sync::mpsc,
+    task::JoinSet,
     time::Instant,
 };
 
@@ -34,6 +35,8 @@ const IDLE_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Timeout for opening a connection.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
+/// Time after which a name's next address is tried too (RFC 8305).
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 
 pub(super) type Connection = SendRequest<RequestBody>;
 
@@ -173,13 +176,34 @@ async fn open(to: &Connections) -> io::Result<Connection> {
     match &to.address {
         NodeAddress::Unix(path) => shake_hands(UnixStream::connect(path).await?).await,
         NodeAddress::Http { host, port } => {
-            let stream = TcpStream::connect((host.as_str(), *port)).await?;
+            let stream =
+                first_to_connect(lookup_host((host.as_str(), *port)).await?.map(TcpStream::connect)).await?;
             stream.set_nodelay(true)?;
             #[cfg(feature = "tls")]
             if let Some(tls) = &to.tls {
                 return shake_hands(tls.connect(host, stream).await?).await;
             }
             shake_hands(stream).await
+        }
+    }
+}
+
+/// Starts each attempt once the one before has failed or is slow. Slow ones go on.
+async fn first_to_connect<S: Send + 'static>(
+    attempts: impl Iterator<Item = impl Future<Output = io::Result<S>> + Send + 'static>,
+) -> io::Result<S> {
+    let mut attempts = attempts.fuse();
+    let mut running = JoinSet::new();
+    let mut failure = io::Error::other("the name has no address");
+    loop {
+        if let Some(attempt) = attempts.next() {
+            running.spawn(attempt);
+        }
+        let Ok(ended) = tokio::time::timeout(NEXT_ADDRESS_DELAY, running.join_next()).await else { continue };
+        match ended.transpose()? {
+            Some(Ok(stream)) => return Ok(stream),
+            Some(Err(error)) => failure = error,
+            None => return Err(failure),
         }
     }
 }
@@ -193,4 +217,22 @@ where
     // the response.
     tokio::spawn(connection);
     Ok(sender)
+}
+
+#[cfg(test)]
+#[tokio::test]
+async fn a_silent_or_refusing_address_gives_way_to_the_next() {
+    let attempt = |host| async move {
+        match host {
+            "silent" => std::future::pending().await,
+            "refusing" => Err(io::ErrorKind::ConnectionRefused.into()),
+            _ => Ok(host),
+        }
+    };
+    assert_eq!(
+        first_to_connect(["silent", "refusing", "good"].into_iter().map(attempt)).await.ok(),
+        Some("good")
+    );
+    let refused = first_to_connect(["refusing"; 2].into_iter().map(attempt)).await;
+    assert_eq!(refused.map_err(|error| error.kind()), Err(io::ErrorKind::ConnectionRefused));
 }

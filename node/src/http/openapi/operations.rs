@@ -117,6 +117,9 @@ fn node(to: &mut Writer) {
         }), json!({
             "name": "confirmed", "in": "query", "required": false, "schema": { "type": "boolean" },
             "description": "Like `synced`, and a new fleet must have heard from all its seeds. Needs no value.",
+        }), json!({
+            "name": "fresh", "in": "query", "required": false, "schema": { "type": "boolean" },
+            "description": "Also require that the node has caught up since its start with the members that it reaches. Needs no value.",
         })])
         .answers(200, "The check passed.", health)
         .refuses(&[INBOX]);
