@@ -93,9 +93,22 @@ impl Session {
                 );
                 Err(Failure::new(Exit::Usage, "ambiguous-space", "this node is in several spaces")
                     .because(format!("candidates: {}", names.join(", ")))
-                    .next("select one with --space NAME or STARLING_SPACE"))
+                    .next(format!(
+                        "select one with {}",
+                        space_option(spaces.iter().map(|space| &space.name))
+                    )))
             }
         }
+    }
+}
+
+/// The way to select one of the spaces with these names.
+pub(crate) fn space_option<'a>(mut names: impl Iterator<Item = &'a String>) -> &'static str {
+    let mut seen = std::collections::BTreeSet::new();
+    if names.all(|name| seen.insert(name)) {
+        "--space NAME or STARLING_SPACE"
+    } else {
+        "--space ID or STARLING_SPACE; some share a name, so use the ID in brackets"
     }
 }
 

@@ -121,6 +121,9 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
             }
         }
     }
+    if tally.has_written_rules {
+        write::review_rules(&session, &space).await;
+    }
     let printed = std::mem::take(&mut tally.printed);
     let own_writes = std::mem::take(&mut tally.own_writes);
     tally.end()?;
@@ -355,6 +358,7 @@ const COMPLAINTS_MAX: usize = 50;
 /// Totals of the lines' results.
 #[derive(Default)]
 struct Tally {
+    has_written_rules: bool,
     /// The writes that `--confirm` waits for.
     own_writes: write::OwnWrites,
     unit: Unit,
@@ -371,6 +375,7 @@ impl Tally {
         match &result.outcome {
             Ok(heads) => {
                 self.written += 1;
+                self.has_written_rules |= name == starling_crdt::internal::RULES_DOCUMENT;
                 if !out.is_json() {
                     self.printed.print(|| {
                         out.rows(&[], [vec![name.to_owned(), out.heads(heads)]])?;

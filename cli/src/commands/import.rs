@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use starling_api::client::ClientError;
 use starling_api::document::{BatchLine, BatchResult};
 use starling_api::{Client, Code, ExitCode as Exit, Heads, Problem};
+use starling_crdt::internal::RULES_DOCUMENT;
 
 use crate::args::{ConfirmArgs, Global, MessageArg};
 use crate::commands::unit::Unit;
@@ -92,7 +93,7 @@ pub(crate) struct ImportArgs {
     encoding: Option<&'static encoding_rs::Encoding>,
     /// Check the input and print the document names, without writing. Needs no node.
     ///
-    /// Without `--diff`, it checks neither permissions nor quotas.
+    /// Without `--diff`, it checks no permissions, quotas or rules.
     #[arg(long)]
     dry_run: bool,
     /// With --dry-run: ask the node, and print what would change instead of the names.
@@ -166,7 +167,9 @@ fn check_naming(format: Option<FileFormat>, naming: &Naming) -> Result<(), Failu
 pub(super) fn report_skipped(paths: &[PathBuf], other_format: &str) {
     for path in paths.iter().take(SKIPPED_NAMED_MAX) {
         let is_hidden = path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
-        let why = if is_hidden {
+        let why = if path.file_stem().is_some_and(|stem| stem == RULES_DOCUMENT) {
+            "hidden; store the rules with `starling import FILE`"
+        } else if is_hidden {
             "hidden; name it on the command line to import it"
         } else if path.is_symlink() {
             "a symbolic link"
@@ -203,8 +206,13 @@ impl Sender<'_> {
     ) -> Result<(), Failure> {
         let mut batch = Vec::new();
         let mut bytes = 0;
+        // They go last, because an export can hold documents that break its own rules.
+        let mut rules = None;
         for item in items {
             match item {
+                Item::Record(record) if record.name == RULES_DOCUMENT => {
+                    rules.replace(record).into_iter().for_each(|earlier| tally.superseded(earlier, out))
+                }
                 Item::Record(record) if record.size.is_large() => {
                     self.send_batch(std::mem::take(&mut batch), tally, out).await?;
                     bytes = 0;
@@ -224,6 +232,10 @@ impl Sender<'_> {
             }
         }
         self.send_batch(batch, tally, out).await?;
+        if let Some(rules) = rules {
+            self.send_batch(vec![rules], tally, out).await?;
+            write::review_rules(self.session, self.space).await;
+        }
         self.bar.finish_and_clear();
         Ok(())
     }

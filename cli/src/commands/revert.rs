@@ -24,9 +24,6 @@ const WRONG_ARGUMENT: [Code; 3] = [Code::BadDocumentName, Code::UnknownDocument,
 /// this node has is taken back, with a warning if another member made it. To take back only some, use `undo`.
 ///
 /// With --prefix, a document that did not exist at that time is deleted. Piped columns: document, effect.
-///
-/// A revert loads all changes since the version. If those are millions of operations, pipe `get --at` into `put`
-/// instead.
 #[derive(Debug, Args)]
 pub(crate) struct RevertArgs {
     /// The document's name.

@@ -10,7 +10,9 @@ use starling_api::ExitCode as Exit;
 use starling_api::client::WriteOptions;
 use starling_api::command::suggest;
 use starling_api::document::{Operation, WriteResponse};
+use starling_api::filter::rules::Rules;
 use starling_api::member::{DocumentVersion, WaitQuery};
+use starling_crdt::internal::RULES_DOCUMENT;
 
 pub(crate) use self::confirm::{few_names, is_final, names, note_left_out, unconfirmed, undelivered};
 pub(crate) use self::delivery::Delivery;
@@ -117,9 +119,19 @@ impl Write {
                 suggest("rm").operand(&doc)
             ));
         }
+        if doc == RULES_DOCUMENT {
+            review_rules(&session, &space).await;
+        }
         named?;
         written.confirmed.iter().try_for_each(|confirmed| args.confirm.judge(confirmed))?;
         Ok(Exit::Done)
+    }
+}
+
+/// Warns about the invalid patterns of the rules, after a write to them.
+pub(crate) async fn review_rules(session: &Session, space: &str) {
+    if let Ok(list) = session.client.rules(space, "").await {
+        Rules::new(list.rules).warnings().iter().for_each(|text| note(&format!("warning: {text}")));
     }
 }
 

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use clap::ValueEnum;
 use percent_encoding::percent_decode_str;
 use starling_api::text::{self, Utf8Reader};
+use starling_crdt::internal::RULES_DOCUMENT;
 use starling_crdt::limits::DOCUMENT_NAME_BYTES_MAX;
 
 use super::{Fault, Naming, Origin, TEXT_BYTES_MAX};
@@ -204,6 +205,7 @@ impl Sources {
                 }));
             }
         }
+        sources.skipped.retain(|skipped| !paths.contains(skipped));
         sources
     }
 
@@ -263,6 +265,12 @@ impl Sources {
                 entries.iter().filter(|entry| entry.file_name().as_encoded_bytes().starts_with(b".env"));
             self.skipped.extend(hidden.map(fs::DirEntry::path));
         }
+        // Only the first skipped files are named.
+        let rules = entries
+            .iter()
+            .map(fs::DirEntry::path)
+            .filter(|path| path.file_stem().is_some_and(|stem| stem == RULES_DOCUMENT));
+        self.skipped.splice(..0, rules);
         entries.retain(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."));
         entries.sort_by_cached_key(fs::DirEntry::file_name);
         let place = if is_export(directory) { Place::Export } else { place };

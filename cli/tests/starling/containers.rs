@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use crate::node_with_shop;
+use crate::retention::warning;
 use crate::skip::skip;
 use crate::support::{Node, Ran, run_with_input, starling, until, wait_for};
 
@@ -81,6 +82,9 @@ fn declared_tokens_follow_their_file() {
     let warns = || node.run(&["--output", "json", "status"]).stdout.contains("bad-token-file");
     replace(&good.replace("prefix", "prefx"));
     until("it warns", TIMEOUT, warns);
+    assert!(warning(&node, "bad-token-file").expect("a warning").contains("has the field \"prefx\""));
+    fs::write(path("wrong"), good.replace("writer", "writter")).expect("a file");
+    assert!(run(home, "token list --file wrong").expect(2).stderr.contains("has no valid \"role\""));
     run(home, &remote("second put b/1 {}")).expect(4);
     run(home, &remote("second put a/2 {}")).expect(0);
     run(home, "token revoke first --file declared").expect(2);
@@ -93,6 +97,28 @@ fn declared_tokens_follow_their_file() {
     fs::remove_file(path("declared")).expect("a file");
     until("no token is declared", TIMEOUT, || !is_listed("second"));
     run(home, &remote("second get a/1")).expect(4);
+    assert!(warning(&node, "no-token-file").expect("a warning").contains(&path("declared")));
+    let line = |n| {
+        format!(
+            "{}\n",
+            serde_json::json!({"op": "put", "doc": format!("a/{n}"), "value": {"a": "x".repeat(700_000)}})
+        )
+    };
+    run_with_input(
+        command(home, &remote("second --space shop batch --atomic")),
+        &String::from_iter((0..10).map(line)),
+    )
+    .expect(4);
+
+    fs::write(path("own"), node.run(&["token", "create", "moved", "--whole-node"]).expect(0).stdout)
+        .expect("a file");
+    run(home, "token create declared --whole-node --file declared --secret-file own").expect(0);
+    until("it finds both copies", TIMEOUT, || warning(&node, "duplicate-token").is_some());
+    run(home, "token revoke declared --file declared").expect(0);
+    until("the declared copy is gone", TIMEOUT, || !is_listed("declared"));
+    assert!(warning(&node, "duplicate-token").is_some());
+    node.run(&["token", "revoke", "moved"]).expect(0);
+    assert_eq!(warning(&node, "duplicate-token"), None);
 }
 
 #[test]
@@ -196,4 +222,32 @@ fn as_pid_1_a_command_reaps_orphans_and_ends_on_sigterm() {
         .spawn()
         .expect("unshare");
     assert_eq!(wait_for(&mut init, TIMEOUT).and_then(|status| status.code()), Some(143));
+}
+
+#[test]
+fn a_piped_secret_is_not_called_invalid() {
+    let home = tempfile::tempdir().expect("a directory");
+    run(home.path(), "space init shop --out .").expect(0);
+    let up = command(home.path(), "up --no-mdns --profile local --data-dir data --bootstrap /dev/stdin");
+    assert!(run_with_input(up, &text(home.path().join("bootstrap"))).stderr.contains("it is a pipe"));
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_hangup_removes_a_registration() {
+    let (_home, node) = node_with_shop("a");
+    let register = node.command(&["register", "web", "{}", "--ttl", "5m"]);
+    // The tests may run under `nohup`.
+    let mut child = Command::new("env")
+        .arg("--default-signal=HUP")
+        .arg(register.get_program())
+        .args(register.get_args())
+        .envs(register.get_envs().filter_map(|(name, value)| Some((name, value?))))
+        .spawn()
+        .expect("a command");
+    until("it is registered", TIMEOUT, || node.run(&["get", "web"]).stdout.contains("{}"));
+    rustix::process::kill_process(rustix::process::Pid::from_child(&child), rustix::process::Signal::HUP)
+        .expect("a signal");
+    assert_eq!(wait_for(&mut child, TIMEOUT).and_then(|status| status.code()), Some(0));
+    node.run(&["get", "web"]).expect(3);
 }

@@ -59,6 +59,7 @@ mod replacing;
 mod restoring;
 mod retention;
 mod revoking;
+mod round_trip;
 mod routes;
 mod runbooks;
 mod running;

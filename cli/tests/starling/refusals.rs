@@ -145,7 +145,8 @@ fn an_ambiguous_space_is_bad_usage_and_lists_the_candidates() {
     node.run(&["space", "create", "twin"]).expect(0);
     node.run(&["space", "create", "twin", "--another"]).expect(0);
     let ran = node.run(&["ls"]).expect(2);
-    assert!(ran.stderr.contains("twin (") && ran.stderr.contains("--space"), "{}", ran.stderr);
+    assert!(ran.stderr.contains("twin (") && ran.stderr.contains("--space ID"), "{}", ran.stderr);
+    assert!(node.run(&["doctor"]).stdout.contains("2 spaces are named"));
     node.refuses(&["--space", "twin", "ls"], Code::AmbiguousSpace);
 }
 

@@ -115,3 +115,54 @@ fn large_values_keep_their_types_and_tell_requests_apart() {
         node.run(&["get", "single2"]).expect(0).stdout
     );
 }
+
+#[test]
+fn a_line_that_only_tests_needs_no_permission_and_meets_no_rule() {
+    let (home, office) = node_with_shop("office");
+    office.run(&["put", "price", r#"{"n": 1}"#]).expect(0);
+    office.run(&["put", ".starling-rules", r#"{"price": "@.currency"}"#]).expect(0);
+    let shop = Node::start(&home.path().join("shop"), &[]);
+    shop.run(&[
+        "join",
+        "--wait",
+        office.run(&["invite", "--role", "writer", "--prefix", "shop/"]).expect(0).line(),
+    ])
+    .expect(0);
+    let order = json!({"op": "put", "doc": "shop/1", "value": {}});
+    let patch =
+        |op, n| json!({"op": "patch", "doc": "price", "patch": [{"op": op, "path": "/n", "value": n}]});
+    for (line, exits) in [
+        (patch("test", 1), [0, 0]),
+        (patch("test", 2), [5, 5]),
+        (patch("add", 2), [4, 2]),
+        (json!({"op": "patch", "doc": "price2", "patch": []}), [4, 2]),
+    ] {
+        for (node, exit) in [&shop, &office].into_iter().zip(exits) {
+            batch(node, "--atomic", &[line.clone(), order.clone()]).expect(exit);
+        }
+    }
+    shop.run(&["get", "price2"]).expect(3);
+}
+
+#[test]
+fn a_line_with_too_many_values_is_refused_with_its_transaction() {
+    let (_home, node) = node_with_shop("one");
+    let long = json!({"op": "put", "doc": "long", "value": {"l": vec![0; 300_000]}});
+    assert!(batch(&node, "--atomic", &[take("stock", 1), long]).expect(2).stderr.contains("-:2"));
+    assert_eq!(contents(&node), json!({}));
+}
+
+#[test]
+fn rules_in_a_repository_are_named_and_previewed_and_a_broken_pattern_is_reported() {
+    let (home, node) = node_with_shop("one");
+    let path = |name: &str| format!("{}/repository/{name}", home.path().display());
+    std::fs::create_dir(path("")).expect("a directory");
+    std::fs::write(path(".starling-rules.yaml"), "tea: '@.tags[?match(@, \"[a-z\")]'").expect("a file");
+    std::fs::write(path("tea.yaml"), "tags: [a]").expect("a file");
+    assert!(node.run(&["import", &path(""), "--dry-run"]).expect(0).stderr.contains(".starling-rules.yaml"));
+    let warning = "invalid pattern \"[a-z\"";
+    assert!(node.run(&["import", &path(".starling-rules.yaml")]).expect(0).stderr.contains(warning));
+    assert!(node.run(&["set", ".starling-rules", "/other", "\"@.n\""]).expect(0).stderr.contains(warning));
+    assert!(node.run(&["doctor"]).stdout.contains("[a-z"));
+    assert!(node.run(&["import", &path(""), "--dry-run", "--diff"]).expect(2).stderr.contains("must match"));
+}

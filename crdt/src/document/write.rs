@@ -90,7 +90,7 @@ pub(super) struct Writer<'a, 'd> {
     pub(super) wins: bool,
     /// Set if a changed line of a text may be rewritten whole.
     pub(super) whole_lines: bool,
-    /// Set if a `resolve` may write a slow text anew: a user makes it now, and it has not proved too large.
+    /// Set if a `resolve` may write a slow list or text anew: a user makes it now, and it has not proved too large.
     pub(super) may_compact: bool,
     /// Set for a part of a bulk write, such as one by `apply`.
     pub(super) is_bulk: bool,

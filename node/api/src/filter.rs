@@ -28,7 +28,10 @@ const FILTER_BYTES_MAX: usize = 1_024;
 const DOCUMENT_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// A parsed filter.
-pub struct Filter(Test);
+pub struct Filter {
+    test: Test,
+    invalid_patterns: Vec<String>,
+}
 
 impl Filter {
     /// Parses a filter.
@@ -36,7 +39,7 @@ impl Filter {
     /// # Errors
     /// The position and cause of a syntax error.
     pub fn parse(text: &str) -> Result<Self, Box<Problem>> {
-        parse::filter(text).map(Self).map_err(|SyntaxError { offset, cause }| {
+        parse::filter(text).map_err(|SyntaxError { offset, cause }| {
             let position = text.char_indices().take_while(|(at, _)| *at < offset).count() + 1;
             Problem::new(Code::BadRequest, format!("invalid filter at position {position}: {cause}"))
                 .with_hint("write an RFC 9535 filter such as `@.port == 80 && @[\"host-name\"] != \"a\"` or `@.tags[?@ == \"eu\"]`")
@@ -49,7 +52,7 @@ impl Filter {
     /// # Errors
     /// If a regular expression cannot be run within its limits.
     pub fn matches(&self, name: &str, value: &Value) -> Result<bool, Box<Problem>> {
-        Evaluator::until(Instant::now() + DOCUMENT_TIME_MAX).test(&self.0, value).map_err(|error| {
+        Evaluator::until(Instant::now() + DOCUMENT_TIME_MAX).test(&self.test, value).map_err(|error| {
             Problem::new(Code::LimitReached, format!("the filter cannot test document {name:?}: {error}"))
                 .with_hint("use fewer or simpler patterns, or test single fields instead of `..`")
                 .into()

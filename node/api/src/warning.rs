@@ -284,6 +284,19 @@ warnings! {
         "Documents are safe, but expiring entries may be missing, timestamps are misleading and \
          invites expire early or late.",
         "starling members";
+    NO_TOKEN_FILE "no-token-file"
+        "The file of declared tokens does not exist.",
+        "The node refuses every token that it was meant to declare. Correct the path, or create the file; an empty \
+         one declares none.",
+        "starling config show";
+    DUPLICATE_TOKEN "duplicate-token"
+        "A declared token is also one of this node's own.",
+        "Removing it from the file does not revoke it here. Remove the node's copy with `starling token revoke NAME`.",
+        "starling token list";
+    INVALID_PATTERN "invalid-pattern"
+        "A validation rule has an invalid regular expression.",
+        "The pattern matches nothing, so the rule refuses good values or passes bad ones. Correct it.",
+        "starling get .starling-rules";
     RULES_IGNORED "rules-ignored"
         "A space has validation rules, but some writers run a version before 0.6.0.",
         "They accept values that fail the rules, and every node takes their changes. Upgrade them.",

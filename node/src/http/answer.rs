@@ -176,6 +176,14 @@ async fn drain(body: Body) {
     tokio::time::timeout(DRAIN_TIME_MAX, rest).await.ok();
 }
 
+/// Discards the body of a request that is refused unread.
+pub(super) async fn discard(request: Request) {
+    // A client that sent `Expect` has not sent the body yet. Draining would prompt it to.
+    if !request.headers().contains_key(header::EXPECT) {
+        drain(request.into_body()).await;
+    }
+}
+
 /// Reads a whole body. Returns `None` as soon as it exceeds `bytes_max`, leaving the rest to be drained.
 async fn gather(body: &mut Body, bytes_max: usize) -> Result<Option<Bytes>, axum::Error> {
     let mut whole = Vec::new();
@@ -204,10 +212,7 @@ pub(super) async fn read_whole(
     };
     let announced = request.headers().get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok());
     if announced.and_then(|text| text.parse::<u64>().ok()).is_some_and(|length| length > bytes_max as u64) {
-        // A client that sent `Expect` has not sent the body yet. Draining would prompt it to.
-        if !request.headers().contains_key(header::EXPECT) {
-            drain(request.into_body()).await;
-        }
+        discard(request).await;
         return Err(too_large());
     }
     let mut body = request.into_body();

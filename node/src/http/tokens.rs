@@ -10,7 +10,7 @@ use starling_api::token::{CreateToken, Token, TokenList};
 use tokio::{sync::watch, time::sleep};
 
 use super::{
-    answer::{JsonBody, JsonResponse, JsonResult, PathParams, ok},
+    answer::{JsonBody, JsonResponse, JsonResult, PathParams, discard, ok},
     guard,
     limits::LAPSE_TIME_MAX,
 };
@@ -52,16 +52,25 @@ pub(super) async fn authenticate(
     next: Next,
 ) -> Result<Response, ServiceError> {
     let header = request.headers_mut().remove(header::AUTHORIZATION);
-    let (_, secret) = header
+    let caller = header
         .as_ref()
         .and_then(|value| value.to_str().ok()?.split_once(' '))
         .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
-        .ok_or_else(|| unauthenticated("this listener requires a bearer token"))?;
-    let caller = service.authenticate(secret.trim())?;
-    if let Some(LatestCaller(latest)) = request.extensions().get() {
-        latest.send_replace(Some(caller.clone()));
-    }
-    let _permits = guard::is_limited(&request).then(|| caller.begin_request()).transpose()?;
+        .ok_or_else(|| unauthenticated("this listener requires a bearer token"))
+        .and_then(|(_, secret)| service.authenticate(secret.trim()));
+    let admitted = caller.and_then(|caller| {
+        if let Some(LatestCaller(latest)) = request.extensions().get() {
+            latest.send_replace(Some(caller.clone()));
+        }
+        Ok((guard::is_limited(&request).then(|| caller.begin_request()).transpose()?, caller))
+    });
+    let (_permits, caller) = match admitted {
+        Ok(admitted) => admitted,
+        Err(error) => {
+            discard(request).await;
+            return Err(error);
+        }
+    };
     request.extensions_mut().insert(caller);
     Ok(next.run(request).await)
 }

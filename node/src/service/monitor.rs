@@ -81,7 +81,7 @@ pub(super) async fn node_snapshot(node: &Backend) -> Result<NodeSnapshot, Servic
             .memory
             .shortage(node.host.metrics.index_bytes(), memory_budget::resident()),
         bad_secrets: node.host.bad_secrets.borrow().clone(),
-        bad_token_file: node.host.tokens.declared_fault(),
+        token_warnings: node.host.tokens.warnings(),
         certificate: node.host.metrics.certificate(),
         built,
         version,
@@ -101,6 +101,7 @@ async fn space_snapshot(node: &Backend, report: SpaceReport) -> Result<SpaceSnap
     Ok(SpaceSnapshot {
         members,
         has_rules: node.has_rules(report.id).await,
+        invalid_patterns: node.invalid_patterns(report.id).await,
         is_counting_conflicts: node.conflicts.is_partial(report.id),
         conflicted: node.conflicts.of(report.id),
         report,

@@ -116,6 +116,10 @@ impl Backend {
         Ok(names.iter().any(|name| rules.covers(name)).then_some(rules))
     }
 
+    pub(super) async fn invalid_patterns(&self, space: SpaceId) -> Vec<String> {
+        self.rules(space).await.map(|found| found.rules().warnings()).unwrap_or_default()
+    }
+
     pub(super) async fn has_rules(&self, space: SpaceId) -> bool {
         self.rules(space).await.is_ok_and(|found| !found.rules().under("").rules.is_empty())
     }

@@ -21,7 +21,7 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use starling_api::{Code, Problem, token::Token};
+use starling_api::{Code, Problem, status::Warning, token::Token};
 use starling_crdt::internal::Backoff;
 use starling_crdt::internal::lock;
 use starling_crdt::{id::SpaceId, limits::REQUEST_ID_BYTES_MAX};
@@ -93,7 +93,7 @@ impl Credential {
 
     /// The stored form of an idempotency key of this token. It starts with a NUL, which no HTTP header can hold, so it
     /// differs from every local caller's key. It depends on the token's name, so a retry stays safe when the token is
-    /// replaced.
+    /// replaced under that name.
     pub(super) fn stored_request_id(&self, given: &str) -> String {
         if !(1..=REQUEST_ID_BYTES_MAX).contains(&given.len()) {
             // The replica refuses it.
@@ -162,9 +162,11 @@ impl TokenStore {
         self.declared.as_ref().map(|declared| declared.tokens()).unwrap_or_default()
     }
 
-    /// The reason why the file of declared tokens cannot be used, if there is one.
-    pub(super) fn declared_fault(&self) -> Option<String> {
-        self.declared.as_ref()?.fault()
+    pub(super) fn warnings(&self) -> Vec<Warning> {
+        self.declared
+            .iter()
+            .flat_map(|declared| declared.warnings(&self.current().unwrap_or_default()))
+            .collect()
     }
 
     /// Fails if a declared token has this name or hash, because only its file can revoke it.
@@ -234,7 +236,10 @@ impl TokenStore {
                         disk, and the node stores the revocation and drops the token from `starling token list`";
             return Err(unsaved(&error).with_hint(hint).into());
         }
-        self.refuse_declared(name, Some(&found.hash))?;
+        self.refuse_declared(name, Some(&found.hash)).map_err(|mut error| {
+            error.0.detail.insert_str(0, "this node's own copy is removed, but ");
+            error
+        })?;
         Ok(found.token.clone())
     }
 

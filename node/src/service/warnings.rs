@@ -17,8 +17,8 @@ use starling_api::{
     duration,
     status::{SyncProgress, Warning},
     warning::{
-        self, BAD_BOOTSTRAP, BAD_TOKEN_FILE, BEHIND, BUSY, CLOCK_UNSET, CONFLICTS, DIVERGED,
-        DOCUMENT_FILLING, DOCUMENTS_MEMORY, ERASE_PENDING, FORK, LARGE_DOCUMENT, LOW_MEMORY, LOW_ROOM,
+        self, BAD_BOOTSTRAP, BEHIND, BUSY, CLOCK_UNSET, CONFLICTS, DIVERGED, DOCUMENT_FILLING,
+        DOCUMENTS_MEMORY, ERASE_PENDING, FORK, INVALID_PATTERN, LARGE_DOCUMENT, LOW_MEMORY, LOW_ROOM,
         NO_ROOM, NOT_JOINED, QUARANTINE, RULES_IGNORED, SAME_IDENTITY, SLOW_PEER, SLOW_WATCH, SPACE_FILLING,
         SPACE_FULL, STORE_FAULT, TURNED_AWAY, UNSAFE_NAME,
     },
@@ -80,6 +80,7 @@ pub(crate) struct SpaceSnapshot {
     /// Documents with a dot segment in their name, and their last authors.
     pub(crate) unsafe_names: Vec<(DocumentName, AuthorKey)>,
     pub(crate) has_rules: bool,
+    pub(crate) invalid_patterns: Vec<String>,
     /// Documents with open conflicts.
     pub(crate) conflicted: usize,
     pub(crate) is_counting_conflicts: bool,
@@ -127,8 +128,7 @@ pub(crate) struct NodeSnapshot {
     pub(crate) memory_shortage: Option<Shortage>,
     /// The unusable files in the bootstrap directories, each with the reason.
     pub(crate) bad_secrets: Vec<String>,
-    /// The reason why the file of declared tokens cannot be used.
-    pub(crate) bad_token_file: Option<String>,
+    pub(crate) token_warnings: Vec<Warning>,
     /// The API's certificate chain, if it serves TLS.
     pub(crate) certificate: Option<ChainStatus>,
     /// Statistics of the built documents.
@@ -175,7 +175,7 @@ impl NodeSnapshot {
                 .extend(self.space_warnings(space, scope).into_iter().map(|warning| scope.select(warning)));
         }
         warnings.extend(self.bad_secrets.iter().map(|fault| BAD_BOOTSTRAP.warn(fault.as_str())));
-        warnings.extend(self.bad_token_file.as_deref().map(|fault| BAD_TOKEN_FILE.warn(fault)));
+        warnings.extend_from_slice(&self.token_warnings);
         let current = self.spaces.iter().filter(|space| revoked(&space.report).is_none());
         warnings.extend(hosts::partly_revoked(current.clone(), self.time));
         warnings.extend(hosts::partly_rotated(current.clone()));
@@ -211,6 +211,12 @@ impl NodeSnapshot {
         warnings.extend(self.unsafe_names(space));
         warnings.extend(behind(space));
         warnings.extend(unchecked_writers(space));
+        warnings.extend(
+            space
+                .invalid_patterns
+                .iter()
+                .map(|text| INVALID_PATTERN.warn(format!("in {:?}, {text}", space.report.name))),
+        );
         warnings.extend(large(space));
         warnings.extend(conflicts(space));
         warnings.extend(filling_documents(space));

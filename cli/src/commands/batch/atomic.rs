@@ -12,7 +12,7 @@ use starling_crdt::limits::CHANGE_OPS_MAX;
 use super::{BatchArgs, Tally, open};
 use crate::args::Global;
 use crate::commands::unit::Unit;
-use crate::commands::write::{OwnWrites, undelivered};
+use crate::commands::write::{OwnWrites, review_rules, undelivered};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::import::{EXPORT_VALUES_MAX, Lines, Size, rules, strict_json};
@@ -60,6 +60,9 @@ pub(super) async fn run(global: &Global, args: &BatchArgs, out: &mut Output) -> 
     tally.unit.announce(out);
     for (origin, result) in origins.iter().zip(committed.results) {
         tally.result(origin, &BatchResult { doc: Some(result.doc), outcome: Ok(result.heads) }, out);
+    }
+    if tally.has_written_rules {
+        review_rules(&session, &space).await;
     }
     if committed.confirmed.is_none() {
         committed.confirmed = tally.own_writes.wait(&session, &space).await?;

@@ -55,6 +55,17 @@ pub(super) fn local_checks(status: &Status) -> Vec<Check> {
         checks.extend(charters);
     }
     checks.extend(waits);
+    let mut spaces = Vec::from_iter(&status.spaces);
+    spaces.sort_by_key(|space| &space.name);
+    for same in spaces.chunk_by(|a, b| a.name == b.name).filter(|same| same.len() > 1) {
+        let ids = named(same.iter().map(|space| format!("{:.12}", space.id)));
+        let text = format!(
+            "{} spaces are named {:?}: {ids}; select one with --space ID, and leave any that is left over",
+            same.len(),
+            same[0].name
+        );
+        checks.push(CHARTER.warning(text).with_fix("starling space list"));
+    }
     if status.spaces.is_empty() {
         checks.push(
             CHARTER

@@ -2,8 +2,10 @@
 
 use serde_json::Value;
 use starling_api::document::BatchLine;
+use starling_api::filter::rules::Rules;
 use starling_api::undo::Effect;
 use starling_api::{Client, Code};
+use starling_crdt::internal::RULES_DOCUMENT;
 
 use super::Tally;
 use crate::args::Global;
@@ -21,6 +23,12 @@ pub(super) async fn print(
 ) -> Result<(), Failure> {
     let session = Session::open(global)?;
     let space = session.space().await?;
+    let stored = match session.client.rules(&space, "").await {
+        Err(error) if error.problem().is_some_and(|problem| problem.code == Code::UnknownRoute) => {
+            Rules::default()
+        }
+        list => Rules::new(list?.rules),
+    };
     let bar = progress(None, "compared");
     let mut created = 0;
     let mut changed = 0;
@@ -42,6 +50,17 @@ pub(super) async fn print(
             rules::check(&BatchLine::Put { doc: name.clone(), value: body.clone(), base: None }, size)
         {
             tally.fault(&Fault { origin, why: format!("{name}: {why}") }, out);
+            continue;
+        }
+        let violation = if name == RULES_DOCUMENT {
+            let new = Rules::new(body.as_object().cloned().unwrap_or_default());
+            new.warnings().into_iter().for_each(|why| tally.warn(&Fault { origin: origin.clone(), why }));
+            new.fault()
+        } else {
+            stored.violation(&name, &body)
+        };
+        if let Some(why) = violation {
+            tally.fault(&Fault { origin, why }, out);
             continue;
         }
         let current = current(&session.client, &space, &name).await?;

@@ -67,7 +67,7 @@ impl StoppedNode {
                 let names: Vec<_> = several.iter().map(|(id, name)| format!("{name} ({id:.8})")).collect();
                 Err(Failure::new(Exit::Usage, "ambiguous-space", "the stopped node has several spaces")
                     .because(format!("candidates: {}", names.join(", ")))
-                    .next("choose one with --space NAME or STARLING_SPACE"))
+                    .next(format!("choose one with {}", crate::connect::space_option(self.spaces.values()))))
             }
         }
     }

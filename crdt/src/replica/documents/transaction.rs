@@ -4,7 +4,7 @@
 use super::loads::WriteError;
 use super::stale_base::Made;
 use crate::document::check::{Fields, Validator};
-use crate::document::{Annotation, Edit, Json, LocalChange};
+use crate::document::{Annotation, Edit, Json, LocalChange, PatchStep};
 use crate::id::{Actor, ChangeHash};
 use crate::replica::interface::effect::{Refusal, Written};
 use crate::replica::interface::input::Write;
@@ -64,6 +64,11 @@ impl Prepared {
     pub(super) fn concurrent(&self) -> &[LocalChange] {
         if let Made::Concurrent(_, edited, _) = &self.made { &edited.changes } else { &[] }
     }
+}
+
+/// Such a write needs no permission and meets no rule, unless it creates its document.
+pub(super) fn only_tests(write: &Write) -> bool {
+    matches!(&write.edit, Edit::Patch(patch) if patch.steps().iter().all(|step| matches!(step, PatchStep::Test { .. })))
 }
 
 /// The validation rules for one write.

@@ -10,7 +10,7 @@ use super::loads::queue::Waiting;
 use super::priority;
 use super::request_ids::RequestId;
 use super::stale_base::{Made, NextBase, SpareActors, StalePut, stale_put};
-use super::transaction::{Failure, Prepared, Validation, WriteOutcome};
+use super::transaction::{Failure, Prepared, Validation, WriteOutcome, only_tests};
 use super::undo;
 use crate::document::check::Fields;
 use crate::document::{
@@ -151,7 +151,9 @@ impl Core {
                 }
                 .into());
             }
-            self.check_write_permission(write.space, &write.document).map_err(Failure::at(index))?;
+            if !(only_tests(write) && self.space(write.space)?.charter.is_member(self.identity.key())) {
+                self.check_write_permission(write.space, &write.document).map_err(Failure::at(index))?;
+            }
         }
         if self.waits.refuses_writes(first.space) {
             return Err(Refusal::from(RefusalCause::Leaving).into());
@@ -398,6 +400,13 @@ impl Core {
         let prepared =
             Prepared { made, existed, own: own.as_ref().map(|own| (own.incarnation.actor(), own.writes)) };
         own.into_iter().for_each(|own| own.writes += u64::from(prepared.is_change()));
+        if only_tests(write) {
+            if !prepared.is_change() {
+                return Ok(prepared);
+            }
+            self.check_write_permission(write.space, &write.document)
+                .inspect_err(|_| self.discard(step, write, &prepared))?;
+        }
         if let Some((validation, fields)) = validation.zip(fields) {
             let result =
                 self.loaded_view(write.space, &write.document)?.value(prepared.concurrent(), &fields);

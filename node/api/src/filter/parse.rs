@@ -34,15 +34,21 @@ fn refuse<T>(offset: usize, cause: impl ToString) -> Parsed<T> {
     Err(SyntaxError { offset, cause: cause.to_string() })
 }
 
-pub(super) fn filter(text: &str) -> Parsed<Test> {
+pub(super) fn filter(text: &str) -> Parsed<super::Filter> {
     if text.len() > FILTER_BYTES_MAX {
         return refuse(FILTER_BYTES_MAX, "a filter can have 1,024 bytes at most");
     }
-    let mut parser =
-        Parser { text, at: 0, depth: 0, descends: false, pattern_bytes_left: COMPILED_BYTES_MAX };
+    let mut parser = Parser {
+        text,
+        at: 0,
+        depth: 0,
+        descends: false,
+        pattern_bytes_left: COMPILED_BYTES_MAX,
+        invalid_patterns: Vec::new(),
+    };
     let test = parser.any()?;
     match parser.skip_blanks().chars().next() {
-        None => Ok(test),
+        None => Ok(super::Filter { test, invalid_patterns: parser.invalid_patterns }),
         Some(')' | ']') => refuse(parser.at, "this bracket was not opened"),
         Some(_) => parser.unexpected(),
     }
@@ -87,6 +93,7 @@ struct Parser<'a> {
     descends: bool,
     /// The remaining size budget that all the filter's literal regular expressions share when compiled.
     pattern_bytes_left: usize,
+    invalid_patterns: Vec<String>,
 }
 
 impl<'a> Parser<'a> {
@@ -168,10 +175,11 @@ impl<'a> Parser<'a> {
         }
         let (start, pattern) = self.primary()?;
         match pattern.into_term(start)? {
-            Term::Literal(Value::String(pattern)) => {
-                let pattern = Pattern::compile(&pattern, extent, self.pattern_bytes_left)
+            Term::Literal(Value::String(text)) => {
+                let pattern = Pattern::compile(&text, extent, self.pattern_bytes_left)
                     .or_else(|error| refuse(start, error))?;
                 self.pattern_bytes_left = self.pattern_bytes_left.saturating_sub(pattern.bytes());
+                self.invalid_patterns.extend(pattern.is_invalid().then_some(text));
                 Ok(Test::Matches(subject, pattern))
             }
             pattern => Ok(Test::MatchesTerm(subject, pattern, extent)),

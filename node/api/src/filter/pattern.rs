@@ -55,6 +55,10 @@ impl Pattern {
         Ok(Self { regex: Some(regex), positions: positions(&tree) })
     }
 
+    pub(super) fn is_invalid(&self) -> bool {
+        self.regex.is_none()
+    }
+
     pub(super) fn bytes(&self) -> usize {
         self.regex.as_ref().map_or(0, Regex::memory_usage)
     }

@@ -45,6 +45,18 @@ impl Rules {
             .find_map(|rule| Some(format!("{} is invalid: {}", rule.title(), rule.filter.as_ref().err()?)))
     }
 
+    /// Describes each invalid pattern.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        let all = self.0.iter().flat_map(|rule| {
+            let patterns = rule.filter.iter().flat_map(|filter| &filter.invalid_patterns);
+            patterns.map(|pattern| {
+                format!("{} has the invalid pattern {pattern:?}, which matches nothing", rule.title())
+            })
+        });
+        all.collect()
+    }
+
     /// Returns true if a rule applies to the document.
     #[must_use]
     pub fn covers(&self, name: &str) -> bool {
@@ -56,7 +68,7 @@ impl Rules {
     pub fn paths(&self, name: &str) -> Vec<Vec<&str>> {
         let filters =
             self.0.iter().filter(|rule| name.starts_with(&rule.prefix)).flat_map(|rule| &rule.filter);
-        filters.flat_map(|filter| filter.0.queries()).map(|query| query.path()).collect()
+        filters.flat_map(|filter| filter.test.queries()).map(|query| query.path()).collect()
     }
 
     /// The rules that can apply to a document under `prefix`.
@@ -73,7 +85,8 @@ impl Rules {
         let deadline = Instant::now() + CHECK_TIME_MAX;
         self.0.iter().filter(|rule| name.starts_with(&rule.prefix)).find_map(|rule| {
             let why =
-                match rule.filter.as_ref().map(|filter| Evaluator::until(deadline).test(&filter.0, value)) {
+                match rule.filter.as_ref().map(|filter| Evaluator::until(deadline).test(&filter.test, value))
+                {
                     Ok(Ok(true)) => return None,
                     Ok(Ok(false)) => format!("it must match {}", rule.source.as_str().unwrap_or_default()),
                     Ok(Err(error)) => format!("it cannot be tested: {error}"),

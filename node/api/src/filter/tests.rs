@@ -104,7 +104,7 @@ fn patterns_match_as_rfc_9485_says() {
 #[test]
 fn a_pattern_that_cannot_be_run_gives_no_answer() {
     let late = |filter| {
-        Evaluator::until(Instant::now()).test(&Filter::parse(filter).expect(filter).0, &json!({"a": "x"}))
+        Evaluator::until(Instant::now()).test(&Filter::parse(filter).expect(filter).test, &json!({"a": "x"}))
     };
     assert_eq!([late("!search(@.a, 'x')"), late("@.a == 'x'")], [Err(PatternError::TooSlow), Ok(true)]);
     assert_eq!(Pattern::compile("a{1000}", Extent::Part, 1_000).err(), Some(PatternError::TooLarge));

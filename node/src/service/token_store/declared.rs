@@ -2,6 +2,7 @@
 //! nodes the same tokens. The CLI edits it without a node.
 
 use std::{
+    collections::VecDeque,
     fs::{self, File, Permissions},
     io::{self, Write as _},
     os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown},
@@ -10,12 +11,14 @@ use std::{
     time::Duration,
 };
 
-use serde_json::Value;
-use starling_api::{Code, Problem, text, token::Token};
+use serde_json::{Value, json};
+use starling_api::warning::{BAD_TOKEN_FILE, DUPLICATE_TOKEN, NO_TOKEN_FILE};
+use starling_api::{Code, Problem, status::Warning, text, token::Token};
 use starling_crdt::internal::lock;
 use tokio::{task::spawn_blocking, time::timeout};
 
 use super::{Credential, Credentials, TOKENS_MAX, check_new, decode, encode, hash, sorted};
+use crate::config::pipe;
 use crate::process::shutdown::Shutdown;
 use crate::service::{ServiceError, refused};
 use crate::storage::data_dir;
@@ -32,13 +35,20 @@ pub(crate) struct DeclaredTokens {
     pub(super) path: PathBuf,
     /// The tokens of the last good file.
     tokens: Mutex<Arc<Credentials>>,
-    fault: Mutex<Option<String>>,
+    fault: Mutex<Option<Warning>>,
+    /// The hashes of the latest tokens that have left the file.
+    removed: Mutex<VecDeque<String>>,
 }
 
 impl DeclaredTokens {
     /// Reads the file now, and then periodically until the node stops.
     pub(crate) fn follow(path: PathBuf, mut stopping: Shutdown) -> Arc<Self> {
-        let declared = Arc::new(Self { path, tokens: Mutex::default(), fault: Mutex::default() });
+        let declared = Arc::new(Self {
+            path,
+            tokens: Mutex::default(),
+            fault: Mutex::default(),
+            removed: Mutex::default(),
+        });
         declared.reload();
         let followed = Arc::downgrade(&declared);
         tokio::spawn(async move {
@@ -55,14 +65,32 @@ impl DeclaredTokens {
         lock(&self.tokens).clone()
     }
 
-    pub(super) fn fault(&self) -> Option<String> {
-        lock(&self.fault).clone()
+    /// `own` are the tokens that the node stores itself.
+    pub(super) fn warnings(&self, own: &Credentials) -> Vec<Warning> {
+        let declared = self.tokens();
+        let twice =
+            own.iter().filter(|(hash, _)| declared.contains_key(*hash) || lock(&self.removed).contains(hash));
+        let mut warnings = Vec::from_iter(twice.map(|(_, own)| {
+            DUPLICATE_TOKEN.warn(format!(
+                "this node has its own copy of token {:?}, so {} cannot revoke it",
+                own.token.name,
+                self.path.display()
+            ))
+        }));
+        warnings.extend(lock(&self.fault).clone());
+        warnings
     }
 
     /// An unchanged token keeps its requests. Those of a changed or removed one end.
     fn reload(&self) {
         let found = read(&self.path);
-        *lock(&self.fault) = found.as_ref().err().cloned();
+        *lock(&self.fault) = match &found {
+            Err(why) => Some(BAD_TOKEN_FILE.warn(why)),
+            Ok(_) if self.path.exists() => None,
+            Ok(_) => {
+                Some(NO_TOKEN_FILE.warn(format!("the token file {} does not exist", self.path.display())))
+            }
+        };
         let Ok(mut found) = found else { return };
         let mut tokens = lock(&self.tokens);
         for (hash, old) in tokens.iter() {
@@ -70,6 +98,9 @@ impl DeclaredTokens {
                 Some(same) => *same = old.clone(),
                 None => {
                     old.revoke();
+                    let mut removed = lock(&self.removed);
+                    removed.push_front(hash.clone());
+                    removed.truncate(TOKENS_MAX);
                     tracing::info!(
                         event = "token_revoked",
                         name = old.token.name,
@@ -82,7 +113,7 @@ impl DeclaredTokens {
     }
 }
 
-/// A missing or empty file declares no token. The error never quotes the file, which may be a secret given by mistake.
+/// A missing or empty file declares no token. The error quotes only names: the file may be a secret given by mistake.
 fn read(path: &Path) -> Result<Credentials, String> {
     let unusable =
         |why: &dyn std::fmt::Display| format!("cannot use the token file {}: {why}", path.display());
@@ -90,24 +121,46 @@ fn read(path: &Path) -> Result<Credentials, String> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
         text => text.map_err(|error| unusable(&error))?,
     };
+    pipe::check(path, text.as_bytes()).map_err(|error| unusable(&error))?;
     if text.trim().is_empty() {
         return Ok(Credentials::new());
     }
     let json: Value =
         serde_json::from_str(&text).map_err(|error| unusable(&format!("it is not JSON: {error}")))?;
     let tokens = json["tokens"].as_object().ok_or_else(|| unusable(&"it has no map of tokens"))?;
-    if tokens
-        .values()
-        .filter_map(Value::as_object)
-        .flatten()
-        .any(|(field, _)| !FIELDS.contains(&field.as_str()))
-    {
-        return Err(unusable(&format!("a token has a field other than {}", FIELDS.join(", "))));
+    let invalid = |token: &Value, why: String| {
+        unusable(&format!("token {:?} {why}", token["name"].as_str().unwrap_or_default()))
+    };
+    for token in tokens.values() {
+        if let Some((field, _)) =
+            token.as_object().into_iter().flatten().find(|(field, _)| !FIELDS.contains(&field.as_str()))
+        {
+            return Err(invalid(
+                token,
+                format!("has the field {field:?}, which is none of {}", FIELDS.join(", ")),
+            ));
+        }
     }
     if tokens.len() > TOKENS_MAX {
         return Err(unusable(&format!("it has over {TOKENS_MAX} tokens")));
     }
-    decode(text.as_bytes()).map_err(|_| unusable(&"a token is invalid, or the format needs a newer release"))
+    decode(text.as_bytes()).map_err(|_| {
+        let fault = tokens
+            .values()
+            .find_map(|token| Some(invalid(token, format!("has no valid {:?}", invalid_field(token)?))));
+        fault.unwrap_or_else(|| {
+            unusable(&"a field is repeated, or its version is missing or needs a newer release")
+        })
+    })
+}
+
+/// Tries each field in a token that is otherwise valid.
+fn invalid_field(token: &Value) -> Option<&'static str> {
+    FIELDS.into_iter().find(|field| {
+        let mut probe = json!({ "name": "", "role": "reader" });
+        probe[field] = token[field].clone();
+        !serde_json::from_value(probe).is_ok_and(|probe| Credential::new(String::new(), probe).is_ok())
+    })
 }
 
 /// A token file, for commands that need no node.

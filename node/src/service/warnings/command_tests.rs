@@ -83,6 +83,7 @@ fn troubled_spaces() -> Vec<SpaceSnapshot> {
         space.quarantine = KeptOutCounts { quarantined: 2, diverged: 1, forks: 1 };
         space.large.insert(document.clone(), DOCUMENT_OBJECTS_ADVISED + 1);
         space.has_rules = true;
+        space.invalid_patterns.push("a pattern".to_owned());
         space.unsafe_names.push((document.clone(), SHIP));
         space.lags.insert(SHIP, FALLING_BEHIND_AFTER);
         let RecoverySnapshot { report, retention, awaits_sync, .. } = &mut space.recovery;
@@ -136,7 +137,9 @@ fn troubled_node() -> NodeSnapshot {
         erase_pending: true,
         memory_shortage: Some(Shortage { limit: 1, index: 2, needed: 3 }),
         bad_secrets: vec!["a file".to_owned()],
-        bad_token_file: Some("a file".to_owned()),
+        token_warnings: [warning::BAD_TOKEN_FILE, warning::NO_TOKEN_FILE, warning::DUPLICATE_TOKEN]
+            .map(|kind| kind.warn("a file"))
+            .into(),
         time: WallTime(0),
         ..node_snapshot(troubled_spaces())
     };

@@ -62,6 +62,7 @@ pub(crate) fn space(members: Vec<MemberReport>) -> SpaceSnapshot {
         quarantine: KeptOutCounts::default(),
         large: BTreeMap::new(),
         has_rules: false,
+        invalid_patterns: Vec::new(),
         is_counting_conflicts: false,
         unsafe_names: Vec::new(),
         conflicted: 0,
@@ -84,7 +85,7 @@ pub(super) fn node_snapshot(spaces: Vec<SpaceSnapshot>) -> NodeSnapshot {
     };
     NodeSnapshot {
         bad_secrets: Vec::new(),
-        bad_token_file: None,
+        token_warnings: Vec::new(),
         certificate: None,
         status,
         spaces,
