@@ -83,6 +83,9 @@ impl<'a> Inspector<'a> {
     /// # Errors
     /// A problem if the version is unknown or ambiguous.
     pub fn heads(&mut self, name: &DocumentName, text: &str) -> Inspected<Vec<ChangeHash>> {
+        if let Some(heads) = self.stored_heads(name, text)? {
+            return Ok(heads);
+        }
         if let Some((_, heads)) = self.version(name, text)? {
             return Ok(heads);
         }

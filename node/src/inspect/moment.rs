@@ -61,10 +61,24 @@ impl super::Inspector<'_> {
                 heads => Ok(Some((document, heads))),
             };
         }
+        let Some(heads) = self.stored_heads(name, text)? else { return Ok(None) };
+        Ok(reader.version(space, name, &heads).map_err(failed)?.map(|document| (document, heads)))
+    }
+
+    /// Resolves hashes in a long history without building it.
+    pub(super) fn stored_heads(&self, name: &DocumentName, text: &str) -> Inspected<Option<Vec<ChangeHash>>> {
+        check(text)?;
+        if text.trim() == NOW || seconds(text).is_some() {
+            return Ok(None);
+        }
         let mut heads = BTreeSet::new();
         for digits in parts(text).into_iter().map(str::to_ascii_lowercase) {
             check(&digits)?;
-            let Some(candidates) = reader.changes_named(space, name, &digits).map_err(failed)? else {
+            let Some(candidates) = self
+                .reader
+                .changes_named(self.space, name, &digits)
+                .map_err(|fault| super::load_problem(&fault))?
+            else {
                 return Ok(None);
             };
             heads.insert(match candidates[..] {
@@ -75,8 +89,7 @@ impl super::Inspector<'_> {
                 _ => return Err(heads_problem(&HeadsFault::Ambiguous { digits, candidates })),
             });
         }
-        let heads = Vec::from_iter(heads);
-        Ok(reader.version(space, name, &heads).map_err(failed)?.map(|document| (document, heads)))
+        Ok(Some(Vec::from_iter(heads)))
     }
 
     /// Returns true if the document's version at a time is the current one. It builds nothing.
@@ -84,12 +97,15 @@ impl super::Inspector<'_> {
         self.reader.is_unchanged_after(self.space, name, seconds).map_err(|fault| super::load_problem(&fault))
     }
 
-    /// Loads the version of a long history at these heads, as a separate document.
+    /// Loads the version of a long history at these heads, as a separate document. `None` if the current one has it.
     pub(crate) fn version_of(
-        &self,
+        &mut self,
         name: &DocumentName,
         heads: &[ChangeHash],
     ) -> Inspected<Option<Document>> {
+        if self.with_document(name, |current, _| Ok(current.existing_value(Some(heads)).is_ok()))?? {
+            return Ok(None);
+        }
         self.reader.version(self.space, name, heads).map_err(|fault| super::load_problem(&fault))
     }
 
