@@ -18,14 +18,14 @@ use serde_json::{Value, json};
 use starling_api::client::ClientError;
 use starling_api::document::{BatchLine, BatchResult};
 use starling_api::{Client, Code, ExitCode as Exit, Heads, Problem};
-use starling_crdt::internal::RULES_DOCUMENT;
 
 use crate::args::{ConfirmArgs, Global, MessageArg};
 use crate::commands::unit::Unit;
 use crate::commands::{counted, write};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
-use crate::import::{Fault, FileFormat, Item, Naming, Origin, Reader, Record, Sources, rules};
+use crate::import::rules::RULES_DOCUMENT;
+use crate::import::{Fault, FileFormat, Item, Naming, Origin, Reader, Record, Sources, diff, rules};
 use crate::output::{Output, Printed, note, progress};
 pub(crate) use large::LargePut;
 
@@ -240,10 +240,22 @@ impl Sender<'_> {
         Ok(())
     }
 
+    /// A rule also refuses a value that is already stored, as when an export is imported again.
+    async fn accept_unchanged(&self, name: &str, value: &Value, result: &mut BatchResult) {
+        if result.outcome.as_ref().is_err_and(|problem| problem.rule().is_some())
+            && let Ok(stored) = self.session.client.document(self.space, name).await
+            && !stored.heads.is_empty()
+            && diff::document(name, Some(&stored.value), value).is_ok_and(|diff| diff.patch.is_empty())
+        {
+            result.outcome = Ok(stored.heads);
+        }
+    }
+
     async fn send_large(&self, record: &Record, tally: &mut Tally, out: &mut Output) -> Result<(), Failure> {
         let put =
             LargePut { client: &self.session.client, space: self.space, doc: &record.name, request_id: None };
-        let result = put.write(&record.body).await.map_err(interrupted)?;
+        let mut result = put.write(&record.body).await.map_err(interrupted)?;
+        self.accept_unchanged(&record.name, &record.body, &mut result).await;
         self.bar.inc(1);
         tally.result(record, &result, out);
         result.outcome.err().filter(is_storage_full).map_or(Ok(()), |problem| Err(tally.stopped(&problem)))
@@ -261,12 +273,20 @@ impl Sender<'_> {
             base: None,
         }));
         let mut storage_full = None;
+        let mut results = Vec::new();
         let sent = send_lines(&self.session.client, self.space, &lines, |index, result| {
+            results.push((index, result))
+        })
+        .await;
+        for (index, mut result) in results {
+            if let (Ok(()), BatchLine::Put { doc, value, .. }) = (&sent, &lines[index]) {
+                self.accept_unchanged(doc, value, &mut result).await;
+            }
             self.bar.inc(1);
             tally.result(&batch[index], &result, out);
             storage_full = storage_full.take().or(result.outcome.err().filter(is_storage_full));
-        });
-        sent.await?;
+        }
+        sent?;
         storage_full.map_or(Ok(()), |problem| Err(tally.stopped(&problem)))
     }
 }

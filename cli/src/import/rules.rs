@@ -6,7 +6,8 @@
 use starling_api::document::BatchLine;
 use starling_crdt::document::{Edit, EditError, body};
 use starling_crdt::id::DocumentName;
-use starling_crdt::internal::check_edit;
+pub(crate) use starling_crdt::internal::RULES_DOCUMENT;
+use starling_crdt::internal::{check_edit, count_values};
 use starling_crdt::limits::CHANGE_OPS_MAX;
 
 use super::{Size, steps};
@@ -32,4 +33,9 @@ pub(crate) fn check(line: &BatchLine, size: Size) -> Result<(), String> {
     let checked =
         if operations as u64 > CHANGE_OPS_MAX { Err(EditError::TooLarge) } else { check_edit(&edit) };
     checked.map_err(|error| error.to_string())
+}
+
+/// Such a line fits only if the document has most of its values, so the node decides before anyone parses it.
+pub(crate) fn is_long(line: &str) -> bool {
+    count_values(line) as u64 > CHANGE_OPS_MAX
 }

@@ -59,4 +59,6 @@ fn every_format_loads_whole_with_rules_that_its_documents_break() {
         text(&node, &format!("--space {name} import {}{import}", path(name)));
         assert_eq!(node.run(&["--space", name, "export"]).expect(0).json(), wanted, "{name}");
     }
+    // A second import changes nothing, so the rules have nothing to refuse.
+    text(&node, &format!("--space shop import {}", path("files")));
 }

@@ -5,13 +5,13 @@ use starling_api::document::BatchLine;
 use starling_api::filter::rules::Rules;
 use starling_api::undo::Effect;
 use starling_api::{Client, Code};
-use starling_crdt::internal::RULES_DOCUMENT;
 
 use super::Tally;
 use crate::args::Global;
 use crate::commands::bulk::print_diff;
 use crate::connect::Session;
 use crate::failure::Failure;
+use crate::import::rules::RULES_DOCUMENT;
 use crate::import::{Fault, Item, Record, diff, rules};
 use crate::output::{Output, note, progress};
 
@@ -59,13 +59,14 @@ pub(super) async fn print(
         } else {
             stored.violation(&name, &body)
         };
-        if let Some(why) = violation {
-            tally.fault(&Fault { origin, why }, out);
-            continue;
-        }
+
         let current = current(&session.client, &space, &name).await?;
         let diff = diff::document(&name, current.as_ref(), &body)
             .map_err(|why| Failure::failed(format!("cannot compare {name}")).because(why))?;
+        if let Some(why) = violation.filter(|_| diff.effect != Effect::Unchanged) {
+            tally.fault(&Fault { origin, why }, out);
+            continue;
+        }
         bar.inc(1);
         match diff.effect {
             Effect::Unchanged => unchanged += 1,
