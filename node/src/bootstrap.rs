@@ -47,7 +47,7 @@ impl Bootstrap {
         let mut bytes = Vec::new();
         File::open(path)
             .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
-            .and_then(|_| crate::config::pipe::check(path, &bytes))
+            .and_then(|_| crate::process::pipe::check(path, &bytes))
             .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
         let text = Zeroizing::new(starling_api::text::decode(bytes).unwrap_or_default());
         Self::parse(&text).map_err(|why| format!("{} {why}", path.display()))

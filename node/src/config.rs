@@ -11,7 +11,6 @@ mod error;
 mod extras;
 mod file;
 pub(crate) mod memory_budget;
-pub(crate) mod pipe;
 mod profile;
 mod provenance;
 mod size;

@@ -375,7 +375,7 @@ impl Tally {
         match &result.outcome {
             Ok(heads) => {
                 self.written += 1;
-                self.has_written_rules |= name == starling_crdt::internal::RULES_DOCUMENT;
+                self.has_written_rules |= name == rules::RULES_DOCUMENT;
                 if !out.is_json() {
                     self.printed.print(|| {
                         out.rows(&[], [vec![name.to_owned(), out.heads(heads)]])?;

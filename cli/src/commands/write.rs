@@ -12,7 +12,6 @@ use starling_api::command::suggest;
 use starling_api::document::{Operation, WriteResponse};
 use starling_api::filter::rules::Rules;
 use starling_api::member::{DocumentVersion, WaitQuery};
-use starling_crdt::internal::RULES_DOCUMENT;
 
 pub(crate) use self::confirm::{few_names, is_final, names, note_left_out, unconfirmed, undelivered};
 pub(crate) use self::delivery::Delivery;
@@ -21,6 +20,7 @@ use crate::args::{Global, WriteArgs};
 use crate::commands::similar;
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
+use crate::import::rules::RULES_DOCUMENT;
 use crate::output::{Colour, Output, hint, note};
 
 /// A write to one document, before it is sent.

@@ -208,7 +208,7 @@ fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
 
 fn read_pem(path: &Path) -> Result<Vec<u8>, String> {
     text::read_pem(path)
-        .and_then(|bytes| crate::config::pipe::check(path, &bytes).map(|()| bytes))
+        .and_then(|bytes| crate::process::pipe::check(path, &bytes).map(|()| bytes))
         .map_err(|error| format!("cannot read {}: {error}", path.display()))
 }
 

@@ -80,10 +80,10 @@ fn a_node_that_is_down_or_paused_is_checked_only_on_its_return() {
 #[test]
 fn entries_are_counted_as_they_expire_and_vanish_with_a_process() {
     let place = Place::new("counts");
-    let restart = with_fault("kind = 'wipe', on = 'b', at = '5500ms', for = '100ms'");
+    let restart = with_fault("kind = 'wipe', on = 'b', at = '5100ms', for = '1s'");
     for (fleet, keys, code) in [
-        (FLEET, "entries = true, from = '3s', until = '6s', count_min = 2", 0),
-        (&restart, "entries = true, from = '3s', until = '6s', count_min = 2", 8),
+        (FLEET, "entries = true, from = '3s', until = '6900ms', count_min = 2", 0),
+        (&restart, "entries = true, from = '3s', until = '6900ms', count_min = 2", 8),
         (FLEET, "entries = true, from = '3s', until = '15s', count_min = 2", 8),
         (FLEET, "entries = true, from = '10s', until = '15s', count_min = 1, count_max = 1", 0),
         (FLEET, "count_max = 0", 1),

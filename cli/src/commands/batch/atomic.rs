@@ -6,8 +6,6 @@ use starling_api::client::WriteOptions;
 use starling_api::document::{BatchLine, BatchResult};
 use starling_api::transaction::{BYTES_MAX, Line, WRITES_MAX};
 use starling_api::{ClientError, Code, ExitCode as Exit, Problem};
-use starling_crdt::internal::count_values;
-use starling_crdt::limits::CHANGE_OPS_MAX;
 
 use super::{BatchArgs, Tally, open};
 use crate::args::Global;
@@ -21,9 +19,9 @@ use crate::output::{Output, note};
 pub(super) async fn run(global: &Global, args: &BatchArgs, out: &mut Output) -> Outcome {
     let Input { lines, origins, names, .. } = Input::read(args)?;
     if args.dry_run || lines.is_empty() {
-        for (_, origin) in lines.iter().zip(&origins).filter(|(line, _)| is_long(line.get())) {
+        for (_, origin) in lines.iter().zip(&origins).filter(|(line, _)| rules::is_long(line.get())) {
             note(&format!(
-                "warning: {origin}: not checked; the node refuses it if over {CHANGE_OPS_MAX} of its values are new"
+                "warning: {origin}: not checked; the node refuses it if too many of its values are new"
             ));
         }
         for doc in &names {
@@ -108,7 +106,7 @@ impl Input {
             ));
         }
         let size = Size::measure(text, EXPORT_VALUES_MAX)?;
-        let (name, line) = if is_long(text) {
+        let (name, line) = if rules::is_long(text) {
             unparsed(text).map_err(|error| format!("invalid operation: {error}"))?
         } else {
             checked(text, size)?
@@ -120,11 +118,6 @@ impl Input {
         self.lines.push(line);
         Ok(())
     }
-}
-
-/// Such a line fits only if the document has most of its values, so the node decides before anyone parses it.
-fn is_long(line: &str) -> bool {
-    count_values(line) as u64 > CHANGE_OPS_MAX
 }
 
 /// A line with the name of its document.

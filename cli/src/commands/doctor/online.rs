@@ -509,6 +509,7 @@ mod tests {
         warning.command = "starling join TICKET".to_owned();
         let mut status = status("0.1.0", vec![warning]);
         status.spaces = vec![space(JoinState::Joining, None), space(JoinState::Joined, Some(Role::Admin))];
+        status.spaces[0].name = "other".to_owned();
         let checks = local_checks(&status);
         let charters: Vec<_> = checks.iter().filter(|check| check.check == CHARTER.code).collect();
         assert_eq!(charters.iter().map(|check| check.state).collect::<Vec<_>>(), [State::Ok, State::Failed]);

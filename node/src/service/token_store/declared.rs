@@ -18,7 +18,7 @@ use starling_crdt::internal::lock;
 use tokio::{task::spawn_blocking, time::timeout};
 
 use super::{Credential, Credentials, TOKENS_MAX, check_new, decode, encode, hash, sorted};
-use crate::config::pipe;
+use crate::process::pipe;
 use crate::process::shutdown::Shutdown;
 use crate::service::{ServiceError, refused};
 use crate::storage::data_dir;
