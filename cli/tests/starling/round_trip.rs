@@ -32,13 +32,13 @@ fn every_format_loads_whole_with_rules_that_its_documents_break() {
     let (home, node) = node_with_shop("one");
     let path = |name: &str| format!("{}/{name}", home.path().display());
     // More than one batch.
-    let documents = prop::collection::btree_map(
-        "d/[a-c]{1,2}[a-c.%é]{3}",
-        value().prop_map(|value| json!({ "v": value })),
-        520,
+    let documents = prop::collection::vec(("[a.%é]{3}", value()), 520)
+        .new_tree(&mut TestRunner::deterministic())
+        .expect("documents")
+        .current();
+    let mut wanted = Value::from_iter(
+        documents.iter().zip(0..).map(|((name, value), n)| (format!("d/{n}{name}"), json!({ "v": value }))),
     );
-    let mut wanted =
-        json!(documents.new_tree(&mut TestRunner::deterministic()).expect("documents").current());
     wanted[".starling-rules"] = json!({ "d/": "@.v > 0", "web": "@.never" });
     wanted["web"] = json!({ "bundle": r#"{"key":{"base64":"AP8=","private":true}}"# });
     fs::write(path("first.json"), wanted.to_string()).expect("a file");
