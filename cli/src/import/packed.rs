@@ -1,8 +1,11 @@
 //! A JSON value that is kept as compact text, for commands that hold many. Parsed, it takes twenty times as much.
 
 use serde::Serialize;
+use serde::de::DeserializeSeed as _;
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
+
+use super::strict::Strict;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Packed(Box<RawValue>);
@@ -13,11 +16,14 @@ impl Packed {
         Self(to_raw_value(value).expect("every `Value` has a JSON form"))
     }
 
-    pub(crate) fn text(&self) -> &str {
-        self.0.get()
-    }
-
     pub(crate) fn value(&self) -> Value {
-        serde_json::from_str(self.text()).expect("it was parsed before")
+        // `Value`'s own parser gives one key a special meaning, and can fail on it.
+        Strict.deserialize(&*self.0).expect("the text of a `Value` is valid, and has no duplicate keys")
     }
+}
+
+#[test]
+fn a_key_that_the_json_library_reserves_is_kept() {
+    let value = serde_json::json!({ "x": { "$serde_json::private::RawValue": 1 }, "n": [1e300, 1.0, u64::MAX, -1, null] });
+    assert_eq!(Packed::of(&value).value(), value);
 }

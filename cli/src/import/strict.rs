@@ -68,7 +68,7 @@ fn oversized_integer(text: &str) -> Option<(usize, String)> {
 
 /// Reads a value and refuses duplicate members.
 #[derive(Clone, Copy)]
-struct Strict;
+pub(super) struct Strict;
 
 impl<'de> DeserializeSeed<'de> for Strict {
     type Value = Value;
