@@ -40,19 +40,25 @@ export interface BatchResult {
   error?: Refused;
 }
 
-export async function sendBatch(transport: Transport, path: string, lines: Iterable<object>, options: BatchOptions): Promise<BatchResult[]> {
+/** Sends a batch that was queued at the given time. */
+type Send = (queuedAt: number) => Promise<BatchResult[]>;
+
+/** Checks and encodes a batch at once, so that the caller may change its values while it is queued. */
+export function prepareBatch(transport: Transport, path: string, lines: object[], options: BatchOptions): Send {
   const { message, always, wins, requestId = transport.randomId(), ...rest } = options;
   refuseUnknown("BatchOptions", rest);
   // A value that cannot be encoded must stop the batch before its first write.
-  const encoded = [...lines].map((line) => `${encode(line)}\n`);
+  const encoded = lines.map((line) => `${encode(line)}\n`);
   const headers = { "Content-Type": "application/x-ndjson", "Idempotency-Key": requestId };
-  const results: BatchResult[] = [];
-  for (const part of parts(encoded)) {
-    const query = { message, always, wins, first: results.length > 0 && results.length + 1 };
-    const request = { method: "POST", path, query, headers, body: part.join("") };
-    results.push(...(await transport.retry(request, (limited) => attempt(transport, limited, part.length))));
-  }
-  return results;
+  return async (queuedAt) => {
+    const results: BatchResult[] = [];
+    for (const part of parts(encoded)) {
+      const query = { message, always, wins, first: results.length > 0 && results.length + 1 };
+      const request = { method: "POST", path, query, headers, body: part.join(""), queuedAt };
+      results.push(...(await transport.retry(request, (limited) => attempt(transport, limited, part.length))));
+    }
+    return results;
+  };
 }
 
 function* parts(lines: string[]): Generator<string[], void> {

@@ -2,8 +2,10 @@
 
 /** A timed-out request, a busy or stopping node, and a proxy that cannot reach the node. */
 const TRANSIENT_STATUSES = [408, 502, 503, 504];
-/** Failures of the network or of name resolution, and a stopped node's missing socket. */
-const TRANSIENT_CODES = /^(ECONN\w+|E(HOST|NET)\w+|EPIPE|ETIMEDOUT|ENOENT|EAGAIN|EADDRNOTAVAIL|ENOTFOUND|EAI_AGAIN)$/;
+/** Failures of the network or of name resolution, a lack of file descriptors, and a stopped node's missing socket. */
+const TRANSIENT_CODES = /^(ECONN\w+|E(HOST|NET)\w+|E[MN]FILE|EPIPE|ETIMEDOUT|ENOENT|EAGAIN|EADDRNOTAVAIL|ENOTFOUND|EAI_AGAIN)$/;
+/** Those of them that arise only before there is a connection. */
+const UNSENT_CODES = /^(ECONNREFUSED|E[MN]FILE|ENOENT|EADDRNOTAVAIL|ENOTFOUND|EAI_AGAIN)$/;
 
 interface Problem {
   code?: string;
@@ -80,4 +82,14 @@ export const connectionLost = (why: string): Error => Object.assign(new Error(wh
 export function isTransient(error: unknown): boolean {
   if (error instanceof Refused) return TRANSIENT_STATUSES.includes(error.status) || error.joining;
   return error instanceof Error && "code" in error && TRANSIENT_CODES.test(String(error.code));
+}
+
+/** Returns false if a transient error shows that its attempt wrote nothing. */
+export function mayHaveApplied(error: Error & { code?: string }): boolean {
+  return error instanceof Refused ? error.status >= 500 && !error.joining : !UNSENT_CODES.test(String(error.code));
+}
+
+/** Returns true if a final error can arise before the node looks up the request ID of an earlier attempt. */
+export function precedesRequestId(error: unknown): boolean {
+  return !(error instanceof Refused) || error.code === undefined || [401, 403].includes(error.status);
 }

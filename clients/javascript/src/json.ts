@@ -17,7 +17,7 @@ export type Storable<T> = T extends Json | undefined
     : { [Field in keyof T]: Storable<T[Field]> };
 export type StorableObject<T> = JsonObject | (T & object & Storable<T>);
 
-/** Like `JSON.stringify`, but throws for promises, bytes, maps, sets and numbers that it would alter. */
+/** Like `JSON.stringify`, but throws for promises, bytes, collections, invalid dates and numbers that it would alter. */
 export function encode(value: unknown): string {
   return JSON.stringify(value, function (this: Record<string, unknown>, field, member: unknown) {
     const lost = whyLost(this[field], member);
@@ -36,9 +36,14 @@ export function encode(value: unknown): string {
 function whyLost(original: unknown, member: unknown): string | undefined {
   if ([original, member].some(isBytes)) return 'JSON has no bytes; use { $bytes: "BASE64" }';
   if (isPromise(member)) return "it is a promise; await it first";
-  if (member instanceof Map || member instanceof Set) return "use an object or an array";
+  if (member instanceof Map || member instanceof Set || hidesItems(member)) return "use an object or an array";
+  if (original instanceof Date && member === null) return "the date is invalid";
   return undefined;
 }
+
+/** An iterable without fields, such as `map.keys()` or another realm's `Set`, would be written as `{}`. */
+const hidesItems = (value: unknown): boolean =>
+  typeof value === "object" && value !== null && !Array.isArray(value) && Symbol.iterator in value && Object.keys(value).length === 0;
 
 /** Tags also identify the objects of another realm, such as a frame. */
 const isBytes = (value: unknown): boolean =>
@@ -55,11 +60,11 @@ export function areEqual(first: Json | undefined, second: Json | undefined): boo
 }
 
 /**
- * Encodes a revision of the document whose text is `read`. JavaScript turns 10.0 into 10, which a node would take for an edit,
+ * Adjusts an encoded revision of the document whose text is `read`. JavaScript turns 10.0 into 10, which a node would take for an edit,
  * so a whole number is written as a float if `read` has that float in the same field, at any list position.
  * `mark` is a random text of letters, digits and hyphens.
  */
-export function encodeRevision(value: object, read: string, mark: string): string {
+export function keepFloats(encoded: string, read: string, mark: string): string {
   const base = JSON.parse(read.replace(STRING_OR_WHOLE_FLOAT, (token) => (token.startsWith('"') ? token : `"${mark}${token}"`))) as Json;
   const floats = new Map<string, string>();
   mapLeaves(base, base, "", (leaf, _, field) => {
@@ -67,7 +72,7 @@ export function encodeRevision(value: object, read: string, mark: string): strin
     return leaf;
   });
   const restore: Visit = (leaf, old, field) => (typeof leaf === "number" && leaf !== old && floats.get(`${field} ${leaf}`)) || leaf;
-  const marked = mapLeaves(JSON.parse(encode(value)) as Json, base, "", restore);
+  const marked = mapLeaves(JSON.parse(encoded) as Json, base, "", restore);
   return JSON.stringify(marked).replace(new RegExp(`"${mark}([^"]*)"`, "g"), "$1");
 }
 

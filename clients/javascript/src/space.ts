@@ -1,12 +1,13 @@
 // Reads, writes, listings and expiring entries of one space.
 
-import { type BatchLine, type BatchOptions, type BatchResult, sendBatch } from "./batch.js";
+import { type BatchLine, type BatchOptions, type BatchResult, prepareBatch } from "./batch.js";
 import { CONFIRM_DEFAULT_MS, type Confirmation, type ConfirmOptions, OwnWrites } from "./confirmation.js";
 import { type Conflict, type ConflictItem, parseConflict } from "./conflicts.js";
-import { Refused } from "./errors.js";
+import { Refused, Unavailable } from "./errors.js";
 import { Follower, type FollowOptions } from "./follower.js";
-import { encode, encodeRevision, isPromise, type Json, type JsonObject, type Storable, type StorableObject } from "./json.js";
+import { encode, isPromise, type Json, type JsonObject, keepFloats, type Storable, type StorableObject } from "./json.js";
 import { refuseUnknown } from "./options.js";
+import { WriteOrder } from "./queues.js";
 import { register, type Registration } from "./registration.js";
 import { type Freshness, isReady, readFreshness } from "./replication.js";
 import { parseTransaction, type Transaction, type TransactionLine, type TransactionResponse } from "./transaction.js";
@@ -68,6 +69,11 @@ export interface Written {
   base?: string[];
 }
 
+interface WriteRequest extends Request {
+  /** Returns the body to send in place of `body`, once it is the write's turn. */
+  revise?: (queuedAt: number) => Promise<string>;
+}
+
 interface Page<T> {
   items: T[];
   next?: string;
@@ -77,12 +83,15 @@ interface Page<T> {
 
 /**
  * The calls of a `Space`, which are the same on every platform. If its name is a pattern such as `site-*`, only `follow` works.
- * Promises, raw bytes, NaN, `Map` and `Set` in a value throw before anything is written.
+ * Promises, raw bytes, NaN, invalid dates, iterators, `Map` and `Set` in a value throw before anything is written.
+ *
+ * Writes to one document are sent one at a time, in the order of the calls. Later ones do not wait for a write with `confirm`.
  */
 export class SpaceClient {
   readonly #transport: Transport;
   readonly #path: string;
   readonly #ownWrites: OwnWrites;
+  readonly #order = new WriteOrder();
 
   protected constructor(transport: Transport, name: string) {
     this.#transport = transport;
@@ -112,8 +121,14 @@ export class SpaceClient {
 
   /** Writes a document. With the heads that you read as `base`, changes made since then are kept. */
   async put<T>(name: string, value: StorableObject<T>, { base, ...options }: WriteOptions & { base?: string[] } = {}): Promise<Written> {
-    const body = base?.length ? encodeRevision(value, await this.#textAt(name, base), this.#transport.randomId()) : encode(value);
-    return this.#write({ method: "PUT", path: this.#route("docs", name), query: { base: base?.join() }, body }, options);
+    const body = encode(value);
+    const path = this.#route("docs", name);
+    const at = base?.join();
+    const revise = async (queuedAt: number): Promise<string> => {
+      const read = await this.#readBase({ method: "GET", path, query: { at }, queuedAt }, options.requestId);
+      return keepFloats(body, read, this.#transport.randomId());
+    };
+    return this.#write({ method: "PUT", path, query: { base: at }, body, ...(at && { revise }) }, options);
   }
 
   /** Applies a merge patch (RFC 7396), in which null removes a field. */
@@ -159,7 +174,8 @@ export class SpaceClient {
    * Each request carries at most 256 lines or 512 KiB.
    */
   async batch<T>(lines: Iterable<BatchLine<T>>, options: BatchOptions = {}): Promise<BatchResult[]> {
-    const results = await sendBatch(this.#transport, `${this.#path}/batch`, lines, options);
+    const writes = [...lines];
+    const results = await this.#order.inTurn(namesIn(writes), prepareBatch(this.#transport, `${this.#path}/batch`, writes, options));
     for (const { name, heads } of results) this.#ownWrites.record(name, heads);
     return results;
   }
@@ -171,8 +187,9 @@ export class SpaceClient {
    * earlier refuses with `unknown-route`.
    */
   async transact<T>(lines: Iterable<TransactionLine<T>>, options: CommitOptions = {}): Promise<Transaction> {
-    const request = { method: "POST", path: `${this.#path}/transactions`, body: encode({ writes: [...lines] }) };
-    const transaction = parseTransaction(await this.#commit<TransactionResponse>(request, options, "CommitOptions"));
+    const writes = [...lines];
+    const request = { method: "POST", path: `${this.#path}/transactions`, body: encode({ writes }) };
+    const transaction = parseTransaction(await this.#commit<TransactionResponse>(namesIn(writes), request, options, "CommitOptions"));
     for (const { name, heads } of transaction.results) this.#ownWrites.record(name, heads);
     return transaction;
   }
@@ -220,12 +237,14 @@ export class SpaceClient {
 
   /** Puts an expiring entry once. A TTL of 0 removes it. */
   async putEntry<T>(name: string, value: StorableObject<T>, ttlMs: number): Promise<void> {
-    await this.#transport.call(this.#entry(name, value, ttlMs));
+    const request = this.#entry(name, value, ttlMs);
+    await this.#order.inTurn([name], (queuedAt) => this.#transport.call({ ...request, queuedAt }));
   }
 
   /** Keeps an expiring entry alive until the registration is closed. */
   async register<T>(name: string, value: StorableObject<T>, ttlMs: number): Promise<Registration> {
-    return register(this.#transport, this.#entry(name, value, ttlMs), ttlMs);
+    const request = this.#entry(name, value, ttlMs);
+    return this.#order.inTurn([name], (queuedAt) => register(this.#transport, { ...request, queuedAt }, ttlMs));
   }
 
   /**
@@ -241,12 +260,13 @@ export class SpaceClient {
   }
 
   /** The text of a version, or an empty object if the node refuses to show it. The write then reports any fault in the heads. */
-  async #textAt(name: string, heads: string[]): Promise<string> {
+  async #readBase(read: Request, requestId?: string): Promise<string> {
     try {
-      return (await this.#transport.call({ method: "GET", path: this.#route("docs", name), query: { at: heads.join() } })).text;
+      return (await this.#transport.call(read)).text;
     } catch (error) {
       if (error instanceof Refused) return "{}";
-      throw error;
+      // The call may repeat a write that was applied, so its error must keep the ID.
+      throw error instanceof Unavailable ? new Unavailable(error.message, error.cause, requestId) : error;
     }
   }
 
@@ -272,28 +292,37 @@ export class SpaceClient {
     } while (after !== undefined);
   }
 
-  async #write(request: Request, { ifHeads, ifAbsent, ...options }: WriteOptions): Promise<Written> {
+  async #write(request: WriteRequest, { ifHeads, ifAbsent, ...options }: WriteOptions): Promise<Written> {
     type Response = Pick<Written, "heads" | "changed" | "base"> & { created?: true; conflict?: true; confirmed?: { satisfied: boolean } };
     const query = { ...request.query, if_heads: ifHeads?.join() };
     const headers = { ...request.headers, ...(ifAbsent && { "If-None-Match": "*" }) };
-    const body = await this.#commit<Response>({ ...request, query, headers }, options, "WriteOptions");
+    const name = decodeURIComponent(request.path.slice(request.path.lastIndexOf("/") + 1));
+    const body = await this.#commit<Response>([name], { ...request, query, headers }, options, "WriteOptions");
     const { heads, changed, created = false, conflict = false, confirmed, base } = body;
-    this.#ownWrites.record(decodeURIComponent(request.path.slice(request.path.lastIndexOf("/") + 1)), heads);
+    this.#ownWrites.record(name, heads);
     return { heads, changed, created, conflict, confirmed: confirmed?.satisfied, ...(base && { base }) };
   }
 
-  async #commit<T>(request: Request, options: CommitOptions, optionsName: string): Promise<T> {
+  async #commit<T>(names: string[], { revise, ...request }: WriteRequest, options: CommitOptions, optionsName: string): Promise<T> {
     const { confirm, confirmMs = CONFIRM_DEFAULT_MS, message, requestId = this.#transport.randomId(), ...rest } = options;
     refuseUnknown(optionsName, rest);
     const confirming = confirm !== undefined;
-    const { body } = await this.#transport.call<T>({
+    const complete = {
       ...request,
       query: { ...request.query, message, confirm, timeout: confirming && duration(confirmMs) },
       headers: { ...request.headers, "Idempotency-Key": requestId },
       waitMs: confirming ? confirmMs : 0,
-    });
-    return body;
+    };
+    const send = async (queuedAt: number): Promise<T> => {
+      const body = revise ? await revise(queuedAt) : request.body;
+      return (await this.#transport.call<T>({ ...complete, body, queuedAt })).body;
+    };
+    // The answer to a write with `confirm` can take minutes, and nothing shows earlier that it is stored.
+    return confirming ? this.#order.afterEarlier(names, send) : this.#order.inTurn(names, send);
   }
 }
+
+/** A malformed line is left for the node to report. */
+const namesIn = (lines: { doc: string }[]): string[] => lines.map((line) => line?.doc);
 
 const duration = (ms: number): string => `${Math.round(ms)}ms`;

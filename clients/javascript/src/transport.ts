@@ -1,8 +1,14 @@
 // Requests to a node: tokens, errors and retries. The platform carries them.
 
 import { pauseMs, sleep } from "./backoff.js";
-import { connectionLost, isTransient, Refused, Unavailable, Waiting } from "./errors.js";
+import { connectionLost, isTransient, mayHaveApplied, precedesRequestId, Refused, Unavailable, Waiting } from "./errors.js";
 import { type Exchange, FIRST_CONNECT_MAX_MS, nextConnectMaxMs, type Platform, SILENCE_MAX_MS } from "./platform.js";
+import { Slots } from "./queues.js";
+
+/** A node serves 128 requests of one token at once, and 512 of local callers. Calls and waits together stay within that. */
+const CALLS_MAX = 64;
+const TOKEN_WAITS_MAX = 64;
+const LOCAL_WAITS_MAX = 384;
 
 export interface Options {
   /** A function is called for each request, and a 401 is then retried. */
@@ -30,6 +36,8 @@ export interface Request {
   silenceMaxMs?: number;
   /** A shorter limit for connecting, set by callers that will retry. */
   connectMaxMs?: number;
+  /** When the call began to wait for earlier writes, by `performance.now`. */
+  queuedAt?: number;
 }
 
 export interface Answer<Body> {
@@ -49,11 +57,16 @@ export class Transport {
   readonly #node: string;
   readonly #exchange: Exchange;
   readonly #token: Options["token"];
+  readonly #calls = new Slots(CALLS_MAX);
+  readonly #waits: Slots;
+  /** When and why a call last ran out of retries, unless one has succeeded since. */
+  #outage: { failedAt: number; why: Error } | undefined;
 
   constructor(platform: Platform, node: string, { token, ca, retryMs = 60_000, onRetry }: Options) {
     this.#node = node;
     this.#exchange = platform.open(node, ca);
     this.#token = token;
+    this.#waits = new Slots(token ? TOKEN_WAITS_MAX : LOCAL_WAITS_MAX);
     this.randomId = platform.randomId;
     this.retryMs = retryMs;
     this.onRetry = onRetry ?? ((error) => console.warn(`${node}: ${describe(error)}${error instanceof Waiting ? "" : "; retrying"}`));
@@ -98,8 +111,24 @@ export class Transport {
     return this.retry(request, (limited) => this.attempt<Body>(limited));
   }
 
-  /** Repeats an idempotent request until it gets a final answer or `retryMs` has passed. */
+  /** Waits for a slot, and repeats an idempotent request until it gets a final answer or `retryMs` has passed. */
   async retry<Result>(request: Request, attempt: (request: Request) => Promise<Result>): Promise<Result> {
+    const { queuedAt = performance.now() } = request;
+    const slots = request.waitMs ? this.#waits : this.#calls;
+    return slots.run(async () => {
+      // In an outage, each queued call would otherwise add its own `retryMs` to the wait of those behind it.
+      if (this.#outage && this.#outage.failedAt > queuedAt && performance.now() - queuedAt >= this.retryMs) {
+        throw this.unavailable(this.#outage.why, request.headers?.["Idempotency-Key"]);
+      }
+      const result = await this.#repeat(request, attempt);
+      this.#outage = undefined;
+      return result;
+    });
+  }
+
+  async #repeat<Result>(request: Request, attempt: (request: Request) => Promise<Result>): Promise<Result> {
+    const requestId = request.headers?.["Idempotency-Key"];
+    let isInDoubt = false;
     const deadline = performance.now() + this.retryMs;
     let connectMaxMs = FIRST_CONNECT_MAX_MS;
     for (let failures = 0; ; failures++) {
@@ -107,9 +136,17 @@ export class Transport {
       try {
         return await attempt(canRetry ? { ...request, connectMaxMs } : request);
       } catch (error) {
-        if (!this.isTransient(error)) throw error;
+        const why = error as Error;
+        if (!this.isTransient(why)) {
+          if (!(requestId && isInDoubt && precedesRequestId(why))) throw why;
+          throw new Unavailable(`the write may have been applied, and its retry failed: ${describe(why)}`, why, requestId);
+        }
+        isInDoubt ||= mayHaveApplied(why);
         const remaining = deadline - performance.now();
-        if (remaining <= 0) throw this.unavailable(error as Error, request.headers?.["Idempotency-Key"]);
+        if (remaining <= 0) {
+          this.#outage = { failedAt: performance.now(), why };
+          throw this.unavailable(why, requestId);
+        }
         connectMaxMs = nextConnectMaxMs(connectMaxMs, error);
         await sleep(Math.min(pauseMs(failures), remaining));
       }

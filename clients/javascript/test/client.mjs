@@ -112,6 +112,14 @@ describe("the client", { concurrency: true, timeout: 300_000 }, () => {
     assert(error instanceof Unavailable);
     await space.increment("d", "/n", 1, { requestId: error.requestId });
     assert.deepEqual((await space.get("d")).value, { n: { $counter: 2 } });
+
+    for (const status of [401, 404]) {
+      faults.push("drop", status);
+      const doubt = await new Space(url, "shop").increment(`d${status}`, "/n").catch((error) => error);
+      assert.deepEqual([doubt.name, doubt.cause?.status], ["Unavailable", status]);
+      await space.increment(`d${status}`, "/n", 1, { requestId: doubt.requestId });
+      assert.deepEqual((await space.get(`d${status}`)).value, { n: { $counter: 1 } });
+    }
   });
 
   it("does not report a document as absent on a joining node", async (test) => {

@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { Blob } from "node:buffer";
 import { describe, it } from "node:test";
+import { runInNewContext } from "node:vm";
 import { Space } from "starling-client";
 import { until } from "../../../tools/release/web/nodes.mjs";
 import { all, remoteShop, shop, start } from "./fixtures.mjs";
@@ -78,6 +79,16 @@ describe("writes", { concurrency: true, timeout: 300_000 }, () => {
     await assert.rejects(space.put(Promise.resolve("d"), {}), TypeError);
     await space.merge("d", { at: new Date(0), absent: undefined, method() {}, list: [undefined], then: "later" });
     assert.deepEqual((await space.get("d")).value, { port: 80, at: "1970-01-01T00:00:00.000Z", list: [null], then: "later" });
+  });
+
+  it("refuse values that would be stored as null or as an empty object", async (test) => {
+    const { space } = await shop(test);
+    for (const value of [new Date(NaN), new Map([["a", 1]]).keys(), runInNewContext("new Set([1])")]) {
+      const lines = [{ op: "put", doc: "d", value: { value } }];
+      await assert.rejects(space.merge("d", { value }), TypeError);
+      await assert.rejects(space.batch(lines), TypeError);
+      await assert.rejects(space.transact(lines), TypeError);
+    }
   });
 
   it("report confirmation and freshness by another node", async (test) => {

@@ -91,6 +91,13 @@ class Requests(NodeTest):
         self.space.increment("d", "/n", request_id=caught.exception.request_id)
         self.assertEqual(self.space.get("d").value, {"n": {"$counter": 2}})
 
+        for status in [401, 404]:
+            faults.extend([None, status])
+            with self.assertRaisesRegex(Unavailable, f"may have been applied.*{status}") as caught:
+                Space(url, "shop").increment(f"d{status}", "/n")
+            self.space.increment(f"d{status}", "/n", request_id=caught.exception.request_id)
+            self.assertEqual(self.space.get(f"d{status}").value, {"n": {"$counter": 1}})
+
     def test_a_joining_node_does_not_report_a_document_as_absent(self):
         self.space.put("d", {"n": 1})
         ticket = self.node.run("invite")

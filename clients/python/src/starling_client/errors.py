@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import socket
 import ssl
 from typing import Any
 
@@ -75,3 +76,15 @@ def is_transient(error: BaseException) -> bool:
     if isinstance(error, ssl.SSLCertVerificationError | PermissionError):
         return False
     return isinstance(error, OSError | http.client.HTTPException)
+
+
+def may_have_applied(error: Exception) -> bool:
+    """Returns false if a transient error shows that its attempt wrote nothing."""
+    if isinstance(error, Refused):
+        return error.status >= 500 and not error.joining
+    return not isinstance(error, ConnectionRefusedError | FileNotFoundError | socket.gaierror)
+
+
+def precedes_request_id(error: Exception) -> bool:
+    """Returns true if a final error can arise before the node looks up the request ID of an earlier attempt."""
+    return not isinstance(error, Refused) or error.code is None or error.status in (401, 403)

@@ -6,6 +6,7 @@ import uuid
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, TypedDict
 from urllib.parse import quote, unquote
 
@@ -105,7 +106,7 @@ class Space:
     ) -> None:
         self._transport = Transport(node, token, ca_cert, retry_s)
         self._path = f"/v1/spaces/{quote(name, safe='')}"
-        self._own_writes = OwnWrites(self._transport, self._path, lambda: self._items("docs", {}))
+        self._own_writes = OwnWrites(self._transport, self._path, partial(self._items, "docs", {}))
 
     def get(self, name: str) -> Document | None:
         """Reads a document or an entry. Returns None if there is neither."""

@@ -15,7 +15,8 @@ from urllib.parse import urlencode, urlsplit
 
 from .backoff import pauses
 from .encoding import encode
-from .errors import Refused, Unavailable, is_transient
+from .errors import Refused, Unavailable, is_transient, may_have_applied, precedes_request_id
+from .slots import CALLS_MAX, LOCAL_WAITS_MAX, TOKEN_WAITS_MAX, Slots
 
 # Longest silence on a connection. The node answers `busy` after 30 s, and an idle watch sends a comment every 15 s.
 SILENCE_MAX_S = 45.0
@@ -88,6 +89,10 @@ class Transport:
             raise ValueError(f"invalid node address {node!r}: use unix:PATH, http://HOST:PORT or https://HOST:PORT")
         self._tls = ssl.create_default_context(cafile=ca_cert) if self._url.scheme == "https" else None
         self._token = token
+        self._calls = Slots(CALLS_MAX)
+        self._waits = Slots(TOKEN_WAITS_MAX if token else LOCAL_WAITS_MAX)
+        # When and why a call last ran out of retries, unless one has succeeded since.
+        self._outage: tuple[float, str] | None = None
 
     def connection(self, timeout: float = SILENCE_MAX_S) -> http.client.HTTPConnection:
         if self._socket:
@@ -125,7 +130,22 @@ class Transport:
         return self.retry(request, self.attempt)
 
     def retry(self, request: Request, attempt: Callable[[Request], Result]) -> Result:
-        """Repeats an idempotent request until it gets a final answer or `retry_s` has passed."""
+        """Waits for a slot, and repeats an idempotent request until it gets a final answer or `retry_s` has passed."""
+        queued_at = time.monotonic()
+        slots = self._waits if request.wait_s else self._calls
+        with slots.of_this_process():
+            # In an outage, each queued call would otherwise add its own `retry_s` to the wait of those behind it.
+            if outage := self._outage:
+                failed_at, why = outage
+                if failed_at > queued_at and time.monotonic() - queued_at >= self.retry_s:
+                    raise self.unavailable(why, request.headers.get("Idempotency-Key"))
+            result = self._repeat(request, attempt)
+            self._outage = None
+            return result
+
+    def _repeat(self, request: Request, attempt: Callable[[Request], Result]) -> Result:
+        request_id = request.headers.get("Idempotency-Key")
+        is_in_doubt = False
         deadline, backoff = time.monotonic() + self.retry_s, pauses()
         connect_max_s = FIRST_CONNECT_MAX_S
         while True:
@@ -134,10 +154,15 @@ class Transport:
                 return attempt(replace(request, connect_max_s=connect_max_s) if can_retry else request)
             except Exception as error:
                 if not self.is_transient(error):
+                    if request_id and is_in_doubt and precedes_request_id(error):
+                        message = f"the write may have been applied, and its retry failed: {error}"
+                        raise Unavailable(message, request_id) from error
                     raise
+                is_in_doubt = is_in_doubt or may_have_applied(error)
                 remaining = deadline - time.monotonic()
                 if remaining <= 0:
-                    raise self.unavailable(error, request.headers.get("Idempotency-Key")) from error
+                    self._outage = (time.monotonic(), str(error))
+                    raise self.unavailable(error, request_id) from error
                 connect_max_s = next_connect_max_s(connect_max_s, error)
                 time.sleep(min(next(backoff), remaining))
 
