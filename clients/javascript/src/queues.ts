@@ -27,23 +27,38 @@ type Write<T> = (queuedAt: number) => Promise<T>;
 
 /** Orders the writes to each document. A write joins all of its documents' queues in one step, so two cannot wait for each other. */
 export class WriteOrder {
-  readonly #last = new Map<string, Promise<void>>();
+  /** The end of each document's writes. If the last ones are increments, also the time from which more may run beside them. */
+  readonly #last = new Map<string, { ended: Promise<void>; shared?: Promise<void> }>();
 
   /** Runs a write once the earlier ones have succeeded or failed. Later ones do not wait for it. */
   async afterEarlier<T>(names: string[], write: Write<T>): Promise<T> {
     const queuedAt = performance.now();
-    await Promise.all(names.map((name) => this.#last.get(name)));
+    await Promise.all(names.map((name) => this.#last.get(name)?.ended));
     return write(queuedAt);
   }
 
   /** Like `afterEarlier`, and later writes wait for this one. */
   inTurn<T>(names: string[], write: Write<T>): Promise<T> {
-    const forget = (): void => {
-      for (const name of names) if (this.#last.get(name) === ended) this.#last.delete(name);
-    };
     const result = this.afterEarlier(names, write);
-    const ended = result.then(forget, forget);
-    for (const name of names) this.#last.set(name, ended);
+    this.#append(names, result);
     return result;
+  }
+
+  /** Like `inTurn`, but consecutive increments commute, and run together. */
+  increment<T>(name: string, write: Write<T>): Promise<T> {
+    const queuedAt = performance.now();
+    const last = this.#last.get(name);
+    const shared = last?.shared ?? last?.ended ?? Promise.resolve();
+    const result = shared.then(() => write(queuedAt));
+    this.#append([name], Promise.allSettled([last?.ended, result]), shared);
+    return result;
+  }
+
+  #append(names: string[], writes: Promise<unknown>, shared?: Promise<void>): void {
+    const forget = (): void => {
+      for (const name of names) if (this.#last.get(name)?.ended === ended) this.#last.delete(name);
+    };
+    const ended = writes.then(forget, forget);
+    for (const name of names) this.#last.set(name, { ended, shared });
   }
 }

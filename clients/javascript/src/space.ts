@@ -72,6 +72,8 @@ export interface Written {
 interface WriteRequest extends Request {
   /** Returns the body to send in place of `body`, once it is the write's turn. */
   revise?: (queuedAt: number) => Promise<string>;
+  /** The document, if the write is an increment without a condition. */
+  increments?: string;
 }
 
 interface Page<T> {
@@ -85,7 +87,7 @@ interface Page<T> {
  * The calls of a `Space`, which are the same on every platform. If its name is a pattern such as `site-*`, only `follow` works.
  * Promises, raw bytes, NaN, invalid dates, iterators, `Map` and `Set` in a value throw before anything is written.
  *
- * Writes to one document are sent one at a time, in the order of the calls. Later ones do not wait for a write with `confirm`.
+ * Writes to one document take effect in the order of the calls. Later ones do not wait for a write with `confirm`.
  */
 export class SpaceClient {
   readonly #transport: Transport;
@@ -161,7 +163,8 @@ export class SpaceClient {
 
   /** Adds to a counter, and creates it if it is absent. */
   async increment(name: string, pointer: string, by = 1, options: WriteOptions = {}): Promise<Written> {
-    return this.#write({ method: "POST", path: this.#route("ops", name), body: encode({ op: "increment", pointer, by }) }, options);
+    const increments = options.ifHeads || options.ifAbsent ? undefined : name;
+    return this.#write({ method: "POST", path: this.#route("ops", name), body: encode({ op: "increment", pointer, by }), increments }, options);
   }
 
   /** Deletes a document. */
@@ -303,7 +306,7 @@ export class SpaceClient {
     return { heads, changed, created, conflict, confirmed: confirmed?.satisfied, ...(base && { base }) };
   }
 
-  async #commit<T>(names: string[], { revise, ...request }: WriteRequest, options: CommitOptions, optionsName: string): Promise<T> {
+  async #commit<T>(names: string[], { revise, increments, ...request }: WriteRequest, options: CommitOptions, optionsName: string): Promise<T> {
     const { confirm, confirmMs = CONFIRM_DEFAULT_MS, message, requestId = this.#transport.randomId(), ...rest } = options;
     refuseUnknown(optionsName, rest);
     const confirming = confirm !== undefined;
@@ -318,7 +321,8 @@ export class SpaceClient {
       return (await this.#transport.call<T>({ ...complete, body, queuedAt })).body;
     };
     // The answer to a write with `confirm` can take minutes, and nothing shows earlier that it is stored.
-    return confirming ? this.#order.afterEarlier(names, send) : this.#order.inTurn(names, send);
+    if (confirming) return this.#order.afterEarlier(names, send);
+    return increments ? this.#order.increment(increments, send) : this.#order.inTurn(names, send);
   }
 }
 

@@ -17,6 +17,7 @@ describe("concurrent calls", { concurrency: true, timeout: 300_000 }, () => {
     const value = { n: 1 };
     const writes = {
       put: (doc) => remote.put(doc, value),
+      increments: (doc) => Promise.all([remote.increment(doc, "/count"), remote.increment(doc, "/count")]),
       revision: (doc, base) => remote.put(doc, value, { base }),
       batch: (doc) => remote.batch([{ op: "put", doc, value }, { op: "put", doc, value }]),
       transaction: (doc) => remote.transact([{ op: "put", doc: "other", value }, { op: "put", doc, value }]),
