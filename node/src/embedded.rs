@@ -4,6 +4,7 @@
 //! process stays the application's: nothing here exits it, handles signals, installs a logger or changes a limit.
 
 mod error;
+mod ports;
 mod settings;
 mod thread;
 
@@ -13,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use starling_api::internal::SharedClient;
-use starling_api::space::JoinState;
+use starling_api::space::{JoinState, Space};
 use starling_api::{Client, NodeAddress, SpaceClient};
 use starling_crdt::internal::Backoff;
 use tokio::sync::Mutex;
@@ -59,7 +60,8 @@ impl EmbeddedBuilder {
         self
     }
 
-    /// Sets how long [`Embedded::join`] waits without receiving anything. The default is 60 s.
+    /// Sets how long [`Embedded::join`] and [`Embedded::open_or_create`] wait without receiving anything. The default
+    /// is 60 s.
     pub fn join_timeout(self, join_timeout: Duration) -> Self {
         Self { join_timeout, ..self }
     }
@@ -87,17 +89,22 @@ impl Embedded {
     }
 
     /// Opens this node's space of that name, or creates one. Two nodes that each create `shop` have separate spaces, so
-    /// all but the first must [join](Self::join).
+    /// all but the first must [join](Self::join). If the node is still joining the space, it waits as `join` does.
     ///
     /// # Errors
-    /// If the name is invalid, or the node has several spaces of that name.
+    /// If the name is invalid, the node has several spaces of that name, or its join fails.
     pub async fn open_or_create(&self, name: &str) -> Result<SpaceClient, EmbeddedError> {
-        let _lock = self.creating.lock().await;
+        let lock = self.creating.lock().await;
         let client = self.client();
         // A lookup alone would also take a name such as `cafe` for the start of another space's ID.
         let exists = client.spaces().await?.items.iter().any(|space| space.name == name || space.id == name);
         let space = if exists { client.space(name).await? } else { client.create_space(name).await? };
-        Ok(self.shared.space(space.id))
+        drop(lock);
+        // A restored or revoked node has its documents, and may never sync again.
+        let needs_no_sync = |space: &Space| {
+            self.thread.is_restored(&space.id) || (space.join_refused.is_some() && space.changes > 0)
+        };
+        self.await_first_sync(space.id, needs_no_sync).await
     }
 
     /// Joins the space of a ticket, and waits for its documents. A node that has joined before needs no other member, so
@@ -106,14 +113,25 @@ impl Embedded {
     /// # Errors
     /// If the ticket is invalid or refused, or after the [timeout](EmbeddedBuilder::join_timeout).
     pub async fn join(&self, ticket: &str) -> Result<SpaceClient, EmbeddedError> {
+        let id = self.shared.retry(self.join_timeout, || self.client().join(ticket)).await?.space;
+        self.await_first_sync(id, |_| false).await
+    }
+
+    async fn await_first_sync(
+        &self,
+        id: String,
+        needs_no_sync: impl Fn(&Space) -> bool,
+    ) -> Result<SpaceClient, EmbeddedError> {
         let client = self.client();
         let timeout = self.join_timeout;
-        let id = self.shared.retry(timeout, || client.join(ticket)).await?.space;
         let mut changes = 0;
         let mut progress_at = Instant::now();
         let mut pause = Duration::ZERO;
         loop {
             let space = self.shared.retry(timeout, || client.space(&id)).await?;
+            if needs_no_sync(&space) {
+                return Ok(self.shared.space(id));
+            }
             if space.state == JoinState::Joined {
                 let status = self.shared.retry(timeout, || client.full_status()).await?;
                 if status.first_syncs.iter().all(|unfinished| unfinished.space != id) {

@@ -3,14 +3,17 @@
 //! The application's runtime cannot serve: its stacks are too small for long histories. And a runtime must not be
 //! dropped in async code.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use tokio::sync::oneshot;
+use starling_crdt::id::SpaceId;
+use starling_crdt::internal::{CopyState, FreshnessReport, WaitReason};
+use tokio::sync::{oneshot, watch};
 
-use super::EmbeddedError;
 use super::settings::Settings;
+use super::{EmbeddedError, ports};
 use crate::node::{Node, NodeDied, StartError};
 use crate::process::runtime::{BUILDING_STACK_BYTES, runtime};
 use crate::process::shutdown::{self, ShutdownTrigger};
@@ -24,6 +27,7 @@ type Ended = oneshot::Receiver<Result<(), EmbeddedError>>;
 pub(super) struct NodeThread {
     trigger: ShutdownTrigger,
     ended: Ended,
+    copies: watch::Receiver<BTreeMap<SpaceId, FreshnessReport>>,
     /// `None` once `stop` does the waiting.
     handle: Option<JoinHandle<()>>,
 }
@@ -36,16 +40,31 @@ impl NodeThread {
         let (trigger, shutdown) = shutdown::channel();
         let (report_start, started) = oneshot::channel();
         let (handle, ended) = spawn(async move || {
-            let settings = load()?;
+            let mut settings = load()?;
+            let keeps_ports = ports::are_automatic(&settings.explained);
+            if keeps_ports {
+                ports::reuse(&settings.explained.config.data_dir, &mut settings.explained.config.listen);
+            }
             let builder = Node::from_settings(&settings.explained).map_err(EmbeddedError::Settings)?;
             let node = builder.embedded().wait_for_store(shutdown.clone()).start().await?;
-            report_start.send(settings.explained.config.api_socket.clone()).ok();
+            if keeps_ports {
+                // A full disk must not keep the node from starting.
+                ports::save(&settings.explained.config.data_dir, &node.listening()).ok();
+            }
+            let copies = node.handle().recovery().all_freshness().subscribe();
+            report_start.send((settings.explained.config.api_socket.clone(), copies)).ok();
             Ok(node.run(shutdown).await?)
         })?;
         match started.await {
-            Ok(socket) => Ok((Self { trigger, ended, handle: Some(handle) }, socket)),
+            Ok((socket, copies)) => Ok((Self { trigger, ended, copies, handle: Some(handle) }, socket)),
             Err(_) => Err(ended.await.ok().and_then(Result::err).unwrap_or(NodeDied.into())),
         }
+    }
+
+    /// Returns true if the node's copy of a space comes from a backup, and awaits a sync.
+    pub(super) fn is_restored(&self, space: &str) -> bool {
+        let copy = space.parse::<SpaceId>().ok().and_then(|space| self.copies.borrow().get(&space).copied());
+        copy.is_some_and(|copy| !copy.is_joining && copy.state == CopyState::Waiting(WaitReason::Restored))
     }
 
     pub(super) async fn stop(mut self) -> Result<(), EmbeddedError> {
