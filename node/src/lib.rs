@@ -67,7 +67,9 @@ pub use process::{clock, shutdown};
 /// The request and response types, for a program that embeds a node.
 pub use starling_api as api;
 #[doc(inline)]
-pub use starling_api::{Counter, Follower, SpaceClient, SpaceError, Text, Transaction, member::Nodes};
+pub use starling_api::{
+    Counter, Follower, SpaceClient, SpaceError, Text, Transaction, WriteRequest, member::Nodes,
+};
 /// Edits, values and IDs, for a program that embeds a node.
 pub use starling_crdt as crdt;
 pub use storage::{damaged_rows as aside, identity, scrub as erasure, sync_record};

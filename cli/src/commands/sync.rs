@@ -286,7 +286,7 @@ impl Job<'_> {
                         due = None;
                         report_at = Some(Instant::now() + WAIT_SILENT_MAX);
                     }
-                    Delivery::Reached(_) | Delivery::Disconnected | Delivery::Resumed => {}
+                    Delivery::Reached(_) | Delivery::Link(_) => {}
                 },
                 refused = &mut follow => return Ok(refused.map(|()| Exit::Done)?),
                 () = until(due), if due.is_some() => {}

@@ -31,7 +31,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         }
     };
 
-    let mut products = shop.follow::<Product>("products/").await?;
+    let mut products = shop.follow_local::<Product>("products/").await?;
     print_sales(&products);
     let mut input = input_words();
     loop {

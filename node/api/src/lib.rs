@@ -74,4 +74,4 @@ pub use client::{Client, ClientError};
 pub use exit::ExitCode;
 pub use heads::{Heads, HeadsError, Position};
 pub use problem::{Code, Problem};
-pub use typed::{Counter, Follower, SpaceClient, SpaceError, Text, Transaction};
+pub use typed::{Counter, Follower, SpaceClient, SpaceError, Text, Transaction, WriteRequest};

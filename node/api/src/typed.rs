@@ -1,5 +1,7 @@
 //! A client for one space that reads, writes and follows serde types. Other calls are left to [`crate::Client`].
 
+mod background;
+mod confirm;
 mod error;
 mod follower;
 mod local_copy;
@@ -7,8 +9,12 @@ mod pairing;
 mod rebase;
 mod shared;
 mod space;
+mod strict;
 mod transaction;
+mod update;
 mod values;
+mod write;
+mod write_queue;
 
 pub use error::SpaceError;
 pub use follower::Follower;
@@ -16,3 +22,4 @@ pub use shared::SharedClient;
 pub use space::SpaceClient;
 pub use transaction::Transaction;
 pub use values::{Counter, Text};
+pub use write::WriteRequest;

@@ -5,7 +5,9 @@
 mod example;
 mod following;
 mod lifecycle;
+mod read_back;
 mod service;
+mod tasks;
 mod typed;
 
 use std::path::Path;

@@ -219,11 +219,11 @@ impl<'a> Copy<'a> {
     }
 
     async fn take(&mut self, delivery: Delivery) -> Result<(), Failure> {
-        if !matches!(delivery, Delivery::Disconnected | Delivery::Resumed) {
+        if !matches!(delivery, Delivery::Link(_)) {
             self.begin().await?;
         }
         match delivery {
-            Delivery::Disconnected | Delivery::Resumed => {}
+            Delivery::Link(_) => {}
             Delivery::Change(change) => {
                 self.reached = None;
                 let space_name =

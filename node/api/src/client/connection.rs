@@ -16,6 +16,7 @@ use hyper::{
 use hyper_util::rt::TokioIo;
 use tokio::{
     net::{TcpStream, UnixStream, lookup_host},
+    runtime::{self, Handle},
     sync::mpsc,
     task::JoinSet,
     time::Instant,
@@ -25,8 +26,7 @@ use super::batch::LINES_WAITING_MAX;
 use super::error::{Attempt, ClientError};
 use crate::NodeAddress;
 
-/// Maximum number of idle connections. Further ones are closed after their response. Each connection serves one caller
-/// at a time.
+/// Maximum number of idle connections. The oldest is closed first. Each connection serves one caller at a time.
 pub(super) const IDLE_CONNECTIONS_MAX: usize = 8;
 
 /// A connection that has been idle for longer is not reused. A node closes it after 60 s, and a request that crosses
@@ -88,8 +88,9 @@ impl Body for RequestBody {
 /// The connections of one client.
 pub(super) struct Connections {
     address: NodeAddress,
-    /// Each with the time at which it became idle.
-    idle: Mutex<Vec<(Connection, Instant)>>,
+    /// Each with the time at which it became idle, and the runtime of its task. Only that runtime reuses it, because the
+    /// task stalls while its runtime is not being driven.
+    idle: Mutex<Vec<(Connection, Instant, runtime::Id)>>,
     #[cfg(feature = "tls")]
     pub(super) tls: Option<std::sync::Arc<super::tls::Tls>>,
 }
@@ -156,8 +157,11 @@ impl Connections {
     /// Returns a connection to the pool. Its response must have been read to the end.
     pub(super) fn keep(&self, connection: Connection) {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        if !connection.is_closed() && idle.len() < IDLE_CONNECTIONS_MAX {
-            idle.push((connection, Instant::now()));
+        if !connection.is_closed() {
+            idle.push((connection, Instant::now(), Handle::current().id()));
+        }
+        if idle.len() > IDLE_CONNECTIONS_MAX {
+            idle.remove(0);
         }
     }
 
@@ -167,8 +171,10 @@ impl Connections {
 
     fn take_idle(&self) -> Option<Connection> {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        idle.retain(|(_, since)| since.elapsed() < IDLE_TIME_MAX);
-        idle.pop().map(|(connection, _)| connection)
+        idle.retain(|(_, since, _)| since.elapsed() < IDLE_TIME_MAX);
+        let current = Handle::current().id();
+        let index = idle.iter().rposition(|(_, _, runtime)| *runtime == current)?;
+        Some(idle.remove(index).0)
     }
 }
 

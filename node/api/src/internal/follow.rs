@@ -9,7 +9,7 @@
 use crate::client::{Client, ClientError, Watch};
 use crate::feed::{Change, FeedQuery, Update};
 use crate::{Code, Position};
-use tokio::sync::mpsc::Sender;
+use tokio::sync::{mpsc::Sender, watch};
 
 use super::backoff::{RECONNECT, random};
 
@@ -30,8 +30,19 @@ pub enum Delivery {
     Reached(Position),
     /// A new initial state follows from this node, and replaces everything sent so far. See [`OtherStore::StartOver`].
     Reset { node: Option<String> },
+    /// The state of the connection has changed.
+    Link(Link),
+}
+
+/// News of a watch's connection, for a consumer that reports whether it is current.
+#[derive(Debug)]
+pub enum Link {
     /// The connection is lost, and the watch is reconnecting.
     Disconnected,
+    /// The node has sent all that it holds, but still waits for its first sync or for expiring entries.
+    Waiting,
+    /// The watch is reconnecting for the catch-up requests up to this number.
+    Reopened(u64),
     /// The changes that were missed without a connection have been sent.
     Resumed,
 }
@@ -146,7 +157,19 @@ impl<'client> Subscription<'client> {
     }
 
     /// Sends updates until the receiver closes or the node returns a permanent error.
-    pub async fn run(mut self, to: Sender<Delivery>) -> Result<(), ClientError> {
+    pub async fn run(self, to: Sender<Delivery>) -> Result<(), ClientError> {
+        self.run_with_catch_ups(to, watch::channel(0).1).await
+    }
+
+    /// Reconnects whenever the number of `catch_ups` grows, because only a new connection has a marker that follows
+    /// every write so far.
+    pub(crate) async fn run_with_catch_ups(
+        mut self,
+        to: Sender<Delivery>,
+        mut catch_ups: watch::Receiver<u64>,
+    ) -> Result<(), ClientError> {
+        // Frequent requests must not keep a connection from reaching its marker.
+        let mut has_marker = false;
         let mut marker_due = self.feed.query.initial;
         let mut has_data = false;
         let mut deliveries =
@@ -158,7 +181,20 @@ impl<'client> Subscription<'client> {
                     return Ok(());
                 }
             }
-            match self.watch.next_update().await {
+
+            let update = tokio::select! {
+                update = self.watch.next_update() => update,
+                Ok(()) = catch_ups.changed(), if has_marker => {
+                    has_marker = false;
+                    if let Some(position) = self.watch.position().cloned() {
+                        self.watch.seek(position);
+                    }
+                    deliveries.push(Delivery::Link(Link::Reopened(*catch_ups.borrow_and_update())));
+                    continue;
+                }
+            };
+            has_marker |= matches!(update, Ok(Update::Synced(_) | Update::Waiting(_)));
+            match update {
                 Ok(Update::Synced(position)) if marker_due => {
                     marker_due = false;
                     deliveries.extend([Delivery::Synced(position.clone()), Delivery::Reached(position)]);
@@ -172,14 +208,16 @@ impl<'client> Subscription<'client> {
                     deliveries.extend(reached.map(Delivery::Reached));
                 }
                 Ok(Update::Synced(position)) => {
-                    deliveries.extend([Delivery::Reached(position), Delivery::Resumed])
+                    deliveries.extend([Delivery::Reached(position), Delivery::Link(Link::Resumed)])
                 }
                 Ok(Update::Waiting(waiting)) if !waiting.spaces.is_empty() => {
                     let more = waiting.spaces.len().saturating_sub(SPACES_NAMED_MAX);
                     let more = if more > 0 { format!(" and {more} more spaces") } else { String::new() };
                     let named = waiting.spaces[..waiting.spaces.len().min(SPACES_NAMED_MAX)].join(", ");
                     self.feed.note(&format!("waiting for the first sync of {named}{more}"));
+                    deliveries.push(Delivery::Link(Link::Waiting));
                 }
+                Ok(Update::Waiting(_)) => deliveries.push(Delivery::Link(Link::Waiting)),
                 Ok(_) => {}
                 Err(error) => {
                     // The consumer has a complete state. `replaces` keeps a new node that has not synced with any
@@ -187,7 +225,7 @@ impl<'client> Subscription<'client> {
                     if has_data && !marker_due {
                         self.feed.query.replaces = self.watch.position().map(ToString::to_string);
                     }
-                    if may_pass(&error) && to.send(Delivery::Disconnected).await.is_err() {
+                    if may_pass(&error) && to.send(Delivery::Link(Link::Disconnected)).await.is_err() {
                         return Ok(());
                     }
                     if self.reconnect_with_backoff(error).await? {

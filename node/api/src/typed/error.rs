@@ -10,7 +10,8 @@ use crate::{ClientError, Problem};
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SpaceError {
-    /// The node refused the request, or gave no answer within the retry timeout.
+    /// The node refused the request, or gave no answer within the retry timeout. If any attempt of a write may have
+    /// been applied, this is the error of that attempt.
     #[error(transparent)]
     Client(#[from] ClientError),
     /// The document to update does not exist.
@@ -32,7 +33,7 @@ pub enum SpaceError {
         source: serde_json::Error,
     },
     /// The new value does not serialise, or could not be read back. Nothing was written.
-    #[error("{name} was not written, because its new value does not convert to and from JSON")]
+    #[error("{name} was not written, because its new value does not convert to and from JSON ({source})")]
     #[non_exhaustive]
     Encode {
         /// The document.
@@ -43,13 +44,13 @@ pub enum SpaceError {
     /// Too few nodes confirmed in time. The write is stored on the node and still replicates, so do not repeat it.
     #[error("the write is stored, but too few other nodes confirmed it ({} of {}); check `starling members`", .0.count, .0.asked)]
     Unconfirmed(Box<Confirmed>),
-    /// The node sent no more of a follower's initial state for this long.
+    /// A follower received no more of its initial state, or did not catch up, for this long.
     #[error(
-        "the initial state is incomplete after a wait of {0:?}; `starling status` shows whether the node runs and has synced"
+        "the follower has not caught up after a wait of {0:?}; `starling status` shows whether the node runs and has synced"
     )]
     NotSynced(Duration),
-    /// The follower has stopped for good, for example because its token was revoked. There is no cause if its runtime
-    /// has shut down.
+    /// The follower has stopped for good, for example because its token was revoked. There is no cause if its task has
+    /// panicked.
     #[error("the follower has stopped, and keeps its last values; call `follow` again")]
     FollowerStopped(#[source] Option<Arc<ClientError>>),
 }

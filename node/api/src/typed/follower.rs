@@ -10,9 +10,9 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::local_copy::{self, State};
+use super::local_copy::{self, Start, State, Task};
 use super::values::decode;
-use super::{SpaceClient, SpaceError};
+use super::{SpaceClient, SpaceError, background};
 
 /// The documents and expiring entries under a prefix, held in memory and kept current. Created by [`SpaceClient::follow`].
 ///
@@ -21,6 +21,9 @@ use super::{SpaceClient, SpaceError};
 /// [`Self::errors`]. The follower stops when its last clone is dropped.
 pub struct Follower<T> {
     state: watch::Receiver<State>,
+    catch_ups_asked: watch::Sender<u64>,
+    catch_ups_done: watch::Receiver<u64>,
+    idle_timeout: Duration,
     /// Values are kept as JSON, so that `T` need not be `Clone` or `Send`.
     value_type: PhantomData<fn() -> T>,
 }
@@ -29,16 +32,22 @@ impl<T: DeserializeOwned> Follower<T> {
     pub(super) async fn start(
         space: SpaceClient,
         prefix: String,
+        start: Start,
         idle_timeout: Duration,
     ) -> Result<Self, SpaceError> {
         let (sender, state) = watch::channel(State::default());
-        tokio::spawn(local_copy::run(
-            space,
+        let catch_ups_asked = watch::Sender::new(0);
+        let task = Task {
             prefix,
-            |name, value| decode::<T>(name, value).map(drop),
-            sender,
-        ));
-        let mut follower = Self { state, value_type: PhantomData };
+            start,
+            check: |name, value| decode::<T>(name, value).map(drop),
+            catch_ups_asked: catch_ups_asked.subscribe(),
+            catch_ups_done: watch::Sender::new(0),
+        };
+        let catch_ups_done = task.catch_ups_done.subscribe();
+        background::spawn(local_copy::run(space, task, sender));
+        let mut follower =
+            Self { state, catch_ups_asked, catch_ups_done, idle_timeout, value_type: PhantomData };
         while !follower.state.borrow_and_update().has_initial_state {
             timeout(idle_timeout, follower.changed())
                 .await
@@ -76,10 +85,23 @@ impl<T: DeserializeOwned> Follower<T> {
     /// # Errors
     /// [`SpaceError::FollowerStopped`] after a final refusal by the node.
     pub async fn changed(&mut self) -> Result<(), SpaceError> {
-        self.state
-            .changed()
-            .await
-            .map_err(|_| SpaceError::FollowerStopped(self.state.borrow().stopped_by.clone()))
+        self.state.changed().await.map_err(|_| self.stopped())
+    }
+
+    /// Waits until the follower shows every write that its node has accepted so far, such as this program's own.
+    ///
+    /// # Errors
+    /// [`SpaceError::NotSynced`] after 60 s or a longer retry timeout, or [`SpaceError::FollowerStopped`].
+    pub async fn catch_up(&self) -> Result<(), SpaceError> {
+        self.catch_ups_asked.send_modify(|asked| *asked += 1);
+        let asked = *self.catch_ups_asked.borrow();
+        let mut done = self.catch_ups_done.clone();
+        let outcome = timeout(self.idle_timeout, done.wait_for(|done| *done >= asked)).await;
+        outcome.map_err(|_| SpaceError::NotSynced(self.idle_timeout))?.map(drop).map_err(|_| self.stopped())
+    }
+
+    fn stopped(&self) -> SpaceError {
+        SpaceError::FollowerStopped(self.state.borrow().stopped_by.clone())
     }
 
     /// Returns true while the follower is connected and has caught up with its node. That node may itself be cut off.
@@ -91,7 +113,12 @@ impl<T: DeserializeOwned> Follower<T> {
 
 impl<T> Clone for Follower<T> {
     fn clone(&self) -> Self {
-        Self { state: self.state.clone(), value_type: PhantomData }
+        Self {
+            state: self.state.clone(),
+            catch_ups_asked: self.catch_ups_asked.clone(),
+            catch_ups_done: self.catch_ups_done.clone(),
+            ..*self
+        }
     }
 }
 

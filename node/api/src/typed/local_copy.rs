@@ -15,7 +15,7 @@ use super::{SpaceClient, SpaceError};
 use crate::ClientError;
 use crate::feed::{Change, FeedQuery};
 use crate::internal::failover::{Failover, absence};
-use crate::internal::follow::{DELIVERIES_MAX, Delivery, Feed, OtherStore};
+use crate::internal::follow::{DELIVERIES_MAX, Delivery, Feed, Link, OtherStore};
 use crate::internal::versions::Versions;
 
 /// Checks that the value of a named document fits the follower's type.
@@ -23,6 +23,26 @@ type Check = fn(&str, &Value) -> Result<(), SpaceError>;
 
 /// A document's new value, `None` for a deletion, or the reason why it cannot be shown.
 type NewValue = Result<Option<Value>, SpaceError>;
+
+/// When a follower shows its first values.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Start {
+    /// Once the node's own copy is complete.
+    Synced,
+    /// Once the node has sent what it holds.
+    Local,
+}
+
+/// What a follower gives its task.
+pub(super) struct Task {
+    pub(super) prefix: String,
+    pub(super) start: Start,
+    pub(super) check: Check,
+    /// The number of calls of `catch_up`.
+    pub(super) catch_ups_asked: watch::Receiver<u64>,
+    /// The number of those that are answered.
+    pub(super) catch_ups_done: watch::Sender<u64>,
+}
 
 /// What a follower shows.
 #[derive(Default)]
@@ -56,11 +76,11 @@ impl State {
 }
 
 /// Keeps `state` current until its last receiver is dropped or the node refuses for good.
-pub(super) async fn run(space: SpaceClient, prefix: String, check: Check, state: watch::Sender<State>) {
+pub(super) async fn run(space: SpaceClient, task: Task, state: watch::Sender<State>) {
     let space = space.with_retry_timeout(Duration::MAX);
     tokio::select! {
         () = state.closed() => {}
-        outcome = follow(&space, prefix, check, &state) => {
+        outcome = follow(&space, &task, &state) => {
             // Dropping the sender wakes the receivers.
             state.send_if_modified(|state| {
                 state.stopped_by = outcome.err().map(Arc::new);
@@ -70,38 +90,41 @@ pub(super) async fn run(space: SpaceClient, prefix: String, check: Check, state:
     }
 }
 
-async fn follow(
-    space: &SpaceClient,
-    prefix: String,
-    check: Check,
-    state: &watch::Sender<State>,
-) -> Result<(), ClientError> {
+async fn follow(space: &SpaceClient, task: &Task, state: &watch::Sender<State>) -> Result<(), ClientError> {
     let feed = Feed {
         client: space.client(),
         command: "follow",
         log: |_| {},
         space: space.space().to_owned(),
-        query: FeedQuery { prefix: Some(prefix), initial: true, entries: true, ..FeedQuery::default() },
+        query: FeedQuery {
+            prefix: Some(task.prefix.clone()),
+            initial: true,
+            entries: true,
+            ..FeedQuery::default()
+        },
         other_store: OtherStore::StartOver,
     };
     let subscription = space.retry(|| feed.clone().open()).await?;
     let copy = LocalCopy {
         space,
-        check,
+        task,
         state,
         failover: Failover::new(subscription.node(), None, feed.log),
         versions: Versions::default(),
         staged: BTreeMap::new(),
         unconfirmed: BTreeSet::new(),
         has_caught_up: false,
+        is_node_waiting: false,
+        catch_ups_opened: 0,
+        catch_ups_reached: 0,
     };
     let (to, deliveries) = mpsc::channel(DELIVERIES_MAX);
-    tokio::join!(subscription.run(to), copy.run(deliveries)).0
+    tokio::join!(subscription.run_with_catch_ups(to, task.catch_ups_asked.clone()), copy.run(deliveries)).0
 }
 
 struct LocalCopy<'a> {
     space: &'a SpaceClient,
-    check: Check,
+    task: &'a Task,
     state: &'a watch::Sender<State>,
     failover: Failover<String>,
     /// The versions of the values that are shown.
@@ -111,6 +134,11 @@ struct LocalCopy<'a> {
     /// The names that are gone unless the initial state sends them again.
     unconfirmed: BTreeSet<String>,
     has_caught_up: bool,
+    is_node_waiting: bool,
+    /// The catch-up requests that preceded the current connection.
+    catch_ups_opened: u64,
+    /// Those that preceded the last connection that reached its marker.
+    catch_ups_reached: u64,
 }
 
 impl LocalCopy<'_> {
@@ -134,10 +162,23 @@ impl LocalCopy<'_> {
             Delivery::Change(change) => self.stage(change),
             Delivery::Synced(_) => self.finish_state().await,
             Delivery::Reset { node } => self.begin_state(node).await,
-            Delivery::Disconnected => self.pause().await,
-            Delivery::Resumed => self.has_caught_up = true,
-            Delivery::Reached(_) => {}
+            Delivery::Link(Link::Disconnected) => self.pause().await,
+            Delivery::Link(Link::Resumed) => self.reach_marker(false),
+            // An unfinished state may add to the values that are shown, but never replace them.
+            Delivery::Link(Link::Waiting)
+                if self.task.start == Start::Local && self.unconfirmed.is_empty() =>
+            {
+                self.reach_marker(true)
+            }
+            Delivery::Link(Link::Reopened(catch_ups)) => self.catch_ups_opened = catch_ups,
+            Delivery::Link(Link::Waiting) | Delivery::Reached(_) => {}
         }
+    }
+
+    fn reach_marker(&mut self, is_node_waiting: bool) {
+        self.has_caught_up = true;
+        self.is_node_waiting = is_node_waiting;
+        self.catch_ups_reached = self.catch_ups_opened;
     }
 
     fn stage(&mut self, change: Change) {
@@ -171,7 +212,7 @@ impl LocalCopy<'_> {
             self.stage(absence(self.space.space(), name));
         }
         self.review().await;
-        self.has_caught_up = true;
+        self.reach_marker(false);
     }
 
     async fn review(&mut self) {
@@ -194,9 +235,12 @@ impl LocalCopy<'_> {
                 has_changed |= state.apply(name, new);
             }
             state.has_initial_state = true;
-            state.is_current = !self.failover.is_active();
+            state.is_current = !self.failover.is_active() && !self.is_node_waiting;
             has_changed
         });
+        if !self.failover.is_active() {
+            self.task.catch_ups_done.send_replace(self.catch_ups_reached);
+        }
     }
 
     fn mark_behind(&self) {
@@ -217,6 +261,6 @@ impl LocalCopy<'_> {
                 self.space.read(&event.name).await?.map(|document| document.value)
             }
         };
-        value.map(|value| (self.check)(&event.name, &value).map(|()| value)).transpose()
+        value.map(|value| (self.task.check)(&event.name, &value).map(|()| value)).transpose()
     }
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use serde_json::Value;
 
-/// The fields that identify a record, as in the node's merge rules.
+/// The fields that identify a record, in any case, as in the node's merge rules.
 const ID_FIELDS: [&str; 4] = ["id", "_id", "uuid", "uid"];
 /// The fields that identify a record unless it is renamed in place.
 const NAME_FIELDS: [&str; 3] = ["name", "key", "sku"];
@@ -38,7 +38,7 @@ impl<'a> Pairs<'a> {
     fn link(&mut self, old: usize, new: usize) {
         if self.sources[new].is_none()
             && !self.is_taken[old]
-            && !differ(&ID_FIELDS, &self.old[old], &self.new[new])
+            && ids_differ(&self.old[old], &self.new[new]) != Some(true)
         {
             self.sources[new] = Some(old);
             self.is_taken[old] = true;
@@ -82,7 +82,7 @@ impl<'a> Pairs<'a> {
         let mut shared: BTreeMap<(usize, usize), (usize, usize)> = BTreeMap::new();
         for (field, new) in unique_fields(self.new) {
             if let Some(&old) = in_old.get(&field)
-                && !differ(&NAME_FIELDS, &self.old[old], &self.new[new])
+                && !names_differ(&self.old[old], &self.new[new])
             {
                 let (strings, all) = shared.entry((old, new)).or_default();
                 *strings += usize::from(field.1.is_string());
@@ -113,17 +113,51 @@ impl<'a> Pairs<'a> {
     }
 }
 
-fn id(record: &Value) -> Option<&Value> {
-    ID_FIELDS.iter().filter_map(|field| record.get(field)).find(|value| !value.is_null())
+/// The values of a record's ID fields, in the order of [`ID_FIELDS`].
+fn ids(record: &Value) -> [Option<&Value>; 4] {
+    ID_FIELDS.map(|id| {
+        let mut fields = record.as_object()?.iter();
+        fields
+            .find(|(field, value)| field.eq_ignore_ascii_case(id) && !value.is_null())
+            .map(|(_, value)| value)
+    })
+}
+
+pub(super) fn id(record: &Value) -> Option<&Value> {
+    ids(record).into_iter().flatten().next()
+}
+
+/// Compares two records by the first ID field that both have.
+fn ids_differ(old: &Value, new: &Value) -> Option<bool> {
+    ids(old).into_iter().zip(ids(new)).find_map(|(old, new)| Some(old? != new?))
+}
+
+/// Returns true if `old` has an ID, and `new` has another or none.
+pub(super) fn loses_id(old: &Value, new: &Value) -> bool {
+    ids_differ(old, new).unwrap_or_else(|| id(old).is_some())
+}
+
+/// Returns true if two records with the same ID, in different places, are one. Unrelated lists often share IDs, so the
+/// records must also have a string in common, or else the same fields and no string that differs.
+pub(super) fn is_moved(old: &Value, new: &Value) -> bool {
+    let (Some(old_fields), Some(new_fields)) = (old.as_object(), new.as_object()) else { return false };
+    let shared =
+        Vec::from_iter(old_fields.iter().filter_map(|(field, old)| Some((old, new_fields.get(field)?))));
+    if shared.len() < old_fields.len().min(new_fields.len()) || names_differ(old, new) {
+        return false;
+    }
+    let mut strings = shared.iter().filter(|(a, b)| a.is_string() && b.is_string() && Some(*a) != id(old));
+    strings.clone().any(|(a, b)| a == b && *a != "")
+        || (old_fields.len() == new_fields.len() && strings.all(|(a, b)| a == b))
 }
 
 fn name(record: &Value) -> Option<&Value> {
     NAME_FIELDS.iter().filter_map(|field| record.get(field)).find(|value| !value.is_null())
 }
 
-/// Compares two records by the first of `fields` that both have.
-fn differ(fields: &[&str], old: &Value, new: &Value) -> bool {
-    let mut shared = fields.iter().filter_map(|field| old.get(field).zip(new.get(field)));
+/// Compares two records by the first of the [`NAME_FIELDS`] that both have.
+fn names_differ(old: &Value, new: &Value) -> bool {
+    let mut shared = NAME_FIELDS.iter().filter_map(|field| old.get(field).zip(new.get(field)));
     shared.find(|(old, new)| !old.is_null() && !new.is_null()).is_some_and(|(old, new)| old != new)
 }
 

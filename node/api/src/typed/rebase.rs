@@ -1,54 +1,176 @@
 //! Applies the edit of a struct to the stored value that it was read from, so that the fields it does not know survive.
 
+use std::collections::{HashMap, HashSet};
+
 use serde_json::{Map, Value};
 
-use super::pairing::pair;
+use super::pairing::{id, is_moved, loses_id, pair};
+
+/// Records by their ID, each as it is stored and as the struct read it.
+type Records<'a> = HashMap<&'a Value, Vec<(&'a Value, &'a Value)>>;
 
 /// Returns `stored` with the difference between `before` and `after`, which are the struct's serialised forms.
 pub(super) fn rebase(stored: &Value, before: &Value, after: &Value) -> Value {
-    match (stored, before, after) {
-        _ if before == after => stored.clone(),
-        _ if before == stored => after.clone(),
-        (Value::Object(stored), Value::Object(before), Value::Object(after)) => {
-            rebase_object(stored, before, after).into()
-        }
-        (Value::Array(stored), Value::Array(before), Value::Array(after)) => {
-            rebase_list(stored, before, after).into()
-        }
-        _ => after.clone(),
+    if before == stored {
+        return after.clone();
     }
+    let mut first = Pass::default();
+    let result = first.value(stored, before, after);
+    if first.removed.is_empty() {
+        return result;
+    }
+    Pass { movable: first.removed, ..Pass::default() }.value(stored, before, after)
 }
 
-fn rebase_object(
-    stored: &Map<String, Value>,
-    before: &Map<String, Value>,
-    after: &Map<String, Value>,
-) -> Map<String, Value> {
-    let mut result = stored.clone();
-    result.retain(|key, _| after.contains_key(key) || !before.contains_key(key));
-    // This stands for a field that `skip_serializing_if` left out. Its stored value can still have unknown fields.
-    let skipped = Value::Object(Map::new());
-    for (key, new) in after.iter().filter(|(key, new)| before.get(*key) != Some(new)) {
-        let value = match stored.get(key) {
-            Some(stored @ Value::Object(_)) => rebase(stored, before.get(key).unwrap_or(&skipped), new),
-            Some(stored) if before.contains_key(key) => rebase(stored, &before[key], new),
-            _ => new.clone(),
+/// The first pass finds the records that the edit took from their places. The second recognises them in new ones.
+#[derive(Default)]
+struct Pass<'a> {
+    removed: Records<'a>,
+    movable: Records<'a>,
+}
+
+impl<'a> Pass<'a> {
+    fn value(&mut self, stored: &'a Value, before: &'a Value, after: &Value) -> Value {
+        if before == after {
+            return stored.clone();
+        }
+        // A record without a stored ID can be given one, unless that is the ID of a record which moved here.
+        let is_replaced = if id(stored).and(id(before)).is_some() {
+            loses_id(before, after)
+        } else {
+            id(before) != id(after) && self.origin(after).is_some()
         };
-        result.insert(key.clone(), value);
+        match (stored, before, after) {
+            (Value::Object(stored), Value::Object(before), Value::Object(after)) if !is_replaced => {
+                self.object(stored, Some(before), after)
+            }
+            (Value::Array(stored), Value::Array(before), Value::Array(after)) => {
+                self.list(stored, before, after)
+            }
+            _ => {
+                self.remove(stored, before);
+                self.add(after)
+            }
+        }
     }
-    result
+
+    /// `before` is `None` for a field that `skip_serializing_if` left out. Its stored value can have unknown fields.
+    fn object(
+        &mut self,
+        stored: &'a Map<String, Value>,
+        before: Option<&'a Map<String, Value>>,
+        after: &Map<String, Value>,
+    ) -> Value {
+        let mut result = stored.clone();
+        for (key, old) in before.into_iter().flatten().filter(|(key, _)| !after.contains_key(*key)) {
+            if result.remove(key).is_some() {
+                self.remove(&stored[key], old);
+            }
+        }
+        for (key, new) in after {
+            let value = match (stored.get(key), before.and_then(|before| before.get(key)), new) {
+                (_, Some(old), _) if old == new => continue,
+                (Some(stored), Some(old), _) => self.value(stored, old, new),
+                (Some(stored @ Value::Object(fields)), None, Value::Object(new_fields))
+                    if id(new).is_none() || !loses_id(stored, new) =>
+                {
+                    self.object(fields, None, new_fields)
+                }
+                _ => self.add(new),
+            };
+            result.insert(key.clone(), value);
+        }
+        result.into()
+    }
+
+    fn list(&mut self, stored: &'a [Value], before: &'a [Value], after: &[Value]) -> Value {
+        let in_stored = pair(stored, before);
+        let mut unused = in_stored.clone();
+        let mut elements = Vec::new();
+        for (new, old) in after.iter().zip(pair(before, after)) {
+            elements.push(match old.and_then(|old| Some((unused[old].take()?, old))) {
+                Some((place, old)) => (Some(place), self.value(&stored[place], &before[old], new)),
+                None => (None, self.add(new)),
+            });
+        }
+        self.remove_elements(stored, before, &unused);
+        arrange(stored, &in_stored, elements)
+    }
+
+    /// Notes every record in a value that has left its place.
+    fn remove(&mut self, stored: &'a Value, before: &'a Value) {
+        if let Some(id) = id(stored).and(id(before)) {
+            self.removed.entry(id).or_default().push((stored, before));
+        }
+        match (stored, before) {
+            (Value::Object(_), Value::Object(fields)) => {
+                fields.iter().for_each(|(key, old)| self.remove(&stored[key], old))
+            }
+            (Value::Array(stored), Value::Array(before)) => {
+                self.remove_elements(stored, before, &pair(stored, before))
+            }
+            _ => {}
+        }
+    }
+
+    fn remove_elements(&mut self, stored: &'a [Value], before: &'a [Value], places: &[Option<usize>]) {
+        for (old, place) in before.iter().zip(places) {
+            if let Some(place) = place {
+                self.remove(&stored[*place], old);
+            }
+        }
+    }
+
+    /// Returns a value that is new in its place, with the unknown fields of the records that moved into it.
+    fn add(&mut self, new: &Value) -> Value {
+        match (self.origin(new), new) {
+            (Some((Value::Object(stored), before)), Value::Object(fields)) => {
+                self.object(stored, before.as_object(), fields)
+            }
+            (_, Value::Object(fields)) => fields.iter().map(|(key, field)| (key, self.add(field))).collect(),
+            (_, Value::Array(elements)) => elements.iter().map(|element| self.add(element)).collect(),
+            _ => new.clone(),
+        }
+    }
+
+    /// The removed record that `new` is, unless it could be one of several.
+    fn origin(&self, new: &Value) -> Option<(&'a Value, &'a Value)> {
+        let candidates = self.movable.get(id(new)?)?;
+        let has_equal = candidates.iter().any(|(_, old)| *old == new);
+        let mut matches =
+            candidates.iter().filter(|(_, old)| if has_equal { *old == new } else { is_moved(old, new) });
+        let first = matches.next()?;
+        matches.all(|other| other == first).then_some(*first)
+    }
 }
 
-fn rebase_list(stored: &[Value], before: &[Value], after: &[Value]) -> Vec<Value> {
-    // A set serialises in another order than it was read in.
-    let in_stored = pair(stored, before);
-    let in_before = pair(before, after);
-    let rebased = |new, index: Option<usize>| Some(rebase(&stored[in_stored[index?]?], &before[index?], new));
-    after
-        .iter()
-        .zip(in_before)
-        .map(|(new, index)| rebased(new, index).unwrap_or_else(|| new.clone()))
-        .collect()
+/// Orders a list's new elements, each given with its stored place. `in_stored` has the places of those that were read.
+///
+/// A set reads its elements in another order, and drops repeated ones. Writing either would undo concurrent edits.
+fn arrange(
+    stored: &[Value],
+    in_stored: &[Option<usize>],
+    mut elements: Vec<(Option<usize>, Value)>,
+) -> Value {
+    let ignores_order = !in_stored.iter().flatten().is_sorted();
+    if ignores_order || elements.iter().filter_map(|(place, _)| *place).is_sorted() {
+        let mut previous = None;
+        for (place, _) in &mut elements {
+            *place = place.or(if ignores_order { Some(stored.len()) } else { previous });
+            previous = *place;
+        }
+        if in_stored.len() < stored.len() {
+            let read: HashSet<_> = in_stored.iter().flatten().collect();
+            let kept: HashSet<_> = elements.iter().map(|(_, value)| value.clone()).collect();
+            let repeated = stored
+                .iter()
+                .enumerate()
+                .filter(|(place, value)| !read.contains(place) && kept.contains(*value));
+            elements.extend(repeated.map(|(place, value)| (Some(place), value.clone())));
+        }
+        elements.sort_by_key(|(place, _)| *place);
+    }
+    elements.into_iter().map(|(_, value)| value).collect()
 }
 
 #[cfg(test)]
@@ -76,6 +198,20 @@ mod tests {
         [{"name":"a","x":1}] [{"name":"a"}] [{"name":"b"}] [{"name":"b","x":1}]
         [{"name":"a","n":3,"x":1},5] [{"name":"a","n":3},5] [5,{"name":"b","n":3}] [5,{"name":"b","n":3}]
         [{"h":"a","n":1,"x":1}] [{"h":"a","n":1}] [{"h":"b","n":1},{"h":"a","n":2}] [{"h":"b","n":1},{"h":"a","n":2,"x":1}]
+        [3,1,2] [1,2,3] [0,1,3] [3,1,0]
+        [1,2,2,3,3] [1,2,3] [0,1,2] [0,1,2,2]
+        {"l":[3,1,2],"x":1} {"l":[3,1,2]} {"l":[1,2,3]} {"l":[1,2,3],"x":1}
+        {"m":{"Id":1,"x":1}} {"m":{"Id":1}} {"m":{"Id":2}} {"m":{"Id":2}}
+        {"m":{"id":1,"x":1}} {"m":{"id":1}} {"m":{"id":null}} {"m":{"id":null}}
+        {"m":{"x":1}} {"m":{"id":0}} {"m":{"id":2}} {"m":{"id":2,"x":1}}
+        [{"id":1,"a":1}] [{"a":1}] [{"a":2}] [{"id":1,"a":2}]
+        {"a":{"id":1,"x":1},"b":{"id":2,"x":2}} {"a":{"id":1},"b":{"id":2}} {"a":{"id":2},"b":{"id":1}} {"a":{"id":2,"x":2},"b":{"id":1,"x":1}}
+        {"a":[],"b":[{"id":1,"n":1,"x":1}]} {"a":[],"b":[{"id":1,"n":1}]} {"a":[{"id":1,"n":2}],"b":[]} {"a":[{"id":1,"n":2,"x":1}],"b":[]}
+        {"a":[{"id":1,"t":"a","s":"new","x":1}]} {"a":[{"id":1,"t":"a","s":"new"}]} {"b":{"id":1,"t":"a","s":"done"}} {"b":{"id":1,"t":"a","s":"done","x":1}}
+        {"a":[{"id":1,"t":"a","x":1}]} {"a":[{"id":1,"t":"a"}]} {"b":[{"id":1,"t":"b"}]} {"b":[{"id":1,"t":"b"}]}
+        {"a":[{"id":1,"x":1}]} {"a":[{"id":1}]} {"b":[{"id":1,"n":1}]} {"b":[{"id":1,"n":1}]}
+        {"a":[{"id":1,"x":1}]} {"a":[{"id":1}]} {"a":[{"id":1}],"b":[{"id":1}]} {"a":[{"id":1,"x":1}],"b":[{"id":1}]}
+        {"a":{"id":1,"x":1},"b":{"id":1,"x":2}} {"a":{"id":1},"b":{"id":1}} {"c":{"id":1}} {"c":{"id":1}}
     "#;
 
     #[test]

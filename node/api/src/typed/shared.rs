@@ -1,19 +1,23 @@
-//! The connections, update locks and retry rules that the typed clients of one node share.
+//! The connections, write queue and retry rules that the typed clients of one node share.
 
-use std::hash::{BuildHasher as _, RandomState};
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{Mutex, MutexGuard};
-use tokio::time::{Instant, sleep};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout};
 
+use super::background;
+use super::write_queue::{Turn, WriteQueue};
 use crate::client::Attempt;
 use crate::internal::backoff::{RECONNECT, random};
-use crate::{Client, ClientError};
+use crate::{Client, ClientError, Code};
 
-/// Number of update locks. Documents whose names hash to the same one are updated in turn.
-const UPDATE_LOCKS: usize = 256;
+/// Most reads and writes in flight. Further ones queue. Each needs a file descriptor, or two with an embedded node.
+const REQUESTS_MAX: usize = 64;
+
+/// Most confirmations in flight. They can take long, so they have a limit of their own. A node serves 128 requests of a token.
+const WAITS_MAX: usize = 64;
 
 /// HTTP status for a full disk or quota, which waiting seldom cures.
 const INSUFFICIENT_STORAGE: u16 = 507;
@@ -24,14 +28,20 @@ pub struct SharedClient {
     pub client: Client,
     /// True if the node runs in this process. It has then stopped for good once it is unreachable.
     is_embedded: bool,
-    update_locks: Vec<Mutex<()>>,
-    hasher: RandomState,
+    pub(super) writes: WriteQueue,
+    requests: Arc<Semaphore>,
+    waits: Semaphore,
 }
 
 impl SharedClient {
     pub(super) fn new(client: Client) -> Self {
-        let update_locks = (0..UPDATE_LOCKS).map(|_| Mutex::default()).collect();
-        Self { client, is_embedded: false, update_locks, hasher: RandomState::new() }
+        Self {
+            client,
+            is_embedded: false,
+            writes: WriteQueue::default(),
+            requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
+            waits: Semaphore::new(WAITS_MAX),
+        }
     }
 
     /// Shares the client of a node that runs in this process.
@@ -44,10 +54,6 @@ impl SharedClient {
         super::SpaceClient::sharing(self.clone(), space)
     }
 
-    pub(super) async fn lock_for_update(&self, space: &str, name: &str) -> MutexGuard<'_, ()> {
-        self.update_locks[self.hasher.hash_one((space, name)) as usize % UPDATE_LOCKS].lock().await
-    }
-
     /// Repeats an idempotent request with backoff, until its result is final or `timeout` has passed.
     pub async fn retry<T, F>(
         &self,
@@ -57,15 +63,77 @@ impl SharedClient {
     where
         F: Future<Output = Result<T, ClientError>>,
     {
-        let began = Instant::now();
-        let mut failures = 0_u32;
+        let mut retries = Retries::new(timeout);
         loop {
-            match request().await {
-                Err(error) if self.is_worth_retrying(&error) && began.elapsed() < timeout => {}
+            let permit = self.requests.acquire().await;
+            let outcome = request().await;
+            drop(permit);
+            match outcome {
+                Err(error) if self.is_worth_retrying(&error) && retries.has_time() => retries.pause().await,
                 outcome => return outcome,
             }
-            failures = failures.saturating_add(1);
-            sleep(RECONNECT.pause(failures, random()).min(timeout.saturating_sub(began.elapsed()))).await;
+        }
+    }
+
+    /// Like [`Self::retry`], for a write. If the caller is cancelled, the attempt in flight keeps the turn until it ends,
+    /// which the client's request timeout bounds.
+    pub(super) async fn write<T, F>(
+        &self,
+        turn: Turn,
+        timeout: Duration,
+        mut request: impl FnMut() -> F,
+    ) -> Result<T, ClientError>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, ClientError>> + Send + 'static,
+    {
+        let turn = Arc::new(turn);
+        let mut retries = Retries::new(timeout);
+        let mut uncertain = None;
+        loop {
+            let held = (turn.clone(), self.requests.clone().acquire_owned().await);
+            let attempt = request();
+            let task = background::spawn(async move {
+                let _held = held;
+                attempt.await
+            });
+            let error =
+                match task.await.expect("a request does not panic, and its runtime outlives the caller") {
+                    Ok(answer) => return Ok(answer),
+                    Err(error) => error,
+                };
+            if !self.is_worth_retrying(&error) || !retries.has_time() {
+                // The last error says nothing about an earlier attempt, which may have reached another node.
+                return Err(uncertain.unwrap_or(error));
+            }
+            if may_have_applied(&error) {
+                uncertain = Some(error);
+            }
+            retries.pause().await;
+        }
+    }
+
+    /// Like [`Self::retry`], for a request that waits on the node. `request` gets what is left of `time_max`.
+    pub(super) async fn wait<T, F>(
+        &self,
+        retry_timeout: Duration,
+        time_max: Duration,
+        mut request: impl FnMut(Duration) -> F,
+    ) -> Result<T, ClientError>
+    where
+        F: Future<Output = Result<T, ClientError>>,
+    {
+        let queued_at = Instant::now();
+        let Ok(_permit) = timeout(time_max, self.waits.acquire()).await else {
+            return self.retry(retry_timeout, || request(Duration::ZERO)).await;
+        };
+        let left = time_max.saturating_sub(queued_at.elapsed());
+        let mut retries = Retries::new(retry_timeout);
+        loop {
+            match request(left).await {
+                Err(error) if self.is_worth_retrying(&error) && retries.has_time() => retries.pause().await,
+                outcome => return outcome,
+            }
         }
     }
 
@@ -80,5 +148,38 @@ impl SharedClient {
             ClientError::Refused(problem) if problem.status == INSUFFICIENT_STORAGE => false,
             _ => error.is_transient(),
         }
+    }
+}
+
+fn may_have_applied(error: &ClientError) -> bool {
+    match error {
+        ClientError::Lost { .. } | ClientError::TimedOut { .. } | ClientError::NotUnderstood { .. } => true,
+        ClientError::Refused(problem) => problem.code == Code::Stopping,
+        ClientError::Unreachable(_) | ClientError::BadRequest(_) => false,
+    }
+}
+
+/// The backoff between the attempts of one call.
+struct Retries {
+    began: Instant,
+    timeout: Duration,
+    failures: u32,
+}
+
+impl Retries {
+    fn new(timeout: Duration) -> Self {
+        Self { began: Instant::now(), timeout, failures: 0 }
+    }
+
+    fn has_time(&self) -> bool {
+        self.began.elapsed() < self.timeout
+    }
+
+    async fn pause(&mut self) {
+        self.failures = self.failures.saturating_add(1);
+        sleep(
+            RECONNECT.pause(self.failures, random()).min(self.timeout.saturating_sub(self.began.elapsed())),
+        )
+        .await;
     }
 }

@@ -1,21 +1,20 @@
 //! Typed reads and writes of the documents of one space.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hyper::body::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::error::require_confirmed;
-use super::rebase::rebase;
-use super::values::{decode, encode, to_text};
-use super::{Follower, SharedClient, SpaceError, Transaction};
-use crate::client::WriteOptions;
-use crate::document::{Confirmed, Document, Operation, Written};
-use crate::internal::backoff::random;
-use crate::member::{Nodes, Wait, WaitQuery};
+use super::local_copy::Start;
+use super::values::decode;
+use super::{Follower, SharedClient, SpaceError, Transaction, WriteRequest, confirm};
+use crate::client::Confirm;
+use crate::document::{Confirmed, Document, Written};
+use crate::listing::ListingQuery;
+use crate::member::Nodes;
 use crate::{Client, ClientError, Code};
 
 /// The same as in the clients for Python and JavaScript.
@@ -25,6 +24,10 @@ const RETRY_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 ///
 /// A call retries with backoff while the node is unreachable, busy or still joining. Every write has an idempotency key,
 /// so one node never applies it twice. A write returns once it is durable on the node.
+///
+/// Any number of tasks and runtimes can share a client. Writes to a document through it and its clones take effect in
+/// the order in which they were first polled. A cancelled write makes no further attempt. The one in flight can still be
+/// applied, so the next write waits for it, for up to the request timeout.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -43,9 +46,9 @@ const RETRY_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 /// ```
 #[derive(Clone)]
 pub struct SpaceClient {
-    shared: Arc<SharedClient>,
+    pub(super) shared: Arc<SharedClient>,
     space: String,
-    retry_timeout: Duration,
+    pub(super) retry_timeout: Duration,
 }
 
 impl SpaceClient {
@@ -63,6 +66,12 @@ impl SpaceClient {
     #[must_use]
     pub fn with_retry_timeout(self, retry_timeout: Duration) -> Self {
         Self { retry_timeout, ..self }
+    }
+
+    /// Prepares one write with your own request ID. After an uncertain outcome, repeat it on the same node within 24
+    /// hours, and it is applied once.
+    pub fn with_request_id(&self, id: impl Into<String>) -> WriteRequest<'_> {
+        WriteRequest::new(self, Some(id.into()))
     }
 
     /// The untyped client, which has a method for every route.
@@ -85,18 +94,44 @@ impl SpaceClient {
         self.read(name).await?.map(|document| decode(name, &document.value)).transpose()
     }
 
+    /// Reads the documents and expiring entries under a prefix, by their whole names. It reads a page at a time, so the
+    /// result is no snapshot.
+    ///
+    /// # Errors
+    /// [`SpaceError::Decode`] for the first value that does not fit `T`, or [`SpaceError::Client`].
+    pub async fn list<T: DeserializeOwned>(&self, prefix: &str) -> Result<BTreeMap<String, T>, SpaceError> {
+        let mut query = ListingQuery {
+            prefix: Some(prefix.to_owned()),
+            values: true,
+            entries: true,
+            ..ListingQuery::default()
+        };
+        let mut values = BTreeMap::new();
+        loop {
+            let page = self.retry(|| self.client().list(&self.space, &query)).await?;
+            for item in page.items {
+                let value = decode(&item.document.name, &item.value.unwrap_or_default())?;
+                values.insert(item.document.name, value);
+            }
+            query.after = page.next;
+            if query.after.is_none() {
+                return Ok(values);
+            }
+        }
+    }
+
     /// Creates or replaces a document. Unlike [`Self::update`], it removes the fields that `T` does not have.
     ///
     /// # Errors
     /// [`SpaceError::Encode`] or [`SpaceError::Client`]. The node refuses a value that is not a struct or a map.
     pub async fn put<T: Serialize + ?Sized>(&self, name: &str, value: &T) -> Result<Written, SpaceError> {
-        self.put_text(name, to_text(name, value)?.into(), &idempotent()).await
+        WriteRequest::new(self, None).put(name, value).await
     }
 
     /// Reads a document, calls `edit` once, and writes only what it changed. Fields that `T` does not know are kept.
     ///
-    /// Updates of a document through this client and its clones run in turn. Any other write since the read merges as a
-    /// concurrent one, and [`Written::opened_conflict`] tells whether the two conflict.
+    /// Those fields follow the ID of their record, and never pass to another ID. Another client's write since the read
+    /// merges as a concurrent one, and [`Written::opened_conflict`] tells whether the two conflict.
     ///
     /// # Errors
     /// [`SpaceError::NotFound`] if the document does not exist, and those of [`Self::get`] and [`Self::put`].
@@ -105,25 +140,19 @@ impl SpaceClient {
         name: &str,
         edit: impl FnOnce(&mut T),
     ) -> Result<Written, SpaceError> {
-        let _lock = self.shared.lock_for_update(&self.space, name).await;
-        // An expiring entry has no version, and a put would hide it behind a document.
-        let found = self.read(name).await?.filter(|found| found.etag.is_some() || !found.heads.is_empty());
-        let Document { value: stored, heads, etag } =
-            found.ok_or_else(|| SpaceError::NotFound { name: name.to_owned() })?;
-        let updated = {
-            let mut typed: T = decode(name, &stored)?;
-            let before = encode(name, &typed)?;
-            edit(&mut typed);
-            rebase(&stored, &before, &encode(name, &typed)?)
-        };
-        T::deserialize(&updated).map_err(|source| SpaceError::Encode { name: name.to_owned(), source })?;
-        // A read omits heads that do not fit in a header.
-        let options = if heads.is_empty() {
-            WriteOptions { if_etag: etag, ..idempotent() }
-        } else {
-            WriteOptions { base: Some(heads), ..idempotent() }
-        };
-        self.put_text(name, updated.to_string().into(), &options).await
+        WriteRequest::new(self, None).update(name, edit).await
+    }
+
+    /// Like [`Self::update`], but writes nothing if `edit` fails.
+    ///
+    /// # Errors
+    /// That of `edit`, and those of [`Self::update`].
+    pub async fn try_update<T: Serialize + DeserializeOwned, E: From<SpaceError>>(
+        &self,
+        name: &str,
+        edit: impl FnOnce(&mut T) -> Result<(), E>,
+    ) -> Result<Written, E> {
+        WriteRequest::new(self, None).try_update(name, edit).await
     }
 
     /// Adds to the [`Counter`](crate::Counter) at a JSON Pointer such as `/visits`. An absent counter or document is created.
@@ -131,9 +160,7 @@ impl SpaceClient {
     /// # Errors
     /// [`SpaceError::Client`].
     pub async fn increment(&self, name: &str, pointer: &str, by: i64) -> Result<Written, SpaceError> {
-        let operation = Operation::Increment { pointer: pointer.to_owned(), by };
-        let options = idempotent();
-        Ok(self.retry(|| self.client().operate(&self.space, name, &operation, &options)).await?)
+        WriteRequest::new(self, None).increment(name, pointer, by).await
     }
 
     /// Deletes a document. Returns `None` if there was none.
@@ -141,8 +168,7 @@ impl SpaceClient {
     /// # Errors
     /// [`SpaceError::Client`].
     pub async fn delete(&self, name: &str) -> Result<Option<Written>, SpaceError> {
-        let options = idempotent();
-        Ok(unless_absent(self.retry(|| self.client().delete(&self.space, name, &options)).await)?)
+        WriteRequest::new(self, None).delete(name).await
     }
 
     /// Begins a group of writes that the node stores whole or not at all.
@@ -161,23 +187,7 @@ impl SpaceClient {
         nodes: Nodes,
         timeout: Duration,
     ) -> Result<Confirmed, SpaceError> {
-        let wait = Wait {
-            doc: Some(name.to_owned()),
-            // A wait counts the node itself.
-            nodes: match nodes {
-                Nodes::All => Nodes::All,
-                Nodes::AtLeast(others) => Nodes::AtLeast(others.saturating_add(1)),
-            },
-            timeout_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
-        };
-        let hashes = written.heads.hashes();
-        let query = WaitQuery {
-            since: Some(written.position.to_string()),
-            change: hashes.first().filter(|_| written.changed && hashes.len() == 1).cloned(),
-            heads: (!hashes.is_empty()).then(|| written.heads.to_string()),
-        };
-        let waited = self.retry(|| self.client().full_wait(&self.space, &wait, &query)).await?;
-        require_confirmed(waited.into_confirmed(nodes))
+        confirm::write(self, name, written, Confirm { nodes, timeout }).await
     }
 
     /// Keeps the documents and expiring entries under a prefix in memory. Returns once it has all of them.
@@ -186,17 +196,31 @@ impl SpaceClient {
     /// [`SpaceError::NotSynced`] if the node sends nothing for 60 s, or for the retry timeout if that is longer. If the
     /// node refuses, [`SpaceError::problem`] says why.
     pub async fn follow<T: DeserializeOwned>(&self, prefix: &str) -> Result<Follower<T>, SpaceError> {
+        self.follow_from(prefix, Start::Synced).await
+    }
+
+    /// Like [`Self::follow`], but starts at once with what the node has, which may be incomplete. It does not wait for
+    /// the node's first sync, or for expiring entries after a restart. Until then, [`Follower::is_current`] is false.
+    ///
+    /// # Errors
+    /// Those of [`Self::follow`].
+    pub async fn follow_local<T: DeserializeOwned>(&self, prefix: &str) -> Result<Follower<T>, SpaceError> {
+        self.follow_from(prefix, Start::Local).await
+    }
+
+    async fn follow_from<T: DeserializeOwned>(
+        &self,
+        prefix: &str,
+        start: Start,
+    ) -> Result<Follower<T>, SpaceError> {
         // This refuses a pattern of spaces, in which the names of documents would collide.
         self.retry(|| self.client().space(&self.space)).await?;
-        Follower::start(self.clone(), prefix.to_owned(), self.retry_timeout.max(RETRY_TIMEOUT_DEFAULT)).await
+        Follower::start(self.clone(), prefix.to_owned(), start, self.retry_timeout.max(RETRY_TIMEOUT_DEFAULT))
+            .await
     }
 
     pub(super) async fn read(&self, name: &str) -> Result<Option<Document>, ClientError> {
         unless_absent(self.retry(|| self.client().document(&self.space, name)).await)
-    }
-
-    async fn put_text(&self, name: &str, json: Bytes, options: &WriteOptions) -> Result<Written, SpaceError> {
-        Ok(self.retry(|| self.client().put(&self.space, name, json.clone(), options)).await?)
     }
 
     pub(super) async fn retry<T, F>(&self, request: impl FnMut() -> F) -> Result<T, ClientError>
@@ -216,16 +240,8 @@ impl fmt::Debug for SpaceClient {
     }
 }
 
-/// Write options with a new idempotency key.
-pub(super) fn idempotent() -> WriteOptions {
-    WriteOptions {
-        request_id: Some(format!("{:016x}{:016x}", random(), random())),
-        ..WriteOptions::default()
-    }
-}
-
 /// A node that is still joining cannot tell that a document is absent, so its answer remains an error.
-fn unless_absent<T>(outcome: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+pub(super) fn unless_absent<T>(outcome: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
     match outcome {
         Err(ClientError::Refused(problem))
             if problem.code == Code::UnknownDocument && !problem.is_while_joining() =>

@@ -1,14 +1,14 @@
 //! Builds and commits a transaction of typed writes.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
 
-use super::error::require_confirmed;
-use super::space::idempotent;
 use super::values::encode;
-use super::{SpaceClient, SpaceError};
-use crate::client::{Confirm, WriteOptions};
+use super::write_queue::Access;
+use super::{SpaceClient, SpaceError, WriteRequest, confirm};
+use crate::client::Confirm;
 use crate::document::BatchLine;
 use crate::member::Nodes;
 use crate::transaction::{Committed, Line};
@@ -21,12 +21,13 @@ use crate::transaction::{Committed, Line};
 pub struct Transaction<'a> {
     space: &'a SpaceClient,
     lines: Vec<Result<Line, SpaceError>>,
-    options: WriteOptions,
+    request_id: Option<String>,
+    confirm: Option<Confirm>,
 }
 
 impl<'a> Transaction<'a> {
     pub(super) fn new(space: &'a SpaceClient) -> Self {
-        Self { space, lines: Vec::new(), options: idempotent() }
+        Self { space, lines: Vec::new(), request_id: None, confirm: None }
     }
 
     /// Creates or replaces a document.
@@ -59,13 +60,13 @@ impl<'a> Transaction<'a> {
 
     /// Sets the idempotency key, so that the program can repeat the transaction on the same node within 24 hours.
     pub fn request_id(mut self, id: impl Into<String>) -> Self {
-        self.options.request_id = Some(id.into());
+        self.request_id = Some(id.into());
         self
     }
 
     /// Makes [`Self::commit`] wait until `nodes` other nodes have every write.
     pub fn confirm(mut self, nodes: Nodes, timeout: Duration) -> Self {
-        self.options.confirm = Some(Confirm { nodes, timeout });
+        self.confirm = Some(Confirm { nodes, timeout });
         self
     }
 
@@ -75,14 +76,27 @@ impl<'a> Transaction<'a> {
     /// After a refusal nothing is written, and [`Problem::line`](crate::Problem::line) names the write at fault. A node
     /// before 0.6.0 refuses with `unknown-route`. After [`SpaceError::Unconfirmed`], everything is written.
     pub async fn commit(self) -> Result<Committed, SpaceError> {
-        let Self { space, lines, options } = self;
-        let lines = lines.into_iter().collect::<Result<Vec<_>, _>>()?;
-        let mut committed = space.retry(|| space.client().transact(space.space(), &lines, &options)).await?;
-        committed.confirmed = committed.confirmed.map(require_confirmed).transpose()?;
+        let Self { space, lines, request_id, confirm } = self;
+        let lines = lines.into_iter().collect::<Result<Arc<[_]>, _>>()?;
+        let documents = lines.iter().map(|line| (line.write.doc(), access(line))).collect();
+        let write = WriteRequest::new(space, request_id).queue(documents).await;
+        let mut committed = write
+            .send(move |to, options| async move { to.client().transact(to.space(), &lines, &options).await })
+            .await?;
+        if let Some(confirm) = confirm {
+            committed.confirmed = Some(confirm::transaction(space, &committed, confirm).await?);
+        }
         Ok(committed)
     }
 }
 
 fn put_line(name: &str, value: &(impl Serialize + ?Sized)) -> Result<Line, SpaceError> {
     Ok(BatchLine::Put { doc: name.to_owned(), value: encode(name, value)?, base: None }.into())
+}
+
+fn access(line: &Line) -> Access {
+    match line {
+        Line { write: BatchLine::Increment { .. }, if_heads: None, if_absent: false } => Access::Increment,
+        _ => Access::Exclusive,
+    }
 }

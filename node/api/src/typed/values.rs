@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::SpaceError;
+use super::strict::Strict;
 
 /// A number whose concurrent increments add up. It is stored as `{"$counter": 5}`.
 ///
@@ -79,7 +80,8 @@ impl fmt::Display for Text {
 }
 
 pub(super) fn to_text(name: &str, value: &(impl Serialize + ?Sized)) -> Result<String, SpaceError> {
-    serde_json::to_string(value).map_err(|source| SpaceError::Encode { name: name.to_owned(), source })
+    serde_json::to_string(&Strict(value))
+        .map_err(|source| SpaceError::Encode { name: name.to_owned(), source })
 }
 
 /// Converts by way of text, because `serde_json::to_value` turns `0.1_f32` into 0.10000000149011612.

@@ -183,3 +183,45 @@ async fn signals_variables_and_systemd_are_left_to_the_application() -> Outcome 
     assert!(!tracing::dispatcher::has_been_set());
     Ok(())
 }
+
+#[tokio::test]
+async fn a_joining_node_opens_its_space_once_the_restarted_founder_is_back() -> Outcome {
+    let home = tempfile::tempdir()?;
+    let builder = |name| local(home.path().join(name));
+    let first = builder("first").start().await?;
+    let shop = first.open_or_create("shop").await?;
+    shop.put("a", &Number { n: 1 }).await?;
+    let ticket = ticket(&shop).await?;
+    first.stop().await?;
+
+    let second =
+        builder("second").set("join", ticket).join_timeout(Duration::from_millis(100)).start().await?;
+    assert!(matches!(second.open_or_create("shop").await, Err(EmbeddedError::JoinTimedOut { .. })));
+    let numbers = SpaceClient::new(second.client().clone(), "shop").follow_local::<Number>("").await?;
+    assert!(!numbers.is_current() && numbers.snapshot().is_empty());
+    second.stop().await?;
+
+    let _first = builder("first").start().await?;
+    let second = builder("second").start().await?;
+    assert_eq!(second.open_or_create("shop").await?.list::<Number>("").await?.len(), 1);
+    numbers.catch_up().await?;
+    assert_eq!(numbers.get("a"), Some(Number { n: 1 }));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_copied_directory_opens_without_its_peers() -> Outcome {
+    let (original, copy) = (tempfile::tempdir()?, tempfile::tempdir()?);
+    let node = local(original.path()).start().await?;
+    let shop = node.open_or_create("shop").await?;
+    ticket(&shop).await?;
+    shop.put("a", &Number { n: 1 }).await?;
+    node.stop().await?;
+    for file in ["identity.pem", "store.redb", "sync.json"] {
+        std::fs::copy(original.path().join(file), copy.path().join(file))?;
+    }
+    let node = local(copy.path()).start().await?;
+    assert_eq!(node.client().full_status().await?.first_syncs.len(), 1);
+    assert_eq!(node.open_or_create("shop").await?.get("a").await?, Some(Number { n: 1 }));
+    Ok(())
+}
