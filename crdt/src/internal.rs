@@ -85,6 +85,23 @@ pub fn names<S: crate::store::Store>(
     replica.names()
 }
 
+/// Reads the names of a space's current and former members from the store.
+///
+/// # Errors
+/// [`ReadFault`](crate::view::ReadFault).
+pub fn stored_names(
+    reader: &crate::view::Reader,
+    space: crate::id::SpaceId,
+) -> Result<std::collections::BTreeMap<crate::id::AuthorKey, String>, crate::view::ReadFault> {
+    let stored = reader.space(space)?;
+    let charter = crate::charter::Charter::load(reader.store(), &stored)?;
+    let named = charter.members().chain(charter.former_members()).filter_map(|member| {
+        let announced = crate::replica::last_name(reader.store(), stored.index, member.key);
+        Some((member.key, announced.or_else(|| Some(member.name?.as_str().to_owned()))?))
+    });
+    Ok(named.collect())
+}
+
 /// Counts the overdue edits of a space.
 ///
 /// # Errors

@@ -56,6 +56,7 @@ pub use interface::options::Options;
 pub use maintenance::purge::finish_leaving;
 pub use retention::report::{ErasureStatus, Prune, RetentionStatus, Usage};
 pub use status::recovery::{Affected, AwaitedSync, Incident, IncidentKind, Recovery};
+pub(crate) use status::report::last_name;
 pub use status::*;
 pub use sync::compare::outcome::*;
 

@@ -233,3 +233,30 @@ fn a_restored_node_does_not_call_a_newer_admin_key_unauthorised() {
         assert!(restored.run(command).expect(5).stderr.contains("does not know the signing key"));
     }
 }
+
+#[test]
+fn an_admin_key_extends_a_local_dismissal_to_every_node() {
+    let home = tempfile::tempdir().unwrap();
+    let (hub, ticket) = hub(home.path());
+    let [shop, stolen] = ["shop", "stolen"].map(|name| joined(&home.path().join(name), name, &ticket));
+    stolen.run(&["peers", "add", &address(&shop)]).expect(0);
+    hub.run(&["wait", "--nodes", "3"]).expect(0);
+    for node in [&shop, &stolen] {
+        hub.run(&["peers", "block", &key(node)]).expect(0);
+    }
+    until("the hub is cut off", TIMEOUT, || json(&hub, &["status"])["peers"] == 0);
+    hub.run(&["revoke", "stolen", "--yes"]).expect(0);
+    stolen.run(&["put", "late", "{}", "--confirm", "1", "--timeout", "50s"]).expect(0);
+    hub.run(&["peers", "unblock", "shop"]).expect(0);
+    hub.run(&["peers", "add", &address(&shop)]).expect(0);
+    for node in [&hub, &shop] {
+        until_printed(node, &["status"], "hidden-changes:");
+    }
+
+    assert!(shop.run(&["dismiss", "hidden-changes"]).expect(0).stdout.contains("on this node"));
+    let admin_key = hub.directory.join("identity.pem");
+    let as_admin = ["dismiss", "hidden-changes", "--admin-key", admin_key.to_str().unwrap()];
+    assert!(shop.run(&as_admin).expect(0).stdout.contains("on every node"));
+    until("the hub's warning clears", TIMEOUT, || !hub.run(&["status"]).stdout.contains("hidden-changes:"));
+    assert!(shop.run(&as_admin).expect(0).stderr.contains("nothing was dismissed"));
+}

@@ -138,6 +138,14 @@ impl Charter {
         self.markers().filter(|(at, _)| counts(*at)).map(|(_, entry)| entry.item.0).collect()
     }
 
+    /// The incidents that an admin has dismissed.
+    pub(crate) fn dismissed_everywhere(&self) -> BTreeSet<[u8; 16]> {
+        self.markers()
+            .filter(|(at, _)| self.authority.is_by_admin(*at))
+            .map(|(_, entry)| entry.item.0)
+            .collect()
+    }
+
     /// The baseline that a removal's frontier describes, if any.
     pub(crate) fn issuer_baseline(&self, removal: StatementId) -> Option<IssuerBaseline> {
         let fields = u128::from_be_bytes(self.accepted(self.graph.position(removal)?, ISSUER_BASELINE)?.hash);

@@ -71,7 +71,7 @@ warnings! {
     SPACE_FULL "space-full"
         "A space has reached its quota on this node.",
         "This node rejects writes to the space, except deletions, and stops receiving its changes. No data is lost, and \
-         other nodes and spaces are unaffected. Delete documents, or restart with a larger `--space-quota`.",
+         other nodes and spaces are unaffected. Restart with a larger `--space-quota`, or delete unneeded documents.",
         "starling config show";
     CERTIFICATE_INVALID "certificate-invalid"
         "A certificate in the API's TLS chain has expired or is not valid yet.",
@@ -101,7 +101,8 @@ warnings! {
     PARTLY_REVOKED "partly-revoked"
         "A host that was revoked from all spaces, or from one in the last 30 days, is still a member of another.",
         "This node may lack that revocation, for example after a restore. After `--all-spaces` it refuses the host \
-         there until you revoke or grant it. Otherwise the host can still read and write there.",
+         there until you revoke or grant it. Otherwise the host can still read and write there. If it should \
+         lose all access, revoke it on an admin's node or with --admin-key.",
         "starling revoke KEY --all-spaces";
     PARTLY_ROTATED "partly-rotated"
         "An admin key that was replaced in one space is still valid in another.",
@@ -110,25 +111,26 @@ warnings! {
         "starling --space '*' charter";
     STRUCK "struck"
         "A revocation, a closed invite or a membership was struck by a removal that did not know of it.",
-        "A revoked host has its access back, or a member has lost its own. Repeat the decision, or accept the \
+        "A revoked host has its access back, or a member has lost its own. If the decision still holds, \
+         repeat it on an admin's node or with --admin-key. Otherwise accept the \
          result with `starling dismiss struck`.",
         "starling charter";
     HIDDEN_CHANGES "hidden-changes"
         "Valid changes are not shown, because a revocation or key rotation did not accept them, a fork cut them off, \
          or the history that they need was pruned or erased.",
-        "They may be a thief's, or confirmed work. Restore those that you want with `starling readmit`, then run \
-         `starling dismiss hidden-changes`.",
+        "They may be a thief's, or confirmed work. Restore those that you want with `starling readmit`, on a node \
+         that may write them. Only then run `starling dismiss hidden-changes`.",
         "starling readmit --all --dry-run";
     LATE_CHANGES "late-changes"
         "Changes that a removal did not accept are shown, because a member built on them.",
-        "They may be a thief's. Take back those that you do not want with `starling undo`, then run \
+        "They may be a thief's. On a writer's node, take back unwanted ones with `starling undo`, then run \
          `starling dismiss late-changes`.",
         "starling history DOC";
     PRUNE_REFUSED "prune-refused"
         "This node did not install a keeper's prune, because it would alter a document.",
         "The keeper is faulty or compromised, or this node's copy is damaged. This node keeps its history. \
-         Revoke the keeper, or run `starling dismiss prune-refused` to accept a prune that only drops or changes a \
-         document.",
+         Compare the two first. If the keeper is right, `starling dismiss prune-refused` accepts a prune that only drops \
+         or changes a document. If it is compromised, an admin should revoke it.",
         "starling compare --doc=DOC KEEPER";
     PRUNE_INVALID "prune-invalid"
         "This node holds a prune that other nodes ignore, because its keeper lost the role.",
@@ -142,7 +144,7 @@ warnings! {
         "starling space retention";
     PRUNE_WITHDRAWN "prune-withdrawn"
         "This node gave up a prune by a member that is no longer a keeper.",
-        "Documents whose deletion only that prune recorded may be back. Delete them again, then run \
+        "Documents whose deletion only that prune recorded may be back. If so, delete them on a writer's node, then run \
          `starling dismiss prune-withdrawn`.",
         "starling ls";
     UNSAFE_NAME "unsafe-name"
@@ -180,8 +182,8 @@ warnings! {
         "starling doctor";
     NOT_SYNCED "not-synced"
         "This node has not synced since it joined or was restored.",
-        "Its documents and member list may be out of date, and writes may conflict with newer ones. To go on without \
-         the absent members, run `starling dismiss not-synced`, with `--space '*'` for all spaces.",
+        "Its documents and member list may be out of date, and writes may conflict with newer ones. It syncs when \
+         a member answers. Only if none will, run `starling dismiss not-synced`, with `--space '*'` for all spaces.",
         "starling doctor";
     BUSY "busy"
         "Requests were rejected in the last ten minutes because the node was overloaded.",
@@ -198,13 +200,13 @@ warnings! {
         "starling compact";
     SPACE_FILLING "space-filling"
         "A space has used 90% of its quota on this node.",
-        "At the quota, this node rejects writes to the space and stops receiving its changes. Delete documents, or \
-         restart with a larger `--space-quota`.",
+        "At the quota, this node rejects writes to the space and stops receiving its changes. Restart with a larger \
+         `--space-quota`, or delete unneeded documents.",
         "starling config show";
     LOG_FILLING "log-filling"
         "A space's membership log is at least half full.",
-        "The log is never pruned. A full one refuses grants, joins and erasures; revocations have a reserve. Erase \
-         many documents at once with `--prefix`, or plan a move to a new space with `export` and `import`.",
+        "The log is never pruned. A full one refuses grants, joins and erasures; revocations have a reserve. Plan a \
+         move to a new space with `export` and `import`. If you must erase documents, `--prefix` covers many at once.",
         "starling charter";
     CERTIFICATE_NOT_RELOADED "certificate-not-reloaded"
         "The last reload of the API's TLS files failed.",
@@ -257,7 +259,8 @@ warnings! {
         "systemctl restart starling";
     EXPIRY_WAITS "expiry-waits"
         "This keeper deletes no expired documents, because a connected member does not finish a sync.",
-        "That member may have newer changes. Repair its link, stop it or revoke it.",
+        "That member may have newer changes. Repair its link or stop it. Only if it is out of your control should an \
+         admin revoke it.",
         "starling members";
     NO_KEEPER "no-keeper"
         "A space has a retention policy or unmerged prunes, but every keeper is removed or written off, or has left.",
@@ -267,17 +270,19 @@ warnings! {
     KEEPER_NOT_JOINED "keeper-not-joined"
         "A named keeper has not joined its space.",
         "It has no copy of the space, and nothing is pruned. Give that host the space's secret. Only if it will never \
-         join, name the other keepers alone.",
+         join, name the other keepers alone, on an admin's node or with --admin-key.",
         "starling space retention";
     KEEPER_AWAY "keeper-away"
         "A prune is due, but another keeper does not answer.",
-        "History grows until it does. No data is lost. Write it off only if it is down for good: if both sides of a \
+        "History grows until it does. No data is lost. Start it or repair its link. Write it off, on an admin's node or \
+         with --admin-key, only if it is down for good: if both sides of a \
          partition prune, one side's changes can end up in quarantine.",
         "starling dismiss members-away --member MEMBER";
     MEMBERS_AWAY "members-away"
         "Some members have stopped sending heartbeats.",
         "Members that are away cannot exchange changes with this node. They catch up automatically when \
-         they return. Revoke one that is gone, or use `starling dismiss members-away --member MEMBER`.",
+         they return. Only if one is gone for good, an admin can revoke it or run \
+         `starling dismiss members-away --member MEMBER`.",
         "starling members --state away";
     CLOCK "clock"
         "A member's clock differs significantly from this node's.",
@@ -312,11 +317,12 @@ warnings! {
         "starling members";
     DOCUMENT_FILLING "document-filling"
         "A document has used half of a size limit.",
-        "At the limit it refuses writes. Upgrade or revoke any 0.1.0 members; otherwise split it, or copy its value to a new name.",
+        "At the limit it refuses writes. Upgrade any 0.1.0 members; otherwise split it, or copy its value to a new name.",
         "starling get DOC";
     CONFLICTS "conflicts"
         "Some documents have open conflicts.",
-        "All nodes show the same value, but a concurrent write is hidden. Keep or restore it with `starling resolve`.",
+        "All nodes show the same value, but a concurrent write is hidden. A writer can keep or restore it with \
+         `starling resolve`.",
         "starling conflicts";
     LARGE_DOCUMENT "large-document"
         "A document has more than 5,000 maps, lists and texts, including deleted ones.",

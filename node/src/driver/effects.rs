@@ -406,7 +406,10 @@ impl Intake {
                 };
                 Some(Input::Discovered { peer: *peer, addresses: core_addresses(addresses), source })
             }
-            Event::RoundTrip { peer, duration } => Some(Input::RoundTrip { peer: *peer, time: *duration }),
+            Event::RoundTrip { peer, duration } => {
+                self.metrics.ping_answered(*peer);
+                Some(Input::RoundTrip { peer: *peer, time: *duration })
+            }
             Event::Listening { address } if is_relayed(address) => {
                 tracing::info!(
                     event = "relayed",
@@ -613,6 +616,18 @@ mod tests {
         state.dials.extend(peers.map(|peer| (DialTarget::Peer(peer), addresses.clone())));
         for peer in peers {
             assert_eq!(state.take_dial(Some(peer), &addresses), Some(DialTarget::Peer(peer)));
+        }
+    }
+
+    #[test]
+    fn a_peer_that_answers_a_ping_no_longer_turns_this_node_away() {
+        let metrics = Metrics::new();
+        let [own, peer, other] = [1, 2, 3].map(|n| AuthorKey([n; 32]));
+        let mut intake = intake(own, &metrics);
+        intake.input(&Event::TurnedAway { peer });
+        for (peer, is_raised) in [(other, true), (peer, false)] {
+            intake.input(&Event::RoundTrip { peer, duration: std::time::Duration::ZERO });
+            assert_eq!(metrics.last_turned_away().is_some(), is_raised);
         }
     }
 

@@ -162,7 +162,7 @@ impl Inspector<'_> {
 
 /// Advice for an author that signed two changes with the same sequence number.
 const FORK_ADVICE: &str = "stop all but one of the processes that use this author's identity; if there is only one, treat its key \
- as compromised and run `starling revoke`";
+ as compromised and have an admin run `starling revoke`";
 
 /// Returns the advice for a quarantine code. A `PoisonReason` says why building the document rejected a change. A
 /// forked change is *reissued* once its edit has been written again.

@@ -137,7 +137,7 @@ impl From<Refusal> for ServiceError {
             Refusal::Precondition { heads } => precondition(&detail, &heads),
             Refusal::UnknownAddress { seeds } => new(Code::UnknownPeer).with_hint(removable(&seeds)),
             Refusal::HeldNowhereElse => new(Code::OnlyCopy).with_hint(
-                "wait for another member to catch up (`starling wait`), or leave anyway with --force",
+                "wait for another member to catch up (`starling wait`), or, if its data may be lost, leave with --force",
             ),
             Refusal::UnknownDocument(_) => new(Code::UnknownDocument),
             Refusal::Edit(error) => edit(&error),
@@ -153,7 +153,7 @@ impl From<Refusal> for ServiceError {
                 Code::LimitReached,
                 format!("this node has reached its limit of {SPACES_MAX} spaces"),
             )
-            .with_hint("leave a space (`starling space leave`), or use another node"),
+            .with_hint("use another node, or leave a space that this one no longer needs (`starling space leave`)"),
             Refusal::TooMany { .. } if cause == Some(RefusalCause::TooManyEntries) => Problem::new(
                 Code::LimitReached,
                 format!(
@@ -187,6 +187,12 @@ fn removable(seeds: &[Address]) -> String {
         [] => "no addresses have been added".to_owned(),
         seeds => format!("name one of {}", seeds.join(", ")),
     }
+}
+
+/// The refusal of a write with `if_absent`.
+pub(super) fn already_exists(heads: &[starling_crdt::id::ChangeHash]) -> Problem {
+    precondition("the document already exists", heads)
+        .with_hint("choose another name; only if you mean to change this document, omit the condition")
 }
 
 fn precondition(detail: &str, heads: &[starling_crdt::id::ChangeHash]) -> Problem {

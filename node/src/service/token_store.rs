@@ -296,7 +296,9 @@ fn check_new(all: &Credentials, token: &Token, secret: &str) -> Result<(), Servi
             Code::PreconditionFailed,
             format!("token {:?} already has this secret", known.token.name),
         );
-        return Err(problem.with_hint("revoke it first").into());
+        return Err(problem
+            .with_hint("use another secret, or revoke that token if it is no longer needed")
+            .into());
     }
     if all.len() >= TOKENS_MAX {
         let problem = Problem::new(Code::LimitReached, format!("there are already {TOKENS_MAX} tokens"));

@@ -152,6 +152,8 @@ struct Contents {
     ready_confirmed: bool,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     held: BTreeMap<String, bool>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    name: Option<String>,
 }
 
 #[derive(Clone, Default)]
@@ -163,6 +165,13 @@ struct State {
     held: BTreeMap<String, bool>,
     /// The strictest check that the node has passed.
     ready: Option<Ready>,
+    /// The node's name, which the store does not have.
+    name: Option<String>,
+}
+
+/// The name under which a stopped node last ran.
+pub(crate) fn last_name(directory: &Path) -> Option<String> {
+    serde_json::from_slice::<Contents>(&fs::read(directory.join(SYNC_FILE)).ok()?).ok()?.name
 }
 
 /// Reads the entry of every space that is in the store or was lost with an earlier one.
@@ -243,6 +252,10 @@ impl SyncRecord {
             state: Mutex::new(state),
             writing: Mutex::default(),
         })
+    }
+
+    pub(crate) fn set_name(&self, name: &str) {
+        self.state().name = Some(name.to_owned());
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -373,6 +386,7 @@ impl SyncRecord {
             ready_confirmed: state.ready == Some(Ready::Confirmed),
             left: state.left.clone(),
             held: state.held.clone(),
+            name: state.name.clone(),
             ..Contents::default()
         };
         drop(state);

@@ -28,6 +28,8 @@ pub struct AwaitedSync {
 pub struct Recovery {
     /// The incidents that have not been dismissed.
     pub incidents: Vec<Incident>,
+    /// The incidents that this node has dismissed for itself, and no admin has.
+    pub dismissed_locally: Vec<Incident>,
     /// The node exchanges documents at most with its seeds, because its charter may lack a revocation.
     pub withholds: bool,
     /// One of the node's seeds leads to the node itself.

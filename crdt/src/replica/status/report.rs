@@ -21,7 +21,7 @@ use crate::replica::state::space::Space;
 use crate::replica::state::spaces::Spaces;
 use crate::replica::sync::sessions::Connected;
 use crate::replica::sync::sessions::failures::SyncFailures;
-use crate::store::tables::record;
+use crate::store::tables::{SpaceIndex, record};
 use crate::store::{StoreRead, Table};
 use crate::time::Moment;
 
@@ -100,9 +100,13 @@ impl Reporter<'_> {
             kind: IncidentKind::Struck(statement, struck),
         }));
         incidents.extend(space.retention.incidents(self.own));
+        let mut dismissed_locally = Vec::new();
         if !incidents.is_empty() {
+            let everywhere = space.charter.dismissed_everywhere();
+            incidents.retain(|incident| !everywhere.contains(&incident.id));
             let dismissed = space.charter.dismissed(self.own);
-            incidents.retain(|incident| !dismissed.contains(&incident.id));
+            (dismissed_locally, incidents) =
+                incidents.into_iter().partition(|incident| dismissed.contains(&incident.id));
         }
         let seeds = self.peers.seeds(self.own);
         let lags = || space.presence.lags(now).filter(|it| self.peers.policy().follows(it.member));
@@ -111,6 +115,7 @@ impl Reporter<'_> {
             keeping_up: lags().filter(|it| it.keeps_up).map(|it| it.member).collect(),
             ahead: lags().filter(|it| it.is_ahead).map(|it| it.member).collect(),
             incidents,
+            dismissed_locally,
             withholds: space.freshness.withholds(),
             is_own_seed: seeds.has_own,
             has_other_seed: seeds.has_other,
@@ -173,7 +178,7 @@ impl Reporter<'_> {
             space.charter.former_members().map(|member| self.member_report(now, space, member)),
         );
         for report in reports.iter_mut().filter(|report| report.name.is_none()) {
-            report.name = last_name(store, space, report.member.key);
+            report.name = last_name(store, space.index, report.member.key);
         }
         Ok(reports)
     }
@@ -281,8 +286,8 @@ impl Reporter<'_> {
 }
 
 /// The name in a member's stored heartbeat, if that can be read.
-fn last_name(store: &dyn StoreRead, space: &Space, member: AuthorKey) -> Option<String> {
-    let row = store.value(Table::Sightings, &space.index.sighting(member)).ok()??;
+pub(crate) fn last_name(store: &dyn StoreRead, space: SpaceIndex, member: AuthorKey) -> Option<String> {
+    let row = store.value(Table::Sightings, &space.sighting(member)).ok()??;
     let bytes = record::<SightingRecord>(&row, "sighting record").ok()?.beacon?;
     Some(codec::decode::<Beacon>(&bytes, "heartbeat").ok()?.facts.name.as_str().to_owned())
 }

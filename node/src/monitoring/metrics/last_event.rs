@@ -63,6 +63,14 @@ impl Metrics {
         self.0.turned_away.record(peer);
     }
 
+    /// Records that a peer has answered a ping, so it no longer turns this node away.
+    pub(crate) fn ping_answered(&self, peer: AuthorKey) {
+        let mut last = lock(&self.0.turned_away.0);
+        if last.is_some_and(|(_, by)| by == peer) {
+            *last = None;
+        }
+    }
+
     /// The age and peer of the last such rejection, if any.
     #[must_use]
     pub fn last_turned_away(&self) -> Option<(Duration, AuthorKey)> {

@@ -7,13 +7,14 @@ use starling_crdt::document::Annotation;
 use starling_crdt::id::{ChangeHash, DocumentName, SpaceId};
 use starling_crdt::internal::{Part, WriteDetails};
 use starling_crdt::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
-use starling_crdt::replica::{Refusal, Reply, Write, Written};
+use starling_crdt::replica::{Condition, Refusal, Reply, Write, Written};
 use tokio::sync::oneshot;
 
 use super::allowance::{Permits, Resource};
 use super::{Backend, stopped, to_service_error, unexpected};
 use crate::driver::handle::WriteReceivers;
 use crate::inspect;
+use crate::service::error::already_exists;
 use crate::service::limits::SUBMIT_TIME_MAX;
 use crate::service::{ServiceError, dot_segments};
 
@@ -47,6 +48,8 @@ pub(in crate::service) struct PendingWrite {
     receivers: WriteReceivers,
     /// The idempotency key as a caller with a token gave it. The replica knows only the stored form.
     given_id: Option<String>,
+    /// For each write, true if its only condition is that the document is absent.
+    are_creations: Vec<bool>,
 }
 
 impl PendingWrite {
@@ -61,7 +64,7 @@ impl PendingWrite {
                 forward.send(outcome).ok();
             });
         }
-        Self { receivers, given_id }
+        Self { receivers, given_id, are_creations: Vec::new() }
     }
 
     /// Waits until the request is durable, or refused.
@@ -76,6 +79,11 @@ impl PendingWrite {
             (Err(_), Some(violation)) => rules::refusal(violation).into(),
             (Err(Refusal::RequestIdReused(id)), _) => {
                 Refusal::RequestIdReused(self.given_id.unwrap_or(id)).into()
+            }
+            (Err(Refusal::Precondition { heads }), _)
+                if details.refused.and_then(|index| self.are_creations.get(index)) == Some(&true) =>
+            {
+                already_exists(&heads).into()
             }
             (Err(refusal), _) => refusal.into(),
         };
@@ -131,12 +139,13 @@ impl Backend {
         let annotation = annotation.with_check(self.validator(space, &names).await?);
         let (given_id, permits) = self.admit(&mut writes, SUBMIT_TIME_MAX).await?;
         let join = self.freshness().join_progress(space);
+        let absent = Condition { absent: true, ..Condition::default() };
+        let are_creations = writes.iter().map(|write| write.outline.condition == absent).collect();
         let receivers = self.handle.submit_writes(writes, annotation).map_err(to_service_error)?;
-        PendingWrite::new(receivers, given_id, permits).stored().await.map_err(|Rejected { error, index }| {
-            Rejected {
-                error: join.explain(self.explain_write(space, &names[index.unwrap_or_default()], error)),
-                index,
-            }
+        let pending = PendingWrite { are_creations, ..PendingWrite::new(receivers, given_id, permits) };
+        pending.stored().await.map_err(|Rejected { error, index }| Rejected {
+            error: join.explain(self.explain_write(space, &names[index.unwrap_or_default()], error)),
+            index,
         })
     }
 

@@ -44,9 +44,7 @@ impl Service {
             let detail = "only hidden-changes, late-changes, struck, prune-refused, prune-withdrawn, not-synced and members-away can be dismissed";
             return Err(refused(Code::BadRequest, detail));
         }
-        let mut incidents = node.recovery(space).await.incidents;
-        incidents.retain(|incident| warning_for(&incident.kind).code == request.code);
-        dismissed.incidents = (incidents.len() + request.members.len()) as u64;
+        let recovery = node.recovery(space).await;
         let signing = Signing { issuer: request.issuer.as_deref().map(key).transpose()?, dry_run: false };
         signing.await_issuer(node, space, super::USE_KNOWN_KEY).await?;
         let issuer = signing.issuer.unwrap_or(node.key());
@@ -55,6 +53,11 @@ impl Service {
             if request.issuer.is_some() && !is_admin {
                 return Err(PlanError::NotAdmin.into());
             }
+            let mut incidents = recovery.incidents;
+            if is_admin {
+                incidents.extend(recovery.dismissed_locally);
+            }
+            incidents.retain(|incident| warning_for(&incident.kind).code == request.code);
             let drafts = if is_write_off {
                 write_off(planner, roster, &request)?
             } else {
@@ -64,9 +67,10 @@ impl Service {
             if !(outdated.is_empty() || drafts.is_empty() || request.force) {
                 return Err(would_stall(outdated.into_iter().map(|holder| holder.name)));
             }
-            Ok((is_admin, drafts))
+            Ok(((is_admin, incidents.len() + request.members.len()), drafts))
         });
-        let (every_node, signed) = planned.await?;
+        let ((every_node, count), signed) = planned.await?;
+        dismissed.incidents = count as u64;
         dismissed.every_node = every_node;
         dismissed.drafts = signed.drafts;
         Ok(dismissed)
