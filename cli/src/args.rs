@@ -35,7 +35,7 @@ pub(crate) struct Global {
     #[arg(long, global = true, value_name = "SPACE")]
     pub(crate) space: Option<String>,
     /// Output format.
-    #[arg(long, global = true, value_enum, default_value_t, value_name = "FORMAT")]
+    #[arg(short, long, global = true, value_enum, default_value_t, value_name = "FORMAT")]
     pub(crate) output: Format,
     /// Data directory, which holds the node's identity, store and API socket.
     ///

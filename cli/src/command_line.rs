@@ -4,6 +4,9 @@
 //! node's configuration keys. A flag of any other command reads `STARLING_<COMMAND>_SOME_FLAG`, so that one
 //! variable never changes the meaning of two commands.
 
+mod habits;
+mod words;
+
 use std::collections::BTreeSet;
 
 use clap::builder::{BoolishValueParser, FalseyValueParser, TypedValueParser};
@@ -48,8 +51,19 @@ pub(crate) fn command() -> ClapCommand {
 /// Parses the process's arguments. Help and version requests are returned as errors, like usage errors.
 pub(crate) fn parse() -> Result<Cli, clap::Error> {
     let mut command = command();
-    let matches =
-        command.try_get_matches_from_mut(std::env::args_os()).map_err(with_layout).map_err(with_overview)?;
+    let mut parsed = command.try_get_matches_from_mut(std::env::args_os());
+    if parsed.as_ref().is_err_and(|error| error.kind() == ErrorKind::UnknownArgument)
+        && let Some(respelled) = words::with_prefix_as_operand(&command)
+    {
+        parsed = command.try_get_matches_from_mut(respelled);
+    }
+    let matches = parsed.map_err(with_layout).map_err(with_overview).map_err(|error| {
+        let hint = habits::hint(&error, &words::operands(&command));
+        habits::advise(error, hint.as_deref())
+    })?;
+    if let Some(warning) = prefix_of(&matches).and_then(|prefix| crate::prefix::warning(prefix)) {
+        crate::output::note(&warning);
+    }
     unclear_switches(&command, &matches).iter().for_each(|warning| crate::output::note(warning));
     let mut cli = Cli::from_arg_matches(&matches)?;
     given(&matches, &mut cli.global.given);
@@ -64,13 +78,24 @@ pub(crate) fn parse() -> Result<Cli, clap::Error> {
     Ok(cli)
 }
 
+fn prefix_of(matches: &ArgMatches) -> Option<&String> {
+    match matches.subcommand() {
+        Some((_, below)) => prefix_of(below),
+        None => matches.try_get_one("prefix").ok()?,
+    }
+}
+
 /// The failure for arguments that do not parse, if they or the environment ask for JSON.
 pub(crate) fn json_failure(error: &clap::Error) -> Option<Failure> {
     let words = Vec::from_iter(
         std::env::args_os().map(|word| word.to_string_lossy().into_owned()).take_while(|word| word != "--"),
     );
     let typed = words.windows(2).rev().find_map(|pair| {
-        if pair[0] == "--output" { Some(pair[1].as_str()) } else { pair[1].strip_prefix("--output=") }
+        if pair[0] == "--output" || pair[0] == "-o" {
+            Some(pair[1].as_str())
+        } else {
+            ["--output=", "-o=", "-o"].iter().find_map(|flag| pair[1].strip_prefix(flag))
+        }
     });
     let format = typed.map(str::to_owned).or_else(|| std::env::var("STARLING_OUTPUT").ok())?;
     let text = error.to_string();
@@ -79,8 +104,10 @@ pub(crate) fn json_failure(error: &clap::Error) -> Option<Failure> {
         .and_then(|text| text.split("\n\n").next())
         .unwrap_or("a command or an argument is missing");
     (format == "json" && error.use_stderr()).then(|| {
-        Failure::usage(Vec::from_iter(cause.lines().map(str::trim)).join(" "))
-            .next("run the command with --help")
+        Failure::usage(Vec::from_iter(cause.lines().map(str::trim)).join(" ")).next(
+            habits::hint(error, &words::operands(&command()))
+                .unwrap_or_else(|| "run the command with --help".to_owned()),
+        )
     })
 }
 

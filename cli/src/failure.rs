@@ -8,11 +8,14 @@ use std::io::{self, Write};
 
 use serde::Serialize;
 use starling_api::client::ClientError;
-use starling_api::{Code, ExitCode as Exit, Problem};
+use starling_api::{Code, ExitCode as Exit, NodeAddress, Problem};
 
 use crate::output::{Format, Stderr};
 use crate::suggest;
 use crate::wrap::hanging;
+
+/// The default port for connections between nodes.
+const PEER_PORT: u16 = 4710;
 
 /// A command's error.
 #[derive(Debug, Serialize)]
@@ -164,11 +167,13 @@ impl From<ClientError> for Failure {
                     })
                     .next("start a node with `starling up`, or select one with --node or --data-dir")
             }
-            ClientError::Lost { .. } | ClientError::TimedOut { .. } => {
-                Self::new(exit, "connection-lost", "the node stopped responding").caused_by(&error).next(
-                    "run `starling doctor`; a write may have been applied, and is safe to retry \
-                         only with the same --request-id",
-                )
+            ClientError::Lost { ref address, .. } | ClientError::TimedOut { ref address, .. } => {
+                let retry = "if this was a write, it may have been applied, and is safe to retry only with the same --request-id";
+                Self::new(exit, "connection-lost", "the node stopped responding").caused_by(&error).next(match address {
+NodeAddress::Http { port: PEER_PORT, .. } => format!("{PEER_PORT} is the default peer port; --node needs the port of the node's `http` setting, such as 4711"),
+NodeAddress::Http { .. } => format!("check that this is the node's `http` port, and not its peer port; {retry}"),
+NodeAddress::Unix(_) => format!("run `starling doctor`; {retry}"),
+})
             }
             ClientError::NotUnderstood { .. } if error.is_from_proxy() => {
                 Self::new(exit, "not-understood", "a proxy cannot reach the node")
@@ -192,13 +197,25 @@ impl From<Problem> for Failure {
             || (problem.code == Code::BadRequest && problem.detail.contains("unknown field `"));
         let upgrade =
             "the node may be older than this command; compare `starling status` with `starling version`";
-        let slash = (problem.code == Code::BadPointer && problem.detail.contains("start with `/`"))
-            .then(|| "put a slash before each name, as in /limits/cpu".to_owned());
-        let mut failure = Self::new(exit, problem.code.name(), problem.title).because(problem.detail);
+        let usual = match problem.code {
+            Code::BadPointer if problem.detail.contains("start with `/`") => {
+                Some("put a slash before each name, as in /limits/cpu")
+            }
+            Code::BadDocumentName if problem.detail.contains("empty segment") => {
+                Some("write a name as in app/web, without a leading slash")
+            }
+            Code::BadTicket => Some(
+                "`starling invite` on an admin's node prints a ticket; to read one from a file, use `starling join - < FILE`",
+            ),
+            _ => None,
+        };
+        let detail = problem.detail.trim_start_matches("invalid ticket: ");
+        let mut failure = Self::new(exit, problem.code.name(), problem.title).because(detail);
         if !problem.candidates.is_empty() {
             failure = failure.because(format!("candidates: {}", problem.candidates.join(", ")));
         }
-        failure.advice = if is_unknown { Some(upgrade.to_owned()) } else { problem.hint.or(slash) };
+        failure.advice =
+            if is_unknown { Some(upgrade.to_owned()) } else { problem.hint.or(usual.map(str::to_owned)) };
         failure
     }
 }

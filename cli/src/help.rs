@@ -106,6 +106,8 @@ fn with_global_options(command: Command, parent: &str, globals: &[Arg]) -> Comma
     let path = format!("{parent}{} ", command.get_name());
     let copies = GLOBAL_OPTIONS.iter().filter_map(|(id, used_from, help)| {
         let arg = globals.iter().find(|arg| arg.get_id() == id)?.clone();
+        // The text that `splice` inserts may be `-o`.
+        let arg = if path == "splice " { arg.short(None) } else { arg };
         Some(arg.help(help).long_help(None).hide(scope(&path) < *used_from))
     });
     command.args(copies).mut_subcommands(|sub| with_global_options(sub, &path, globals))

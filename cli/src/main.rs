@@ -21,6 +21,7 @@ mod import;
 mod init;
 mod output;
 mod plain;
+mod prefix;
 mod replace;
 mod signals;
 mod suggest;

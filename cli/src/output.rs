@@ -261,6 +261,13 @@ impl Output {
         self.prose((None, ""), (None, text))
     }
 
+    /// Says on stderr that a command did nothing, unless its result says so on a terminal.
+    pub(crate) fn nothing_done(&self, text: &str) {
+        if self.is_json() || !self.terminal {
+            self.summary(text);
+        }
+    }
+
     /// Prints a command that the user may paste, on one line.
     pub(crate) fn next(&mut self, label: &str, command: &str) -> io::Result<()> {
         self.whole_line(&[(Some(Colour::Dim), label), (None, command)])

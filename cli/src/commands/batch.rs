@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 
 use crate::args::{ConfirmArgs, Global, MessageArg};
 use crate::commands::import::{LargePut, describe_problem};
-use crate::commands::unit::Unit;
+use crate::commands::unit::{Before, Unit};
 use crate::commands::{counted, write};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
@@ -105,10 +105,14 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
     let space = session.space().await?;
     tally.own_writes = write::OwnWrites::begin(&session, &space, &args.confirm).await?;
     tally.unit = Unit::start(&mut session, &space, &args.message, args.request_id.as_deref()).await?;
-    tally.unit.announce(out);
+    let before = Before::read(&session, &space).await;
+    let mut is_announced = false;
     let is_remote = matches!(session.address, NodeAddress::Http { .. });
     let to = Target { session: &session, space: &space, id: args.request_id };
     while let Some(line) = next_good(&mut lines, &mut tally, out).await {
+        if !std::mem::replace(&mut is_announced, true) {
+            tally.unit.announce(out);
+        }
         let mut next = Some(line);
         while let Some(line) = next.take() {
             tally.own_writes.next_request();
@@ -121,6 +125,7 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
             }
         }
     }
+    before.note_if_unchanged(&session, &space, tally.written).await;
     if tally.has_written_rules {
         write::review_rules(&session, &space).await;
     }

@@ -169,7 +169,8 @@ impl Report {
         let counts =
             Vec::from_iter(counts.chain((self.failed > 0).then(|| format!("{} failed", self.failed))));
         let details = if counts.is_empty() { String::new() } else { format!(": {}", counts.join(", ")) };
-        out.summary(&format!("{}{details}", counted(self.documents(), "document")));
+        let unwritten = if self.has_written || self.is_preview { "" } else { "; nothing was written" };
+        out.summary(&format!("{}{details}{unwritten}", counted(self.documents(), "document")));
         if let Some(exit) = self.first_failure {
             return Err(Failure::new(
                 exit,

@@ -1,6 +1,7 @@
 //! `starling conflicts`: lists values with conflicting concurrent writes.
 
 pub(super) mod excerpt;
+mod next_steps;
 
 use std::io;
 
@@ -36,6 +37,7 @@ pub(crate) async fn run(global: &Global, args: ConflictsArgs, out: &mut Output) 
     let space = session.space().await?;
     let mut query = ConflictsQuery { prefix: args.prefix, after: None };
     let mut found = 0;
+    let mut first = Vec::new();
     loop {
         let WithWins { conflicts: page, wins, .. } =
             session.client.full_space_conflicts(&space, &query).await?;
@@ -46,10 +48,14 @@ pub(crate) async fn run(global: &Global, args: ConflictsArgs, out: &mut Output) 
             item.wins = changes.filter(|change| wins.contains(*change)).cloned().collect();
             print(&item, out)?;
         }
+        first.extend(page.items.into_iter().take(next_steps::CONFLICTS_MAX - first.len()));
         query.after = page.next;
         if query.after.is_none() {
             break;
         }
+    }
+    if found > 0 && out.is_terminal() && !out.is_json() {
+        next_steps::print(&first, found, session.client.space(&space).await.ok().as_ref(), out)?;
     }
     if found > 0 && args.fail_if_any {
         out.flush()?;
@@ -95,7 +101,13 @@ fn print(full: &WithWins<&DocumentConflict>, out: &mut Output) -> io::Result<()>
         if out.is_terminal() {
             out.pieces(&[
                 (None, doc),
-                (None, &format!(" {}  ", conflict.pointer)),
+                (
+                    None,
+                    &format!(
+                        " {}  ",
+                        if conflict.pointer.is_empty() { "(whole document)" } else { &conflict.pointer }
+                    ),
+                ),
                 (value.shown.then_some(Colour::Green).or(Some(Colour::Red)), shown),
                 (None, &format!("  by {author}{}  ", if wins { " with --wins" } else { "" })),
                 (None, if excerpts.is_some() { "" } else { &written }),

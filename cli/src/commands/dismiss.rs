@@ -82,6 +82,9 @@ async fn run_in_one(global: &Global, args: &DismissArgs, out: &mut Output) -> Ou
         false => report_write_off(&session, &space, &args.member).await?,
     };
     let code = &request.code;
+    if dismissed.incidents == 0 {
+        out.nothing_done(&format!("nothing was dismissed: {code} is not raised on this node"));
+    }
     if out.is_json() {
         out.json(&overdue.beside(&dismissed))?;
     } else if dismissed.incidents == 0 {
@@ -92,7 +95,7 @@ async fn run_in_one(global: &Global, args: &DismissArgs, out: &mut Output) -> Ou
         out.sentence(&format!("dismissed {code} on this node"))?;
         out.flush()?;
         if code != NOT_SYNCED.code {
-            hint("to dismiss it on every node, use an admin's node or pass --admin-key instead");
+            note("to dismiss it on every node, repeat this on an admin's node or with --admin-key");
         }
     }
     if code == HIDDEN_CHANGES.code && dismissed.incidents > 0 {

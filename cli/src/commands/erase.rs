@@ -15,7 +15,7 @@ use crate::commands::revoke::{RemovalArgs, confirm, names};
 use crate::commands::{bulk, counted};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
-use crate::output::{Output, activity_indicator, hint, note};
+use crate::output::{Output, activity_indicator, note};
 
 /// Interval between requests for the progress.
 const POLL_PERIOD: Duration = Duration::from_millis(200);
@@ -90,7 +90,7 @@ pub(crate) async fn run(global: &Global, args: EraseArgs, out: &mut Output) -> O
     out.flush()?;
     note_prefix(has_prefix);
     if erasure.applied {
-        hint(
+        note(
             "next: restart the members, and replace old backups; `starling space retention` shows the progress",
         );
     }
@@ -169,7 +169,7 @@ async fn wait(
 fn note_prefix(has_prefix: bool) {
     if has_prefix {
         note(
-            "--prefix cannot cover names that were deleted and pruned; erase each of those by name, with --force",
+            "--prefix cannot cover names that were deleted and pruned; if you must erase those too, name each, with --force",
         );
     }
 }

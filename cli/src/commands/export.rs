@@ -284,6 +284,9 @@ impl Sink {
         if let Some(table) = self.table {
             table.print(out)?;
         }
+        if self.count == 0 {
+            out.summary("nothing was exported: no document matches");
+        }
         self.printed.end()?;
         Ok(Exit::Done)
     }

@@ -63,6 +63,9 @@ pub(crate) async fn run(global: &Global, args: GrantArgs, out: &mut Output) -> O
     if change.applied {
         warn_of_older_rules(&session, &space).await;
     }
+    if change.statements.is_empty() {
+        out.nothing_done("nothing was granted: the member already has this role or a higher one");
+    }
     if out.is_json() {
         out.json(&change)?;
         return Ok(Exit::Done);

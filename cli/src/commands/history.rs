@@ -46,7 +46,7 @@ pub(crate) struct HistoryArgs {
     #[arg(long, value_name = "ID")]
     pub(crate) unit: Option<String>,
     /// Maximum number of changes in each space. Default: 30 on a terminal, unless --author, --since or --unit is given.
-    #[arg(long, value_name = "N")]
+    #[arg(short = 'n', long, value_name = "N")]
     pub(crate) limit: Option<u64>,
     /// Draw the document's branches and merges.
     #[arg(long, requires = "doc", conflicts_with_all = ["author", "since", "unit"])]
@@ -80,7 +80,7 @@ impl HistoryArgs {
 }
 
 pub(crate) async fn run(global: &Global, args: HistoryArgs, out: &mut Output) -> Outcome {
-    let reader = Reader::open(global).await?;
+    let reader = Reader::open_for_author(global, args.author.as_deref()).await?;
     if !out.is_json() && (out.is_terminal() || args.graph) {
         return screen::show(&reader, &args, out).await.map(|()| Exit::Done);
     }

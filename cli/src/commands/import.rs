@@ -20,7 +20,7 @@ use starling_api::document::{BatchLine, BatchResult};
 use starling_api::{Client, Code, ExitCode as Exit, Heads, Problem};
 
 use crate::args::{ConfirmArgs, Global, MessageArg};
-use crate::commands::unit::Unit;
+use crate::commands::unit::{Before, Unit};
 use crate::commands::{counted, write};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
@@ -132,10 +132,15 @@ pub(crate) async fn run(global: &Global, args: ImportArgs, out: &mut Output) -> 
         let mut own_writes = write::OwnWrites::begin(&session, &space, &args.confirm).await?;
         tally.heads = args.confirm.is_given().then(BTreeMap::new);
         tally.unit = Unit::start(&mut session, &space, &args.message, None).await?;
-        tally.unit.announce(out);
+        let before = Before::read(&session, &space).await;
+        let mut items = items.peekable();
+        if items.peek().is_some() {
+            tally.unit.announce(out);
+        }
         Sender { session: &session, space: &space, bar: progress(None, "imported") }
             .send(items, &mut tally, out)
             .await?;
+        before.note_if_unchanged(&session, &space, tally.written).await;
         let printed = std::mem::take(&mut tally.printed);
         let written = tally.heads.take().unwrap_or_default();
         tally.end(args.dry_run, started.elapsed(), out)?;

@@ -62,9 +62,13 @@ pub(crate) async fn run(global: &Global, args: JoinArgs, out: &mut Output) -> Ou
         );
     }
     let session = Session::open(global)?;
+    let held = session.client.spaces().await.unwrap_or_default().items;
     let mut joined = session.client.join(&ticket).await?;
     let refused = witnessed(&session, &mut joined).await?;
     check_refusal(refused)?;
+    if let Some(role) = held.iter().find(|space| space.id == joined.space).and_then(|space| space.role) {
+        note(&format!("this node was already a member, as {role}; a ticket can only add to its rights"));
+    }
     let is_watched = joined.state == JoinState::Joined && out.is_terminal() && !out.is_json();
     let progress = if args.wait {
         Some(follow_first_sync(&session, &ticket, &mut joined, None).await?)
@@ -76,6 +80,9 @@ pub(crate) async fn run(global: &Global, args: JoinArgs, out: &mut Output) -> Ou
     };
     if out.is_json() {
         out.json(&joined)?;
+        if joined.state == JoinState::Joining {
+            note("no member has confirmed the join yet; the node keeps trying");
+        }
         return Ok(Exit::Done);
     }
     out.line(&joined.space)?;

@@ -118,7 +118,15 @@ struct Selection {
 pub(crate) fn run(global: &Global, LabArgs { dir, command }: LabArgs, out: &mut Output) -> Outcome {
     let directory = || Directory::choose(dir.as_deref());
     let remote = || Remote::find(&directory()?);
-    let mut post = |route: &str, body: Value| report::change(&remote()?.post(route, &body)?, out);
+    let mut post = |route: &str, body: Value| {
+        let remote = remote()?;
+        let before = remote.status()?;
+        let after = remote.post(route, &body)?;
+        if route != "wait" && report::has_same_faults(&before, &after) {
+            out.summary("no link or node has changed its state");
+        }
+        report::change(&after, out)
+    };
     match command {
         Command::Cut { a, b } => post("cut", json!({ "a": a, "b": b })),
         Command::Slow { a, b, delay } => post("slow", json!({ "a": a, "b": b, "delay_ms": millis(delay) })),

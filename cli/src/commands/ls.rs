@@ -27,7 +27,7 @@ pub(crate) struct LsArgs {
     #[arg(long)]
     deleted: bool,
     /// Maximum number of documents in each space.
-    #[arg(long, value_name = "N")]
+    #[arg(short = 'n', long, value_name = "N")]
     pub(crate) limit: Option<u64>,
     /// Print only the number of documents.
     #[arg(long)]
@@ -66,6 +66,7 @@ pub(crate) async fn run(global: &Global, args: LsArgs, out: &mut Output) -> Outc
             pages.position().cloned()
         }
         Reader::Stopped(store) => {
+            printer.authors = store.names();
             store.list(args.query(), args.limit, |items| Ok(printer.page(items, out)?))?;
             Some(store.position())
         }

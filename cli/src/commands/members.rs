@@ -28,7 +28,7 @@ States, as seen from this node:
   suspect  may be down: a heartbeat is overdue or a connection was lost
   away     considered down; `--confirm all` does not wait for it
   left     shut down cleanly, left the space, or is an ephemeral host that is gone
-  unknown  not seen yet
+  unknown  not seen yet, or not followed by this leaf
 
 On a terminal, the members are asked first. One is `in sync` if it differs only
 by writes in flight. `12 s behind` is the age of the oldest change that it lacks.";
@@ -91,6 +91,8 @@ fn print_summary(members: &[FullMember], changes: u64, out: &mut Output) -> io::
                 "gone".to_owned()
             } else if health::is_written_off(member) {
                 "written off".to_owned()
+            } else if member.state == MemberState::Unknown && is_heard {
+                "not followed".to_owned()
             } else {
                 health::state(member.state, member.since_ms)
             },

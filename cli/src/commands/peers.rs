@@ -10,7 +10,7 @@ use crate::args::{Global, duration};
 use crate::commands::{age, bytes};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
-use crate::output::Output;
+use crate::output::{Output, note};
 
 /// List, add, remove, block or unblock peers.
 #[derive(Debug, Args)]
@@ -103,7 +103,16 @@ pub(crate) async fn run(global: &Global, args: PeersArgs, out: &mut Output) -> O
             };
             client.block_peer(&peer, &BlockPeer { for_s }).await?;
         }
-        PeersCommand::Unblock { peer } => client.unblock_peer(&peer).await?,
+        PeersCommand::Unblock { peer } => {
+            let count_blocked = async || {
+                Some(client.peers().await.ok()?.items.iter().filter(|peer| peer.blocked.is_some()).count())
+            };
+            let before = count_blocked().await;
+            client.unblock_peer(&peer).await?;
+            if before.is_some() && count_blocked().await == before {
+                note(&format!("nothing was changed: this node had not blocked {peer}"));
+            }
+        }
     }
     Ok(Exit::Done)
 }

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use clap::Args;
+use starling_api::command::suggest;
+use starling_api::{ClientError, Code};
 
 use crate::args::{Global, WriteArgs, duration};
 use crate::commands::input;
 use crate::commands::write::{Kind, Write};
-use crate::failure::Outcome;
+use crate::failure::{Failure, Outcome};
 use crate::heads::HeadsArg;
 use crate::output::Output;
 
@@ -50,8 +52,27 @@ pub(crate) async fn run(global: &Global, args: PutArgs, out: &mut Output) -> Out
         write.options.base = Some(base.resolve(client, space, &args.doc).await?);
     }
     let response = match args.ttl {
-        Some(ttl) => client.put_entry(space, &args.doc, json, ttl).await?.into(),
-        None => client.save(space, &args.doc, json, &write.options).await?,
+        Some(ttl) => client.put_entry(space, &args.doc, json, ttl).await.map(Into::into),
+        None => client.save(space, &args.doc, json, &write.options).await,
     };
+    let response = response.map_err(|error| explain(error, &args.doc, args.json.as_deref()))?;
     write.end(Kind::Whole, response, out).await
+}
+
+/// Adds a next step for an argument that is a bare value or the name of a file.
+fn explain(error: ClientError, doc: &str, argument: Option<&str>) -> Failure {
+    let is_no_object =
+        error.problem().is_some_and(|problem| matches!(problem.code, Code::BadJson | Code::RootNotObject));
+    let Some(text) =
+        argument.filter(|text| is_no_object && *text != "-" && !text.trim_start().starts_with(['{', '@']))
+    else {
+        return error.into();
+    };
+    let put = suggest("put").operand(doc);
+    Failure::from(error).next(if text.ends_with(".json") || std::path::Path::new(text).is_file() {
+        format!("to read a file, use `{}`", put.operand(format!("@{text}")))
+    } else {
+        let value = crate::import::strict_json(text).unwrap_or_else(|_| text.into());
+        format!("a document is a JSON object, as in `{}`", put.operand(serde_json::json!({ "value": value })))
+    })
 }

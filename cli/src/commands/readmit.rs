@@ -142,7 +142,7 @@ async fn many(session: &Session, args: ReadmitArgs, out: &mut Output) -> Outcome
         );
     }
     if all.items.is_empty() && !args.all {
-        hint("no hidden change matches; `starling readmit --all --dry-run` lists them all");
+        note("no hidden change matches; `starling readmit --all --dry-run` lists them all");
     }
     report_failures(&all.items)
 }

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use starling_api::Heads;
+use starling_api::command::quote;
 use starling_api::document::Operation;
 use starling_api::past::{DeedKind, HistoryQuery};
 
@@ -38,16 +39,29 @@ pub(crate) async fn run(global: &Global, args: ResolveArgs, out: &mut Output) ->
     })?;
     let write = Write::open(global, &args.doc, args.write).await?;
     let client = &write.session.client;
-    let listed = client.conflicts(&write.space, &write.doc).await;
-    let is_needless = listed.is_ok_and(|listed| listed.items.iter().all(|it| it.pointer != args.pointer));
+    let before = write.open_conflicts().await;
     let operation = Operation::Resolve { pointer: args.pointer.clone(), value };
     let written = client.operate(&write.space, &write.doc, &operation, &write.options).await?;
-    if is_needless && written.changed && is_rewritten(&write, &args.pointer, &written.heads).await {
+    let after = write.open_conflicts().await;
+    // A value at a pointer also ends the conflicts below it.
+    let is_needless = before
+        .as_ref()
+        .zip(after.as_ref())
+        .is_some_and(|(before, after)| !before.contains(&args.pointer) && after.len() >= before.len());
+    if is_needless
+        && args.json.is_none()
+        && written.changed
+        && is_rewritten(&write, &args.pointer, &written.heads).await
+    {
         note(&format!(
             "rewrote {} as a fresh copy, which is fast to edit; concurrent edits of the old one become conflicts",
             args.pointer
         ));
+    } else if is_needless {
+        let effect = if written.changed { "; the value was written there anyway" } else { "" };
+        note(&format!("warning: no conflict at {}{effect}", quote(&args.pointer)));
     }
+    write.note_conflicts(&after.unwrap_or_default());
     write.end(Kind::Part, written.into(), out).await
 }
 

@@ -118,6 +118,9 @@ async fn run_in_one(global: &Global, args: RetentionArgs, out: &mut Output) -> O
         return Ok(Exit::Done);
     };
     let change = set((&session, &space), period_s, args).await?;
+    if change.statement.is_none() {
+        out.nothing_done("nothing was changed: this is already the policy");
+    }
     if out.is_json() {
         out.json(&change)?;
     } else {
@@ -340,7 +343,7 @@ fn print_status(status: &Retention, out: &mut Output) -> io::Result<()> {
     {
         out.flush()?;
         hint(
-            "no member has erased yet, so pruning waits; if the node that ran `erase` is lost, run it again here",
+            "no member has erased yet, so pruning waits; if the node that ran `erase` is lost, run it again here, as an admin",
         );
     }
     Ok(())

@@ -152,7 +152,7 @@ pub(crate) async fn remove(
     // An admin cannot revoke a more senior one, such as the founder. Writing it off declares it lost instead.
     for Holder { key, name } in &change.senior {
         note(&format!(
-            "{name} is a more senior admin and stays; write it off with `{}`",
+            "{name} is a more senior admin and stays; if it is gone for good, write it off with `{}`",
             suggest("dismiss members-away").option("--member", key)
         ));
     }
@@ -179,6 +179,9 @@ pub(crate) async fn remove(
         let away = change.members.iter().filter(|_| request.away_for_s.is_some());
         request.members.extend(away.map(|member| member.key.clone()));
         key.remove((&session, &space), &request, &before, &mut change).await?;
+    }
+    if change.statements.is_empty() {
+        out.nothing_done("nothing was revoked or closed");
     }
     if out.is_json() {
         out.json(&overdue.beside(&change))?;

@@ -76,7 +76,7 @@ async fn remove_one(session: Session, space: &str, doc: &str, args: &RmArgs, out
                 print_name(doc, &Unit::default(), out)?;
                 Ok(Exit::Done)
             }
-            Err(error) if absent(error.problem().map(|problem| problem.code)) => Ok(Exit::Done),
+            Err(error) if absent(error.problem().map(|problem| problem.code)) => note_absent(doc),
             Err(error) => Err(error.into()),
         };
     }
@@ -89,9 +89,14 @@ async fn remove_one(session: Session, space: &str, doc: &str, args: &RmArgs, out
     let write = Write::in_space(session, space.to_owned(), doc, flags).await?;
     match write.session.client.delete(space, doc, &write.options).await {
         Ok(written) => write.end(Kind::Deletion, written.into(), out).await,
-        Err(error) if absent(error.problem().map(|problem| problem.code)) => Ok(Exit::Done),
+        Err(error) if absent(error.problem().map(|problem| problem.code)) => note_absent(doc),
         Err(error) => Err(error.into()),
     }
+}
+
+fn note_absent(doc: &str) -> Outcome {
+    note(&format!("nothing to delete: there is no document {doc}"));
+    Ok(Exit::Done)
 }
 
 async fn remove_below(
@@ -102,11 +107,17 @@ async fn remove_below(
     out: &mut Output,
 ) -> Outcome {
     let mut own_writes = write::OwnWrites::begin(session, space, &args.confirm).await?;
-    if !args.dry_run && !args.yes {
-        match count_below(session, space, prefix).await? {
-            0 => return own_writes.confirm(session, space).await.map(|()| Exit::Done),
-            count => confirm(prefix, count)?,
+    let must_ask = !args.dry_run && !args.yes;
+    match count_below(session, space, prefix, (!must_ask).then_some(1)).await? {
+        0 => {
+            note(&format!("nothing to delete: no document's name starts with {prefix:?}"));
+            if !args.dry_run {
+                own_writes.confirm(session, space).await?;
+            }
+            return Ok(Exit::Done);
         }
+        count if must_ask => confirm(prefix, count)?,
+        _ => {}
     }
     let unit = match args.dry_run {
         true => Unit::default(),
@@ -157,8 +168,13 @@ fn print_name(doc: &str, unit: &Unit, out: &mut Output) -> std::io::Result<()> {
     if out.is_json() { out.json_line(&unit.add_to(&json!({ "doc": doc }))) } else { out.line(doc) }
 }
 
-async fn count_below(session: &Session, space: &str, prefix: &str) -> Result<u64, Failure> {
-    let mut pages = Pages::new(&session.client, space, Some(prefix), false, None);
+async fn count_below(
+    session: &Session,
+    space: &str,
+    prefix: &str,
+    limit: Option<u64>,
+) -> Result<u64, Failure> {
+    let mut pages = Pages::new(&session.client, space, Some(prefix), false, limit);
     let mut count = 0;
     while let Some(items) = pages.next().await? {
         count += items.len() as u64;

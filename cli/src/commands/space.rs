@@ -91,12 +91,12 @@ pub(crate) async fn run(global: &Global, args: SpaceArgs, out: &mut Output) -> O
     match args.command {
         SpaceCommand::Create(args) => {
             let session = open()?;
-            let space = create(&session, &args).await?;
+            let (space, is_new) = create(&session, &args).await?;
             // With several spaces, the commands in the hint must name this one.
             if out.is_terminal() && session.client.spaces().await.is_ok_and(|list| list.items.len() > 1) {
                 crate::suggest::select_space(Some(&space.name));
             }
-            print_created(&space, out)?;
+            print_created(&space, is_new, out)?;
         }
         SpaceCommand::Init(args) => return bootstrap::init(&args, out),
         SpaceCommand::Bootstrap(args) => return bootstrap::issue(global, &args, out).await,
@@ -133,17 +133,18 @@ pub(crate) async fn run(global: &Global, args: SpaceArgs, out: &mut Output) -> O
     Ok(Exit::Done)
 }
 
-async fn create(session: &Session, args: &CreateArgs) -> Result<Space, Failure> {
+/// Returns the space, and true if it is new.
+async fn create(session: &Session, args: &CreateArgs) -> Result<(Space, bool), Failure> {
     if !args.another {
         let held = session.client.spaces().await?.items;
         let mut held = held.into_iter().filter(|space| space.name == args.name);
         match (held.next(), held.next()) {
             (None, _) => {}
-            (Some(space), None) if args.exist_ok => return Ok(space),
+            (Some(space), None) if args.exist_ok => return Ok((space, false)),
             (Some(space), _) => return Err(name_taken(&space)),
         }
     }
-    Ok(session.client.create_space(&args.name).await?)
+    Ok((session.client.create_space(&args.name).await?, true))
 }
 
 fn name_taken(space: &Space) -> Failure {
@@ -205,9 +206,15 @@ fn ask(prompt: &str) -> Result<(), Failure> {
     if matches!(answer.trim(), "y" | "Y" | "yes") { Ok(()) } else { refused("nothing was removed") }
 }
 
-fn print_created(space: &Space, out: &mut Output) -> io::Result<()> {
+fn print_created(space: &Space, is_new: bool, out: &mut Output) -> io::Result<()> {
+    if !is_new {
+        out.summary(&format!("nothing was created: this node already has the space {}", space.name));
+    }
     if out.is_json() {
         return out.json(space);
+    }
+    if !is_new {
+        return out.line(&space.id);
     }
     if out.is_terminal() {
         out.line(&format!("created the space {} ({})", space.name, out.id(&space.id)))?;

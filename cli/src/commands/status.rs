@@ -66,6 +66,14 @@ struct Fleet {
     members: Vec<FullMember>,
 }
 
+/// The text that must accompany a warning's command, if that changes the membership log: when to run it, and who may.
+pub(crate) fn condition(warning: &starling_api::status::Warning) -> Option<&str> {
+    let mut words = warning.command.split(' ');
+    words
+        .any(|word| ["revoke", "dismiss", "close", "--keeper", "--accept-prune"].contains(&word))
+        .then_some(&warning.why)
+}
+
 pub(crate) async fn run(global: &Global, args: StatusArgs, out: &mut Output) -> Outcome {
     if args.check {
         return check::run(global, out).await;
@@ -161,6 +169,9 @@ fn print(full: &FullStatus, all: bool, out: &mut Output) -> io::Result<()> {
         if !out.is_terminal() {
             let description = format!("{}: {}", warning.code, warning.message);
             out.fields([("warning", Some(format!("{description} (run: {})", warning.command)))])?;
+            if let Some(condition) = condition(warning) {
+                out.summary(&format!("{}: {condition}", warning.code));
+            }
             continue;
         }
         screen::print_warning(warning, out)?;
@@ -269,7 +280,7 @@ fn describe_freshness(freshness: &SpaceFreshness) -> String {
     match (freshness.state, freshness.age_ms) {
         (FreshnessState::Assumed, _) => {
             let missing = missing_answers(freshness).map(|missing| {
-                format!(", and waits for {missing} (`starling dismiss not-synced` ends the wait)")
+                format!(", and waits for {missing} (if none will answer, `starling dismiss not-synced` ends the wait)")
             });
             format!("none; this node assumes that it is the first host{}", missing.unwrap_or_default())
         }
@@ -343,7 +354,9 @@ fn print_usage(full: &FullStatus, out: &mut Output) -> io::Result<()> {
     for usage in &full.usage {
         let space = full.status.spaces.iter().find(|space| space.id == usage.space);
         let name = space.map_or(usage.space.as_str(), |space| space.name.as_str());
-        let hint = format!("{name} is mostly history; `starling space retention 30d` would prune it");
+        let hint = format!(
+            "{name} is mostly history; if 30 days of it are enough, an admin can run `starling space retention 30d`"
+        );
         out.fields([("stored", Some(format!("{name}: {}", retention::stored(usage))))])?;
         out.fields([("hint", needs_retention(usage).then_some(hint))])?;
     }

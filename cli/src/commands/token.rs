@@ -160,7 +160,7 @@ pub(crate) async fn run(global: &Global, args: TokenArgs, out: &mut Output) -> O
             if out.is_json() {
                 out.json(&token)?;
             } else if file.is_some() {
-                hint(&format!("removed {name}; a node revokes it once it has the new file"));
+                out.summary(&format!("removed {name}; a node revokes it once it has the new file"));
             } else {
                 hint(&format!("revoked {name}"));
             }

@@ -3,9 +3,10 @@
 use serde::Serialize;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
-use starling_api::Code;
 use starling_api::changes::AnnotationQuery;
 use starling_api::command::suggest;
+use starling_api::listing::ListingQuery;
+use starling_api::{Code, NodeAddress, Position};
 use std::io::{self, IsTerminal as _};
 
 use crate::args::MessageArg;
@@ -88,5 +89,27 @@ impl Unit {
             members.insert("unit".to_owned(), id.as_str().into());
         }
         line
+    }
+}
+
+/// The node's position before a batch. A batch's results do not say whether they changed anything, but this can.
+pub(crate) struct Before(Option<Position>);
+
+impl Before {
+    /// Behind a load balancer, another node than the writing one could answer, so only a socket is asked.
+    pub(crate) async fn read(session: &Session, space: &str) -> Self {
+        if !matches!(session.address, NodeAddress::Unix(_)) {
+            return Self(None);
+        }
+        let mut query = ListingQuery::default();
+        query.limit = Some(1);
+        Self(session.client.list(space, &query).await.ok().and_then(|page| page.position))
+    }
+
+    /// Says so if the node has accepted no line, or has stored nothing at all since.
+    pub(crate) async fn note_if_unchanged(self, session: &Session, space: &str, accepted: u64) {
+        if accepted == 0 || (self.0.is_some() && Self::read(session, space).await.0 == self.0) {
+            note("nothing was changed");
+        }
     }
 }

@@ -11,7 +11,7 @@ use starling_api::{ExitCode as Exit, NodeAddress};
 
 use crate::across;
 use crate::args::{Global, duration};
-use crate::commands::write::{few_names, is_final, note_left_out, unconfirmed, undelivered};
+use crate::commands::write::{few_names, is_final, note_left_out, unconfirmed, undelivered, warn_of_too_few};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Layout, Output};
@@ -48,6 +48,7 @@ pub(crate) async fn run(global: &Global, args: WaitArgs, out: &mut Output) -> Ou
     let session = Session::open(global)?;
     let Some(spaces) = across::matching(global).await? else {
         let space = session.space().await?;
+        warn_of_too_few(&session, &space, args.nodes).await;
         let answer = wait(&session, &space, &args, args.timeout).await?;
         return match report(&answer, &args, out) {
             Err(failure) if args.doc.is_none() && answer.problem.is_none() => {

@@ -8,12 +8,14 @@ use std::io;
 
 use starling_api::ExitCode as Exit;
 use starling_api::client::WriteOptions;
-use starling_api::command::suggest;
+use starling_api::command::{quote, suggest};
 use starling_api::document::{Operation, WriteResponse};
 use starling_api::filter::rules::Rules;
 use starling_api::member::{DocumentVersion, WaitQuery};
 
-pub(crate) use self::confirm::{few_names, is_final, names, note_left_out, unconfirmed, undelivered};
+pub(crate) use self::confirm::{
+    few_names, is_final, names, note_left_out, unconfirmed, undelivered, warn_of_too_few,
+};
 pub(crate) use self::delivery::Delivery;
 pub(crate) use self::own_writes::OwnWrites;
 use crate::args::{Global, WriteArgs};
@@ -22,6 +24,9 @@ use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::import::rules::RULES_DOCUMENT;
 use crate::output::{Colour, Output, hint, note};
+
+/// Most conflicts that a message names.
+const POINTERS_MAX: usize = 5;
 
 /// A write to one document, before it is sent.
 pub(crate) struct Write {
@@ -71,7 +76,44 @@ impl Write {
     /// Applies one operation, and ends the write.
     pub(crate) async fn operate(self, operation: &Operation, out: &mut Output) -> Outcome {
         let written = self.session.client.operate(&self.space, &self.doc, operation, &self.options).await?;
+        if let Operation::Set { pointer, .. } | Operation::Increment { pointer, .. } = operation {
+            if pointer.ends_with('/') || pointer.contains("//") {
+                let advice = if pointer == "/" {
+                    "`starling put` writes a whole document"
+                } else {
+                    "omit the extra slash"
+                };
+                note(&format!(
+                    "warning: the pointer {pointer} has a field with the empty name \"\"; if that is a mistake, {advice}"
+                ));
+            }
+            if !written.changed && self.open_conflicts().await.is_some_and(|open| open.contains(pointer)) {
+                let resolve = suggest("resolve").operand(&self.doc).operand(pointer);
+                note(&format!("note: the conflict stays open; to keep this value, run `{resolve}`"));
+            }
+        }
         self.end(Kind::Part, written.into(), out).await
+    }
+
+    /// The pointers of the document's conflicts, if they can be read.
+    pub(crate) async fn open_conflicts(&self) -> Option<Vec<String>> {
+        let listed = self.session.client.conflicts(&self.space, &self.doc).await.ok()?;
+        Some(listed.items.into_iter().map(|conflict| conflict.pointer).collect())
+    }
+
+    pub(crate) fn note_conflicts(&self, pointers: &[String]) {
+        if pointers.is_empty() {
+            return;
+        }
+        let describe = |pointer: &String| {
+            if pointer.is_empty() { "'' (its deletion)".to_owned() } else { quote(pointer) }
+        };
+        let named = Vec::from_iter(pointers.iter().take(POINTERS_MAX).map(describe)).join(", ");
+        let more = if pointers.len() > POINTERS_MAX { " and more" } else { "" };
+        note(&format!(
+            "note: still in conflict: {named}{more}; see `{}`",
+            suggest("conflicts").operand(&self.doc)
+        ));
     }
 
     /// Prints the new heads, with a status on a terminal. Fails if the requested confirmation was not reached.
@@ -86,6 +128,8 @@ impl Write {
                 "warning: nothing was written, because the write changes no value on this node; use `starling set --always` \
                  to record a value anyway, or --wins if it must win",
             );
+        } else if !written.changed {
+            out.nothing_done(&format!("{doc}: unchanged; nothing was written"));
         }
         // This limits the wait to this write, so that older overdue edits do not fail it. The new change is known only
         // if it is the sole head; several heads are joined by commas. A node behind a load balancer first waits for
@@ -128,9 +172,10 @@ impl Write {
     }
 }
 
-/// Warns about the invalid patterns of the rules, after a write to them.
+/// Warns about the impossible prefixes and invalid patterns of the rules, after a write to them.
 pub(crate) async fn review_rules(session: &Session, space: &str) {
     if let Ok(list) = session.client.rules(space, "").await {
+        list.rules.keys().filter_map(|prefix| crate::prefix::warning(prefix)).for_each(|text| note(&text));
         Rules::new(list.rules).warnings().iter().for_each(|text| note(&format!("warning: {text}")));
     }
 }

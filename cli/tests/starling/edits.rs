@@ -16,7 +16,10 @@ fn a_repeated_set_is_recorded_only_with_always() {
     let (home, node) = node_with_shop("a");
     let run = |line: &str| node.run(&Vec::from_iter(line.split(' ')));
     run(r#"put d {"on":false}"#).expect(0);
-    assert_eq!(run("set d /on false --request-id first").expect(0).stderr, "");
+    assert_eq!(
+        run("set d /on false --request-id first").expect(0).stderr,
+        "d: unchanged; nothing was written\n"
+    );
     for line in ["set d /on false -m why", "set d /on false --confirm all", r#"put d {"on":false} -m why"#] {
         assert!(run(line).expect(0).stderr.contains("set --always"), "{line}");
     }

@@ -37,6 +37,7 @@ mod fleets;
 mod following;
 mod freshness;
 mod group;
+mod habits;
 mod hooks;
 mod host_files;
 mod hosts;

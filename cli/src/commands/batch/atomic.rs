@@ -18,6 +18,9 @@ use crate::output::{Output, note};
 
 pub(super) async fn run(global: &Global, args: &BatchArgs, out: &mut Output) -> Outcome {
     let Input { lines, origins, names, .. } = Input::read(args)?;
+    if lines.is_empty() {
+        note("nothing was written: the input has no lines");
+    }
     if args.dry_run || lines.is_empty() {
         for (_, origin) in lines.iter().zip(&origins).filter(|(line, _)| rules::is_long(line.get())) {
             note(&format!(
@@ -55,7 +58,11 @@ pub(super) async fn run(global: &Global, args: &BatchArgs, out: &mut Output) -> 
     };
     let own_writes = OwnWrites::since(&session, &args.confirm, Some(committed.position.0));
     let mut tally = Tally { unit: Unit::from(committed.unit), own_writes, ..Tally::default() };
-    tally.unit.announce(out);
+    if committed.results.iter().any(|result| result.changed) {
+        tally.unit.announce(out);
+    } else {
+        note("nothing was written: the transaction changes no value");
+    }
     for (origin, result) in origins.iter().zip(committed.results) {
         tally.result(origin, &BatchResult { doc: Some(result.doc), outcome: Ok(result.heads) }, out);
     }
@@ -135,7 +142,13 @@ fn checked(text: &str, size: Size) -> Result<(String, Box<RawValue>), String> {
     if value.get("if_heads").is_some_and(|heads| !heads.is_array()) {
         return Err("if_heads must be a list of change hashes".to_owned());
     }
-    let line: Line = serde_json::from_value(value).map_err(|error| format!("invalid operation: {error}"))?;
+    let line: Line = serde_json::from_value(value).map_err(|error| match error.to_string() {
+        // Serde lists the fields of a batch's line.
+        text if text.starts_with("unknown field") => {
+            format!("invalid operation: {}, `if_heads`, `if_absent`", text.replace(", `base`", ""))
+        }
+        text => format!("invalid operation: {text}"),
+    })?;
     if matches!(line.write, BatchLine::Put { base: Some(_), .. }) {
         return Err("a transaction takes no base; use if_heads".to_owned());
     }

@@ -109,7 +109,11 @@ impl<'a> Directory<'a> {
                     .warning(format!("no permission to read {}", file.display()))
                     .with_fix("run this as the node's user, or with sudo");
             }
-            Err(error) => return IDENTITY.failed(error.to_string()).with_fix("starling restore FILE"),
+            Err(error) => {
+                return IDENTITY
+                    .failed(error.to_string())
+                    .with_fix("put back a copy of identity.pem; without one, use starling restore FILE");
+            }
         };
         match running {
             Some(running) if *running != key.to_string() => IDENTITY

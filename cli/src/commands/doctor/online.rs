@@ -360,7 +360,9 @@ pub(super) fn warnings(status: &Status, checks: &[Check]) -> Vec<Check> {
 /// Reports one of the node's warnings as a check.
 pub(super) fn warning_check(warning: &starling_api::status::Warning) -> Check {
     let state = if BROKEN.contains(&warning.code.as_str()) { State::Failed } else { State::Warning };
-    Check::new(&warning.code, state, &warning.message).with_fix(next_step(warning))
+    let condition =
+        crate::commands::status::condition(warning).map(|text| format!(". {text}")).unwrap_or_default();
+    Check::new(&warning.code, state, format!("{}{condition}", warning.message)).with_fix(next_step(warning))
 }
 
 /// Returns a warning's command, unless that would send the operator back to `doctor`.

@@ -329,7 +329,7 @@ fn answers(target: &Target, sockets: &[SocketAddr], peers: &PeerList) -> Check {
                 "{shown}: wrong key: {} answers there, not the expected node",
                 peer.name.as_ref().unwrap_or(&peer.peer_id)
             ))
-            .with_fix("correct the address, or create a new ticket with starling invite"),
+            .with_fix("correct the address, or ask an admin for a new ticket"),
         (Some(_), _) => SEED.ok(format!("{shown}: connected")),
         (None, Some(wanted)) => {
             let message = |wanted: &str| {

@@ -55,6 +55,12 @@ pub(super) fn change(report: &Report, out: &mut Output) -> Outcome {
     Ok(Exit::Done)
 }
 
+pub(super) fn has_same_faults(before: &Report, after: &Report) -> bool {
+    let (before, after) = (&before.status, &after.status);
+    before.links.iter().zip(&after.links).all(|(a, b)| (a.state, a.delay_ms) == (b.state, b.delay_ms))
+        && before.nodes.iter().zip(&after.nodes).all(|(a, b)| a.state == b.state)
+}
+
 fn count_links(status: &Status) -> String {
     let states = [LinkState::Up, LinkState::Impaired, LinkState::Slow, LinkState::Cut];
     let counts = states.into_iter().filter_map(|state| {

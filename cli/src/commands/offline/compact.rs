@@ -11,7 +11,7 @@ use super::{directory_or_own, stopped, store_path, verify};
 use crate::args::Global;
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
-use crate::output::{Output, activity_indicator, hint, note};
+use crate::output::{Output, activity_indicator, note};
 
 /// Reclaim disk space; keeps all history.
 ///
@@ -50,7 +50,7 @@ pub(crate) async fn run(global: &Global, _args: CompactArgs, out: &mut Output) -
         ])?;
     }
     out.flush()?;
-    hint("to shrink the file, stop the node and run this again");
+    note("to shrink the file, stop the node and run this again");
     Ok(Exit::Done)
 }
 

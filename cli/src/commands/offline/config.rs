@@ -14,7 +14,7 @@ use super::stopped::is_locked_by_node;
 use super::store_path;
 use crate::args::Global;
 use crate::failure::{Failure, Outcome};
-use crate::output::Output;
+use crate::output::{Output, note};
 
 /// Show or validate the configuration.
 ///
@@ -69,6 +69,10 @@ fn show(explained: &Explained, out: &mut Output) -> Outcome {
             vec![setting.key.to_owned(), setting.value.unwrap_or_default(), setting.origin.to_string()]
         };
         out.rows(&["key", "value", "from"], settings.into_iter().map(row))?;
+    }
+    if is_locked_by_node(&explained.config.data_dir) {
+        out.flush()?;
+        note("note: this does not include the flags and environment that the running node was started with");
     }
     Ok(Exit::Done)
 }

@@ -14,7 +14,7 @@ use starling_api::document::Document;
 use starling_api::listing::{Item, ListingQuery};
 use starling_api::space::Space;
 use starling_api::status::StoreStatus;
-use starling_crdt::id::{DocumentName, SpaceId};
+use starling_crdt::id::{AuthorKey, DocumentName, SpaceId};
 use starling_node::inspect::Inspector;
 use starling_node::node::bytes_on_disk;
 use starling_node::service::ServiceError;
@@ -23,7 +23,7 @@ use starling_node::service::read::{self, Selection};
 use super::stopped::StoppedNode;
 use super::{id, store_path};
 use crate::failure::Failure;
-use crate::output::{hint, note};
+use crate::output::note;
 
 /// The status of a stopped node. Shared fields have the same form as in a running node's status.
 #[derive(Serialize)]
@@ -70,22 +70,36 @@ pub(crate) fn status(directory: &Path) -> Result<StoppedStatus, Failure> {
 pub(crate) struct StoppedSpace {
     node: StoppedNode,
     space: SpaceId,
+    names: BTreeMap<AuthorKey, String>,
 }
 
 impl StoppedSpace {
     /// Opens the space named `wanted`, or the only one.
     pub(crate) fn open(directory: &Path, wanted: Option<&str>) -> Result<Self, Failure> {
         let node = open(directory)?;
-        Ok(Self { space: node.space(wanted)?, node })
+        Ok(Self { space: node.space(wanted)?, node, names: BTreeMap::new() })
+    }
+
+    /// Makes queries name their authors. Keys stand in for names that cannot be read.
+    pub(crate) fn load_names(&mut self, directory: &Path) {
+        self.names = starling_crdt::internal::stored_names(&self.node.reader, self.space).unwrap_or_default();
+        if let (Ok(Some(key)), Some(name)) =
+            (id::known(directory), starling_node::internal::last_name(directory))
+        {
+            self.names.insert(key, name);
+        }
+    }
+
+    pub(crate) fn names(&self) -> BTreeMap<String, String> {
+        self.names.iter().map(|(key, name)| (key.to_string(), name.clone())).collect()
     }
 
     pub(crate) fn position(&self) -> Position {
         Position(self.node.position.clone())
     }
 
-    /// Names announced in heartbeats are available only on a running node.
     pub(crate) fn inspector(&self) -> Inspector<'_> {
-        Inspector::new(&self.node.reader, self.space, BTreeMap::new())
+        Inspector::new(&self.node.reader, self.space, self.names.clone())
     }
 
     /// Returns the changes by removed members that their removal did not accept.
@@ -104,7 +118,7 @@ impl StoppedSpace {
         let mut inspector = self.inspector();
         let found = read::get(&mut inspector, &name, &selection);
         for (name, poison) in inspector.take_unbuilt() {
-            hint(&format!("{} changes of {name} could not be applied and are not shown", poison.len()));
+            note(&format!("{} changes of {name} could not be applied and are not shown", poison.len()));
         }
         Ok(found?.to_document()?)
     }
@@ -159,7 +173,7 @@ pub(crate) fn document_name(name: &str) -> Result<DocumentName, Failure> {
 
 fn report_unexported(name: &DocumentName, changes: usize) {
     if changes > 0 {
-        hint(&format!("{changes} changes of {name} could not be applied and are not exported"));
+        note(&format!("{changes} changes of {name} could not be applied and are not exported"));
     }
 }
 

@@ -76,7 +76,7 @@ impl Memberships {
                 Vec::from_iter(others.filter(|space| self.has_any(space, std::slice::from_ref(host))));
             if !others.is_empty() {
                 note(&format!(
-                    "warning: {} is also in {}: {}; to remove it there, run `{}`",
+                    "warning: {} is also in {}: {}; if it must lose those too, an admin of them runs `{}`",
                     host.name,
                     counted(others.len() as u64, "other space"),
                     Vec::from_iter(others.iter().map(|space| space.text.as_str())).join(", "),

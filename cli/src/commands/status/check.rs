@@ -1,13 +1,14 @@
 //! `starling status --check`: the verdict of the status screen as an exit code, for monitoring and deployment gates.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::try_join_all;
 use serde::Serialize;
+use starling_api::command::in_space;
 use starling_api::member::{Member, MemberState};
-use starling_api::space::JoinState;
+use starling_api::space::{JoinState, Role};
 use starling_api::status::FullStatus;
-use starling_api::{Client, ClientError, Code, ExitCode as Exit, route, warning};
+use starling_api::{Client, ClientError, Code, ExitCode as Exit, NodeAddress, route, warning};
 
 use super::screen::{follows, own_state};
 use crate::across::{self, SPACES_AT_ONCE_MAX};
@@ -122,6 +123,7 @@ async fn own_causes(client: &Client, full: &FullStatus) -> Result<Vec<Cause>, Cl
 async fn absences(client: &Client, full: &FullStatus) -> Result<(Vec<Cause>, Vec<String>), ClientError> {
     let joined = Vec::from_iter(full.status.spaces.iter().filter(|space| space.state == JoinState::Joined));
     let mut absent = BTreeMap::new();
+    let mut needs = BTreeSet::new();
     for spaces in joined.chunks(SPACES_AT_ONCE_MAX) {
         for (space, members) in spaces
             .iter()
@@ -129,6 +131,17 @@ async fn absences(client: &Client, full: &FullStatus) -> Result<(Vec<Cause>, Vec
         {
             for member in members.items {
                 if let Some(kind) = absence(full, &member) {
+                    if space.role != Some(Role::Admin) || space.prefix.is_some() {
+                        needs.insert("need an admin's node or --admin-key FILE");
+                    }
+                    if space.founders.contains(&member.key) {
+                        needs.insert("revoke a founder only with a founder's key in --admin-key FILE");
+                    } else if member.role == Role::Admin && !space.founders.contains(&full.status.key) {
+                        needs.insert("revoke an admin only as a founder or as the admin who appointed it");
+                    }
+                    if matches!(client.address(), NodeAddress::Http { .. }) {
+                        needs.insert("need an admin token");
+                    }
                     let (_, names) = absent
                         .entry((kind, member.name, member.key))
                         .or_insert((member.since_ms, Vec::new()));
@@ -139,8 +152,10 @@ async fn absences(client: &Client, full: &FullStatus) -> Result<(Vec<Cause>, Vec
     }
     let advice = match Vec::from_iter(absent.keys())[..] {
         [] => Vec::new(),
-        [(_, _, key)] if key.bytes().all(|byte| byte.is_ascii_hexdigit()) => removal_advice(key),
-        _ => removal_advice("KEY"),
+        [(_, _, key)] if key.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
+            advice(key, &needs, joined.len())
+        }
+        _ => advice("KEY", &needs, joined.len()),
     };
     let causes = absent.into_iter().map(|(((code, state), name, key), (since_ms, spaces))| {
         let since = since_ms.map(|ms| format!(" for {}", about(ms))).unwrap_or_default();
@@ -152,14 +167,20 @@ async fn absences(client: &Client, full: &FullStatus) -> Result<(Vec<Cause>, Vec
 }
 
 /// A node cannot tell why a member is gone, so each cause gets its command.
-fn removal_advice(key: &str) -> Vec<String> {
-    [
-        ("if it was scaled down and may return", format!("starling dismiss members-away --member {key}")),
-        ("if its volume or disk is lost", format!("starling revoke {key} --keep-invite")),
-        ("if it was stolen (this also closes its secret)", format!("starling revoke {key}")),
-    ]
-    .map(|(cause, line)| format!("{cause}: `{line}`"))
-    .into()
+fn advice(key: &str, needs: &BTreeSet<&str>, spaces: usize) -> Vec<String> {
+    let mut lines = vec!["next: a member that is cut off or restarting catches up when it returns; `starling doctor` checks the connection".to_owned()];
+    let dismiss = format!("starling dismiss members-away --member {key}");
+    let (dismiss, all) = if spaces > 1 { (in_space(&dismiss, "*"), " --all-spaces") } else { (dismiss, "") };
+    lines.extend([
+        format!("if it was scaled down and may return: `{dismiss}`"),
+        format!("if its volume or disk is lost: `starling revoke {key} --keep-invite{all}`"),
+        format!("if it was stolen (this also closes its secret): `starling revoke {key}{all}`"),
+        "note: a revocation hides the writes that the member has not delivered".to_owned(),
+    ]);
+    if !needs.is_empty() {
+        lines.push(format!("note: these commands {}", Vec::from_iter(needs.iter().copied()).join(", and ")));
+    }
+    lines
 }
 
 /// The code and the words for a member that counts as absent.

@@ -338,9 +338,9 @@ fn next_step(full: &FullStatus, sections: &[Section]) -> Option<String> {
         return Some("starling doctor".to_owned());
     }
     let prunable = full.usage.iter().find(|usage| needs_retention(usage))?;
-    let retention = suggest("space retention").operand("30d").to_string();
+    let retention = suggest("space retention").to_string();
     let command = in_space(retention, Some(&prunable.space).filter(|_| full.status.spaces.len() > 1));
-    Some(format!("{command}  # most of the space is history"))
+    Some(format!("{command}  # mostly history; an admin can prune it"))
 }
 
 /// The status of a node that does not run.

@@ -11,6 +11,7 @@ use starling_api::member::{Holder, MemberState, Nodes};
 use starling_api::{Code, ExitCode as Exit, Problem, fleet};
 
 use crate::args::ConfirmArgs;
+use crate::commands::counted;
 use crate::commands::members::health::distinct;
 use crate::connect::Session;
 use crate::failure::Failure;
@@ -76,6 +77,9 @@ impl ConfirmArgs {
 
     /// Refuses a `--confirm-from` that no member could satisfy. Call it before writing.
     pub(crate) async fn check(&self, session: &Session, space: &str) -> Result<(), Failure> {
+        if matches!(self.confirm, Some(Nodes::AtLeast(2..))) {
+            warn_of_too_few(session, space, self.nodes_with_own()).await;
+        }
         if self.confirm_from.is_empty() {
             return Ok(());
         }
@@ -91,6 +95,17 @@ impl ConfirmArgs {
         )
         .because("nothing was written")
         .next("`starling members` shows the names"))
+    }
+}
+
+/// Warns if a wait for `nodes`, which include this one, needs more members than the space has.
+pub(crate) async fn warn_of_too_few(session: &Session, space: &str, nodes: Nodes) {
+    if let Nodes::AtLeast(count @ 2..) = nodes
+        && let Ok(space) = session.client.space(space).await
+        && (1..count.into()).contains(&space.members)
+    {
+        let others = counted(space.members - 1, "other member");
+        note(&format!("warning: this node knows of only {others}, so this times out unless more join"));
     }
 }
 
@@ -143,9 +158,7 @@ pub(crate) fn unconfirmed(what: String, missing: &[Holder], not_waited_for: &[Ho
         }
     }
     if missing.is_empty() && not_waited_for.is_empty() {
-        failure = failure.because(
-            "there are no more members to wait for; `starling status` shows if a seed has not answered",
-        );
+        return failure.because("there are no more members to wait for; `starling status` shows if a seed has not answered").next("the data is durable; ask for fewer nodes: --confirm counts only the others, and `wait --nodes` also this one");
     }
     failure.next(UNCONFIRMED_HINT)
 }
