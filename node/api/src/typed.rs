@@ -7,6 +7,7 @@ mod follower;
 mod local_copy;
 mod pairing;
 mod rebase;
+mod sets;
 mod shared;
 mod space;
 mod strict;

@@ -137,6 +137,11 @@ pub(super) fn loses_id(old: &Value, new: &Value) -> bool {
     ids_differ(old, new).unwrap_or_else(|| id(old).is_some())
 }
 
+/// Returns true if two elements are equal, or records with one ID or name.
+pub(super) fn is_same(old: &Value, new: &Value) -> bool {
+    old == new || [id, name].iter().any(|key| key(old).is_some() && key(old) == key(new))
+}
+
 /// Returns true if two records with the same ID, in different places, are one. Unrelated lists often share IDs, so the
 /// records must also have a string in common, or else the same fields and no string that differs.
 pub(super) fn is_moved(old: &Value, new: &Value) -> bool {

@@ -1,30 +1,31 @@
 //! Applies the edit of a struct to the stored value that it was read from, so that the fields it does not know survive.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use serde_json::{Map, Value};
 
-use super::pairing::{id, is_moved, loses_id, pair};
+use super::pairing::{id, is_moved, is_same, loses_id, pair};
+use super::sets::{self, KnownSets};
 
 /// Records by their ID, each as it is stored and as the struct read it.
 type Records<'a> = HashMap<&'a Value, Vec<(&'a Value, &'a Value)>>;
 
 /// Returns `stored` with the difference between `before` and `after`, which are the struct's serialised forms.
-pub(super) fn rebase(stored: &Value, before: &Value, after: &Value) -> Value {
-    if before == stored {
+pub(super) fn rebase(stored: &Value, before: &Value, after: &Value, sets: &KnownSets) -> Value {
+    if before == stored && sets.is_empty() {
         return after.clone();
     }
-    let mut first = Pass::default();
+    let mut first = Pass { sets, removed: Records::new(), movable: Records::new() };
     let result = first.value(stored, before, after);
     if first.removed.is_empty() {
         return result;
     }
-    Pass { movable: first.removed, ..Pass::default() }.value(stored, before, after)
+    Pass { sets, removed: Records::new(), movable: first.removed }.value(stored, before, after)
 }
 
 /// The first pass finds the records that the edit took from their places. The second recognises them in new ones.
-#[derive(Default)]
 struct Pass<'a> {
+    sets: &'a KnownSets,
     removed: Records<'a>,
     movable: Records<'a>,
 }
@@ -44,8 +45,8 @@ impl<'a> Pass<'a> {
             (Value::Object(stored), Value::Object(before), Value::Object(after)) if !is_replaced => {
                 self.object(stored, Some(before), after)
             }
-            (Value::Array(stored), Value::Array(before), Value::Array(after)) => {
-                self.list(stored, before, after)
+            (Value::Array(stored), Value::Array(before), Value::Array(elements)) => {
+                self.list(stored, before, elements, self.sets.contains(after))
             }
             _ => {
                 self.remove(stored, before);
@@ -83,18 +84,25 @@ impl<'a> Pass<'a> {
         result.into()
     }
 
-    fn list(&mut self, stored: &'a [Value], before: &'a [Value], after: &[Value]) -> Value {
+    fn list(&mut self, stored: &'a [Value], before: &'a [Value], after: &[Value], is_set: bool) -> Value {
         let in_stored = pair(stored, before);
         let mut unused = in_stored.clone();
         let mut elements = Vec::new();
         for (new, old) in after.iter().zip(pair(before, after)) {
             elements.push(match old.and_then(|old| Some((unused[old].take()?, old))) {
-                Some((place, old)) => (Some(place), self.value(&stored[place], &before[old], new)),
+                Some((place, old)) => (
+                    is_same(&before[old], new).then_some(place),
+                    self.value(&stored[place], &before[old], new),
+                ),
                 None => (None, self.add(new)),
             });
         }
         self.remove_elements(stored, before, &unused);
-        arrange(stored, &in_stored, elements)
+        // A set of an unknown type shows itself by reading its members in another order.
+        if is_set || !in_stored.iter().flatten().is_sorted() {
+            return sets::arrange(stored, &in_stored, elements);
+        }
+        elements.into_iter().map(|(_, value)| value).collect()
     }
 
     /// Notes every record in a value that has left its place.
@@ -144,35 +152,6 @@ impl<'a> Pass<'a> {
     }
 }
 
-/// Orders a list's new elements, each given with its stored place. `in_stored` has the places of those that were read.
-///
-/// A set reads its elements in another order, and drops repeated ones. Writing either would undo concurrent edits.
-fn arrange(
-    stored: &[Value],
-    in_stored: &[Option<usize>],
-    mut elements: Vec<(Option<usize>, Value)>,
-) -> Value {
-    let ignores_order = !in_stored.iter().flatten().is_sorted();
-    if ignores_order || elements.iter().filter_map(|(place, _)| *place).is_sorted() {
-        let mut previous = None;
-        for (place, _) in &mut elements {
-            *place = place.or(if ignores_order { Some(stored.len()) } else { previous });
-            previous = *place;
-        }
-        if in_stored.len() < stored.len() {
-            let read: HashSet<_> = in_stored.iter().flatten().collect();
-            let kept: HashSet<_> = elements.iter().map(|(_, value)| value.clone()).collect();
-            let repeated = stored
-                .iter()
-                .enumerate()
-                .filter(|(place, value)| !read.contains(place) && kept.contains(*value));
-            elements.extend(repeated.map(|(place, value)| (Some(place), value.clone())));
-        }
-        elements.sort_by_key(|(place, _)| *place);
-    }
-    elements.into_iter().map(|(_, value)| value).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -198,8 +177,7 @@ mod tests {
         [{"name":"a","x":1}] [{"name":"a"}] [{"name":"b"}] [{"name":"b","x":1}]
         [{"name":"a","n":3,"x":1},5] [{"name":"a","n":3},5] [5,{"name":"b","n":3}] [5,{"name":"b","n":3}]
         [{"h":"a","n":1,"x":1}] [{"h":"a","n":1}] [{"h":"b","n":1},{"h":"a","n":2}] [{"h":"b","n":1},{"h":"a","n":2,"x":1}]
-        [3,1,2] [1,2,3] [0,1,3] [3,1,0]
-        [1,2,2,3,3] [1,2,3] [0,1,2] [0,1,2,2]
+        [3,1,2] [1,2,3] [0,1,3] [0,3,1]
         {"l":[3,1,2],"x":1} {"l":[3,1,2]} {"l":[1,2,3]} {"l":[1,2,3],"x":1}
         {"m":{"Id":1,"x":1}} {"m":{"Id":1}} {"m":{"Id":2}} {"m":{"Id":2}}
         {"m":{"id":1,"x":1}} {"m":{"id":1}} {"m":{"id":null}} {"m":{"id":null}}
@@ -218,7 +196,7 @@ mod tests {
     fn unknown_fields_stay_with_their_record() {
         for row in ROWS.trim().lines() {
             let values: Vec<Value> = row.split_whitespace().map(|json| json.parse().expect("JSON")).collect();
-            assert_eq!(rebase(&values[0], &values[1], &values[2]), values[3], "{row}");
+            assert_eq!(rebase(&values[0], &values[1], &values[2], &KnownSets::default()), values[3], "{row}");
         }
     }
 }

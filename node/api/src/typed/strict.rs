@@ -6,21 +6,27 @@
 use std::collections::HashSet;
 
 use serde::ser::{self, Error as _, Serialize, Serializer};
-use serde_json::value::to_raw_value;
 
 /// Wraps a value, a serialiser, or the state of a compound value.
-pub(super) struct Strict<T>(pub(super) T);
+pub(super) struct Strict<T>(pub(super) T, pub(super) Sets);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sets {
+    Plain,
+    /// Each set ends with an extra element, so that a comparison with the plain form finds it.
+    Marked,
+}
 
 impl<T: Serialize> Serialize for Strict<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.0.serialize(Strict(serializer))
+        self.0.serialize(Strict(serializer, self.1))
     }
 }
 
 /// Serde's data model has no sets, so only the name of the type tells.
-fn is_unordered<Collection>() -> bool {
+fn kind_of<Collection>() -> &'static str {
     let path = std::any::type_name::<Collection>().split('<').next().unwrap_or_default();
-    path.ends_with("::HashSet") || path.ends_with("::BinaryHeap")
+    path.rsplit("::").next().unwrap_or_default()
 }
 
 macro_rules! forward {
@@ -33,7 +39,7 @@ macro_rules! forward {
         $(type $state = Strict<S::$state>;
 
         fn $method(self, $($name: $type),*) -> Result<Self::$state, S::Error> {
-            self.0.$method($($name),*).map(Strict)
+            self.0.$method($($name),*).map(|state| Strict(state, self.1))
         })*
     };
 }
@@ -94,7 +100,7 @@ impl<S: Serializer> Serializer for Strict<S> {
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<S::Ok, S::Error> {
-        self.0.serialize_some(&Strict(value))
+        self.0.serialize_some(&Strict(value, self.1))
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(
@@ -102,7 +108,7 @@ impl<S: Serializer> Serializer for Strict<S> {
         name: &'static str,
         value: &T,
     ) -> Result<S::Ok, S::Error> {
-        self.0.serialize_newtype_struct(name, &Strict(value))
+        self.0.serialize_newtype_struct(name, &Strict(value, self.1))
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
@@ -112,24 +118,31 @@ impl<S: Serializer> Serializer for Strict<S> {
         variant: &'static str,
         value: &T,
     ) -> Result<S::Ok, S::Error> {
-        self.0.serialize_newtype_variant(name, index, variant, &Strict(value))
+        self.0.serialize_newtype_variant(name, index, variant, &Strict(value, self.1))
     }
 
     fn serialize_map(self, length: Option<usize>) -> Result<Self::SerializeMap, S::Error> {
-        Ok(UniqueKeys { map: self.0.serialize_map(length)?, keys: HashSet::new() })
+        Ok(UniqueKeys { map: self.0.serialize_map(length)?, keys: HashSet::new(), sets: self.1 })
     }
 
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, elements: I) -> Result<S::Ok, S::Error> {
-        let elements = elements.into_iter().map(Strict);
-        if !is_unordered::<I>() {
-            return self.0.collect_seq(elements);
+        let Self(serializer, sets) = self;
+        let kind = kind_of::<I>();
+        if !["HashSet", "BTreeSet", "BinaryHeap"].contains(&kind) {
+            return serializer.collect_seq(elements.into_iter().map(|element| Strict(element, sets)));
         }
-        let mut texts: Vec<_> = elements
-            .map(|element| to_raw_value(&element))
-            .collect::<Result<_, _>>()
-            .map_err(S::Error::custom)?;
-        texts.sort_by_cached_key(|text| (text.get().parse::<i128>().ok(), text.get().to_owned()));
-        self.0.collect_seq(texts)
+        let mut elements = Vec::from_iter(elements.into_iter().map(Some));
+        if kind != "BTreeSet" {
+            elements.sort_by_cached_key(|element| {
+                // An element that fails here fails again below.
+                let text = serde_json::to_string(&Strict(element, Sets::Plain)).unwrap_or_default();
+                (text.parse::<i128>().ok(), text)
+            });
+        }
+        if sets == Sets::Marked {
+            elements.push(None);
+        }
+        serializer.collect_seq(elements.into_iter().map(|element| Strict(element, sets)))
     }
 }
 
@@ -144,7 +157,7 @@ macro_rules! compound {
             type Error = S::Error;
 
             fn $method<T: Serialize + ?Sized>(&mut self, $($key: &'static str,)? value: &T) -> Result<(), S::Error> {
-                self.0.$method($($key,)? &Strict(value))
+                self.0.$method($($key,)? &Strict(value, self.1))
             }
 
             fn end(self) -> Result<S::Ok, S::Error> {
@@ -167,6 +180,7 @@ compound! {
 pub(super) struct UniqueKeys<M> {
     map: M,
     keys: HashSet<String>,
+    sets: Sets,
 }
 
 impl<M: ser::SerializeMap> ser::SerializeMap for UniqueKeys<M> {
@@ -181,7 +195,7 @@ impl<M: ser::SerializeMap> ser::SerializeMap for UniqueKeys<M> {
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), M::Error> {
-        self.map.serialize_value(&Strict(value))
+        self.map.serialize_value(&Strict(value, self.sets))
     }
 
     fn end(self) -> Result<M::Ok, M::Error> {
@@ -194,7 +208,7 @@ mod tests {
     use super::*;
 
     fn text(value: impl Serialize) -> Option<String> {
-        serde_json::to_string(&Strict(value)).ok()
+        serde_json::to_string(&Strict(value, Sets::Plain)).ok()
     }
 
     #[test]

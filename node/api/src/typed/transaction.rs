@@ -47,7 +47,7 @@ impl<'a> Transaction<'a> {
         self.line(BatchLine::Increment { doc: name.to_owned(), pointer: pointer.to_owned(), by })
     }
 
-    /// Deletes a document.
+    /// Deletes a document. The transaction fails if there is none.
     pub fn delete(self, name: &str) -> Self {
         self.line(BatchLine::Delete { doc: name.to_owned() })
     }

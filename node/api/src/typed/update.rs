@@ -11,6 +11,8 @@ use serde_json::Value;
 use super::SpaceError;
 use super::pairing::pair;
 use super::rebase::rebase;
+use super::sets::KnownSets;
+use super::strict::{Sets, Strict};
 use super::values::{decode, encode};
 
 /// Most times that a value is read back. Each correction can make an untagged enum match another variant.
@@ -27,7 +29,8 @@ pub(super) fn edited<T: Serialize + DeserializeOwned, E: From<SpaceError>>(
     let after = encode(name, &typed)?;
 
     let unreadable = |source| SpaceError::Encode { name: name.to_owned(), source };
-    let mut updated = rebase(stored, &before, &after);
+    let marked = serde_json::to_value(Strict(&typed, Sets::Marked)).map_err(unreadable)?;
+    let mut updated = rebase(stored, &before, &after, &KnownSets::find(&after, &marked));
     let mut unwanted = None;
     for _ in 0..CHECKS_MAX {
         let read = encode(name, &T::deserialize(&updated).map_err(unreadable)?)?;
@@ -124,6 +127,16 @@ mod tests {
         }
         let updated = replaced(&json!({"kind": "Free", "cap": 3, "x": 1}), Price::Paid { cap: None });
         assert_eq!(updated.ok(), Some(json!({"kind": "Paid", "x": 1})));
+    }
+
+    #[test]
+    fn a_set_gains_no_member_where_it_loses_one() {
+        let set = |members: [u8; 3]| std::collections::BTreeSet::from(members);
+        assert_eq!(replaced(&json!([1, 5, 7]), set([2, 5, 7])).ok(), Some(json!([5, 7, 2])));
+        assert_eq!(replaced(&json!([1, 5, 7]), set([1, 2, 5])).ok(), Some(json!([1, 2, 5])));
+        assert_eq!(replaced(&json!([5, 1, 7]), set([1, 5, 8])).ok(), Some(json!([5, 8, 1])));
+        assert_eq!(replaced(&json!([1, 5, 5, 7, 7]), set([0, 1, 5])).ok(), Some(json!([0, 1, 5, 5])));
+        assert_eq!(replaced(&json!([1, 5, 7]), vec![2, 5, 7]).ok(), Some(json!([2, 5, 7])));
     }
 
     #[test]

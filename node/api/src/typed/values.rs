@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::SpaceError;
-use super::strict::Strict;
+use super::strict::{Sets, Strict};
 
 /// A number whose concurrent increments add up. It is stored as `{"$counter": 5}`.
 ///
@@ -80,7 +80,7 @@ impl fmt::Display for Text {
 }
 
 pub(super) fn to_text(name: &str, value: &(impl Serialize + ?Sized)) -> Result<String, SpaceError> {
-    serde_json::to_string(&Strict(value))
+    serde_json::to_string(&Strict(value, Sets::Plain))
         .map_err(|source| SpaceError::Encode { name: name.to_owned(), source })
 }
 

@@ -98,7 +98,7 @@ async fn a_join_waits_for_the_documents_and_needs_a_member_only_once() -> Outcom
 
     let node = local(home.path().join("third")).join_timeout(Duration::ZERO).start().await?;
     assert!(matches!(node.join(&used).await, Err(EmbeddedError::JoinTimedOut { .. })));
-    let unsynced = node.open_or_create("test").await?.with_retry_timeout(Duration::ZERO);
+    let unsynced = SpaceClient::new(node.client().clone(), "test").with_retry_timeout(Duration::ZERO);
     assert!(unsynced.get::<Number>("a").await.is_err(), "the document is not known to be absent");
     Ok(())
 }

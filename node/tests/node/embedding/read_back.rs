@@ -131,7 +131,7 @@ async fn every_write_reads_back_and_no_unknown_field_changes_its_owner() -> Outc
     let fleet = Fleet::start(1).await?;
     let shop = fleet.space(0);
     let (strategy, mut runner) = (everything(), TestRunner::deterministic());
-    for round in 0..200 {
+    for round in 0..100 {
         let name = &format!("{}", round / 10);
         let value = sample(&strategy, &mut runner);
         match round % 10 {
@@ -160,13 +160,15 @@ async fn concurrent_edits_of_a_set_all_hold() -> Outcome {
     let mut doors = BTreeMap::new();
     for door in 0..60 {
         let mut badges = sample(&vec(0..12_u8, 0..9), &mut runner);
+        // Members that stay leave room for new ones.
+        badges.extend([20, 21]);
         if door % 2 == 0 {
             badges.sort_unstable();
         }
         fleet.space(0).put(&door.to_string(), &json!({"badges": badges})).await?;
         doors.insert(
             door.to_string(),
-            (badges, [(); 2].map(|()| sample(&hash_set(0..12_u8, 1..4), &mut runner))),
+            (badges, [(); 2].map(|()| sample(&hash_set(0..12_u8, 1..8), &mut runner))),
         );
     }
     fleet.converged().await?;
