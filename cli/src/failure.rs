@@ -202,7 +202,7 @@ impl From<Problem> for Failure {
                 Some("put a slash before each name, as in /limits/cpu")
             }
             Code::BadDocumentName if problem.detail.contains("empty segment") => {
-                Some("write a name as in app/web, without a leading slash")
+                Some("write a name as in app/web; `starling ls PREFIX` and --prefix select several documents")
             }
             Code::BadTicket => Some(
                 "`starling invite` on an admin's node prints a ticket; to read one from a file, use `starling join - < FILE`",

@@ -97,8 +97,13 @@ const HABITS: &[(&str, &str)] = &[
         "branch, switch, stash, tag",
         "there are no branches or tags; `starling get DOC --heads` names a version",
     ),
+    (
+        "log --oneline, log -1",
+        "`starling history -n 1` shows the last change; in a pipe, each change is one line",
+    ),
+    ("config get, config list, config --list", "`starling config show` lists the settings"),
     ("remote", "`starling peers` lists the connected nodes"),
-    ("--json, --format, --write-out, -w", "use `--output json`, or `-o json`"),
+    ("--json, --format, --write-out, -w, members -f", "use `--output json`, or `-o json`"),
     ("--endpoints, --http-addr, --rpc-addr", "`--node ADDRESS` selects a node"),
 ];
 
@@ -145,17 +150,19 @@ pub(super) fn hint(error: &clap::Error, words: &[String]) -> Option<String> {
 
 /// Replaces clap's guesses with the hint, or else removes the destructive ones.
 pub(super) fn advise(mut error: clap::Error, hint: Option<&str>) -> clap::Error {
+    let is_harmless = |guess: &String| !DESTRUCTIVE.contains(&guess.as_str());
     let guesses = error.remove(ContextKind::SuggestedSubcommand);
     if let Some(hint) = hint {
         let label = "  tip: ";
         let text = hanging(label, hint, Stderr::detect().columns).split_off(label.len());
         error.remove(ContextKind::SuggestedArg);
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![text.into()]));
-    } else if let Some(ContextValue::Strings(mut guesses)) = guesses {
-        guesses.retain(|guess| !DESTRUCTIVE.contains(&guess.as_str()));
-        if !guesses.is_empty() {
-            error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(guesses));
-        }
+    } else if let Some(ContextValue::Strings(mut guesses)) = guesses
+// The closest guess comes last. Without it, the others mislead.
+&& guesses.last().is_some_and(is_harmless)
+    {
+        guesses.retain(is_harmless);
+        error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(guesses));
     }
     error
 }

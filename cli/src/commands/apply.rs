@@ -134,7 +134,7 @@ fn read(args: &ApplyArgs, prefix: &str) -> Result<Directory, Failure> {
     if !prefix.ends_with('/') {
         return Err(Failure::usage("the prefix must end with `/`")
             .because("it would also match the names beside it")
-            .next(format!("use --prefix {prefix}/")));
+            .next(format!("use --prefix {}/", prefix.trim_start_matches('/'))));
     }
     let path = args.directory.display();
     if !args.directory.is_dir() {

@@ -7,7 +7,7 @@ use std::io;
 
 use clap::Args;
 use starling_api::ExitCode as Exit;
-use starling_api::document::Conflict;
+use starling_api::document::{Conflict, ListQuery};
 use starling_api::past::{ConflictsQuery, DocumentConflict, WithWins};
 
 use crate::args::Global;
@@ -48,14 +48,25 @@ pub(crate) async fn run(global: &Global, args: ConflictsArgs, out: &mut Output) 
             item.wins = changes.filter(|change| wins.contains(*change)).cloned().collect();
             print(&item, out)?;
         }
-        first.extend(page.items.into_iter().take(next_steps::CONFLICTS_MAX - first.len()));
+        page.items.into_iter().for_each(|item| next_steps::select(&mut first, item));
         query.after = page.next;
         if query.after.is_none() {
             break;
         }
     }
-    if found > 0 && out.is_terminal() && !out.is_json() {
-        next_steps::print(&first, found, session.client.space(&space).await.ok().as_ref(), out)?;
+    if !first.is_empty() && out.is_terminal() && !out.is_json() {
+        next_steps::print(global, &first, found, session.client.space(&space).await.ok().as_ref(), out)?;
+    }
+    if let Some(prefix) = query.prefix.filter(|_| found == 0) {
+        let one = ListQuery { prefix: Some(prefix.clone()), limit: Some(1), deleted: true, after: None };
+        if session
+            .client
+            .documents(&space, &one)
+            .await
+            .is_ok_and(|page| page.items.is_empty() && page.next.is_none())
+        {
+            out.summary(&format!("nothing was checked: no document's name starts with {prefix:?}"));
+        }
     }
     if found > 0 && args.fail_if_any {
         out.flush()?;

@@ -76,7 +76,9 @@ pub(crate) async fn run(global: &Global, args: GrantArgs, out: &mut Output) -> O
         if change.statements.is_empty() {
             out.sentence(&format!("{who} is already {right} or more"))?;
             out.flush()?;
-            hint("next: to lower its role, revoke it with --keep-invite and grant again");
+            hint(
+                "next: to lower its role, wait until it has synced, then revoke it with --keep-invite and grant again",
+            );
         } else {
             out.sentence(&format!(
                 "{} {right} to {who}",

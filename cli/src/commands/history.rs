@@ -80,7 +80,7 @@ impl HistoryArgs {
 }
 
 pub(crate) async fn run(global: &Global, args: HistoryArgs, out: &mut Output) -> Outcome {
-    let reader = Reader::open_for_author(global, args.author.as_deref()).await?;
+    let reader = Reader::open(global).await?;
     if !out.is_json() && (out.is_terminal() || args.graph) {
         return screen::show(&reader, &args, out).await.map(|()| Exit::Done);
     }

@@ -15,7 +15,7 @@ use super::offline::read::{StoppedSpace, document_name};
 use crate::args::Global;
 use crate::connect::Session;
 use crate::failure::Failure;
-use crate::heads::HASH_DIGITS;
+
 use crate::output::Format;
 
 /// The node that a reading command addresses.
@@ -42,11 +42,6 @@ pub(super) enum Reader {
 
 impl Reader {
     pub(super) async fn open(global: &Global) -> Result<Self, Failure> {
-        Self::open_for_author(global, None).await
-    }
-
-    /// Like [`Self::open`], for queries that may select an author by name.
-    pub(super) async fn open_for_author(global: &Global, author: Option<&str>) -> Result<Self, Failure> {
         Ok(match Target::find(global)? {
             Target::Running(session) => {
                 Self::Running { space: session.space().await?, client: Box::new(session.client) }
@@ -54,8 +49,7 @@ impl Reader {
             Target::Stopped(directory) => {
                 let mut store = StoppedSpace::open(directory, global.space.as_deref())?;
                 // Scripts rely on the keys in a stopped node's output.
-                let is_for_people = std::io::stdout().is_terminal() && global.output == Format::Table;
-                if is_for_people || author.is_some_and(|author| author.len() != HASH_DIGITS) {
+                if std::io::stdout().is_terminal() && global.output == Format::Table {
                     store.load_names(directory);
                 }
                 Self::Stopped(Box::new(store))

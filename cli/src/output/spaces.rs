@@ -116,6 +116,11 @@ impl Output {
         }
     }
 
+    /// Prints the rest of this space's lines without its name in front.
+    pub(crate) fn stop_naming_the_space(&mut self) {
+        self.out.prefix.clear();
+    }
+
     pub(crate) fn leave_space(&mut self) -> io::Result<()> {
         self.out.prefix.clear();
         let Some(((space, layout), held)) = self.spaces.current.take().zip(self.out.held.take()) else {

@@ -7,16 +7,33 @@ use starling_api::command::{Suggestion, suggest};
 use starling_api::past::DocumentConflict;
 use starling_api::space::{Role, Space};
 
+use crate::args::Global;
 use crate::output::{Colour, Output};
 
 /// Most conflicts whose commands are printed.
-pub(super) const CONFLICTS_MAX: usize = 3;
+const CONFLICTS_MAX: usize = 3;
 
-/// A longer value would flood the screen.
-const VALUE_BYTES_MAX: usize = 1_000;
+/// A longer value or pointer would flood the screen.
+const OPERAND_BYTES_MAX: usize = 1_000;
+
+/// Adds a conflict to those that get commands, unless resolving one of them could change what its pointer means.
+pub(super) fn select(first: &mut Vec<DocumentConflict>, next: DocumentConflict) {
+    let can_shift = |a: &str, b: &str| {
+        a.starts_with(&format!("{b}/")) || a.split('/').any(|part| part.parse::<usize>().is_ok())
+    };
+    let mut others = first.iter().filter(|other| other.doc == next.doc).map(|other| &other.conflict.pointer);
+    let pointer = &next.conflict.pointer;
+    if first.len() < CONFLICTS_MAX
+        && pointer.len() <= OPERAND_BYTES_MAX
+        && !others.any(|other| can_shift(pointer, other) || can_shift(other, pointer))
+    {
+        first.push(next);
+    }
+}
 
 /// Prints the commands for the `first` of `total` conflicts.
 pub(super) fn print(
+    global: &Global,
     first: &[DocumentConflict],
     total: usize,
     space: Option<&Space>,
@@ -27,34 +44,68 @@ pub(super) fn print(
             space.role > Some(Role::Reader) && doc.starts_with(space.prefix.as_deref().unwrap_or_default())
         })
     };
+    out.stop_naming_the_space();
     out.line("")?;
     if total > first.len() {
-        out.sentence(&format!("the first {} of {total} conflicts; name a document for others", first.len()))?;
+        out.sentence(&format!(
+            "commands for {} of {total} conflicts; list the others again afterwards",
+            first.len()
+        ))?;
     }
     for DocumentConflict { doc, conflict } in first {
-        let place = if may_write(doc) { "" } else { ", on a node that may write it" };
-        out.sentence(&format!(
-            "to resolve {}, run one of these{place}:",
-            format!("{doc} {}", conflict.pointer).trim_end()
-        ))?;
+        let place = match &global.node {
+            _ if !may_write(doc) => ", on a node that may write it",
+            Some(node) if node.starts_with("http") => ", with a token that may write it",
+            _ => "",
+        };
+        out.sentence(&format!("next: run one of these{place}"))?;
         for choice in &conflict.values {
             let author = choice.author_name.clone().unwrap_or_else(|| out.id(&choice.author));
             let what = if choice.value.is_some() { "value" } else { "deletion" };
             let (command, remark) = keeping(doc, &conflict.pointer, choice.value.as_ref(), choice.shown);
             out.prose(
                 (None, "  "),
-                (Some(Colour::Dim), &format!("to keep the {what} by {author}{remark}:")),
+                (
+                    Some(Colour::Dim),
+                    &format!(
+                        "to keep the {} {what} by {author}{remark}:",
+                        if choice.shown { "shown" } else { "hidden" }
+                    ),
+                ),
             )?;
-            out.next("    ", &crate::suggest::command(command))?;
+            out.next(
+                "    ",
+                &crate::suggest::command(if may_write(doc) {
+                    on_this_node(command, global)
+                } else {
+                    command
+                }),
+            )?;
         }
     }
     Ok(())
 }
 
+/// Repeats the typed options that select the node. Without them, the command could write to another fleet.
+fn on_this_node(mut command: Suggestion, global: &Global) -> Suggestion {
+    let text = |path: &Option<std::path::PathBuf>| path.as_ref().map(|path| path.display().to_string());
+    for (id, flag, value) in [
+        ("node", "--node", global.node.clone()),
+        ("data_dir", "--data-dir", text(&global.data_dir)),
+        ("token_file", "--token-file", text(&global.token_file)),
+        ("ca_cert", "--ca-cert", text(&global.ca_cert)),
+    ] {
+        if let Some(value) = value.filter(|_| global.given.contains(id)) {
+            command = command.option(flag, value);
+        }
+    }
+    command
+}
+
 /// The command that keeps a value, and what must be done before it.
 fn keeping(doc: &str, pointer: &str, value: Option<&Value>, is_shown: bool) -> (Suggestion, &'static str) {
     let resolve = suggest("resolve").operand(doc).operand(pointer);
-    let is_long = value.is_some_and(|value| value.to_string().len() > VALUE_BYTES_MAX);
+    let is_long = value.is_some_and(|value| value.to_string().len() > OPERAND_BYTES_MAX);
     let command = match value {
         // An object or list is kept as it is, because writing its value again would replace it.
         None | Some(Value::Object(_) | Value::Array(_)) if is_shown => resolve,
@@ -65,4 +116,20 @@ fn keeping(doc: &str, pointer: &str, value: Option<&Value>, is_shown: bool) -> (
         None => suggest("patch").operand(doc).operand(json!([{ "op": "remove", "path": pointer }])),
     };
     (command, "")
+}
+
+#[cfg(test)]
+#[test]
+fn a_position_in_a_list_gets_no_command_beside_another_conflict_of_its_document() {
+    let mut first = Vec::new();
+    for (doc, pointer) in [("a", "/l"), ("a", "/l/3"), ("a", "/n"), ("b", "/l/3"), ("c", "/n")] {
+        select(
+            &mut first,
+            serde_json::from_value(json!({"doc": doc, "pointer": pointer, "values": []})).unwrap(),
+        );
+    }
+    assert_eq!(
+        Vec::from_iter(first.iter().map(|it| format!("{}{}", it.doc, it.conflict.pointer))),
+        ["a/l", "a/n", "b/l/3"]
+    );
 }

@@ -26,6 +26,9 @@ const NAMES_MAX: usize = 8;
 pub(super) const UNCONFIRMED_HINT: &str = "check `starling members`; the data is durable on this node and will replicate when the others are \
      reachable";
 
+/// The hint if more nodes were asked for than there are.
+const FEWER_HINT: &str = "the data is durable; ask for fewer nodes: --confirm counts only the others, and `wait --nodes` also this one";
+
 impl ConfirmArgs {
     /// The wait that the node can make as it writes. One for named members needs a request of its own.
     pub(crate) fn count(&self) -> Option<Confirm> {
@@ -135,7 +138,13 @@ fn too_few(confirmed: &Confirmed) -> Failure {
         let failure = Failure::new(Exit::Unconfirmed, "unconfirmed", what);
         return failure.because(format!("cannot request confirmation: {problem}")).next(UNCONFIRMED_HINT);
     }
-    with_holders(unconfirmed(what, &confirmed.missing, &confirmed.not_waited_for), &confirmed.holders)
+    let failure =
+        with_holders(unconfirmed(what, &confirmed.missing, &confirmed.not_waited_for), &confirmed.holders);
+    let others = confirmed.holders.len() + confirmed.missing.len() + confirmed.not_waited_for.len();
+    match confirmed.asked {
+        Nodes::AtLeast(count) if count as usize > others => failure.next(FEWER_HINT),
+        _ => failure,
+    }
 }
 
 fn with_holders(failure: Failure, holders: &[Holder]) -> Failure {
@@ -158,7 +167,11 @@ pub(crate) fn unconfirmed(what: String, missing: &[Holder], not_waited_for: &[Ho
         }
     }
     if missing.is_empty() && not_waited_for.is_empty() {
-        return failure.because("there are no more members to wait for; `starling status` shows if a seed has not answered").next("the data is durable; ask for fewer nodes: --confirm counts only the others, and `wait --nodes` also this one");
+        return failure
+            .because(
+                "there are no more members to wait for; `starling status` shows if a seed has not answered",
+            )
+            .next(FEWER_HINT);
     }
     failure.next(UNCONFIRMED_HINT)
 }

@@ -212,7 +212,7 @@ impl RecoverySnapshot {
             None => "it waits for a current member".to_owned(),
         };
         Some(NOT_SYNCED.warn(format!(
-            "{cause}; {awaited}; {ADD_PEER_ADVICE}; if no member will answer, `{}` ends the wait",
+            "{cause}; {awaited} ({ADD_PEER_ADVICE}); if no member will answer, `{}` ends the wait",
             scope.command("starling dismiss not-synced")
         )))
     }
