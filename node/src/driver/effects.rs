@@ -149,7 +149,11 @@ impl Outlet {
                     // The next stall repeats it if the queue is full.
                     self.network.reroute(peer).ok();
                 }
-                action => effects.extend(action.into_effect()),
+                action => {
+                    if let Some(effect) = action.into_effect() {
+                        effects.push(effect);
+                    }
+                }
             }
         }
         self.release(effects, &routings);

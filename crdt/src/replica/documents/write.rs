@@ -64,7 +64,9 @@ impl Core {
         self.loads.is_bypassed = false;
         let (reply, details) = match outcome {
             Ok(WriteOutcome { written, next_base, others, unit }) => {
-                step.actions.extend(next_base.map(|base| Action::NextBase(ticket, base)));
+                if let Some(base) = next_base {
+                    step.actions.push(Action::NextBase(ticket, base));
+                }
                 let first_unit = unit.filter(|unit| Some(unit.as_str()) != annotation.unit());
                 (Ok(Reply::Written(written)), WriteDetails { others, first_unit, ..WriteDetails::default() })
             }
@@ -90,8 +92,9 @@ impl Core {
                 )
             }
         };
-        step.actions
-            .extend((details != WriteDetails::default()).then_some(Action::WriteDetails(ticket, details)));
+        if details != WriteDetails::default() {
+            step.actions.push(Action::WriteDetails(ticket, details));
+        }
         step.reply(ticket, reply);
     }
 
@@ -382,8 +385,11 @@ impl Core {
             self.load(step, write.space, &write.document)?;
         }
         let mut validation = Validation::of(write, annotation);
-        if let Some(early) = validation.take_if(|it| it.known_result().is_some()) {
+        if let Some(early) = &validation
+            && early.known_result().is_some()
+        {
             early.check(early.known_result())?;
+            validation = None;
         }
         let history = self.loaded_history(write.space, &write.document)?;
         let existed = !history.view_heads().is_empty() && !history.deleted();
@@ -399,7 +405,11 @@ impl Core {
         let own = self.spaces.require_mut(write.space)?.own.as_mut();
         let prepared =
             Prepared { made, existed, own: own.as_ref().map(|own| (own.incarnation.actor(), own.writes)) };
-        own.into_iter().for_each(|own| own.writes += u64::from(prepared.is_change()));
+        if let Some(own) = own
+            && prepared.is_change()
+        {
+            own.writes += 1;
+        }
         if only_tests(write) {
             if !prepared.is_change() {
                 return Ok(prepared);
@@ -516,10 +526,9 @@ impl Core {
             // The fast path edits no text, and so need not look at every member.
             if self.loaded_view(write.space, &write.document)?.document_mut().is_some() {
                 let rules = self.space(write.space)?.merge_rules();
-                self.loaded_view(write.space, &write.document)?
-                    .document_mut()
-                    .into_iter()
-                    .for_each(|document| document.write_for(rules));
+                if let Some(document) = self.loaded_view(write.space, &write.document)?.document_mut() {
+                    document.write_for(rules);
+                }
             }
             let view = self.loaded_view(write.space, &write.document)?;
             view.limit_live_size(live_size_only);

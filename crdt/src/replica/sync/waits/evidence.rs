@@ -229,7 +229,9 @@ impl Evidence {
     /// Records a member's answer about the documents. Returns true if it seems to have missed the gossip.
     pub(super) fn on_document(&mut self, now: Moment, member: AuthorKey, holds: bool) -> bool {
         self.responded.entry(member).or_default();
-        self.holders.extend(holds.then_some((member, now)));
+        if holds {
+            self.holders.insert(member, now);
+        }
         !self.holds(member) && (GOSSIP_TIME..GOSSIP_LOST_AGE_MAX).contains(&now.since(self.target.at))
     }
 
@@ -312,12 +314,18 @@ impl Evidence {
         let named = self.responded.entry(member).or_default();
         let ignores_items = self.part.direction() == Some(Direction::Statements);
         let Some(answer) = &ack.answer else {
-            return self.equal_items.extend((is_equal || ignores_items).then_some(member));
+            if is_equal || ignores_items {
+                self.equal_items.insert(member);
+            }
+            return;
         };
         if ignores_items {
             let agrees = self.target.has_statements(space, answer.statements)
                 && !space.retention.awaits_installation();
-            return self.holders.extend(agrees.then_some((member, now)));
+            if agrees {
+                self.holders.insert(member, now);
+            }
+            return;
         }
         if !answer.neighbours.is_empty() {
             *named = answer.neighbours.iter().copied().take(NEIGHBOURS_MAX).collect();

@@ -261,7 +261,9 @@ impl Waiter {
     }
 
     pub(super) fn on_liveness(&mut self) {
-        self.liveness.iter_mut().for_each(Liveness::on_answer);
+        if let Some(liveness) = &mut self.liveness {
+            liveness.on_answer();
+        }
     }
 
     /// Restarts the wait if this step has saved or ended overdue edits in its documents.
