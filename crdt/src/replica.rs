@@ -44,22 +44,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use core::NonceSource;
-pub use documents::cache::Memory;
-pub use documents::loads::job::{Load, LoadResult};
-pub use interface::cause::{RefusalCause, WRITE_AFTER_REMOVAL};
-pub use interface::command::Command;
-pub use interface::effect::*;
-pub use interface::event::{Action, Event};
-pub use interface::input::*;
-pub use interface::options::Options;
-pub use maintenance::purge::finish_leaving;
-pub use retention::report::{ErasureStatus, Prune, RetentionStatus, Usage};
-pub use status::recovery::{Affected, AwaitedSync, Incident, IncidentKind, Recovery};
-pub(crate) use status::report::last_name;
-pub use status::*;
-pub use sync::compare::outcome::*;
-
 use self::core::Core;
 use self::state::step::Step;
 use crate::charter::Label;
@@ -71,6 +55,23 @@ use crate::store::catalog::Catalog;
 use crate::store::tables::{META_KEY, MetaRecord};
 use crate::store::{Store, StoreError, StoreRead, Table, WriteBatch};
 use crate::time::{Moment, Now};
+
+pub use core::NonceSource;
+pub use documents::cache::Memory;
+pub use documents::loads::job::Load;
+pub use interface::cause::{RefusalCause, WRITE_AFTER_REMOVAL};
+pub use interface::command::Command;
+pub use interface::effect::*;
+pub use interface::event::{Action, Event};
+pub use interface::input::*;
+pub use interface::load::LoadResult;
+pub use interface::options::Options;
+pub use maintenance::purge::finish_leaving;
+pub use retention::report::{ErasureStatus, Prune, RetentionStatus, Usage};
+pub use status::recovery::{Affected, AwaitedSync, Incident, IncidentKind, Recovery};
+pub(crate) use status::report::last_name;
+pub use status::*;
+pub use sync::compare::outcome::*;
 
 /// Minimum interval between probe commits after a store failure. Peers can trigger probes at any rate.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);

@@ -5,17 +5,18 @@
 pub(super) mod dispatch;
 pub(super) mod failed_commit;
 pub(super) mod tick;
+mod writer;
 
 use std::collections::BTreeMap;
 
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::SeedableRng;
+use rand_chacha::rand_core::SeedableRng as _;
 
+use self::writer::SpaceWriter;
 use super::documents::cache::Documents;
 use super::documents::entries::Entries;
 use super::documents::loads::queue::Loads;
 use super::documents::request_ids::RequestIds;
-use super::documents::writer::DocumentWriter;
 use super::interface::effect::{Effect, Note, Refusal};
 use super::interface::options::Options;
 use super::maintenance::compaction::Compaction;
@@ -188,8 +189,8 @@ impl Core {
         Ok(())
     }
 
-    pub(super) fn document_writer(&mut self, space: SpaceId) -> Result<DocumentWriter<'_>, Refusal> {
-        DocumentWriter::new(self, space)
+    pub(super) fn document_writer(&mut self, space: SpaceId) -> Result<SpaceWriter<'_>, Refusal> {
+        SpaceWriter::new(self, space)
     }
 
     pub(super) fn sessions(&mut self) -> Sessions<'_> {

@@ -9,5 +9,6 @@ pub(super) mod compat;
 pub(super) mod effect;
 pub(crate) mod event;
 pub(super) mod input;
+pub(super) mod load;
 pub(super) mod options;
 pub(crate) mod part;

@@ -122,7 +122,7 @@ impl Space {
 /// Post-processes an admitted delta if its document has a proven fork: queues proofs for the sender, and schedules
 /// recovery and review as needed.
 pub(crate) fn note_forked_delta(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     from: AuthorKey,
     delta: &VerifiedDelta,
@@ -162,7 +162,7 @@ pub(crate) fn note_forked_delta(
 /// Works on the next document whose recovery is due. Returns it if the recovery is complete: the caller must then sync it
 /// with every peer again.
 pub(crate) fn recover_next(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
 ) -> Result<Option<DocumentName>, StoreError> {
     let now = step.now.monotonic;
@@ -185,7 +185,7 @@ pub(crate) fn recover_next(
 ///
 /// `losers` are the actors whose local branch may have lost to a pin.
 fn recover(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     document: &DocumentName,
     losers: BTreeSet<Actor>,

@@ -22,7 +22,7 @@ use crate::store::tables::QuarantineRecord;
 use crate::view::quarantine_rows;
 
 pub(crate) fn readmit(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     document: &DocumentName,
     change: ChangeHash,
@@ -38,7 +38,7 @@ pub(crate) fn readmit(
 }
 
 pub(crate) fn readmit_all(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     document: &DocumentName,
     changes: &BTreeSet<ChangeHash>,
@@ -58,7 +58,7 @@ pub(crate) fn readmit_all(
 
 /// Checks that this node may write a document, reviews it and returns the rows of its hidden changes.
 fn readmissible(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     document: &DocumentName,
 ) -> Result<BTreeMap<ChangeHash, QuarantineRecord>, Refusal> {
@@ -71,7 +71,7 @@ fn readmissible(
 }
 
 fn endorse(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     document: &DocumentName,
     change: ChangeHash,

@@ -90,7 +90,7 @@ impl Space {
 
 /// Reviews a document if it is marked or a sweep is pending.
 pub(crate) fn review_if_due(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     document: &DocumentName,
 ) -> Result<(), Refusal> {
@@ -105,7 +105,7 @@ pub(crate) fn review_if_due(
 }
 
 /// Continues a space's sweep by one page. After a store error, the sweep is retried later.
-pub(crate) fn sweep_page(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) {
+pub(crate) fn sweep_page(writer: &mut impl DocumentWriter, step: &mut Step<'_>) {
     let space = writer.space_mut();
     let scanned = if space.review.queue.is_empty() {
         space.scan(&step.transaction, step.now.monotonic)
@@ -118,7 +118,7 @@ pub(crate) fn sweep_page(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) {
     }
 }
 
-fn review_queued(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) -> Result<(), StoreError> {
+fn review_queued(writer: &mut impl DocumentWriter, step: &mut Step<'_>) -> Result<(), StoreError> {
     let mut changes = 0;
     let page = Vec::from_iter(writer.space().review.queue.iter().take(PAGE_DOCUMENTS).cloned());
     let has_skipped = run_page(step, "review", page, |step, document| {
@@ -146,7 +146,7 @@ fn review_queued(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) -> Result
 }
 
 pub(crate) fn review(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     document: &DocumentName,
 ) -> Result<(), Refusal> {
@@ -176,7 +176,7 @@ pub(crate) fn review(
 
 /// Sets the quarantine to `excluded`, the invalid changes and the descendants of both.
 fn exclude(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     document: &DocumentName,
     excluded: &BTreeMap<ChangeHash, Exclusion>,

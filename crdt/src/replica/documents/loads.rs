@@ -5,12 +5,13 @@
 pub(crate) mod job;
 pub(crate) mod queue;
 
-use self::job::{DocumentLoad, Finished, LoadResult, Part, Task};
+use self::job::{DocumentLoad, Finished, Outcome, Part, Task};
 use self::queue::Waiting;
 use crate::history::Source;
 use crate::id::{DocumentName, SpaceId};
 use crate::replica::core::Core;
 use crate::replica::interface::effect::Refusal;
+use crate::replica::interface::load::LoadResult;
 use crate::replica::state::step::Step;
 use crate::store::StoreError;
 use crate::view::{Effort, Size, WriterView};
@@ -61,7 +62,7 @@ impl Core {
 
     /// Installs the result of a load and resumes the writes that waited for it.
     pub(crate) fn loaded(&mut self, step: &mut Step<'_>, result: LoadResult) {
-        let (load, finished) = match result.0 {
+        let (load, finished) = match result.into_inner::<Outcome>() {
             Task::Document(loaded) => loaded,
             Task::Values(job) => return self.documents.values().finish(step, &self.spaces, *job),
             Task::Retention(result) => {

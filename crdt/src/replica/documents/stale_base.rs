@@ -34,16 +34,38 @@ const CLEAN_SPARE_ACTORS_MAX: usize = 32;
 pub(crate) struct SpareActors(Vec<SpareActor>);
 
 #[derive(Clone)]
-struct SpareActor {
+pub(crate) struct SpareActor {
     incarnation: VerifiedIncarnation,
     /// Its next serial number. Consecutive numbers take one range in the ledger.
     writes: u64,
 }
 
+impl SpareActor {
+    pub(crate) fn new(incarnation: VerifiedIncarnation) -> Self {
+        Self { incarnation, writes: 0 }
+    }
+
+    pub(crate) fn actor(&self) -> Actor {
+        self.incarnation.actor()
+    }
+
+    pub(crate) fn next_serial(&self) -> u64 {
+        self.writes
+    }
+
+    pub(crate) fn into_incarnation(self) -> VerifiedIncarnation {
+        self.incarnation
+    }
+}
+
 impl SpareActors {
+    pub(crate) fn iter(&self) -> std::slice::Iter<'_, SpareActor> {
+        self.0.iter()
+    }
+
     /// Counts a write by an actor, and adds the actor if it is new. Returns false unless it is among the first `limit`.
-    fn reserve(&mut self, spare: &SpareActor, limit: usize) -> bool {
-        let known = self.0.iter().position(|known| known.incarnation.actor() == spare.incarnation.actor());
+    pub(crate) fn reserve(&mut self, spare: &SpareActor, limit: usize) -> bool {
+        let known = self.0.iter().position(|known| known.actor() == spare.actor());
         let rank = known.unwrap_or(self.0.len());
         if rank < limit {
             self.0.extend(known.is_none().then(|| spare.clone()));
@@ -104,16 +126,15 @@ impl Core {
         version.write_for(self.space(write.space)?.merge_rules());
         let spare = self.spare_actor(write, &version)?;
         let numbered = Serial::of(commit.message)
-            .map(|serial| put.annotation.numbered_message(Serial { number: spare.writes, ..serial }));
+            .map(|serial| put.annotation.numbered_message(Serial { number: spare.next_serial(), ..serial }));
         let message = numbered.as_deref().or(commit.message);
-        let made =
-            match version.edit(Commit { actor: spare.incarnation.actor(), message, ..commit }, &write.edit) {
-                Ok(edited) if edited.changes.is_empty() => {
-                    Some(Ok(Made::Regular(commit.actor, edited, NextBase::Version(put.base.to_vec()))))
-                }
-                Ok(edited) => self.merge_put(write, put, commit, (spare, edited))?,
-                Err(error) => put.overlaps.then_some(Err(error)),
-            };
+        let made = match version.edit(Commit { actor: spare.actor(), message, ..commit }, &write.edit) {
+            Ok(edited) if edited.changes.is_empty() => {
+                Some(Ok(Made::Regular(commit.actor, edited, NextBase::Version(put.base.to_vec()))))
+            }
+            Ok(edited) => self.merge_put(write, put, commit, (spare, edited))?,
+            Err(error) => put.overlaps.then_some(Err(error)),
+        };
         Ok(made)
     }
 
@@ -129,7 +150,7 @@ impl Core {
             Ok(Some(clean)) => clean,
             _ if !put.overlaps => return Ok(None),
             Ok(None) if self.spare_actors(write)?.reserve(&spare, SPARE_ACTORS_MAX) => {
-                return Ok(Some(Ok(Made::Concurrent(Box::new(spare.incarnation), concurrent, None))));
+                return Ok(Some(Ok(Made::Concurrent(Box::new(spare.into_incarnation()), concurrent, None))));
             }
             Ok(None) => return Err(Refusal::Precondition { heads: self.built_document(write)?.heads() }),
             Err(error) => return Ok(Some(Err(error))),
@@ -146,7 +167,7 @@ impl Core {
             && self.spare_actors(write)?.reserve(&spare, CLEAN_SPARE_ACTORS_MAX)
         {
             return Ok(Some(Ok(Made::Concurrent(
-                Box::new(spare.incarnation),
+                Box::new(spare.into_incarnation()),
                 concurrent,
                 Some(Box::new(merge)),
             ))));
@@ -214,13 +235,13 @@ impl Core {
         let tips = version.tips();
         // Compare with the stored history. The view lacks quarantined changes, and ignoring one would be a fork.
         let is_free = |spare: &&SpareActor| {
-            let actor = spare.incarnation.actor();
+            let actor = spare.actor();
             let stored = space.items.item(ItemKey::of(&write.document, actor));
             stored.map(|item| item.tip.seq) == tips.get(&actor).map(|tip| tip.seq)
         };
-        match space.own.iter().flat_map(|own| &own.spares.0).find(is_free) {
+        match space.own.iter().flat_map(|own| own.spares.iter()).find(is_free) {
             Some(spare) => Ok(spare.clone()),
-            None => Ok(SpareActor { incarnation: self.single_use_actor(write.space)?, writes: 0 }),
+            None => Ok(SpareActor::new(self.single_use_actor(write.space)?)),
         }
     }
 }

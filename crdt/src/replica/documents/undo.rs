@@ -12,7 +12,7 @@ use crate::replica::state::step::Step;
 /// Stops at an edit whose place was written meanwhile. Those before it stay, each with its record, so a second undo
 /// continues there.
 pub(super) fn write(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     name: &DocumentName,
     edits: &[SavedEdit],

@@ -164,7 +164,7 @@ pub(crate) fn note_reissues(
 
 /// Returns the part of a delta that may be admitted, or the outcome if there is none.
 pub(crate) fn without_pruned(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     from: AuthorKey,
     delta: VerifiedDelta,
@@ -213,7 +213,7 @@ pub(crate) fn without_pruned(
 
 /// Finishes this node's own erasure of a document, and drops a dormant one, so that a local write starts afresh.
 pub(crate) fn prepare_write(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     name: &DocumentName,
 ) -> Result<(), Refusal> {
@@ -225,7 +225,7 @@ pub(crate) fn prepare_write(
 }
 
 fn drop_dormant(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     name: &DocumentName,
 ) -> Result<(), Refusal> {

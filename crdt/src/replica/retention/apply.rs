@@ -163,7 +163,7 @@ fn raise_feed_start(space: &Space, step: &mut Step<'_>, commit: u64) -> Result<(
 
 /// Installs a baseline in one document. The plan is made again if it is absent or the document has changed.
 pub(super) fn install_document(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     name: &DocumentName,
     rules: &Rules,
@@ -191,7 +191,7 @@ pub(super) fn install_document(
 }
 
 pub(super) fn apply_prune(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     name: &DocumentName,
     prune: &DocumentPrune,
@@ -235,7 +235,7 @@ pub(super) fn apply_prune(
 
 /// Derives a pruned document's record from its history. Watchers are told only if its heads changed.
 fn record_pruned(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     name: &DocumentName,
     old: Option<DocumentRecord>,

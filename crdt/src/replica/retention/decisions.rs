@@ -119,7 +119,7 @@ impl Unrecorded {
 }
 
 /// Writes the unrecorded decisions. Like deletions, they need no quota.
-pub(super) fn record(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) -> Result<(), StoreError> {
+pub(super) fn record(writer: &mut impl DocumentWriter, step: &mut Step<'_>) -> Result<(), StoreError> {
     let now = step.now.monotonic;
     let own = writer.own_key();
     let Space { retention, charter, .. } = writer.space_mut();
@@ -148,7 +148,7 @@ pub(super) fn record(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) -> Re
 }
 
 fn write(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     log: &DocumentName,
     hashes: &[ChangeHash],

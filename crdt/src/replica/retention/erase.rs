@@ -204,7 +204,7 @@ fn unapplied_erasure(
 
 /// Applies erasures to one page of documents. The last page also removes their overdue edits.
 pub(super) fn erase_page(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     released: &BTreeSet<StatementId>,
     page: &Page,
@@ -234,7 +234,7 @@ pub(super) fn erase_page(
 /// Drops a document's history if a pending erasure covers it, and writes its value again if the erasure is this
 /// node's.
 pub(super) fn erase_document(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     name: &DocumentName,
     if_empty: IfEmpty,

@@ -112,7 +112,7 @@ fn next_page(space: &mut Space, step: &Step<'_>, own: AuthorKey) -> Result<Vec<D
 }
 
 /// Continues the pass by one page, if that is due.
-pub(super) fn expire(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) -> Result<(), StoreError> {
+pub(super) fn expire(writer: &mut impl DocumentWriter, step: &mut Step<'_>) -> Result<(), StoreError> {
     let own = writer.own_key();
     let space = writer.space_mut();
     if space.retention.expiry.due.take().is_none() {

@@ -175,7 +175,7 @@ impl Retention {
 }
 
 /// Applies the known decisions to the documents that are due, and then writes this node's automatic edits.
-pub(super) fn readmit_own(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) -> Result<(), StoreError> {
+pub(super) fn readmit_own(writer: &mut impl DocumentWriter, step: &mut Step<'_>) -> Result<(), StoreError> {
     let queue = &mut writer.space_mut().retention.overdue.readmission;
     if queue.wakeup().is_none_or(|due| due > step.now.monotonic) {
         return Ok(());
@@ -199,7 +199,7 @@ pub(super) fn readmit_own(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>) 
 
 /// Returns the number of edits written.
 fn readmit_document(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     name: &DocumentName,
     decisions: &Decisions,
@@ -250,7 +250,7 @@ fn readmit_document(
 
 /// Writes some of a document's overdue edits again. Returns false if none of `changes` is overdue.
 pub(crate) fn readmit_overdue(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     name: &DocumentName,
     changes: &BTreeSet<ChangeHash>,
@@ -264,7 +264,7 @@ pub(crate) fn readmit_overdue(
 }
 
 fn write(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     name: &DocumentName,
     choice: Choice<'_>,

@@ -362,7 +362,7 @@ impl Retention {
 /// Does the work that is due in a space, and backs off if it fails. Returns a peer to sync with at once, because it
 /// offers blobs that the work needs.
 pub(crate) fn tick(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     asks_keepers: bool,
 ) -> Option<AuthorKey> {
@@ -380,7 +380,7 @@ pub(crate) fn tick(
 }
 
 fn tend(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     asks_keepers: bool,
     blob_source: &mut Option<AuthorKey>,
@@ -425,7 +425,7 @@ fn tend(
 }
 
 /// Runs a keeper's periodic check if it is due. The result is true if it is time to prune.
-fn keep(writer: &mut DocumentWriter<'_>, step: &mut Step<'_>, asks_keepers: bool) -> Option<bool> {
+fn keep(writer: &mut impl DocumentWriter, step: &mut Step<'_>, asks_keepers: bool) -> Option<bool> {
     let now = step.now.monotonic;
     let own = writer.own_key();
     let (space, mut node) = writer.space_and_node();

@@ -21,7 +21,7 @@ use crate::view::quarantine_rows;
 /// Drops the cut changes of `losers` and their descendants. All of them are already quarantined. This node's own
 /// edits among them have been re-issued, or remain listed in the quarantine.
 pub(super) fn evict(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     document: &DocumentName,
     losers: &BTreeSet<Actor>,

@@ -58,7 +58,7 @@ pub(super) struct Progress {
 
 /// Re-issues this node's own lost edits. `fit_max` is as in [`Pass`].
 pub(super) fn reissue(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     document: &DocumentName,
     fit_max: Fit,
@@ -69,7 +69,7 @@ pub(super) fn reissue(
 
 /// Re-issues some of the `readmitted` lost changes, and at least one if any can be.
 pub(in crate::replica::authority) fn reissue_readmitted(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     document: &DocumentName,
     readmitted: &Hashes,
@@ -91,7 +91,7 @@ pub(in crate::replica::authority) fn reissue_readmitted(
 }
 
 fn reissue_pass(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     document: &DocumentName,
     pass: &Pass<'_>,
@@ -171,7 +171,7 @@ fn reissue_pass(
 }
 
 fn authorship(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &Step<'_>,
     document: &DocumentName,
 ) -> Result<Authorship, Refusal> {

@@ -9,6 +9,7 @@ use crate::id::SpaceId;
 use crate::incarnation::VerifiedIncarnation;
 use crate::replica::documents::values::job::ValueJob;
 use crate::replica::interface::event::Event;
+use crate::replica::interface::load::LoadResult;
 use crate::replica::retention::job::{Job, JobResult};
 use crate::replica::state::space::stored_incarnation;
 use crate::store::tables::DocumentRecord;
@@ -31,7 +32,7 @@ pub(crate) enum Part {
 pub struct Load(pub(super) Task<DocumentLoad, Job>);
 
 #[derive(Clone, Debug)]
-pub(super) enum Task<D, R> {
+pub(crate) enum Task<D, R> {
     Document(D),
     Retention(R),
     Values(Box<ValueJob>),
@@ -44,29 +45,19 @@ pub(crate) struct DocumentLoad {
     pub(crate) part: Part,
 }
 
-pub(super) enum Finished {
+pub(crate) enum Finished {
     /// The history, with the document record as it was before the load.
     History(Option<DocumentRecord>, Box<Loaded>),
     View(Box<BuiltView>, Refreshed),
 }
 
-/// The result of [`Load::run`].
-pub struct LoadResult(pub(super) Task<(DocumentLoad, Option<Box<Finished>>), Box<JobResult>>);
-
-impl std::fmt::Debug for LoadResult {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match &self.0 {
-            Task::Document((load, _)) => load.fmt(formatter),
-            Task::Retention(result) => result.fmt(formatter),
-            Task::Values(job) => job.fmt(formatter),
-        }
-    }
-}
+/// What a [`LoadResult`] holds.
+pub(crate) type Outcome = Task<(DocumentLoad, Option<Box<Finished>>), Box<JobResult>>;
 
 impl Load {
     /// Runs the load, on any thread.
     pub fn run(self, store: &dyn StoreRead) -> Event {
-        Event::Loaded(LoadResult(match self.0 {
+        Event::Loaded(LoadResult::new::<Outcome>(match self.0 {
             Task::Document(load) => {
                 let finished = catch_unwind(AssertUnwindSafe(|| load.read(store).ok())).ok().flatten();
                 Task::Document((load, finished.map(Box::new)))

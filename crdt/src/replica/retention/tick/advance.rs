@@ -242,7 +242,7 @@ fn remove_incarnations(space: &mut Space, step: &mut Step<'_>, garbage: &mut Gar
 
 /// Starts the job for the current page, or handles its output. Returns a peer that offers the blobs needed next.
 pub(super) fn advance_work(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
 ) -> Result<Option<AuthorKey>, StoreError> {
     let (space, mut node) = writer.space_and_node();
@@ -269,7 +269,7 @@ pub(super) fn advance_work(
 }
 
 fn transition(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     (stage, page): (Stage, Page),
     output: Option<Output>,
@@ -356,7 +356,7 @@ fn transition(
 
 /// Signs a finished prune, unless it would change nothing. The header is published only after it passes the check.
 fn sign_prune(
-    writer: &mut DocumentWriter<'_>,
+    writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     pruning: Pruning,
 ) -> Result<Work, StoreError> {
