@@ -1,11 +1,22 @@
 //! `Core`, the replica's in-memory state: it owns the spaces and all components, and loads them from the store.
 //!
-//! `dispatch` routes inputs to the components, `tick` runs their timers, and `failed_commit` handles a failing store.
+//! `advance` runs a step. In it, `dispatch` routes each input to a job, and `tick` runs the components' timers. The jobs
+//! are `writing`, `receiving`, `answering`, `governing` and `store_repair`, which share `loading`. `failed_commit` handles
+//! a failing store. Only this module and those below it can reach the fields of `Core`.
 
-pub(super) mod dispatch;
-pub(super) mod failed_commit;
-pub(super) mod tick;
+mod accessors;
+mod advance;
+mod answering;
+mod compat;
+mod dispatch;
+mod failed_commit;
+mod governing;
+mod loading;
+mod receiving;
+mod store_repair;
+mod tick;
 mod writer;
+mod writing;
 
 use std::collections::BTreeMap;
 
@@ -19,6 +30,7 @@ use super::documents::loads::queue::Loads;
 use super::documents::request_ids::RequestIds;
 use super::interface::effect::{Effect, Note, Refusal};
 use super::interface::options::Options;
+use super::interface::status::Status;
 use super::maintenance::compaction::Compaction;
 use super::maintenance::purge::Purge;
 use super::members::heartbeats::Membership;
@@ -26,8 +38,7 @@ use super::members::peers::Peers;
 use super::state::space::{QuotaState, Space};
 use super::state::spaces::Spaces;
 use super::state::step::Step;
-use super::status::Status;
-use super::status::report::Reporter;
+use super::status::Reporter;
 use super::sync::compare::{CompareContext, Comparisons};
 use super::sync::notices::Outbox;
 use super::sync::server::Server;
@@ -45,7 +56,7 @@ use crate::view::{DocumentKey, WriterView};
 pub type NonceSource = Box<dyn FnMut() -> [u8; 16] + Send>;
 
 /// Reads the store's meta record. An empty store gives the default.
-pub(super) fn stored_meta(store: &dyn StoreRead) -> Result<MetaRecord, StoreError> {
+fn stored_meta(store: &dyn StoreRead) -> Result<MetaRecord, StoreError> {
     let meta = store.value(Table::Meta, META_KEY)?;
     Ok(meta.map(|value| record(&value, "meta record")).transpose()?.unwrap_or_default())
 }
@@ -54,51 +65,51 @@ pub(super) fn stored_meta(store: &dyn StoreRead) -> Result<MetaRecord, StoreErro
 ///
 /// A new feature gets a component with private fields in one of the seven component folders, not a field or a handler here.
 pub(super) struct Core {
-    pub(super) identity: Identity,
-    pub(super) options: Options,
-    pub(super) rng: ChaCha8Rng,
-    pub(super) nonces: NonceSource,
-    pub(super) screener: Screener,
-    pub(super) now: Moment,
-    pub(super) spaces: Spaces,
+    identity: Identity,
+    options: Options,
+    rng: ChaCha8Rng,
+    nonces: NonceSource,
+    screener: Screener,
+    now: Moment,
+    spaces: Spaces,
 
-    pub(super) timeline: Timeline,
+    timeline: Timeline,
     /// Number of the last commit.
     commit: u64,
     /// Arrival number of the last stored delta. Deltas are numbered in the order in which this node stores them, and
     /// each document's deltas are served in that order.
-    pub(super) arrival: u64,
+    arrival: u64,
     /// Set from a failed commit until the next successful one: the store may show data that is not durable.
-    pub(super) commit_uncertain: bool,
+    commit_uncertain: bool,
 
-    pub(super) documents: Documents,
-    pub(super) loads: Loads,
-    pub(super) request_ids: RequestIds,
-    pub(super) entries: Entries,
+    documents: Documents,
+    loads: Loads,
+    request_ids: RequestIds,
+    entries: Entries,
 
-    pub(super) anti_entropy: AntiEntropy,
-    pub(super) server: Server,
-    pub(super) waits: Waits,
-    pub(super) comparisons: Comparisons,
-    pub(super) notices: Outbox,
+    anti_entropy: AntiEntropy,
+    server: Server,
+    waits: Waits,
+    comparisons: Comparisons,
+    notices: Outbox,
 
-    pub(super) peers: Peers,
+    peers: Peers,
 
-    pub(super) compaction: Compaction,
-    pub(super) purge: Purge,
+    compaction: Compaction,
+    purge: Purge,
 }
 
 /// The sync sessions, borrowed together with the components that send requests through them.
-pub(super) struct SyncParts<'a> {
-    pub(super) sessions: Sessions<'a>,
-    pub(super) notices: &'a mut Outbox,
-    pub(super) waits: &'a mut Waits,
-    pub(super) comparisons: &'a mut Comparisons,
-    pub(super) peers: &'a mut Peers,
+struct SyncParts<'a> {
+    sessions: Sessions<'a>,
+    notices: &'a mut Outbox,
+    waits: &'a mut Waits,
+    comparisons: &'a mut Comparisons,
+    peers: &'a mut Peers,
 }
 
 impl Core {
-    pub(super) fn new(
+    fn new(
         store: &dyn StoreRead,
         identity: Identity,
         options: Options,
@@ -139,7 +150,7 @@ impl Core {
 
     /// Loads the state from the store, at startup and after an uncertain commit. Connections and membership state are
     /// kept.
-    pub(super) fn load_store(&mut self, store: &dyn StoreRead, now: Now) -> Result<(), StoreError> {
+    fn load_store(&mut self, store: &dyn StoreRead, now: Now) -> Result<(), StoreError> {
         let meta = stored_meta(store)?;
         let mut spaces = BTreeMap::new();
         walk_prefix(store, Table::Spaces, &[], |key, value| {
@@ -189,15 +200,15 @@ impl Core {
         Ok(())
     }
 
-    pub(super) fn document_writer(&mut self, space: SpaceId) -> Result<SpaceWriter<'_>, Refusal> {
+    fn document_writer(&mut self, space: SpaceId) -> Result<SpaceWriter<'_>, Refusal> {
         SpaceWriter::new(self, space)
     }
 
-    pub(super) fn sessions(&mut self) -> Sessions<'_> {
+    fn sessions(&mut self) -> Sessions<'_> {
         self.sync_parts().sessions
     }
 
-    pub(super) fn sync_parts(&mut self) -> SyncParts<'_> {
+    fn sync_parts(&mut self) -> SyncParts<'_> {
         let Self {
             identity,
             options,
@@ -215,18 +226,18 @@ impl Core {
         SyncParts { sessions, notices, waits, comparisons, peers }
     }
 
-    pub(super) fn comparing(&mut self, step: &Step<'_>) -> (&mut Comparisons, CompareContext<'_>) {
+    fn comparing(&mut self, step: &Step<'_>) -> (&mut Comparisons, CompareContext<'_>) {
         let position = self.position_of(step);
         let SyncParts { sessions, comparisons, peers, .. } = self.sync_parts();
         (comparisons, CompareContext { sessions, peers, position })
     }
 
-    pub(super) fn membership(&mut self) -> Membership<'_> {
+    fn membership(&mut self) -> Membership<'_> {
         let Self { identity, options, spaces, peers, notices, rng, commit_uncertain, .. } = self;
         Membership { identity, options, spaces, peers, notices, rng, commit_uncertain: *commit_uncertain }
     }
 
-    pub(super) fn reporter(&self) -> Reporter<'_> {
+    fn reporter(&self) -> Reporter<'_> {
         let Self { options, spaces, documents, peers, .. } = self;
         Reporter {
             own: self.identity.key(),
@@ -240,56 +251,48 @@ impl Core {
     }
 
     /// Describes this node as of its last commit.
-    pub(super) fn status(&self, now: Moment) -> Status {
+    fn status(&self, now: Moment) -> Status {
         self.reporter().status(now, self.position(self.commit))
     }
 
     /// Returns a refusal if the space has used up its quota on this node.
-    pub(super) fn quota_refusal(&self, space: SpaceId) -> Option<Refusal> {
+    fn quota_refusal(&self, space: SpaceId) -> Option<Refusal> {
         let space = self.spaces.get(&space)?;
         let most = self.options.space_bytes_max?;
         (space.quota_state(Some(most)) == QuotaState::Exhausted)
             .then_some(Refusal::SpaceFull { bytes: space.quota_bytes(), most })
     }
 
-    pub(super) fn space(&self, space: SpaceId) -> Result<&Space, Refusal> {
+    fn space(&self, space: SpaceId) -> Result<&Space, Refusal> {
         self.spaces.require(space)
     }
 
-    pub(super) fn document_key(
-        &self,
-        space: SpaceId,
-        document: &DocumentName,
-    ) -> Result<DocumentKey, Refusal> {
+    fn document_key(&self, space: SpaceId, document: &DocumentName) -> Result<DocumentKey, Refusal> {
         Ok((self.space(space)?.index, document.clone()))
     }
 
-    pub(super) fn loaded_view(
-        &mut self,
-        space: SpaceId,
-        document: &DocumentName,
-    ) -> Result<&mut WriterView, Refusal> {
+    fn loaded_view(&mut self, space: SpaceId, document: &DocumentName) -> Result<&mut WriterView, Refusal> {
         let key = self.document_key(space, document)?;
         self.documents.view(&key).ok_or(Refusal::Internal)
     }
 
     /// Number of the last commit.
-    pub(super) fn last_commit(&self) -> u64 {
+    fn last_commit(&self) -> u64 {
         self.commit
     }
 
     /// Returns the position that includes the step's writes so far.
-    pub(super) fn position_of(&self, step: &Step<'_>) -> Position {
+    fn position_of(&self, step: &Step<'_>) -> Position {
         let commit = if step.transaction.is_empty() { self.last_commit() } else { step.commit };
         self.position(commit)
     }
 
-    pub(super) fn position(&self, commit: u64) -> Position {
+    fn position(&self, commit: u64) -> Position {
         self.timeline.position(commit)
     }
 
     /// Records a successful commit.
-    pub(super) fn committed(&mut self, commit: u64) {
+    fn committed(&mut self, commit: u64) {
         self.commit = commit;
         self.sessions().store_recovered();
         self.documents.trim();
@@ -297,20 +300,20 @@ impl Core {
 
     /// Flushes the step's pending changes to its transaction, then evicts cached documents down to the budget. They can
     /// be reloaded from the transaction.
-    pub(super) fn flush_and_evict(&mut self, step: &mut Step<'_>) -> Result<(), Refusal> {
+    fn flush_and_evict(&mut self, step: &mut Step<'_>) -> Result<(), Refusal> {
         let written = self.finish(step);
         self.documents.trim();
         written
     }
 
     /// Announces this node's departure and persists its peer state.
-    pub(super) fn leave(&mut self, step: &mut Step<'_>) {
+    fn leave(&mut self, step: &mut Step<'_>) {
         self.membership().leave_all(step);
         self.peers.persist_all(step, &mut self.spaces);
     }
 
     /// Notifies the components of a failed commit, so that they back off and discard state that may be lost.
-    pub(super) fn commit_failed(&mut self, now: Moment) {
+    fn commit_failed(&mut self, now: Moment) {
         self.peers.commit_failed(now);
         self.waits.commit_failed();
         self.anti_entropy.store_failed(now, &mut self.rng);
@@ -318,12 +321,12 @@ impl Core {
     }
 
     /// Returns a subscription for each space's topic. Subscribing is idempotent.
-    pub(super) fn subscriptions(&self) -> Vec<Effect> {
+    fn subscriptions(&self) -> Vec<Effect> {
         self.spaces.values().map(|space| Effect::Subscribe(space.topic)).collect()
     }
 
     /// Returns the startup effects: subscriptions, peer blocks and reports of unreadable records.
-    pub(super) fn standing_effects(&self) -> Vec<Effect> {
+    fn standing_effects(&self) -> Vec<Effect> {
         let topics = self.subscriptions().into_iter();
         let faults = self.spaces.values().flat_map(|space| space.faults.iter().cloned());
         let faults = faults.map(|error| Effect::Note(Note::StoreFault { error }));
@@ -337,7 +340,7 @@ impl Core {
 #[cfg(test)]
 impl Core {
     /// Creates a node without peers, and an open step in which it has created a space.
-    pub(super) fn alone(store: &crate::store::MemoryStore) -> (Self, Step<'_>, SpaceId) {
+    fn alone(store: &crate::store::MemoryStore) -> (Self, Step<'_>, SpaceId) {
         let name = crate::charter::Label::new("n").expect("a name");
         let options =
             Options { name: name.clone(), version: name.clone(), seeds: Vec::new(), space_bytes_max: None };

@@ -18,7 +18,6 @@ mod claim;
 mod guard;
 mod join;
 pub(crate) mod kept_out;
-mod report;
 mod state;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,12 +27,13 @@ use self::check::Situation;
 use self::guard::Guard;
 use self::state::Event;
 use super::interface::event::Action;
+use super::interface::freshness::{CopyState, FreshnessReport, WaitReason};
+use super::interface::recovery::AwaitedSync;
 use super::members::peers::Peers;
 use super::members::peers::seeds::Seeds;
 use super::state::space::Space;
 use super::state::spaces::Spaces;
 use super::state::step::Step;
-use super::status::recovery::AwaitedSync;
 use super::sync::sessions::{AntiEntropy, Connected};
 use crate::address::Address;
 use crate::charter::{Charter, InviteState};
@@ -43,8 +43,6 @@ use crate::presence::Presence;
 use crate::time::{Moment, Now};
 
 pub(crate) use self::claim::{Claim, Claimed};
-pub use self::report::{FreshnessReport, Ready};
-pub use self::state::{CopyState, WaitReason};
 pub use super::members::peers::seeds::SeedHost;
 
 /// The result of a sync session in one space.

@@ -1,175 +1,349 @@
-//! Status report types for a node and its spaces, members and peers.
+//! Builds the status reports for this node and its spaces, members and peers.
+//!
+//! A `Sighting` is the failure detector's record of a member, and a `LastWord` is the progress that it last reported. A
+//! short-lived member is *gone* after its final leave announcement or a long absence. A member is *written off* if an
+//! admin has declared that it is not expected back. Both are reported as left.
 
-pub(super) mod recovery;
-pub(super) mod report;
+use std::collections::BTreeSet;
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use super::documents::cache::Documents;
+use super::interface::effect::Refusal;
+use super::interface::options::Options;
+use super::interface::recovery::{Incident, IncidentKind, Recovery};
+use super::interface::selection::{Selected, Selection};
+use super::interface::status::{ConnectionReport, LastWord, MemberReport, PeerReport, SpaceReport, Status};
+use super::members::peers::Peers;
+use super::state::space::Space;
+use super::state::spaces::Spaces;
+use super::sync::sessions::Connected;
+use super::sync::sessions::failures::SyncFailures;
+use crate::charter::{InviteState, Label, Member, StatementKind};
+use crate::codec;
+use crate::id::{AuthorKey, Position, SpaceId};
+use crate::presence::{Beacon, Progress, Reason, Sighting, SightingRecord, State};
+use crate::store::tables::{SpaceIndex, record};
+use crate::store::{StoreRead, Table};
+use crate::time::Moment;
 
-use crate::address::Address;
-use crate::budget::Standing;
-use crate::charter::Member;
-use crate::id::{AuthorKey, DocumentName, Position, SpaceId};
-use crate::presence::{BEACON_PERIOD_MIN, BEACON_SPACING_MIN, Reason, State, own_beacon_period};
-use crate::time::WallTime;
-use crate::view::Built;
-
-/// A node's status.
-#[derive(Clone, Debug)]
-pub struct Status {
-    /// The node's key.
-    pub key: AuthorKey,
-    /// The node's name.
-    pub name: String,
-    /// The listen addresses that it announces.
-    pub addresses: Vec<Address>,
-    /// The spaces that it holds.
-    pub spaces: Vec<SpaceReport>,
-    /// Number of connected peers.
-    pub peers: usize,
-    /// Position of the last commit.
-    pub position: Position,
-    /// Number of deltas waiting for a dependency.
-    pub orphans: usize,
-    /// Statistics of the replica's document cache.
-    pub built: Built,
-    /// True if another process is using this node's identity.
-    pub has_twin: bool,
+/// Read-only references to the components that status requests describe.
+pub(crate) struct Reporter<'a> {
+    pub(crate) own: AuthorKey,
+    pub(crate) options: &'a Options,
+    pub(crate) spaces: &'a Spaces,
+    pub(crate) documents: &'a Documents,
+    pub(crate) peers: &'a Peers,
+    pub(crate) connected: &'a Connected,
+    pub(crate) failures: &'a SyncFailures,
 }
 
-/// The status of one space on this node.
-#[derive(Clone, Debug)]
-pub struct SpaceReport {
-    /// The space's ID.
-    pub id: SpaceId,
-    /// The space's name.
-    pub name: String,
-    /// Creation time, according to the genesis.
-    pub created: WallTime,
-    /// The founders' keys.
-    pub founders: Vec<AuthorKey>,
-    /// This node's membership, or `None` if it is not a member, such as before its join is witnessed.
-    pub membership: Option<Member>,
-    /// True if this node holds a ticket and is waiting for a member to witness its join.
-    pub has_ticket: bool,
-    /// The reason given by the last peer that refused the join, or a description of this node's removal.
-    pub join_refused: Option<String>,
-    /// Number of known members.
-    pub members: usize,
-    /// Number of existing documents.
-    pub documents: u64,
-    /// Number of changes admitted to history.
-    pub changes: u64,
-    /// Size of the stored changes in bytes, according to the document records. With a quota, only those that count
-    /// against it.
-    pub bytes: u64,
-    /// The quota in bytes, if any.
-    pub bytes_max: Option<u64>,
-    /// Items fingerprint: equal on nodes that hold the same changes.
-    pub fingerprint: u64,
-    /// Documents with more objects than advised, and their object counts. Covers only documents that the replica has
-    /// built.
-    pub large: BTreeMap<DocumentName, usize>,
-}
+impl Reporter<'_> {
+    /// Describes this node. `position` is that of its last commit.
+    pub(crate) fn status(&self, now: Moment, position: Position) -> Status {
+        Status {
+            key: self.own,
+            name: self.options.name.as_str().to_owned(),
+            addresses: self.peers.listening().to_vec(),
+            spaces: self.spaces.values().map(|space| self.space_report(space)).collect(),
+            peers: self.connected.len(),
+            position,
+            orphans: self.documents.orphans().len(),
+            built: self.documents.built(),
+            has_twin: self.spaces.values().any(|space| space.presence.has_twin(now)),
+        }
+    }
 
-/// The status of one member, as this node sees it.
-#[derive(Clone, Debug)]
-pub struct MemberReport {
-    /// The member's entry in the charter.
-    pub member: Member,
-    /// The name that the member announces, or else its name in the charter.
-    pub name: Option<String>,
-    /// True if the member is this node.
-    pub this_node: bool,
-    /// Alive, suspect, away or left. `None` if the member has never been seen.
-    pub state: Option<State>,
-    /// Time spent in that state.
-    pub since: Option<Duration>,
-    /// The reason for that state.
-    pub reason: Option<Reason>,
-    /// The member's last heartbeat or confirmation.
-    pub last_word: Option<LastWord>,
-    /// True if the member is connected.
-    pub connected: bool,
-    /// Round-trip time of the last ping.
-    pub round_trip: Option<Duration>,
-    /// Offset of the member's clock when it was last seen, in milliseconds. Positive if it was ahead of this node's.
-    pub clock_offset_ms: Option<i64>,
-}
+    fn space_report(&self, space: &Space) -> SpaceReport {
+        let genesis = space.charter.genesis();
+        SpaceReport {
+            id: space.id,
+            name: genesis.name().as_str().to_owned(),
+            created: genesis.time(),
+            founders: genesis.founders().to_vec(),
+            membership: space.charter.member(self.own),
+            has_ticket: space.ticket.is_some(),
+            join_refused: space.join_refused.clone().or_else(|| self.own_removal(space)),
+            members: space.presence.member_count() + usize::from(space.presence.belongs()),
+            documents: space.totals.documents,
+            changes: space.totals.changes,
+            bytes: if self.options.space_bytes_max.is_some() {
+                space.quota_bytes()
+            } else {
+                space.totals.bytes
+            },
+            bytes_max: self.options.space_bytes_max,
+            fingerprint: space.items.fingerprint(),
+            large: self.documents.large().of(space.index),
+        }
+    }
 
-impl MemberReport {
-    /// Returns true if the member appears out of sync, but may have caught up since its last heartbeat.
-    ///
-    /// `unchanged_for` is the time since the space last changed on this node, and `members` is the number of members. A
-    /// member whose documents change sends a heartbeat within one period, so a longer silence means that its counts are
-    /// still current.
-    pub fn is_stale(&self, unchanged_for: Duration, members: usize) -> bool {
-        let Some(heartbeat) = self.last_word.as_ref().filter(|heartbeat| !heartbeat.in_sync) else {
-            return false;
+    /// Describes the removal of this node from the space, unless it is trying to rejoin.
+    fn own_removal(&self, space: &Space) -> Option<String> {
+        let own = self.own;
+        let removal = space.charter.removal_of(own).filter(|_| space.ticket.is_none())?;
+        let by = self.name_of(removal.issuer).unwrap_or_else(|| format!("{:.8}", removal.issuer));
+        let how = match removal.kind() {
+            StatementKind::Revoke(revoke) if revoke.member == own => format!("by {by}"),
+            StatementKind::Succession(_) if removal.issuer == own => "by a key rotation".to_owned(),
+            StatementKind::CloseInvite(_) => {
+                format!("by {by}, who closed its ticket without knowing of this node")
+            }
+            _ => format!("by {by}, together with the key that admitted it"),
         };
-        let with_jitter = |period: Duration| period.mul_f64(1.25);
-        let age_max = if heartbeat.changes == heartbeat.own_changes {
-            // The count may include changes that the member has sent since, so only a later heartbeat shows a difference.
-            // A member that has just arrived may also have reported before it had the membership statements.
-            unchanged_for.min(self.since.unwrap_or(Duration::MAX)).saturating_sub(BEACON_SPACING_MIN)
-        } else {
-            // Under constant writes, no heartbeat is ever newer than the last change.
-            unchanged_for.max(BEACON_SPACING_MIN)
-        };
-        let is_recent = !age_max.is_zero() && heartbeat.age <= age_max.min(with_jitter(BEACON_PERIOD_MIN));
-        let is_settled = heartbeat.age.min(unchanged_for) > with_jitter(own_beacon_period(members));
-        matches!(self.state, Some(State::Alive | State::Suspect)) && !is_recent && !is_settled
+        Some(format!("revoked {how} (statement {:.12})", removal.id()))
+    }
+
+    pub(crate) fn recovery(&self, now: Moment, id: SpaceId) -> Result<Recovery, Refusal> {
+        let space = self.spaces.require(id)?;
+        let mut incidents = space.review.findings.incidents();
+        incidents.extend(space.charter.struck().map(|(statement, struck)| Incident {
+            id: std::array::from_fn(|at| statement.0[at]),
+            kind: IncidentKind::Struck(statement, struck),
+        }));
+        incidents.extend(space.retention.incidents(self.own));
+        let mut dismissed_locally = Vec::new();
+        if !incidents.is_empty() {
+            let everywhere = space.charter.dismissed_everywhere();
+            incidents.retain(|incident| !everywhere.contains(&incident.id));
+            let dismissed = space.charter.dismissed(self.own);
+            (dismissed_locally, incidents) =
+                incidents.into_iter().partition(|incident| dismissed.contains(&incident.id));
+        }
+        let seeds = self.peers.seeds(self.own);
+        let lags = || space.presence.lags(now).filter(|it| self.peers.policy().follows(it.member));
+        Ok(Recovery {
+            lags: lags().map(|it| (it.member, it.lag)).collect(),
+            keeping_up: lags().filter(|it| it.keeps_up).map(|it| it.member).collect(),
+            ahead: lags().filter(|it| it.is_ahead).map(|it| it.member).collect(),
+            incidents,
+            dismissed_locally,
+            withholds: space.freshness.withholds(),
+            is_own_seed: seeds.has_own,
+            has_other_seed: seeds.has_other,
+            missing_seeds: space.freshness.missing_seeds().cloned().collect(),
+            silent_members: space.freshness.guard.silent.clone(),
+            awaited_members: space.freshness.awaited_members(&space.presence).collect(),
+            is_alone: crate::replica::freshness::is_closed(&space.charter, self.own),
+            refused: space.all_spaces.refused().clone(),
+            closed_joins: space
+                .charter
+                .invites()
+                .filter(|state| state.is_closed())
+                .flat_map(InviteState::joined)
+                .filter(|key| space.charter.is_removed(*key))
+                .collect(),
+            replaced_keys: space.charter.replaced_keys().collect(),
+            offline_admins: space.charter.offline_admins().collect(),
+            overdue: space
+                .retention
+                .overdue_summaries(self.own)
+                .map(|(holder, summary)| (holder, summary.changes))
+                .collect(),
+            left_space: space
+                .presence
+                .members()
+                .filter(|(_, seen)| seen.has_left_space())
+                .map(|(key, _)| key)
+                .collect(),
+            forced_write_offs: space
+                .presence
+                .members()
+                .map(|(key, _)| key)
+                .filter(|key| space.presence.write_off(*key).is_some_and(|write_off| write_off.is_forced))
+                .collect(),
+            revoked: space.charter.revoked_keys().collect(),
+            log_used_percent: space.charter.used_percent(),
+        })
+    }
+
+    /// Reports a space's members that are not gone, sorted by key.
+    pub(crate) fn member_reports(&self, now: Moment, id: SpaceId) -> Result<Vec<MemberReport>, Refusal> {
+        let space = self.spaces.require(id)?;
+        let own = space.presence.belongs().then_some(self.own);
+        let keys = BTreeSet::from_iter(space.presence.members().map(|(key, _)| key).chain(own));
+        Ok(keys
+            .into_iter()
+            .filter_map(|key| space.charter.member(key))
+            .map(|member| self.member_report(now, space, member))
+            .collect())
+    }
+
+    pub(crate) fn former_members(
+        &self,
+        store: &dyn StoreRead,
+        now: Moment,
+        id: SpaceId,
+    ) -> Result<Vec<MemberReport>, Refusal> {
+        let space = self.spaces.require(id)?;
+        let mut reports = Vec::from_iter(
+            space.charter.former_members().map(|member| self.member_report(now, space, member)),
+        );
+        for report in reports.iter_mut().filter(|report| report.name.is_none()) {
+            report.name = last_name(store, space.index, report.member.key);
+        }
+        Ok(reports)
+    }
+
+    pub(crate) fn select(&self, now: Moment, id: SpaceId, selection: Selection) -> Result<Selected, Refusal> {
+        let space = self.spaces.require(id)?;
+        let keys = selection.keys_in(space, self.spaces);
+        let members = keys.into_iter().filter_map(|key| space.charter.node_or_former(key));
+        Ok(Selected {
+            charter: space.charter.clone(),
+            reports: members.map(|member| self.member_report(now, space, member)).collect(),
+            refused: space.all_spaces.refused().clone(),
+        })
+    }
+
+    fn member_report(&self, now: Moment, space: &Space, member: Member) -> MemberReport {
+        let sighting = space.presence.member(member.key);
+        let is_gone = space.presence.is_gone(member.key);
+        // A leaf tracks the liveness of only its neighbours and hubs.
+        let followed = sighting
+            .filter(|seen| is_gone || seen.has_left_space() || self.peers.policy().follows(member.key));
+        let is_written_off = is_gone || space.presence.write_off(member.key).is_some();
+        // A connected member that omits this space from its sync sessions is reported as away.
+        let lacking = self.connected.get(&member.key).filter(|peer| peer.lacking.contains(&space.id));
+        let standing = followed.map(|sighting| match space.presence.isolated_since() {
+            _ if is_written_off => (State::Left, sighting.reason, sighting.since.age(now)),
+            _ if lacking.is_some() && sighting.state == State::Alive => {
+                (State::Away, Reason::Silent, sighting.since.age(now))
+            }
+            // An isolated node would not learn of a failure, so it reports no member as alive.
+            Some(since) if sighting.state == State::Alive => {
+                (State::Suspect, Reason::Remembered, now.since(since))
+            }
+            _ => (sighting.state, sighting.reason, sighting.since.age(now)),
+        });
+        MemberReport {
+            name: sighting
+                .and_then(|sighting| Some(sighting.beacon.as_ref()?.facts.name.as_str().to_owned()))
+                .or_else(|| self.name_of(member.key))
+                .or_else(|| Some(member.name.as_ref()?.as_str().to_owned())),
+            this_node: member.key == self.own,
+            state: standing.map(|(state, ..)| state),
+            since: standing.map(|(.., since)| since),
+            reason: standing.map(|(_, reason, _)| reason).filter(|_| !is_written_off),
+            last_word: sighting.and_then(|sighting| {
+                let word = progress_of(space, now, sighting)?;
+                Some(LastWord { in_sync: word.in_sync && !self.cannot_sync(member.key), ..word })
+            }),
+            connected: self.connected.contains_key(&member.key),
+            round_trip: self.connected.get(&member.key).and_then(|peer| peer.round_trip),
+            clock_offset_ms: sighting.and_then(|sighting| sighting.clock_offset_ms),
+            member,
+        }
+    }
+
+    /// Returns true if syncs with a member are failing. For a disconnected member that takes two failures, because one
+    /// may be just its departure.
+    fn cannot_sync(&self, member: AuthorKey) -> bool {
+        self.failures.of(member) > u32::from(!self.connected.contains_key(&member))
+    }
+
+    /// Reports the peers that are connected, blocked or have penalty points, sorted by key.
+    pub(crate) fn peer_reports(&self, now: Moment) -> Vec<PeerReport> {
+        let blocked: Vec<(AuthorKey, Option<Moment>)> = self.peers.policy().blocked().collect();
+        let charged = self.peers.budget().offenders(now).filter(|(_, standing)| standing.score > 0);
+        let charged = charged.map(|(key, _)| key);
+        let keys: BTreeSet<AuthorKey> = self
+            .connected
+            .keys()
+            .copied()
+            .chain(blocked.iter().map(|(key, _)| *key))
+            .chain(charged)
+            .collect();
+        keys.into_iter()
+            .map(|key| PeerReport {
+                key,
+                name: self.name_of(key),
+                connection: self.connected.get(&key).map(|peer| ConnectionReport {
+                    address: peer.address.clone(),
+                    inbound: peer.inbound,
+                    age: now.since(peer.since),
+                    round_trip: peer.round_trip,
+                }),
+                blocked: blocked
+                    .iter()
+                    .find(|(blocked, _)| *blocked == key)
+                    .map(|(_, until)| until.map(|until| until.since(now))),
+                standing: self.peers.budget().standing(now, key).filter(|standing| standing.offences > 0),
+            })
+            .collect()
+    }
+
+    fn name_of(&self, key: AuthorKey) -> Option<String> {
+        if key == self.own {
+            return Some(self.options.name.as_str().to_owned());
+        }
+        self.spaces.values().find_map(|space| {
+            let announced = space.presence.member(key).and_then(|sighting| sighting.beacon.as_ref());
+            let announced = announced.map(|beacon| beacon.facts.name.as_str().to_owned());
+            let named =
+                || space.charter.member(key)?.name.as_ref().map(|name| Label::as_str(name).to_owned());
+            announced.or_else(named)
+        })
     }
 }
 
-/// The contents of a member's last heartbeat or confirmation.
-#[doc(alias = "heartbeat")]
-#[derive(Clone, Debug)]
-pub struct LastWord {
-    /// Time since it arrived.
-    pub age: Duration,
-    /// The name that the member announced.
-    pub name: String,
-    /// The member's software version.
-    pub version: String,
-    /// The member's addresses.
-    pub addresses: Vec<Address>,
-    /// Number of documents that the member held.
-    pub documents: u64,
-    /// Number of changes that the member held.
-    pub changes: u64,
-    /// Number of documents that this node holds now.
-    pub own_documents: u64,
-    /// Number of changes that this node holds now.
-    pub own_changes: u64,
-    /// True if the member held exactly what this node holds now.
-    pub in_sync: bool,
+/// The name in a member's stored heartbeat, if that can be read.
+pub(crate) fn last_name(store: &dyn StoreRead, space: SpaceIndex, member: AuthorKey) -> Option<String> {
+    let row = store.value(Table::Sightings, &space.sighting(member)).ok()??;
+    let bytes = record::<SightingRecord>(&row, "sighting record").ok()?.beacon?;
+    Some(codec::decode::<Beacon>(&bytes, "heartbeat").ok()?.facts.name.as_str().to_owned())
 }
 
-/// The status of one peer.
-#[derive(Clone, Debug)]
-pub struct PeerReport {
-    /// The peer's key.
-    pub key: AuthorKey,
-    /// The peer's name, if a charter or heartbeat gives one.
-    pub name: Option<String>,
-    /// The connection, if the peer is connected.
-    pub connection: Option<ConnectionReport>,
-    /// The remaining duration if the peer is blocked. `Some(None)` is a permanent block.
-    pub blocked: Option<Option<Duration>>,
-    /// The peer's recorded protocol violations, if any.
-    pub standing: Option<Standing>,
+/// Adds the changes that a member has written or sent since its report, so that it is not shown as lacking them.
+fn credited(word: LastWord, sighting: &Sighting) -> LastWord {
+    if sighting.delivered == 0 {
+        return word;
+    }
+    let changes = word.changes.saturating_add(sighting.delivered).min(word.own_changes).max(word.changes);
+    // Each missing document takes a missing change.
+    let documents =
+        word.documents.max(word.own_documents.saturating_sub(word.own_changes.saturating_sub(changes)));
+    LastWord { changes, documents, ..word }
 }
 
-/// The status of one connection.
-#[derive(Clone, Debug)]
-pub struct ConnectionReport {
-    /// The peer's address.
-    pub address: Address,
-    /// True if the peer opened the connection.
-    pub inbound: bool,
-    /// Time since the connection was established.
-    pub age: Duration,
-    /// Round-trip time of the last ping.
-    pub round_trip: Option<Duration>,
+/// A member's progress, as far as this node knows.
+pub(crate) fn progress_of(space: &Space, now: Moment, sighting: &Sighting) -> Option<LastWord> {
+    Some(credited(last_word(space, now, sighting)?, sighting))
+}
+
+fn last_word(space: &Space, now: Moment, sighting: &Sighting) -> Option<LastWord> {
+    let facts = &sighting.beacon.as_ref()?.facts;
+    let heartbeat = LastWord {
+        age: sighting.heard?.age(now),
+        name: facts.name.as_str().to_owned(),
+        version: facts.version.as_str().to_owned(),
+        addresses: facts.addresses.clone(),
+        documents: facts.document_count,
+        // Nodes that agree can still hold different amounts of a cut branch.
+        changes: if facts.documents == space.items.fingerprint().to_be_bytes() && !space.forks.is_empty() {
+            space.totals.changes
+        } else {
+            facts.change_count
+        },
+        own_documents: space.totals.documents,
+        own_changes: space.totals.changes,
+        in_sync: facts.documents == space.items.fingerprint().to_be_bytes()
+            && (facts.statements == space.charter.fingerprint()
+                || space.earlier_charters.contains(facts.statements)),
+    };
+    // Newer evidence overrides the heartbeat: first the progress that the member has confirmed since, and then the
+    // fingerprint in a later `Hello`.
+    let word = match sighting.confirmed {
+        Some((progress, at)) => {
+            let in_sync = progress.fingerprint == space.items.fingerprint();
+            let Progress { documents, changes, .. } = if in_sync { space.progress() } else { progress };
+            LastWord { age: now.since(at), documents, changes, in_sync, ..heartbeat }
+        }
+        None => heartbeat,
+    };
+    Some(match sighting.greeted {
+        Some(theirs) if theirs == space.items.fingerprint() => {
+            LastWord { documents: word.own_documents, changes: word.own_changes, in_sync: true, ..word }
+        }
+        Some(_) => LastWord { in_sync: false, ..word },
+        None => word,
+    })
 }

@@ -3,38 +3,12 @@
 //! Commands that plan a membership change use it, so that they need no report on every member of a large space.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-use crate::charter::Charter;
 use crate::feature::Feature;
 use crate::id::AuthorKey;
-use crate::replica::MemberReport;
+use crate::replica::interface::selection::Selection;
 use crate::replica::state::space::Space;
 use crate::replica::state::spaces::Spaces;
-
-/// The current and former members to report on.
-#[derive(Clone, Debug, Default)]
-pub struct Selection {
-    /// These keys.
-    pub keys: BTreeSet<AuthorKey>,
-    /// At least the keys that have had one of these names, or start with it.
-    pub texts: Vec<String>,
-    /// The members whose release predates removals.
-    pub outdated: bool,
-    /// The ephemeral members that are gone.
-    pub gone: bool,
-}
-
-/// A charter, with reports on the selected members.
-#[derive(Debug)]
-pub struct Selected {
-    /// The charter.
-    pub charter: Arc<Charter>,
-    /// The reports, sorted by key.
-    pub reports: Vec<MemberReport>,
-    /// As [`Recovery::refused`](crate::replica::Recovery::refused).
-    pub refused: BTreeSet<AuthorKey>,
-}
 
 impl Selection {
     /// The selected keys. Some may never have been members of `space`.

@@ -1,20 +1,18 @@
 //! Input dispatch: routes each local request and network event of a step to the component that handles it.
 
 use super::Core;
+use super::writing::increments::Work;
 use crate::address::Address;
 use crate::charter::IssueError;
-use crate::document::Annotation;
-use crate::document::OnClash;
+use crate::document::{Annotation, OnClash};
 use crate::gossip::{ScreenedFrame, ScreenedMessage};
 use crate::id::{AuthorKey, SpaceId};
 use crate::replica::authority::readmit::{readmit, readmit_all};
-use crate::replica::documents::increments::Work;
 use crate::replica::interface::command::{Command, Subject, WaitRequest};
 use crate::replica::interface::effect::{Effect, Refusal, Reply, Verdict};
 use crate::replica::interface::event::{Action, Event};
 use crate::replica::interface::input::{Input, LocalRequest, RequestTicket};
-use crate::replica::retention::Context;
-use crate::replica::retention::readmit_overdue;
+use crate::replica::retention::{Context, readmit_overdue};
 use crate::replica::state::step::Step;
 use crate::replica::sync::compare::CompareRequest;
 use crate::replica::sync::sessions::InFlight;

@@ -136,30 +136,3 @@ impl Entries {
         });
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::document::Json;
-    use crate::entry::{TTL_MAX, Table};
-    use crate::id::StoreId;
-    use crate::replica::core::Core;
-    use crate::store::MemoryStore;
-
-    #[test]
-    fn a_receiver_checks_the_right_to_write() {
-        let store = MemoryStore::new(StoreId([1; 16]));
-        let (mut core, step, space) = Core::alone(&store);
-        for (seed, verdict, shown) in [(2, Verdict::Ignore, 0), (1, Verdict::Accept, 1)] {
-            let author = Identity::from_seed(&[seed; 32]);
-            let put = Put::new("a".parse().unwrap(), &Json::parse("{}").unwrap(), TTL_MAX).unwrap();
-            let version =
-                Signed::sign(&author, space, Table::default().next_version(step.now.wall, author.key(), put));
-            core.entries.on_page(step.now, &core.spaces, space, vec![(version.clone(), 1_000)]);
-            assert_eq!(core.entries.on_gossip(step.now, &core.spaces[&space], version), verdict);
-            let mut actions = Vec::new();
-            core.entries.report(&core.spaces, &mut actions);
-            assert_eq!(actions.len(), shown);
-        }
-    }
-}

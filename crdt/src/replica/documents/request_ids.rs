@@ -10,7 +10,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use self::clock::Clocks;
-use super::transaction::WriteOutcome;
+use super::write_outcome::WriteOutcome;
 use crate::document::Annotation;
 use crate::limits::{REQUEST_ID_BYTES_MAX, REQUEST_MEMORY};
 use crate::planted::is_planted;

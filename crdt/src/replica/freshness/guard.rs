@@ -2,8 +2,9 @@
 //!
 //! Each command has its own check and gets the verdict. Document expiry has one more, which continues until it passes.
 
-use super::check::{Check, CheckRequest, Shortfall, Situation};
+use super::check::{Check, Situation};
 use crate::id::{AuthorKey, SpaceId};
+use crate::replica::interface::check::{CheckRequest, Shortfall};
 use crate::replica::state::step::Step;
 use crate::replica::{Action, Refusal, Reply, RequestTicket};
 use crate::time::Moment;

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use crate::replica::state::space::Space;
-use crate::replica::status::report::progress_of;
+use crate::replica::status::progress_of;
 use crate::replica::sync::sessions::Connected;
 use crate::time::Moment;
 

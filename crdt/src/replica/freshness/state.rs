@@ -3,32 +3,7 @@
 
 use super::claim::Claim;
 use crate::planted::is_planted;
-
-/// How far a node can rely on its copy of a space.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum CopyState {
-    /// It awaits a sync.
-    Waiting(WaitReason),
-    /// It takes the fleet for new, without evidence. It does not wait, and confirms nobody.
-    Assumed,
-    /// It has caught up since it joined or was restored.
-    Current,
-}
-
-/// The reason why a node awaits a sync.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum WaitReason {
-    /// It joined with the secret from `space init`, so the fleet may be new.
-    Founding,
-    /// It joined with a ticket or a later secret.
-    Joined,
-    /// It knows that the fleet has data: a member said so, or it has held the space before.
-    Behind,
-    /// Its store was restored or copied.
-    Restored,
-    /// Its store was lost, and it has joined again.
-    Lost,
-}
+use crate::replica::interface::freshness::{CopyState, WaitReason};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Event {
@@ -46,12 +21,6 @@ pub(super) enum Event {
     Closed,
     /// An operator declared the copy current, or the node created the space.
     Declared,
-}
-
-impl Default for CopyState {
-    fn default() -> Self {
-        Self::Waiting(WaitReason::Founding)
-    }
 }
 
 impl CopyState {
@@ -84,11 +53,5 @@ impl CopyState {
 
             _ => self,
         }
-    }
-
-    /// The reason why the node waits, if it does.
-    #[must_use]
-    pub fn wait_reason(self) -> Option<WaitReason> {
-        if let Self::Waiting(reason) = self { Some(reason) } else { None }
     }
 }

@@ -3,8 +3,8 @@
 //! Each cause is encoded as a fixed string in a more general variant. Only this module writes or reads those strings.
 
 use super::effect::Refusal;
+use super::status::SpaceReport;
 use crate::entry::{TOO_MANY_NAMES, TOO_MANY_PUTS};
-use crate::replica::status::SpaceReport;
 
 /// The action in [`Refusal::NotAllowed`] when a removed node tries to write.
 pub const WRITE_AFTER_REMOVAL: &str = "write: its membership in this space was revoked";

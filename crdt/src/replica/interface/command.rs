@@ -5,11 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::check::CheckRequest;
+use super::input::Nodes;
+use super::recovery::AwaitedSync;
+use super::selection::Selection;
 use crate::charter::{Draft, Ticket, VerifiedStatement};
 use crate::entry::{Put, Saved};
 use crate::exchange::versions::DocumentSet;
 use crate::id::{AuthorKey, ChangeHash, DocumentName};
-use crate::replica::{AwaitedSync, Nodes};
 
 /// A local request about one space. The reply is [`Reply::Done`](crate::replica::Reply::Done) unless stated.
 #[derive(Debug)]
@@ -76,11 +79,11 @@ pub enum Command {
     /// Checks that the copy is fit for a step, and emits [`Action::Checked`](crate::replica::Action::Checked) before the reply.
     /// The compatibility guarantees do not cover it.
     #[doc(hidden)]
-    Check(crate::replica::freshness::check::CheckRequest),
+    Check(CheckRequest),
     /// Shares the charter and reports on some members, in [`Action::Charter`](crate::replica::Action::Charter).
     /// The compatibility guarantees do not cover it.
     #[doc(hidden)]
-    Charter(crate::replica::authority::selection::Selection),
+    Charter(Selection),
     /// Like [`LocalRequest::Wait`](crate::replica::LocalRequest::Wait), for any subject.
     /// The compatibility guarantees do not cover it.
     #[doc(hidden)]

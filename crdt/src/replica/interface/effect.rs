@@ -2,7 +2,9 @@
 
 use minicbor::{Decode, Encode};
 
+use super::comparison::Compared;
 use super::input::{MessageToken, RequestTicket};
+use super::status::{MemberReport, PeerReport, Status};
 use crate::address::Address;
 use crate::budget::Offence;
 use crate::charter::{IssueError, JoinRefused, Ticket, VoidReason};
@@ -10,8 +12,6 @@ use crate::connect::DialTarget;
 use crate::document::EditError;
 use crate::id::{AuthorKey, ChangeHash, DocumentName, Position, SpaceId, Topic};
 use crate::presence::StateChange;
-use crate::replica::status::{MemberReport, PeerReport, Status};
-use crate::replica::sync::compare::outcome::Compared;
 use crate::store::StoreError;
 use crate::verify::Mended;
 

@@ -1,19 +1,24 @@
 //! Events and actions: the extensible inputs and outputs of a step. They wrap the [`Input`] and [`Effect`] of release
 //! 0.1.
 
+use super::check::Shortfall;
 use super::command::Command;
 use super::effect::{Effect, Written};
+use super::freshness::FreshnessReport;
 use super::input::{Input, MessageToken, RequestTicket, Write};
+use super::load::LoadResult;
 use super::part::Part;
+use super::recovery::Recovery;
+use super::retention::{Prune, RetentionStatus};
+use super::selection::Selected;
 use crate::address::Address;
 use crate::codec::CodecError;
 use crate::document::Annotation;
 use crate::entry::Entry;
 use crate::exchange::MessageError;
 use crate::exchange::retention::RetentionAnswer;
-use crate::gossip::ScreenedAnswer;
 use crate::gossip::router::Routing;
-use crate::gossip::{ScreenedMessage, ScreenedNotice, Screener};
+use crate::gossip::{ScreenedAnswer, ScreenedMessage, ScreenedNotice, Screener};
 use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId, Topic};
 
 /// An input to a step.
@@ -43,7 +48,7 @@ pub enum Event {
     /// A snapshot from [`crate::view::Reader::take_snapshots`].
     Snapshot(crate::view::SnapshotOffer),
     /// The result of a background load, from [`crate::replica::Load::run`].
-    Loaded(crate::replica::LoadResult),
+    Loaded(LoadResult),
     /// A gossip message of a kind added after 0.1. Created by [`Event::gossip`].
     #[non_exhaustive]
     Gossip {
@@ -168,11 +173,11 @@ pub enum Action {
     /// The space has completed its first sync of this run, or needs none.
     Synced(SpaceId),
     /// The result of [`Command::Recovery`].
-    Recovery(SpaceId, crate::replica::Recovery),
+    Recovery(SpaceId, Recovery),
     /// The result of [`Command::Retention`].
-    Retention(SpaceId, Box<crate::replica::RetentionStatus>),
+    Retention(SpaceId, Box<RetentionStatus>),
     /// This node has installed a baseline.
-    Pruned(SpaceId, crate::replica::Prune),
+    Pruned(SpaceId, Prune),
     /// Connect to a member, through a relay if necessary. The only expected result is [`Input::PeerUp`].
     Reach {
         /// The member.
@@ -211,7 +216,7 @@ pub enum Action {
     NextBase(RequestTicket, Vec<ChangeHash>),
     /// The result of [`Command::Charter`]. It is valid if the reply in the same step reports success.
     #[doc(hidden)]
-    Charter(RequestTicket, crate::replica::authority::selection::Selected),
+    Charter(RequestTicket, Selected),
     /// A key has become a member of one space, or is one no longer. Only a replica that was asked to emits it.
     #[doc(hidden)]
     Member {
@@ -228,10 +233,10 @@ pub enum Action {
     },
     /// The state of a space's copy has changed. The compatibility guarantees do not cover it.
     #[doc(hidden)]
-    Freshness(SpaceId, crate::replica::freshness::FreshnessReport),
+    Freshness(SpaceId, FreshnessReport),
     /// The result of a check. The compatibility guarantees do not cover it.
     #[doc(hidden)]
-    Checked(RequestTicket, Result<(), crate::replica::freshness::check::Shortfall>),
+    Checked(RequestTicket, Result<(), Shortfall>),
     /// The routing of a payload that the step publishes, unless it is bulk data on a tree. The compatibility guarantees
     /// do not cover it.
     #[doc(hidden)]

@@ -4,25 +4,21 @@
 //! created afresh, this module also drops what remains of its erased history, or of a pruned deletion (a *dormant*
 //! document).
 
-use super::Context;
-use super::Retention;
 use super::apply::{IfEmpty, install_document};
 use super::erase::erase_document;
-use super::{Fate, Progress};
+use super::{Context, Fate, Progress, Retention};
 use crate::charter::Charter;
 use crate::chunk::{ChangeChunk, Serial};
 use crate::delta::VerifiedDelta;
 use crate::document::{Compactor, PoisonReason};
-use crate::history::Items;
-use crate::history::{ItemKey, Source, originals};
+use crate::history::{ItemKey, Items, Source, originals};
 use crate::id::{Actor, AuthorKey, DocumentName};
 use crate::incarnation::VerifiedIncarnation;
 use crate::planted::is_planted;
-use crate::replica::documents::receive::{Arrival, DeltaOutcome};
+use crate::replica::documents::arrival::{Arrival, DeltaOutcome};
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::effect::{Counted, Refusal, store_error};
-use crate::replica::state::space::OwnIncarnation;
-use crate::replica::state::space::Space;
+use crate::replica::state::space::{OwnIncarnation, Space};
 use crate::replica::state::step::Step;
 use crate::retention::Deleted;
 use crate::store::retention::{DECISIONS_SUFFIX, DormantRecord};

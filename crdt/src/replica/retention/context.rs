@@ -1,11 +1,11 @@
 //! The parts of a space that retention reads but does not own.
 
 use super::Retention;
-use super::report::Usage;
 use crate::charter::Charter;
 use crate::presence::Presence;
 use crate::replica::authority::review::state::Review;
 use crate::replica::freshness::Freshness;
+use crate::replica::interface::retention::Usage;
 use crate::replica::state::space::Space;
 use crate::store::tables::SpaceIndex;
 

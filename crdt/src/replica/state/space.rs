@@ -17,31 +17,29 @@ use rand_chacha::ChaCha8Rng;
 use super::step::Step;
 use crate::charter::ephemeral::EphemeralSecrets;
 use crate::charter::{Charter, Genesis, Right, Role, Ticket};
-use crate::codec;
 use crate::document::{Deletion, MergeRules, Rewrite};
 use crate::feature::Feature;
+use crate::gossip::Screener;
+use crate::history::{Items, Source, Summary};
+use crate::id::{Actor, AuthorKey, DocumentName, SpaceId, Topic};
+use crate::incarnation::{Incarnation, VerifiedIncarnation};
 use crate::planted::is_planted;
+use crate::presence::{Presence, Progress};
 use crate::replica::Note;
 use crate::replica::authority::all_spaces::AllSpaces;
 use crate::replica::authority::forks::state::{Forks, cuts};
 use crate::replica::authority::gossip_key::GossipKey;
 use crate::replica::authority::review::state::Review;
-use crate::replica::documents::stale_base::SpareActors;
+use crate::replica::documents::spare_actors::SpareActors;
 use crate::replica::freshness::Freshness;
 use crate::replica::freshness::kept_out::KeptOut;
+use crate::replica::interface::retention::Usage;
 use crate::replica::members::earlier_charters::EarlierCharters;
 use crate::replica::members::leaves::LeafNeighbours;
 use crate::replica::members::views::schedule::ViewSchedule;
-use crate::replica::retention::report::Usage;
 use crate::replica::retention::{Retention, withdraw_dormant};
-use crate::replica::sync::confirm::routes::Routes;
-
-use crate::gossip::Screener;
-use crate::history::{Items, Source, Summary};
-use crate::id::{Actor, AuthorKey, DocumentName, SpaceId, Topic};
-use crate::incarnation::{Incarnation, VerifiedIncarnation};
-use crate::presence::{Presence, Progress};
-use crate::seal::{self, EpochKey};
+use crate::replica::sync::routes::Routes;
+use crate::seal::EpochKey;
 use crate::store::catalog::Catalog;
 use crate::store::tables::{
     DocumentRecord, SpaceIndex, SpaceRecord, delta_key, document_record, frontier_key, named_key, record,
@@ -49,6 +47,7 @@ use crate::store::tables::{
 };
 use crate::store::{StoreError, StoreRead, Table, Totals, cache};
 use crate::time::{Moment, Now};
+use crate::{codec, seal};
 
 /// Maximum number of actors per space whose rights are cached. Beyond it, the lowest actor ID is evicted and evaluated
 /// again on its next use.

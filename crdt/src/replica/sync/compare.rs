@@ -9,12 +9,10 @@
 //! it hashes to the item's key, so the peer cannot invent names. The caller resolves member names to keys.
 
 mod differences;
-pub(crate) mod outcome;
 
 use std::time::Duration;
 
 use self::differences::{DifferingItems, differences};
-use self::outcome::{Compared, Comparison, Held, Unasked};
 use super::sessions::{InFlight, Sessions};
 use super::slots::{Kind, Slots};
 use crate::budget::Offence;
@@ -24,6 +22,7 @@ use crate::history::ItemKey;
 use crate::id::{AuthorKey, DocumentName, Position, SpaceId};
 use crate::limits::{COMPARED_ITEMS_MAX, COMPARISONS_MAX};
 use crate::presence::{Reason, State};
+use crate::replica::interface::comparison::{Compared, Comparison, Held, Unasked};
 use crate::replica::interface::effect::{Refusal, Reply};
 use crate::replica::interface::event::Action;
 use crate::replica::interface::input::RequestTicket;

@@ -12,8 +12,8 @@ use super::Exclusion;
 use crate::codec::Signable;
 use crate::history::{DocumentHistory, Source};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, StatementId};
+use crate::replica::interface::recovery::{Affected, Incident, IncidentKind};
 use crate::replica::state::space::Space;
-use crate::replica::status::recovery::{Affected, Incident, IncidentKind};
 use crate::store::{StoreError, StoreRead};
 use crate::view::{Cause as HiddenBy, Hidden};
 

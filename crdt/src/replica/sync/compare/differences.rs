@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::CompareRequest;
-use super::outcome::Difference;
 use crate::exchange::{ItemName, Reconciliation, Standing};
 use crate::history::{ItemKey, Items};
 use crate::id::{Actor, AuthorKey};
 use crate::limits::COMPARED_ITEMS_MAX;
+use crate::replica::interface::comparison::Difference;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::store::StoreError;

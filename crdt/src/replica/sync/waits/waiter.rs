@@ -22,7 +22,7 @@ use crate::replica::interface::input::{Nodes, RequestTicket};
 use crate::replica::retention::{KeeperAnswers, OverdueEvents};
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
-use crate::replica::status::report::progress_of;
+use crate::replica::status::progress_of;
 use crate::replica::sync::sessions::Connected;
 use crate::store::StoreError;
 use crate::time::Moment;

@@ -1,0 +1,314 @@
+//! Handles incoming requests and notices: applies rate limits, checks membership and dispatches.
+//!
+//! The responder keeps no session state. `server` builds the responses that read a space.
+
+use minicbor::bytes::ByteVec;
+
+use crate::budget::{Offence, Usage};
+use crate::charter::JoinRequest;
+use crate::codec;
+use crate::exchange::retention::RetentionRequest;
+use crate::exchange::{
+    Greeting, Look, MessageError, RefusalCode, Request, Response, encode_message, greeting_tag,
+};
+use crate::gossip::{ScreenedNotice, ScreenedRequest};
+use crate::id::{AuthorKey, SpaceId};
+use crate::replica::core::Core;
+use crate::replica::core::governing::admission::WitnessFault;
+use crate::replica::core::governing::statements::LOG_FULL;
+use crate::replica::freshness::{Claim, Claimed};
+use crate::replica::interface::cause::JOIN_OF_REVOKED_KEY;
+use crate::replica::interface::effect::{Counted, Effect, Note};
+use crate::replica::state::step::Step;
+use crate::replica::sync::server::queue::Fetch;
+use crate::replica::sync::server::{
+    FAULT_RETRY_MS, Server, busy, not_admitted, refused, store_failing_response,
+};
+use crate::replica::sync::sessions::discovery::tagged;
+use crate::replica::sync::sessions::greetings::greetings_for;
+use crate::replica::sync::sessions::listing::size_greeting;
+use crate::store::StoreError;
+
+/// Rejection code counted for messages of an unknown version or kind.
+pub(crate) const UNSUPPORTED: &str = "unsupported";
+/// Retry delay for a wait, while this node fetches the heartbeats of new members.
+const INTRODUCTION_RETRY_MS: u32 = 50;
+
+impl Core {
+    /// Handles a peer's request.
+    pub(crate) fn on_request(
+        &mut self,
+        step: &mut Step<'_>,
+        peer: AuthorKey,
+        id: u64,
+        request: Result<ScreenedRequest, MessageError>,
+    ) -> Result<(), StoreError> {
+        let now = step.now.monotonic;
+        let usage = match &request {
+            Ok(ScreenedRequest::Plain(Request::Confirm { documents, .. })) => {
+                Usage::Confirm(documents.len() as u64)
+            }
+            _ => self.request_usage(peer),
+        };
+        let response = match self.peers.charge_request(step, peer, usage) {
+            Err(over) => busy(over),
+            Ok(()) => match request {
+                Err(error) => self.unreadable(step, peer, error),
+                Ok(ScreenedRequest::Plain(Request::Fetch { space, wants, bytes_max }))
+                    if self.spaces.shared_with(peer, space).is_some() =>
+                {
+                    let fetch = Fetch { peer, id, space, wants, bytes_max };
+                    match self.server.enqueue_fetch(now, fetch) {
+                        // Queued. The response is sent at the end of this step or a later one.
+                        None => return Ok(()),
+                        Some(busy) => busy,
+                    }
+                }
+                Ok(request) => self.respond(step, peer, request).unwrap_or_else(|error| {
+                    step.note(Note::StoreFault { error });
+                    Response::Busy { retry_after_ms: FAULT_RETRY_MS }
+                }),
+            },
+        };
+        step.effects.push(Effect::Answer { peer, id, body: encode_message(&response) });
+        Ok(())
+    }
+
+    /// Handles a notice, a one-way request.
+    pub(crate) fn receive_notice(
+        &mut self,
+        step: &mut Step<'_>,
+        peer: AuthorKey,
+        id: u64,
+        notice: ScreenedNotice,
+    ) {
+        let now = step.now.monotonic;
+        let usage = match &notice {
+            ScreenedNotice::Acks(_, acks) => Usage::Confirm(acks.len() as u64),
+            ScreenedNotice::Heartbeats(_, relayed) => Usage::Confirm(relayed.len() as u64),
+            _ => self.request_usage(peer),
+        };
+        let response = if let Err(over) = self.peers.charge_request(step, peer, usage) {
+            busy(over)
+        } else if notice.space().is_some_and(|space| self.spaces.shared_with(peer, space).is_none()) {
+            not_admitted()
+        } else {
+            match notice {
+                ScreenedNotice::Retention(space, request) => {
+                    let body = self.answer_retention(step, peer, space, request);
+                    return step.effects.push(Effect::Answer { peer, id, body });
+                }
+                ScreenedNotice::List(space, after, limit) => {
+                    let response = self.spaces.get(&space).map_or_else(not_admitted, |space| {
+                        self.server
+                            .list(step, &mut self.peers, peer, space, (after, limit))
+                            .unwrap_or_else(busy)
+                    });
+                    return step.effects.push(Effect::Answer { peer, id, body: encode_message(&response) });
+                }
+                ScreenedNotice::Acks(space, acks) => self.receive_acks(now, space, acks),
+                ScreenedNotice::Fetched(space, progress) => {
+                    self.spaces.entry(space).and_modify(|space_state| {
+                        space_state.note_fingerprint(now, peer, progress.fingerprint)
+                    });
+                    self.sessions().on_fetched(space, peer, progress);
+                }
+                ScreenedNotice::EntryDigest(space, digest, is_reply) => {
+                    self.entries.on_digest(space, peer, &digest, is_reply)
+                }
+                ScreenedNotice::Entries(space, page) => {
+                    self.entries.on_page(step.now, &self.spaces, space, page)
+                }
+                ScreenedNotice::View(space, view) => {
+                    self.membership().receive_membership_view(step, space, peer, &view);
+                    if !view.is_request_by(peer) {
+                        self.waits.on_liveness(space);
+                    }
+                    if self.waits.awaits_heartbeats(space) {
+                        self.membership().request_heartbeats(space, peer, &view);
+                    }
+                }
+                ScreenedNotice::Roster(space, roster) => {
+                    self.membership().receive_roster(space, peer, &roster)
+                }
+                ScreenedNotice::Heartbeats(space, relayed) => {
+                    self.membership().receive_relayed_heartbeats(step, space, peer, relayed)
+                }
+                ScreenedNotice::WellConnected(is) => self.peers.on_connectivity(now, peer, is),
+                ScreenedNotice::GossipKey(space, covers, key) => {
+                    self.receive_gossip_key(space, peer, covers, key)
+                }
+                ScreenedNotice::Fork(verified) => step.attempt(|step| self.receive_proof(step, *verified)),
+                ScreenedNotice::Refused(why) => self.peers.refuse(step, peer, why.offence(), why.code()),
+            }
+            Response::Done
+        };
+        step.effects.push(Effect::Answer { peer, id, body: encode_message(&response) });
+    }
+
+    /// A session with a hub takes several requests for each of its spaces, so they count against the higher limit.
+    fn request_usage(&self, peer: AuthorKey) -> Usage {
+        let is_hub = self.anti_entropy.peers().get(&peer).is_some_and(|peer| peer.discovery.is_hub());
+        if is_hub { Usage::Confirm(1) } else { Usage::Request }
+    }
+
+    fn unreadable(&mut self, step: &mut Step<'_>, peer: AuthorKey, error: MessageError) -> Response {
+        if error.is_newer() {
+            step.count(Counted::Refused(UNSUPPORTED), 1);
+            return refused(RefusalCode::Unsupported, error.to_string());
+        }
+        self.peers.offend(step, peer, Offence::Garbage, "malformed_request");
+        refused(RefusalCode::Malformed, error.to_string())
+    }
+
+    fn respond(
+        &mut self,
+        step: &mut Step<'_>,
+        peer: AuthorKey,
+        request: ScreenedRequest,
+    ) -> Result<Response, StoreError> {
+        let request = match request {
+            // Statements are signed, so a non-member may push them. A new member presents its own join this way.
+            ScreenedRequest::TakeStatements { space, statements } if self.spaces.contains_key(&space) => {
+                return Ok(self.receive_pushed_statements(step, space, peer, statements));
+            }
+            ScreenedRequest::TakeStatements { .. } => return Ok(not_admitted()),
+            ScreenedRequest::Plain(request) => request,
+        };
+        let now = step.now.monotonic;
+        Ok(match request {
+            Request::Hello(greetings) => self.greet(step, peer, &greetings),
+            Request::Join(request) => self.answer_join(step, peer, &request),
+            // Unreachable: this arrives as `ScreenedRequest::TakeStatements`.
+            Request::TakeStatements { .. } => not_admitted(),
+            Request::Statements { space, tips, after } => {
+                self.spaces.shared_with(peer, space).map_or_else(not_admitted, |space| {
+                    self.server
+                        .statements(now, &mut self.peers, peer, space, &tips, after)
+                        .unwrap_or_else(busy)
+                })
+            }
+            Request::Reconcile { space, salt, ranges } => {
+                self.spaces.shared_with(peer, space).map_or_else(not_admitted, |space| {
+                    self.server
+                        .reconcile(now, &mut self.peers, peer, space, salt, &ranges)
+                        .unwrap_or_else(busy)
+                })
+            }
+            // Fetches from members were queued by the caller.
+            Request::Fetch { .. } => not_admitted(),
+            Request::Offer { space, items } => {
+                if self.spaces.shared_with(peer, space).is_none() {
+                    return Ok(not_admitted());
+                }
+                self.sessions().receive_offer(step.now.monotonic, peer, space, &items);
+                Response::Done
+            }
+            Request::Look(Look { space, items }) => {
+                let space = self.spaces.shared_with(peer, space).filter(|space| space.serves(peer));
+                let position = self.position_of(step);
+                Server::look(now, &mut self.peers, peer, space, position, &items).unwrap_or_else(busy)
+            }
+            Request::Confirm { space, documents, items } => {
+                if self.spaces.shared_with(peer, space).is_none() {
+                    return Ok(not_admitted());
+                }
+                // The last request of a wait for the space names no heads.
+                let is_whole = matches!(&documents[..], [only] if only.heads.is_empty());
+                let held = is_whole.then(|| self.spaces.get_mut(&space)).flatten();
+                if held.is_some_and(|held| held.views.introductions().ask(now, &held.presence, peer)) {
+                    return Ok(Response::Busy { retry_after_ms: INTRODUCTION_RETRY_MS });
+                }
+                self.confirm(step, peer, space, &documents, items)?
+            }
+        })
+    }
+
+    /// Answers a `Hello`, which has one *greeting* with fingerprints for each space. Extra greetings carry the sender's
+    /// *claim* of how current its copy is, the *mark* that identifies a leaf, and a space's number of items.
+    fn greet(&mut self, step: &mut Step<'_>, peer: AuthorKey, greetings: &[Greeting]) -> Response {
+        let tagged = tagged(greetings);
+        let mut sessions = self.sessions();
+        let mut common = sessions.recognise(peer, &tagged);
+        sessions.on_hello(peer, &tagged, &common);
+        common.retain(|space, _| self.spaces.shared_with(peer, *space).is_some());
+        for (space, greeting) in &common {
+            self.record_greeting(step, *space, peer);
+            self.membership().on_mark(*space, peer, greeting, &tagged);
+            let theirs = Claimed::of(&tagged, greeting.tag);
+            if self.spaces.get_mut(space).is_some_and(|space| space.freshness.on_claim(peer, theirs)) {
+                self.sessions().sync_soon(step.now.monotonic, peer);
+                // Two nodes that both wait would greet each other without a pause.
+                if theirs == Claim::Current.into() {
+                    self.anti_entropy.request_session(step.now.monotonic, peer);
+                }
+            }
+        }
+        let own = self.identity.key();
+        let is_leaf = self.peers.policy().is_leaf();
+        let spaces = common.iter().filter_map(|(space, theirs)| Some((self.spaces.get(space)?, theirs)));
+        let mut greetings = greetings_for(own, peer, spaces.clone().map(|(space, _)| space), is_leaf);
+        let differing = spaces.filter(|(space, theirs)| {
+            space.items.fingerprint() != theirs.items && space.charter.is_member(own) && space.serves(peer)
+        });
+        greetings.extend(
+            differing.map(|(space, _)| size_greeting(greeting_tag(space.id, own, peer), &space.items)),
+        );
+        Response::Hello(greetings)
+    }
+
+    fn answer_join(&mut self, step: &mut Step<'_>, peer: AuthorKey, request: &[u8]) -> Response {
+        if let Err(over) = self.peers.charge(step.now.monotonic, peer, Usage::Join) {
+            return busy(over);
+        }
+        let request: JoinRequest = match codec::decode(request, "join request") {
+            Ok(request) => request,
+            Err(error) => {
+                self.peers.offend(step, peer, Offence::Garbage, "malformed_join");
+                return refused(RefusalCode::Malformed, error.to_string());
+            }
+        };
+        match self.witness(step, peer, &request) {
+            Ok(statements) => Response::Joined(statements.into_iter().map(ByteVec::from).collect()),
+            Err(WitnessFault::UnknownSpace) => not_admitted(),
+            Err(WitnessFault::Refused(reason)) if reason.is_passing() => {
+                refused(RefusalCode::NotAdmitted, reason.to_string())
+            }
+            Err(WitnessFault::Refused(reason)) => refused(RefusalCode::JoinRefused, reason.to_string()),
+            Err(WitnessFault::Revoked) => refused(RefusalCode::JoinRefused, JOIN_OF_REVOKED_KEY),
+            Err(WitnessFault::Full) => refused(RefusalCode::JoinRefused, LOG_FULL),
+            Err(WitnessFault::Failed) => refused(RefusalCode::NotAdmitted, "this node cannot witness now"),
+        }
+    }
+
+    /// Answers a member's retention request, and returns the encoded response.
+    fn answer_retention(
+        &mut self,
+        step: &mut Step<'_>,
+        peer: AuthorKey,
+        id: SpaceId,
+        request: RetentionRequest,
+    ) -> Vec<u8> {
+        let now = step.now.monotonic;
+        let Some(space) = self.spaces.get_mut(&id).filter(|space| space.serves(peer)) else {
+            return encode_message(&not_admitted());
+        };
+        if let Err(over) = self.server.check_budget(now, peer) {
+            return encode_message(&busy(over));
+        }
+        let body = match space.retention.respond((&step.transaction, space.index), id, &request) {
+            Ok(response) => encode_message(&response),
+            Err(_) => return store_failing_response(),
+        };
+        if let Err(over) = self.server.charge(now, &mut self.peers, peer, body.len() as u64) {
+            return encode_message(&busy(over));
+        }
+        if let RetentionRequest::Status(theirs, _) = request
+            && self.anti_entropy.peers().contains_key(&peer)
+            && space.retention.on_summary(peer, theirs)
+        {
+            self.sessions().sync_soon(now, peer);
+        }
+        body
+    }
+}

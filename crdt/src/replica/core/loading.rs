@@ -1,0 +1,8 @@
+//! Brings documents into memory: loads their histories, builds their views, and quarantines the invalid changes that a
+//! build finds.
+
+mod background;
+mod histories;
+mod quarantine;
+mod validation;
+mod views;

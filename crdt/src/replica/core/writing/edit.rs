@@ -1,0 +1,141 @@
+//! Turns one edit into changes, on the fast path or in a built document.
+
+use super::stale_base::{Made, NextBase, StalePut, stale_put};
+use crate::document::check::Fields;
+use crate::document::{Annotation, Commit, Deletion, Edit, EditError};
+use crate::history::Source;
+use crate::replica::core::Core;
+use crate::replica::documents::loads::WriteError;
+use crate::replica::interface::effect::Refusal;
+use crate::replica::interface::input::Write;
+use crate::replica::state::step::Step;
+
+impl Core {
+    /// Makes the changes for an edit.
+    ///
+    /// Rebuilds the view and retries in three cases: the edit's base is older than the snapshot, a newer snapshot may
+    /// free capacity, or the fast path cannot handle the edit.
+    pub(super) fn edit(
+        &mut self,
+        step: &mut Step<'_>,
+        write: &Write,
+        annotation: &Annotation,
+        validated: Option<&Fields>,
+    ) -> Result<Result<Made, EditError>, WriteError> {
+        let deletion = if matches!(write.edit, Edit::Remove) {
+            self.space(write.space)?.deletion()
+        } else {
+            Deletion::Clear
+        };
+        let live_size_only = self.limits_live_size(write.space, &write.document)?;
+        let changes = self.loaded_history(write.space, &write.document)?.shown().changes;
+        let mut may_renew_snapshot = live_size_only;
+        loop {
+            // A build can quarantine local changes, which retires the actor, so fetch it on each attempt.
+            let actor = self.own_actor(step, write.space)?;
+            // With a retention policy, each actor numbers its writes, so that the ledger can list them as ranges.
+            let space = self.space(write.space)?;
+            let serial = space.retention.next_serial(space.own.as_ref(), changes == 0);
+            let message = serial
+                .map(|serial| annotation.numbered_message(serial))
+                .or_else(|| annotation.commit_message());
+            let commit = Commit {
+                actor,
+                time_seconds: step.now.wall.0.div_euclid(1_000),
+                message: message.as_deref(),
+            };
+            // The fast path edits no text, and so need not look at every member.
+            if self.loaded_view(write.space, &write.document)?.document_mut().is_some() {
+                let rules = self.space(write.space)?.merge_rules();
+                if let Some(document) = self.loaded_view(write.space, &write.document)?.document_mut() {
+                    document.write_for(rules);
+                }
+            }
+            let view = self.loaded_view(write.space, &write.document)?;
+            view.limit_live_size(live_size_only);
+            let snapshot_changes = view.extent().changes;
+            // The reach is `None` for a view from the newest snapshot. Otherwise the view was asked to start from a
+            // snapshot of fewer changes than the reach, and if it could not, another attempt is useless.
+            let reach = view.reach();
+            let may_use_older_snapshot =
+                snapshot_changes > 1 && reach.is_none_or(|reach| snapshot_changes < reach);
+            let stale = stale_put(&write.edit, &view.heads());
+            let next_base = if stale.is_some() { NextBase::Unavailable } else { NextBase::Heads };
+            let edited = match stale {
+                Some((base, body)) => {
+                    match view.document_mut().map(|current| current.overlaps_since(base, body)) {
+                        Some(Ok(overlaps)) => {
+                            let put = StalePut { base, body, annotation, overlaps, live_size_only };
+                            if let Some(made) = self.put_on_base(step, write, put, commit)? {
+                                return Ok(made);
+                            }
+                            self.loaded_view(write.space, &write.document)?
+                                .edit_with(commit, &write.edit, deletion)
+                                .transpose()
+                        }
+                        Some(Err(error)) => Some(Err(error.into())),
+                        None => None,
+                    }
+                }
+                None => match validated {
+                    Some(fields) => view.edit_readably(commit, &write.edit, fields).transpose(),
+                    None => view.edit_with(commit, &write.edit, deletion).transpose(),
+                },
+            };
+            match edited {
+                Some(Err(EditError::UnknownBase(base))) if may_use_older_snapshot => {
+                    self.load_history_for(step, (write.space, &write.document), &[], &[base])?;
+                    let history = self.loaded_history(write.space, &write.document)?;
+                    let Some((author, seq)) = history.actor_of(&base).zip(history.seq_of(&base)) else {
+                        return Ok(Err(EditError::UnknownBase(base)));
+                    };
+                    let source = Source {
+                        store: &step.transaction,
+                        space: self.space(write.space)?.index,
+                        name: &write.document,
+                    };
+                    // A *floor* is the prefix of the history that a snapshot covers. The new view must start from a
+                    // snapshot that is older than the present one and does not go beyond the base.
+                    let floor_changes = source.floor(|floor| floor.seq(author) <= seq)?.held.changes;
+                    self.build(
+                        step,
+                        write.space,
+                        &write.document,
+                        Some(snapshot_changes.min(floor_changes + 1)),
+                    )?;
+                }
+                // Changes since the snapshot count towards the limit until a rebuild folds them into a new one.
+                Some(Err(EditError::Exhausted))
+                    if may_renew_snapshot && snapshot_changes < changes && reach.is_none() =>
+                {
+                    may_renew_snapshot = false;
+                    self.build(step, write.space, &write.document, None)?;
+                }
+                Some(edited) => return Ok(edited.map(|edited| Made::Regular(actor, edited, next_base))),
+                // The fast path declined: build and retry.
+                None => self.build(step, write.space, &write.document, None)?,
+            }
+        }
+    }
+
+    /// Converts an edit error to a refusal. If Automerge failed, drops the view so that it is rebuilt. Earlier writes
+    /// are kept.
+    pub(super) fn edit_failed(&mut self, step: &mut Step<'_>, write: &Write, error: EditError) -> Refusal {
+        let damaged = self.loaded_view(write.space, &write.document).is_ok_and(|view| view.is_damaged());
+        // A view that was built from an older snapshot, for an old base, exceeds the live size and may have failed to
+        // reach that base. Drop it too.
+        let uses_older_snapshot =
+            self.loaded_view(write.space, &write.document).is_ok_and(|view| view.reach().is_some());
+        if !damaged && !uses_older_snapshot {
+            return Refusal::Edit(error);
+        }
+        if let Err(refusal) = self.drop_view(step, write.space, &write.document) {
+            return refusal;
+        }
+        if matches!(error, EditError::Crash | EditError::Damaged) {
+            Refusal::Internal
+        } else {
+            Refusal::Edit(error)
+        }
+    }
+}

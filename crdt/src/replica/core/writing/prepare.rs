@@ -1,0 +1,149 @@
+//! The second phase of a write: makes its change in the view and validates it, so that it can still be taken back.
+
+use super::priority;
+use super::transaction::{Failure, Prepared, Validation, only_tests};
+use crate::document::Annotation;
+use crate::id::{DocumentName, SpaceId};
+use crate::replica::core::Core;
+use crate::replica::documents::loads::WriteError;
+use crate::replica::interface::effect::Refusal;
+use crate::replica::interface::input::Write;
+use crate::replica::interface::part::Part;
+use crate::replica::state::step::Step;
+
+impl Core {
+    /// Makes an edit in a loaded document.
+    pub(crate) fn apply_edit(
+        &mut self,
+        step: &mut Step<'_>,
+        write: &Write,
+        annotation: &Annotation,
+    ) -> Result<(), WriteError> {
+        let prepared = self.prepare(step, write, annotation).map_err(|failure| failure.error)?;
+        self.record(step, write, annotation, prepared)?;
+        Ok(())
+    }
+
+    /// Prepares all writes under one actor, or none.
+    pub(super) fn prepare_all(
+        &mut self,
+        step: &mut Step<'_>,
+        parts: &[Part<'_>],
+        annotation: &Annotation,
+    ) -> Result<Vec<Prepared>, Failure> {
+        let mut all: Vec<Prepared> = Vec::new();
+        let writes = parts.iter().map(|part| &part.outline);
+        while let Some(part) = parts.get(all.len()) {
+            let write = &part.outline;
+            let outcome = part
+                .unpack()
+                .map_err(Failure::from)
+                .and_then(|whole| self.prepare(step, &whole, annotation))
+                .map_err(Failure::at(all.len()))
+                .map(|prepared| all.push(prepared));
+            self.make_room(step, write, parts);
+            // A build that quarantines local changes retires the actor. Each change is quarantined once, so this ends.
+            let actor = |prepared: &Prepared| prepared.own.map(|(actor, _)| actor);
+            if outcome.is_err() || all.first().map(actor) != all.last().map(actor) {
+                for (write, prepared) in writes.clone().zip(all.drain(..)).rev() {
+                    self.discard(step, write, &prepared);
+                }
+                outcome?;
+                for (index, write) in writes.clone().enumerate() {
+                    self.check_condition(write, annotation).map_err(Failure::at(index))?;
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    /// Drops the view of one write of a transaction if the cache is full. Only its preparation needs that.
+    pub(super) fn make_room(&mut self, step: &mut Step<'_>, write: &Write, all: &[Part<'_>]) {
+        if all.len() > 1
+            && self.documents.is_far_above_budget()
+            && let Err(refusal) = self.drop_view(step, write.space, &write.document)
+        {
+            step.abort = Some(refusal);
+        }
+    }
+
+    /// Makes a write in its view, and validates the result.
+    fn prepare(
+        &mut self,
+        step: &mut Step<'_>,
+        write: &Write,
+        annotation: &Annotation,
+    ) -> Result<Prepared, Failure> {
+        if self.loaded_view(write.space, &write.document).is_err() {
+            self.load(step, write.space, &write.document)?;
+        }
+        let mut validation = Validation::of(write, annotation);
+        if let Some(early) = &validation
+            && early.known_result().is_some()
+        {
+            early.check(early.known_result())?;
+            validation = None;
+        }
+        let history = self.loaded_history(write.space, &write.document)?;
+        let existed = !history.view_heads().is_empty() && !history.deleted();
+        let fields = validation.as_ref().map(Validation::fields);
+        let restoring = annotation.restoring_edit().map(|edit| Write { edit, ..write.clone() });
+        let made = self
+            .edit(step, restoring.as_ref().unwrap_or(write), annotation, fields.as_ref())?
+            .map_err(|error| {
+                priority::refusal(annotation, &write.edit, &error)
+                    .unwrap_or_else(|| self.edit_failed(step, write, error))
+            })?;
+        self.documents.measure_view(&self.document_key(write.space, &write.document)?);
+        let own = self.spaces.require_mut(write.space)?.own.as_mut();
+        let prepared =
+            Prepared { made, existed, own: own.as_ref().map(|own| (own.incarnation.actor(), own.writes)) };
+        if let Some(own) = own
+            && prepared.is_change()
+        {
+            own.writes += 1;
+        }
+        if only_tests(write) {
+            if !prepared.is_change() {
+                return Ok(prepared);
+            }
+            self.check_write_permission(write.space, &write.document)
+                .inspect_err(|_| self.discard(step, write, &prepared))?;
+        }
+        if let Some((validation, fields)) = validation.zip(fields) {
+            let result =
+                self.loaded_view(write.space, &write.document)?.value(prepared.concurrent(), &fields);
+            validation.check(result.as_ref()).inspect_err(|_| self.discard(step, write, &prepared))?;
+        }
+        Ok(prepared)
+    }
+
+    /// Takes back the last prepared write: frees its serial number, and drops the view that contains it.
+    fn discard(&mut self, step: &mut Step<'_>, write: &Write, prepared: &Prepared) {
+        if let Some((actor, writes)) = prepared.own
+            && let Some(own) = self.spaces.get_mut(&write.space).and_then(|space| space.own.as_mut())
+            && own.incarnation.actor() == actor
+            && own.writes == writes + 1
+            && prepared.is_change()
+        {
+            own.writes = writes;
+        }
+        if prepared.is_change()
+            && let Err(refusal) = self.drop_view(step, write.space, &write.document)
+        {
+            step.abort = Some(refusal);
+        }
+    }
+
+    /// Makes the next write rebuild a view. It reads the store, so this step's earlier writes are stored first.
+    pub(super) fn drop_view(
+        &mut self,
+        step: &mut Step<'_>,
+        space: SpaceId,
+        document: &DocumentName,
+    ) -> Result<(), Refusal> {
+        self.sign_pending(step, space, document)?;
+        self.documents.invalidate_view(&self.document_key(space, document)?);
+        Ok(())
+    }
+}

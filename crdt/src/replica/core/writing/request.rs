@@ -1,0 +1,215 @@
+//! Takes a write request through its phases, and replies.
+
+use std::collections::BTreeSet;
+
+use super::transaction::{Failure, only_tests};
+use super::{priority, undo};
+use crate::document::{Annotation, Edit};
+use crate::replica::core::Core;
+use crate::replica::documents::loads::WriteError;
+use crate::replica::documents::loads::queue::Waiting;
+use crate::replica::documents::request_ids::RequestId;
+use crate::replica::documents::write_outcome::WriteOutcome;
+use crate::replica::interface::cause::RefusalCause;
+use crate::replica::interface::effect::{Counted, Refusal, Reply};
+use crate::replica::interface::event::{Action, WriteDetails};
+use crate::replica::interface::input::{RequestTicket, Write};
+use crate::replica::interface::part::Part;
+use crate::replica::retention;
+use crate::replica::state::step::Step;
+
+/// Most times that a transaction waits for background loads. The cache may be too small for all its documents, so the
+/// step then loads them.
+const TRANSACTION_WAITS_MAX: u32 = 4;
+
+impl Core {
+    /// Handles one write. It becomes one change, is refused as a whole, or waits for its document to load.
+    pub(crate) fn write(
+        &mut self,
+        step: &mut Step<'_>,
+        ticket: RequestTicket,
+        write: &Write,
+        annotation: &Annotation,
+    ) {
+        self.transact(step, ticket, &[write.into()], annotation, 0);
+    }
+
+    /// Handles a request that has waited for a load `waits` times.
+    pub(crate) fn transact(
+        &mut self,
+        step: &mut Step<'_>,
+        ticket: RequestTicket,
+        parts: &[Part<'_>],
+        annotation: &Annotation,
+        waits: u32,
+    ) {
+        self.loads.is_bypassed = parts.len() > 1 && waits >= TRANSACTION_WAITS_MAX;
+        let outcome = self.try_writes(step, parts, annotation);
+        self.loads.is_bypassed = false;
+        let (reply, details) = match outcome {
+            Ok(WriteOutcome { written, next_base, others, unit }) => {
+                if let Some(base) = next_base {
+                    step.actions.push(Action::NextBase(ticket, base));
+                }
+                let first_unit = unit.filter(|unit| Some(unit.as_str()) != annotation.unit());
+                (Ok(Reply::Written(written)), WriteDetails { others, first_unit, ..WriteDetails::default() })
+            }
+            Err(Failure { error, index, violation }) => {
+                if error == WriteError::Loading
+                    && let Some(write) = parts.get(index.unwrap_or_default()).map(|part| &part.outline)
+                    && let Ok(key) = self.document_key(write.space, &write.document)
+                    && self.loads.queue_write(
+                        &key,
+                        Waiting {
+                            ticket,
+                            writes: parts.iter().map(Part::to_static).collect(),
+                            annotation: annotation.clone(),
+                            waits,
+                        },
+                    )
+                {
+                    return;
+                }
+                (
+                    Err(error.into_refusal()),
+                    WriteDetails { refused: index, violation, ..WriteDetails::default() },
+                )
+            }
+        };
+        if details != WriteDetails::default() {
+            step.actions.push(Action::WriteDetails(ticket, details));
+        }
+        step.reply(ticket, reply);
+    }
+
+    /// Writes the sum of several increments as one change, and replies to each.
+    pub(crate) fn increments(
+        &mut self,
+        step: &mut Step<'_>,
+        requests: &[(RequestTicket, i64)],
+        mut write: Write,
+        annotation: &Annotation,
+    ) {
+        if let [(first, _), rest @ ..] = requests
+            && !rest.is_empty()
+            && let Ok(WriteOutcome { written, .. }) = self.try_write(step, &write, annotation)
+        {
+            let mut later = written.clone();
+            later.created = false;
+            step.count(Counted::Written, if written.changed { rest.len() as u64 } else { 0 });
+            step.reply(*first, Ok(Reply::Written(written)));
+            for (ticket, _) in rest {
+                step.reply(*ticket, Ok(Reply::Written(later.clone())));
+            }
+            return;
+        }
+        // Apply them separately, since some may succeed although the sum failed.
+        for (ticket, one) in requests {
+            if let Edit::Increment { by, .. } = &mut write.edit {
+                *by = *one;
+            }
+            self.write(step, *ticket, &write, annotation);
+        }
+    }
+
+    pub(crate) fn try_write(
+        &mut self,
+        step: &mut Step<'_>,
+        write: &Write,
+        annotation: &Annotation,
+    ) -> Result<WriteOutcome, WriteError> {
+        self.try_writes(step, &[write.into()], annotation).map_err(|failure| failure.error)
+    }
+
+    fn try_writes(
+        &mut self,
+        step: &mut Step<'_>,
+        parts: &[Part<'_>],
+        annotation: &Annotation,
+    ) -> Result<WriteOutcome, Failure> {
+        let (first_part, others) = parts.split_first().ok_or(Refusal::Internal)?;
+        let first = &first_part.outline;
+        let writes = parts.iter().map(|part| &part.outline);
+        let mut names = BTreeSet::new();
+        for (index, write) in writes.clone().enumerate() {
+            if write.space != first.space || !names.insert(&write.document) {
+                return Err(Refusal::NotAllowed {
+                    action: "write a document twice, or two spaces, in one transaction",
+                }
+                .into());
+            }
+            if !(only_tests(write) && self.space(write.space)?.charter.is_member(self.identity.key())) {
+                self.check_write_permission(write.space, &write.document).map_err(Failure::at(index))?;
+            }
+        }
+        if self.waits.refuses_writes(first.space) {
+            return Err(Refusal::from(RefusalCause::Leaving).into());
+        }
+        let own = self.identity.key();
+        let request = RequestId::of(first_part, others, annotation, self.space(first.space)?.index)?;
+        if let Some(id) = &request
+            && let Some(first_reply) = self.request_ids.lookup(step, id)?
+        {
+            let space = self.spaces.require_mut(first.space)?;
+            for (write, written) in writes.clone().zip(first_reply.results()) {
+                space.retention.on_repeated_request(
+                    space.index,
+                    &space.charter,
+                    step,
+                    own,
+                    &write.document,
+                    written,
+                )?;
+            }
+            return Ok(first_reply);
+        }
+        let annotation = &*priority::assign(annotation, &self.space(first.space)?.presence, step.now.wall)?;
+        // Every slow load starts now, and the request waits for the last.
+        let mut loaded = Ok(());
+        for (index, write) in writes.clone().enumerate() {
+            match self.load_for(step, write, annotation).map_err(Failure::at(index)) {
+                Err(failure) if failure.error == WriteError::Loading => loaded = Err(failure),
+                other => other?,
+            }
+            self.make_room(step, write, parts);
+        }
+        loaded?;
+        let mut results = Vec::new();
+        match annotation.inverse.as_ref().and_then(|inverse| inverse.edits_for(&first.edit)) {
+            // Beside an older member, only a put makes the same undo on two nodes count once.
+            Some(edits) if others.is_empty() && self.space(first.space)?.presence.counts_repeats_once() => {
+                results.push((
+                    undo::write(&mut self.document_writer(first.space)?, step, &first.document, edits)?,
+                    None,
+                ));
+            }
+            _ => {
+                for (write, prepared) in writes.clone().zip(self.prepare_all(step, parts, annotation)?) {
+                    let recorded = self.record(step, write, annotation, prepared);
+                    if let Err(refusal) = &recorded
+                        && !others.is_empty()
+                    {
+                        step.abort = Some(refusal.clone());
+                    }
+                    results.push(recorded?);
+                }
+            }
+        }
+        for (part, (written, _)) in parts.iter().zip(&results) {
+            // Its preparation has shown that it unpacks.
+            let write = part.unpack()?;
+            // This node's overdue edits must not be written again automatically over this newer write.
+            let (retention, context) = retention::Context::split(self.spaces.require_mut(write.space)?);
+            retention
+                .hold_superseded(context, step, own, &write.document, &write.edit, &written.heads)
+                .inspect_err(|error| step.abort = Some(error.clone().into()))?;
+        }
+        let (written, next_base) = results.remove(0);
+        let others = results.into_iter().map(|(written, _)| written).collect();
+        let outcome = WriteOutcome { written, next_base, others, unit: annotation.unit().map(str::to_owned) };
+        if let Some(id) = request {
+            self.request_ids.remember(step, id, &outcome);
+        }
+        Ok(outcome)
+    }
+}

@@ -1,0 +1,89 @@
+//! The intermediate and final results of a write request. A request is a *transaction*: one or more writes, which are
+//! stored together or not at all.
+
+use super::stale_base::Made;
+use crate::document::check::{Fields, Validator};
+use crate::document::{Annotation, Edit, Json, LocalChange, PatchStep};
+use crate::id::Actor;
+use crate::replica::documents::loads::WriteError;
+use crate::replica::interface::effect::Refusal;
+use crate::replica::interface::input::Write;
+
+/// The failure of a request.
+pub(super) struct Failure {
+    pub(super) error: WriteError,
+    /// The write that failed, or whose document is loading.
+    pub(super) index: Option<usize>,
+    pub(super) violation: Option<String>,
+}
+
+impl Failure {
+    pub(super) fn at<E: Into<Self>>(index: usize) -> impl Fn(E) -> Self {
+        move |error| Self { index: Some(index), ..error.into() }
+    }
+}
+
+impl<E: Into<WriteError>> From<E> for Failure {
+    fn from(error: E) -> Self {
+        Self { error: error.into(), index: None, violation: None }
+    }
+}
+
+/// A write that has been made in its document's view, but is not in the history yet.
+pub(super) struct Prepared {
+    pub(super) made: Made,
+    pub(super) existed: bool,
+    /// This node's actor at the time, and the number of writes that it had made before.
+    pub(super) own: Option<(Actor, u64)>,
+}
+
+impl Prepared {
+    pub(super) fn is_change(&self) -> bool {
+        let (Made::Regular(_, edited, _) | Made::Concurrent(_, edited, _)) = &self.made;
+        !edited.changes.is_empty()
+    }
+
+    /// The changes that the view does not contain.
+    pub(super) fn concurrent(&self) -> &[LocalChange] {
+        if let Made::Concurrent(_, edited, _) = &self.made { &edited.changes } else { &[] }
+    }
+}
+
+/// Such a write needs no permission and meets no rule, unless it creates its document.
+pub(super) fn only_tests(write: &Write) -> bool {
+    matches!(&write.edit, Edit::Patch(patch) if patch.steps().iter().all(|step| matches!(step, PatchStep::Test { .. })))
+}
+
+/// The validation rules for one write.
+pub(super) struct Validation<'a>(&'a dyn Validator, &'a Write);
+
+impl<'a> Validation<'a> {
+    /// Returns `None` if no rule applies. Deletions and reverts are exempt.
+    pub(super) fn of(write: &'a Write, annotation: &'a Annotation) -> Option<Self> {
+        let validator = &*annotation.check.as_ref()?.0;
+        let is_exempt = matches!(write.edit, Edit::Remove | Edit::Revert { .. });
+        (!is_exempt && validator.covers(&write.document)).then_some(Self(validator, write))
+    }
+
+    pub(super) fn fields(&self) -> Fields {
+        self.0.fields(&self.1.document)
+    }
+
+    /// The result of the write, if that does not depend on the document.
+    pub(super) fn known_result(&self) -> Option<&Json> {
+        if let Edit::Put { value, base: None } = &self.1.edit { Some(value) } else { None }
+    }
+
+    /// Checks the result. A put whose merge cannot be previewed is judged by its body.
+    pub(super) fn check(&self, result: Option<&Json>) -> Result<(), Failure> {
+        let Self(validator, write) = self;
+        let body = if let Edit::Put { value, .. } = &write.edit { Some(value) } else { None };
+        match validator.violation(&write.document, result.or(body).ok_or(Refusal::Internal)?) {
+            None => Ok(()),
+            violation => Err(Failure {
+                violation,
+                ..Refusal::NotAllowed { action: "write a value that fails a rule" }.into()
+            }),
+        }
+    }
+}
