@@ -11,12 +11,14 @@ mod effects;
 pub(crate) mod entry_cache;
 pub mod handle;
 mod inbox;
+mod intake;
 mod lanes;
 pub(crate) mod latest_reports;
 pub(crate) mod notifier;
 mod precedence;
 mod report;
 mod screening;
+mod shared;
 mod timed;
 pub(crate) mod value_cache;
 
@@ -28,14 +30,16 @@ use starling_crdt::limits::STEP_INPUTS_MAX;
 use starling_crdt::replica::{Action, Effect, Event, Input, Replica};
 use starling_crdt::store::{Store, StoreError};
 
-pub(crate) use effects::{Intake, Outlet, Shared};
-pub(crate) use inbox::{Caller, Inbox};
-pub(crate) use screening::Screening;
-pub(crate) use timed::TimedStore;
-
 use crate::monitoring::metrics::Metrics;
 use crate::process::clock::Clock;
 use crate::process::runtime::BUILDING_STACK_BYTES;
+
+pub(crate) use effects::Outlet;
+pub(crate) use inbox::{Caller, Inbox};
+pub(crate) use intake::Intake;
+pub(crate) use screening::Screening;
+pub(crate) use shared::Shared;
+pub(crate) use timed::TimedStore;
 
 /// Retry delay after the store could not be read.
 const STORE_RETRY: std::time::Duration = std::time::Duration::from_millis(500);

@@ -5,12 +5,12 @@
 
 use starling_api::status::Warning;
 
+use super::seeds::{check_join_value, seeds};
 use crate::bootstrap::Secrets;
 use crate::config::{ConfigFault, Explained};
 use crate::http::{Exposure, socket_group_exists};
 use crate::monitoring::logging;
 use crate::network::address;
-use crate::node::{check_join_value, seeds};
 use crate::process::clock::Clock;
 
 impl Explained {

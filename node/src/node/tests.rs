@@ -2,8 +2,10 @@ use std::future::{pending, ready};
 
 use starling_crdt::seal::EpochKey;
 
+use super::builder::label;
 use super::*;
 use crate::config::ConfigOverrides;
+use crate::process::shutdown;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn queued_requests_finish_after_the_network_fails() {

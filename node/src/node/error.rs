@@ -1,0 +1,67 @@
+//! The errors of starting and running a node.
+
+use std::path::PathBuf;
+
+use starling_crdt::charter::TicketError;
+use starling_crdt::store::StoreError;
+use starling_store::OpenError;
+
+use crate::driver::handle::AskError;
+use crate::http::ListenError;
+use crate::network::NetworkError;
+use crate::storage::identity::IdentityError;
+
+/// Error from starting a node. Nothing is left running.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The data directory cannot be created.
+    #[error("cannot create the data directory {path}: {source}; choose another with --data-dir", path = .path.display())]
+    DataDir {
+        /// The directory.
+        path: PathBuf,
+        /// The I/O error.
+        source: std::io::Error,
+    },
+    /// The identity file cannot be used.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    /// The store cannot be opened.
+    #[error(transparent)]
+    Store(#[from] OpenError),
+    /// The store's contents cannot be read.
+    #[error("cannot read part of the store: {0}")]
+    Unreadable(#[from] StoreError),
+    /// The network cannot start.
+    #[error(transparent)]
+    Network(#[from] NetworkError),
+    /// The API's sockets cannot be opened.
+    #[error(transparent)]
+    Http(#[from] ListenError),
+    /// A ticket in `join` is invalid.
+    #[error(transparent)]
+    Ticket(#[from] TicketError),
+    /// An address in `join` is invalid, or the bootstrap secret cannot be used.
+    #[error("cannot join {text:?}: {reason}")]
+    Seed {
+        /// The configured text.
+        text: String,
+        /// A description of the error.
+        reason: String,
+    },
+    /// The operating system could not provide a basic resource, such as a thread or randomness.
+    #[error("cannot get {what} from the operating system: {source}")]
+    System {
+        /// The resource.
+        what: &'static str,
+        /// The I/O error.
+        source: std::io::Error,
+    },
+    /// The replica rejected a request during startup.
+    #[error("cannot join: {0}")]
+    Join(#[from] AskError),
+}
+
+/// The node stopped unexpectedly or failed to shut down cleanly. The log has the cause.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the node stopped after an internal error; acknowledged writes are durable; see the log")]
+pub struct NodeDied;
