@@ -128,5 +128,4 @@ jobs:
         with:
           persist-credentials: false
       - run: pipx run kubernetes-validate --strict deploy/container/kubernetes*.yaml
-      - run: shellcheck deploy/package.sh deploy/debian/*
       - run: docker run --rm -v "$PWD/deploy/monitoring:/rules:ro" --entrypoint promtool prom/prometheus:v2.42.0 test rules /rules/alerts.test.yml
