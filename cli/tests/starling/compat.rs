@@ -175,7 +175,7 @@ fn a_scenario_with_its_own_data_and_its_saved_run_open() {
 
 #[test]
 fn no_command_flag_route_metric_or_output_member_is_gone_or_narrowed() {
-    let (_directory, node) = crate::node_with_shop("one");
+    let (_directory, node) = crate::support::spaces::node_with_shop("one");
     let commands = surface::commands();
     let openapi = surface::openapi(&node);
     for release in releases() {

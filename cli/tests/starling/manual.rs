@@ -1,6 +1,9 @@
 //! Runs the `console` blocks of each guide in order, on a terminal against real nodes, and compares the output with
 //! the guide. `docs/internals/testing.md` describes the blocks and their scripts.
 
+pub mod examples;
+pub mod inspecting;
+mod runbooks;
 mod script;
 mod shell;
 mod transcript;
@@ -10,10 +13,10 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::inspecting::expected_output::Hashes;
-use script::Script;
-use shell::Shell;
-use transcript::Step;
+use self::script::Script;
+use self::shell::Shell;
+use self::transcript::Step;
+use crate::support::expected_output::Hashes;
 
 /// Time for which a command may run, or may take to show the guide's output.
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -35,7 +38,7 @@ fn check(page: &str) {
     if let Some(program) =
         script.programs().find(|program| Command::new(program).arg("--help").output().is_err())
     {
-        return crate::skip::skip(program, "the page uses it");
+        return crate::support::skip::skip(program, "the page uses it");
     }
     let mut shell = Shell::start(root(), &page);
     let mut hashes = Hashes::default();

@@ -3,13 +3,24 @@
 //! Every wait has a timeout, no `STARLING_*` variable is inherited, and every node is killed on drop. The tests check
 //! the output themselves.
 
+pub mod asking;
+pub mod directories;
+pub mod expected_output;
+pub mod json_schema;
+pub mod running;
+pub mod skip;
+pub mod spaces;
+pub mod terminal;
+pub mod unchecked;
+pub mod virtual_hosts;
+pub mod watched;
+
 use std::ffi::OsStr;
-use std::fs;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use serde_json::Value;
 

@@ -8,11 +8,12 @@ mod scenario;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-pub use self::record::record;
 use super::nodes::{TIMEOUT, address, ask, http_url};
 use super::{contents, file, json, releases_since};
-use crate::restoring::on;
+use crate::support::directories::on;
 use crate::support::{Node, run, until};
+
+pub use self::record::record;
 
 /// The space's files within a recording.
 fn files(recording: impl AsRef<Path>) -> PathBuf {

@@ -8,12 +8,13 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-pub use self::record::record;
 use super::nodes::{TIMEOUT, address, all, ask, column, member, text};
 use super::sync_record::mark_as_original;
 use super::{contents, file, json, releases_since};
-use crate::restoring::{on, stop};
+use crate::support::directories::{on, stop};
 use crate::support::{Node, until};
+
+pub use self::record::record;
 
 /// The space's files within a recording.
 fn files(recording: &Path) -> PathBuf {

@@ -12,12 +12,13 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-pub use self::record::record;
 use super::nodes::{TIMEOUT, all, ask, column, http_url};
 use super::sync_record::mark_as_original;
 use super::{contents, file, json, releases_since};
-use crate::restoring::on;
+use crate::support::directories::on;
 use crate::support::{Node, run, until};
+
+pub use self::record::record;
 
 /// A file's path, content and mode.
 type BundleFile = (&'static str, &'static [u8], u32);

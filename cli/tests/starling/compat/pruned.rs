@@ -12,12 +12,13 @@ use serde_json::{Value, json};
 use starling_crdt::entry::Saved;
 use starling_crdt::id::SpaceId;
 
-pub use self::record::record;
 use super::nodes::{TIMEOUT, address, all, ask, text};
 use super::sync_record::mark_as_original;
 use super::{contents, file, json, releases_since, unpack};
-use crate::restoring::on;
+use crate::support::directories::on;
 use crate::support::{Node, until};
+
+pub use self::record::record;
 
 const HOSTS: [&str; 2] = ["hub", "till"];
 /// The files in the hub's backup.

@@ -9,8 +9,8 @@ use super::{
     administered, contents, decided, deployed, file, json, pruned, published_schemas, returned, surface,
     sync_record,
 };
-use crate::inspecting::fleet::Fleet;
-use crate::restoring::stop;
+use crate::manual::inspecting::fleet::Fleet;
+use crate::support::directories::stop;
 use crate::support::{Node, run};
 
 const EVERY_TYPE: &str = r#"{"null":null,"true":true,"negative":-9223372036854775808,

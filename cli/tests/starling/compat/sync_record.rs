@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use super::nodes::{TIMEOUT, address, all, ask, assert_only_loopback};
 use super::record::copy_store;
 use super::{file, json, releases_since};
-use crate::freshness::is_ready_at;
-use crate::restoring::stop;
+use crate::membership::freshness::is_ready_at;
+use crate::support::directories::stop;
 use crate::support::{Node, run, until};
 
 /// Each host, the fields that its file must have, and the state of its copy when it starts alone.

@@ -12,8 +12,8 @@ use super::{files, scenario};
 use crate::compat::nodes::{ask, assert_only_loopback, column, text};
 use crate::compat::record::{copy_store, save};
 use crate::compat::{contents, file};
-use crate::restoring::stop;
 use crate::support::Node;
+use crate::support::directories::stop;
 
 pub fn record(recording: &Path) {
     let scratch = tempfile::tempdir().unwrap();

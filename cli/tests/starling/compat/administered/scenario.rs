@@ -14,7 +14,7 @@ use starling_testkit::mesh::rogue::put;
 use crate::compat::file;
 use crate::compat::nodes::{TIMEOUT, address, all, ask, key};
 use crate::member::Member;
-use crate::restoring::{on, stop};
+use crate::support::directories::{on, stop};
 use crate::support::{Node, run, run_with_input, until};
 
 /// Enough for a snapshot, which takes 512 changes.

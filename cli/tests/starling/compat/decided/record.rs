@@ -8,7 +8,7 @@ use crate::compat::nodes::{TIMEOUT, all, ask, assert_only_loopback, heal, hub_an
 use crate::compat::record::save;
 use crate::compat::sync_record::copy_host;
 use crate::compat::{contents, file};
-use crate::restoring::stop;
+use crate::support::directories::stop;
 use crate::support::{Node, until};
 
 pub fn record(recording: &Path) {

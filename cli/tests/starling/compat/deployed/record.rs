@@ -16,7 +16,7 @@ use crate::compat::nodes::{all, ask, assert_only_loopback, heal, hub_and_till, p
 use crate::compat::record::save;
 use crate::compat::sync_record::copy_host;
 use crate::compat::{contents, file};
-use crate::restoring::stop;
+use crate::support::directories::stop;
 use crate::support::{Node, run, run_with_input};
 
 const RULES: &str = r#"{"prices/": "@.cents >= 10 && @.cents <= 100000", "stock/": "@.n >= 0"}"#;

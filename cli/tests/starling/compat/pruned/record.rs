@@ -9,8 +9,8 @@ use super::{ERASED_PASSWORD, HOST_FILES, HOSTS, files, lists_conflicting_edits};
 use crate::compat::nodes::{TIMEOUT, address, all, ask, assert_only_loopback, key, text};
 use crate::compat::record::{copy_store, save};
 use crate::compat::{contents, file};
-use crate::remote::write_certificate;
-use crate::restoring::{on, stop};
+use crate::network::remote_api::write_certificate;
+use crate::support::directories::{on, stop};
 use crate::support::{Node, run, run_with_input, until};
 
 pub fn record(recording: &Path) {

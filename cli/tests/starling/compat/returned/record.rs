@@ -12,7 +12,7 @@ use crate::compat::contents;
 use crate::compat::nodes::{TIMEOUT, address, all, ask, assert_only_loopback, key, text};
 use crate::compat::record::save;
 use crate::compat::sync_record::copy_host;
-use crate::restoring::stop;
+use crate::support::directories::stop;
 use crate::support::{Node, until};
 
 const DOCUMENTS: [&str; 4] = ["saved/every-kind", "saved/clash", "saved/undone", "saved/first-undone"];

@@ -1,0 +1,14 @@
+//! Reading, writing and moving documents.
+
+mod apply;
+mod bundles;
+mod documents;
+mod edits;
+mod entries;
+mod export;
+mod import;
+mod listing;
+mod round_trip;
+mod transactions;
+pub mod unsafe_requests;
+mod wins;

@@ -1,0 +1,8 @@
+//! Forming a fleet, and removing and replacing its hosts.
+
+mod bootstrap;
+pub mod freshness;
+pub mod leaving;
+mod replacing;
+mod revoking;
+mod sites;

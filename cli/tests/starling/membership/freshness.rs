@@ -1,0 +1,231 @@
+//! Nodes that are behind, restored or empty: what they say, and what they refuse.
+
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::process::Stdio;
+
+use crate::storage::retention::{Fleet, TIMEOUT, ask, connect, json, text, warning};
+use crate::support::directories::{on, stop};
+use crate::support::json_schema::fits;
+use crate::support::{Node, until, wait_for};
+
+fn is_ready(fleet: &Fleet, name: &str) -> bool {
+    is_ready_at(fleet.path(&format!("{name}/api.sock")))
+}
+
+pub fn is_ready_at(socket: impl AsRef<std::path::Path>) -> bool {
+    passes(socket, "synced")
+}
+
+fn passes(socket: impl AsRef<Path>, check: &str) -> bool {
+    let mut socket = UnixStream::connect(socket).unwrap();
+    let mut reply = String::new();
+    write!(socket, "GET /readyz?{check} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").unwrap();
+    socket.read_to_string(&mut reply).unwrap();
+    reply.starts_with("HTTP/1.1 200")
+}
+
+fn until_state(node: &Node, state: &str) {
+    until(state, TIMEOUT, || json(node, "status")["freshness"][0]["state"] == state);
+}
+
+#[test]
+fn an_empty_first_host_replaces_no_files_and_ends_no_wait() {
+    let (fleet, hub, till) = Fleet::new();
+    text(&hub, "put f/a {} --confirm 1");
+    let sync = format!("sync f/ --to {} --once", fleet.path("files"));
+    text(&hub, &sync);
+    text(&till, &format!("backup --with-identity {}", fleet.path("backup")));
+    text(&hub, "put f/b {}");
+    stop(till);
+    stop(hub);
+    let empty = fleet.start("empty");
+    let mut waiting = empty.command(&Vec::from_iter(sync.split(' '))).stderr(Stdio::null()).spawn().unwrap();
+    until("the first host is ready", TIMEOUT, || is_ready(&fleet, "empty"));
+    until_state(&empty, "assumed");
+    // Files that come from this very store are replaced without a member.
+    text(&empty, "put own/a {}");
+    (0..2).for_each(|_| drop(text(&empty, &format!("sync own/ --to {} --once", fleet.path("own")))));
+    assert!(waiting.try_wait().unwrap().is_none());
+
+    on(Path::new(&fleet.path("restored")), &["restore", &fleet.path("backup")]).expect(0);
+    let restored = fleet.start("restored");
+    connect(&restored, &empty);
+    until("it waits only for the hub", TIMEOUT, || {
+        warning(&restored, "not-synced").unwrap().contains("waits for hub ")
+    });
+    until_state(&empty, "waiting");
+    assert!(!is_ready(&fleet, "restored"));
+    ask(&restored, "undo --author hub --since 1h --yes").expect(5);
+    text(&restored, "undo --author hub --since 1h --prefix none/ --yes --allow-stale");
+    let hub = fleet.start("hub");
+    connect(&empty, &hub);
+    until_state(&restored, "confirmed");
+    assert!(wait_for(&mut waiting, TIMEOUT).unwrap().success());
+    assert_eq!(
+        fs::read_dir(fleet.path("files"))
+            .unwrap()
+            .flatten()
+            .filter(|file| !file.file_name().to_string_lossy().starts_with('.'))
+            .count(),
+        2
+    );
+}
+
+#[test]
+fn a_new_space_of_the_same_name_replaces_files_only_when_an_operator_says_so() {
+    let home = tempfile::tempdir().unwrap();
+    let files = home.path().join("files");
+    let sync = ["sync", "f/", "--once", "--to", files.to_str().unwrap()];
+    let [old, new] = ["old", "new"].map(|name| Node::start(&home.path().join(name), &[]));
+    text(&old, "space create s");
+    text(&old, "put f/a {}");
+    old.run(&sync).expect(0);
+    text(&new, "space create s");
+    stop(new);
+    let new = Node::start(&home.path().join("new"), &[]);
+    let log = home.path().join("log");
+    let mut waiting = new.command(&sync).stderr(fs::File::create(&log).unwrap()).spawn().unwrap();
+    until("sync waits", TIMEOUT, || fs::read_to_string(&log).unwrap().contains("waiting for the first sync"));
+    assert!(files.join("a.json").exists());
+    text(&new, "dismiss not-synced");
+    assert!(wait_for(&mut waiting, TIMEOUT).unwrap().success() && !files.join("a.json").exists());
+}
+
+#[test]
+fn readiness_outlives_a_restart_but_not_the_store() {
+    let (fleet, hub, till) = Fleet::new();
+    text(&till, "put a {} --confirm 1");
+    until_state(&hub, "confirmed");
+    until("the hub is ready", TIMEOUT, || is_ready(&fleet, "hub"));
+    text(&till, "space create other");
+    let ticket = text(&till, "--space other invite");
+    stop(till);
+    stop(hub);
+    let hub = Node::start(fleet.path("hub").as_ref(), &["--join", &ticket]);
+    assert!(is_ready(&fleet, "hub"));
+    fits("status", &json(&hub, "status"));
+    assert!(text(&hub, "status").contains("ago, before this node started"));
+    stop(hub);
+
+    fs::remove_file(fleet.path("hub/store.redb")).unwrap();
+    let hub = Node::start(fleet.path("hub").as_ref(), &[]);
+    assert!(warning(&hub, "not-synced").unwrap().contains("lost its store"));
+    stop(hub);
+    let hub = fleet.start("hub");
+    assert!(warning(&hub, "not-synced").unwrap().contains("counts as restored") && !is_ready(&fleet, "hub"));
+    text(&hub, "--space * dismiss not-synced");
+    assert_eq!(warning(&hub, "not-synced"), None);
+}
+
+#[test]
+fn a_node_that_missed_a_prune_refuses_to_end_it_and_the_warning_repairs_a_forced_end() {
+    let (fleet, hub, till) = Fleet::new();
+    (0..2).for_each(|_| drop(text(&hub, "inc s/a /n 1 --confirm 1")));
+    let rules = "space retention 5s --expire s/=1d --expire s/a=2d --dry-run --output json";
+    assert_eq!(fleet.admin(&hub, rules).expect(0).json()["covered"], serde_json::json!({"s/": 0, "s/a": 1}));
+    // A node refuses the first policy until it has heard every member's version.
+    until("the till has heard from the hub", TIMEOUT, || {
+        let members = json(&till, "members")["items"].take();
+        members
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|member| member["name"] == "hub" && member["version"].is_string())
+    });
+    fleet.admin(&till, "space retention 1h --grace 5s --keeper hub --yes").expect(0);
+    until("the policy arrives", TIMEOUT, || json(&hub, "space retention")["policy"].is_object());
+    text(&till, "peers block hub");
+    fleet.admin(&hub, "space retention 5s --yes").expect(0);
+    for line in [
+        "erase s/a --yes",
+        "revoke hub --yes",
+        "space retention off --yes",
+        "space retention 1h --keeper till --yes",
+    ] {
+        assert!(fleet.admin(&till, line).expect(5).stderr.contains("--allow-stale"), "{line}");
+    }
+    until("a prune", TIMEOUT, || json(&hub, "space retention")["last_prune"].is_object());
+    // Two statements make this side's policy the later one.
+    fleet.admin(&till, "space retention 2h --yes").expect(0);
+    fleet.admin(&till, "space retention off --yes --allow-stale").expect(0);
+    text(&till, "peers unblock hub");
+    until("the warning", TIMEOUT, || warning(&hub, "prune-invalid").is_some());
+    let warnings = json(&hub, "status")["warnings"].take();
+    let invalid = warnings.as_array().unwrap().iter().find(|one| one["code"] == "prune-invalid").unwrap();
+    fleet.admin(&till, invalid["command"].as_str().unwrap().trim_start_matches("starling ")).expect(0);
+    until("the repair", TIMEOUT, || {
+        warning(&hub, "prune-invalid").is_none() && json(&till, "space retention")["last_prune"].is_object()
+    });
+
+    stop(hub);
+    stop(till);
+    let till = fleet.start("till");
+    fleet.admin(&till, &format!("space rotate-admin --out {}", fleet.path("new.pem"))).expect(5);
+}
+
+#[test]
+fn a_full_node_that_lacks_a_change_refuses_to_erase() {
+    let (fleet, hub, till) = Fleet::new();
+    text(&hub, &format!(r#"put a {{"secret":"{}"}} --confirm 1"#, "x".repeat(70_000)));
+    stop(till);
+    let till = Node::start(fleet.path("till").as_ref(), &["--space-quota", "64KiB"]);
+    until("a confirmation", TIMEOUT, || json(&till, "status")["freshness"][0]["this_run"] == true);
+    text(&hub, "rm a");
+    assert!(fleet.admin(&till, "erase a --yes").expect(5).stderr.contains("quota"));
+}
+
+#[test]
+fn a_new_fleet_needs_its_seeds_and_a_host_that_has_left_it_waits() {
+    let home = tempfile::tempdir().unwrap();
+    let path = |name: &str| home.path().join(name).display().to_string();
+    crate::support::run(["space", "init", "s", "--out", &path("")]).expect(0);
+    let stranger = Node::start(path("stranger").as_ref(), &[]);
+    let lacking = json(&stranger, "status")["listen"][0].as_str().unwrap().to_owned();
+    let same_host = lacking.replace("tcp", "udp") + "/quic-v1";
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let silent = format!("/ip4/127.0.0.1/tcp/{}", listener.local_addr().unwrap().port());
+    let secret = ["--bootstrap", &path("bootstrap")];
+    let first = Node::start(path("first").as_ref(), &secret);
+    let seeds = ["--join", &lacking, "--join", &same_host, "--join", &silent];
+    let second = Node::start(path("second").as_ref(), &[&secret[..], &seeds].concat());
+    connect(&second, &first);
+    text(&first, "put a {}");
+    until("one seed is missing", TIMEOUT, || {
+        json(&second, "status")["freshness"][0]["missing_seeds"] == serde_json::json!([silent])
+            && is_ready_at(path("second/api.sock"))
+    });
+    assert!(text(&second, "status").contains(&format!("waits for the seed {silent}")));
+    assert!(!passes(path("second/api.sock"), "synced&confirmed"));
+    until_state(&first, "assumed");
+    text(&second, &format!("peers remove {silent}"));
+    until("the fleet is confirmed", TIMEOUT, || passes(path("second/api.sock"), "synced&confirmed"));
+
+    text(&second, "space leave s --yes");
+    stop(second);
+    stop(first);
+    stop(Node::start(path("second").as_ref(), &[]));
+    let second = Node::start(path("second").as_ref(), &secret);
+    assert!(warning(&second, "not-synced").unwrap().contains("the fleet is not new"));
+}
+
+#[test]
+fn a_returning_node_is_fresh_once_it_has_caught_up_or_found_nobody() {
+    let (fleet, hub, till) = Fleet::new();
+    let is_fresh = || passes(fleet.path("till/api.sock"), "fresh");
+    text(&hub, "put first {} --confirm 1");
+    stop(till);
+    let lines = (0..1_000).map(|n| format!("{{\"op\":\"put\",\"doc\":\"d/{n}\",\"value\":{{}}}}\n"));
+    crate::support::run_with_input(hub.command(&["batch"]), &String::from_iter(lines)).expect(0);
+    let till = fleet.start("till");
+    connect(&till, &hub);
+    until("it has caught up", TIMEOUT, is_fresh);
+    assert_eq!(text(&till, "ls --count d/"), "1000");
+    stop(hub);
+    assert!(is_fresh());
+    stop(till);
+    let _till = fleet.start("till");
+    until("it gives up waiting", TIMEOUT, is_fresh);
+}

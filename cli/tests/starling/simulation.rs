@@ -1,0 +1,6 @@
+//! The demo, the lab and the simulator on real processes.
+
+mod demo;
+mod drill;
+pub mod lab;
+mod processes;
