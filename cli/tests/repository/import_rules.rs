@@ -428,21 +428,25 @@ fn http_reaches_the_replica_only_through_the_service() {
 
 // The replica's components
 
-/// The modules that reach documents only through `DocumentWriter`.
-const WITHOUT_CORE: &[&str] = &[
-    "crdt/src/replica/retention",
-    "crdt/src/replica/authority/forks",
-    "crdt/src/replica/authority/readmit",
-    "crdt/src/replica/authority/review",
-];
+const REPLICA: &str = "crdt/src/replica/";
 
-fn uses_of_core(sources: &[Source]) -> Vec<String> {
+/// Finds components that reach the code which drives them, and imports of `interface` from the rest of the replica.
+fn imports_within_the_replica(sources: &[Source]) -> Vec<String> {
     let mut complaints = Vec::new();
-    for Source { path, text } in sources.iter().filter(|source| lies_in(&source.path, WITHOUT_CORE)) {
-        let code = text::without_tests(&text::code(text));
-        for (line, word, _) in text::words(&code) {
-            if word == "Core" {
-                complaints.push(format!("{path}:{line}: borrow a DocumentWriter instead of Core"));
+    for Source { path, text } in sources {
+        let Some(inner) = path.strip_prefix(REPLICA).filter(|inner| !lies_in(inner, &["core.rs", "core/"]))
+        else {
+            continue;
+        };
+        let code = text::code(text);
+        let mut names = text::first_names(&code, "crate::replica::");
+        names.extend(text::first_names(&code, &"super::".repeat(inner.split('/').count())));
+        for (line, name) in names {
+            if inner.starts_with("interface") && name != "interface" {
+                complaints.push(format!("{path}:{line}: interface must not import {name}"));
+            } else if ["core", "Core", "Replica"].contains(&name) {
+                complaints
+                    .push(format!("{path}:{line}: take a DocumentWriter, or move this code below core/"));
             }
         }
     }
@@ -450,18 +454,19 @@ fn uses_of_core(sources: &[Source]) -> Vec<String> {
 }
 
 #[test]
-fn retention_and_recovery_do_not_name_core() {
+fn no_component_imports_core_and_the_interface_imports_no_component() {
     let sources = files("rs");
-    for place in WITHOUT_CORE {
-        assert!(sources.iter().any(|source| source.path.starts_with(place)), "{place} has moved");
-    }
-    assert_eq!(uses_of_core(&sources), Vec::<String>::new());
-    for (path, text, count) in [
-        ("crdt/src/replica/retention.rs", "use super::core::Core;", 1),
-        ("crdt/src/replica/authority/forks/evict.rs", "impl Core {}", 1),
-        ("crdt/src/replica/authority/review.rs", "// Core", 0),
-        ("crdt/src/replica/core/tick.rs", "impl Core {}", 0),
+    assert!(sources.iter().any(|source| source.path == format!("{REPLICA}core.rs")), "the core has moved");
+    assert_eq!(imports_within_the_replica(&sources), Vec::<String>::new());
+    for (inner, text, count) in [
+        ("retention.rs", "use super::core::Core;", 1),
+        ("sync/waits/goal.rs", "impl crate::replica::Core {}", 1),
+        ("interface/event.rs", "use crate::replica::{interface::Part, sync::Waits};", 1),
+        ("interface/event.rs", "use super::super::retention::Job;", 1),
+        ("interface/event.rs", "use super::input::Input; // crate::replica::Load", 0),
+        ("core/writing/edit.rs", "use crate::replica::core::Core;", 0),
     ] {
-        assert_eq!(uses_of_core(&[Source::planted(path, text)]).len(), count, "{path}: {text}");
+        let planted = Source::planted(&format!("{REPLICA}{inner}"), text);
+        assert_eq!(imports_within_the_replica(&[planted]).len(), count, "{inner}: {text}");
     }
 }
