@@ -82,7 +82,7 @@ fn print_summary(members: &[FullMember], changes: u64, out: &mut Output) -> io::
     let row = |full: &FullMember| {
         let member = &full.member;
         let is_heard = member.age_ms.is_some() && member.state != MemberState::Own;
-        let sync = health::sync(full, changes).or(is_heard.then(|| "unknown".to_owned()));
+        let sync = health::sync(full, Some(changes)).or(is_heard.then(|| "unknown".to_owned()));
         let overdue = full.overdue.map(|edits| super::counted(edits, "overdue edit"));
         vec![
             format!("{} {}", health::of(full).mark(), member.name),

@@ -8,8 +8,6 @@ const HEIGHT = 260;
 const NAMED_MAX = 14;
 /** Members that need attention come first. */
 const STATES = ["away", "suspect", "self", "alive", "unknown", "left"];
-/** Highest lag that writes in flight explain. */
-const IN_FLIGHT_MAX_MS = 2000;
 const GOLDEN_ANGLE = Math.PI * (3 - Math.sqrt(5));
 
 /** Draws a group around this node, if that is given: a ring if it is small, and an even spiral otherwise. */
@@ -40,14 +38,12 @@ const pictures = (own, alive, lost) => [
   lost.length > 0 && group({ title: `Cut off or down: ${lost.length}`, kind: "away", others: lost }),
 ];
 
-function lag(member) {
-  if (member.state === "self") return "";
-  if (member.keeps_up) return "in sync";
-  if (member.lag_ms > IN_FLIGHT_MAX_MS && !member.in_sync) return `${age(member.lag_ms)} behind`;
-  if (member.ahead && !member.in_sync) return "ahead";
-  if (member.changes_behind) return `${count(member.changes_behind, "change")} behind`;
-  if (member.in_sync === undefined || member.state !== "alive") return "unknown";
-  return member.in_sync ? "in sync" : "differs";
+function describeLag({ state, lag }) {
+  if (state === "self") return "";
+  // What an absent member held says nothing about what it has written since.
+  if (!lag || (state !== "alive" && lag.state !== "behind")) return "unknown";
+  const amount = lag.ms ? age(lag.ms) : lag.changes ? count(lag.changes, "change") : "";
+  return `${amount} ${lag.state.replace("_", " ")}`.trim();
 }
 
 /** Every right to write or administer. A reader's prefix limits nothing. */
@@ -66,7 +62,7 @@ export async function members({ space, read }) {
   const rows = STATES.flatMap((state) => having(state)).map((member) => [
     member.name,
     [h("strong", { class: member.state }, member.state), member.since_ms >= 0 && ` for ${age(member.since_ms)}`],
-    lag(member),
+    describeLag(member),
     member.age_ms >= 0 && `${age(member.age_ms)} ago`,
     member.connected ? "direct" : member.state === "alive" && "through others",
     rights(member),

@@ -1,11 +1,17 @@
 //! Request and response types for the members of a space, and for waiting until writes have replicated.
 
+mod lag;
+
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::Heads;
 use crate::space::Role;
+
+#[doc(hidden)]
+pub use lag::IN_FLIGHT_MAX_MS;
+pub use lag::{Lag, LagState};
 
 /// Maximum time for which a request can wait for other nodes.
 pub const WAIT_TIME_MAX: Duration = Duration::from_secs(600);
@@ -169,6 +175,9 @@ pub struct FullMember {
     /// True if it has changes that the last sync or wait did not bring to this node.
     #[serde(default, skip_serializing_if = "is_false")]
     pub ahead: bool,
+    /// The verdict that follows from the other fields. Absent if they show too little, and before 0.7.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lag: Option<Lag>,
 }
 
 impl From<Member> for FullMember {
@@ -176,6 +185,7 @@ impl From<Member> for FullMember {
         Self {
             overdue: None,
             gone: false,
+            lag: None,
             lag_ms: None,
             keeps_up: false,
             ahead: false,

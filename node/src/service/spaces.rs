@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use starling_api::{
     Code,
-    member::{FullMemberList, Member, MemberList, MemberQuery},
+    member::{FullMemberList, Lag, Member, MemberList, MemberQuery},
     space::{
         CreateInvite, CreateSpace, Invite, Join, JoinState, Joined, LeaveQuery, Role, Space, SpaceLeft,
         SpaceList,
@@ -145,6 +145,7 @@ impl Service {
             item.lag_ms = recovery.lags.get(&report.member.key).copied().map(report::millis);
             item.ahead = recovery.ahead.contains(&report.member.key);
             item.keeps_up = recovery.keeping_up.contains(&report.member.key);
+            item.lag = Lag::judge(item, report.last_word.as_ref().map(|word| word.own_changes));
             item.gone =
                 recovery.left_space.contains(&report.member.key) || !expected.contains(&report.member.key);
         }

@@ -1,12 +1,9 @@
 //! A member's state in a few words, for `status`, `members` and `top` on a terminal.
 
-use starling_api::member::{FullMember, Member, MemberState};
+use starling_api::member::{FullMember, Lag, LagState, Member, MemberState};
 
 use crate::commands::about;
 use crate::output::Health;
-
-/// Highest lag that writes in flight explain.
-pub(super) const IN_FLIGHT_MAX_MS: u64 = 2_000;
 
 pub(crate) fn of(full: &FullMember) -> Health {
     match full.member.state {
@@ -39,41 +36,27 @@ pub(crate) fn state(state: MemberState, since_ms: Option<u64>) -> String {
     }
 }
 
+/// The node's verdict on a member's data. One before 0.7.0 sends none. `changes` is the node's own count.
+pub(crate) fn lag(full: &FullMember, changes: Option<u64>) -> Option<Lag> {
+    full.lag.or_else(|| Lag::judge(full, changes))
+}
+
 /// Whether a member differs from this node by no more than writes in flight, if that is known.
 pub(crate) fn is_in_sync(full: &FullMember) -> Option<bool> {
-    match full.member.state {
-        // A leaf does not follow this member, so its last report may be of any age.
-        MemberState::Unknown => full.member.in_sync.filter(|in_sync| *in_sync),
-        _ if full.keeps_up => Some(true),
-        _ => measured(full).map(|_| false).or(full.member.in_sync),
-    }
+    lag(full, None).map(|lag| lag.state == LagState::InSync)
 }
 
-/// The difference that the last sync or wait found, if it is more than writes in flight.
-pub(crate) fn measured(full: &FullMember) -> Option<String> {
-    let is_ahead = full.ahead && full.member.in_sync != Some(true);
-    trails_by(full).map(|lag| format!("{} behind", about(lag))).or(is_ahead.then(|| "ahead".to_owned()))
-}
-
-/// The lag of a member that is behind, in milliseconds.
-pub(crate) fn trails_by(full: &FullMember) -> Option<u64> {
-    full.lag_ms.filter(|lag| *lag > IN_FLIGHT_MAX_MS && full.member.in_sync != Some(true))
-}
-
-/// A member's lag, or else how its last report compares with this node's `changes`, unless that is out of date.
-pub(crate) fn sync(full: &FullMember, changes: u64) -> Option<String> {
-    if let Some(difference) = measured(full) {
-        return Some(difference);
-    }
-    let member = &full.member;
-    let ahead = member.changes.unwrap_or_default().saturating_sub(changes);
-    Some(match (is_in_sync(full)?, member.changes_behind.unwrap_or_default()) {
-        (true, _) => "in sync".to_owned(),
-        // A prune or an erasure lowers the count of this node first.
-        (false, 0) if ahead > 0 && member.state == MemberState::Alive => format!("{ahead} ahead"),
-        (false, 0) => "differs".to_owned(),
-        (false, behind) => format!("{behind} behind"),
-    })
+/// The verdict of [`lag`] in words.
+pub(crate) fn sync(full: &FullMember, changes: Option<u64>) -> Option<String> {
+    let lag = lag(full, changes)?;
+    let state = match lag.state {
+        LagState::InSync => "in sync",
+        LagState::Behind => "behind",
+        LagState::Ahead => "ahead",
+        _ => "differs",
+    };
+    let amount = lag.ms.map(about).or(lag.changes.map(|count| count.to_string()));
+    Some(amount.map_or_else(|| state.to_owned(), |amount| format!("{amount} {state}")))
 }
 
 pub(crate) fn round_trip(member: &Member) -> String {
@@ -104,12 +87,13 @@ mod tests {
             (json!({"state": "alive", "lag_ms": 40, "keeps_up": true}), Some("in sync")),
             (json!({"state": "alive", "lag_ms": 12_000}), Some("12 s behind")),
             (json!({"state": "alive", "lag_ms": 0, "ahead": true}), Some("ahead")),
+            (json!({"state": "alive", "lag": {"state": "ahead", "changes": 2}}), Some("2 ahead")),
             (json!({"state": "away"}), Some("3 behind")),
             (json!({"state": "unknown"}), None),
         ] {
             let report = json!({"key": "k", "name": "b", "role": "writer", "connected": true, "in_sync": false, "changes_behind": 3});
             fields.as_object_mut().unwrap().extend(report.as_object().unwrap().clone());
-            assert_eq!(sync(&serde_json::from_value(fields).unwrap(), 10).as_deref(), expected);
+            assert_eq!(sync(&serde_json::from_value(fields).unwrap(), Some(10)).as_deref(), expected);
         }
     }
 }

@@ -2,10 +2,8 @@
 //! replace it.
 
 use starling_api::document::ListQuery;
-use starling_api::member::{FullMember, Holder, MemberState, Nodes, Wait};
+use starling_api::member::{FullMember, Holder, IN_FLIGHT_MAX_MS, MemberState, Nodes, Wait};
 use starling_api::{Client, ClientError};
-
-use super::health::IN_FLIGHT_MAX_MS;
 
 /// Most live members that a summary compares with.
 const COMPARED_MAX: usize = 32;
@@ -32,9 +30,11 @@ pub(crate) async fn current(client: &Client, space: &str) -> Result<Vec<FullMemb
         return Ok(client.full_expected_members(space).await?.items);
     }
     // The difference in a report that has just arrived may be writes in flight.
-    for FullMember { member, .. } in &mut members {
+    for FullMember { member, lag, .. } in &mut members {
         let is_recent = member.state == MemberState::Alive && member.age_ms < Some(IN_FLIGHT_MAX_MS);
-        member.in_sync.take_if(|in_sync| is_recent && !*in_sync);
+        if is_recent && member.in_sync == Some(false) {
+            (member.in_sync, *lag) = (None, None);
+        }
     }
     Ok(members)
 }

@@ -5,7 +5,7 @@ use std::io;
 use futures::future::try_join_all;
 use starling_api::command::suggest;
 use starling_api::fleet::Host;
-use starling_api::member::{FullMember, MemberState};
+use starling_api::member::{FullMember, LagState, MemberState};
 use starling_api::past::ConflictsQuery;
 use starling_api::space::{JoinState, Space};
 use starling_api::status::{FreshnessState, FullStatus, Warning};
@@ -181,9 +181,8 @@ fn lags(space: &Space, members: &[FullMember]) -> Vec<Finding> {
     let differing = members
         .iter()
         .filter(|it| it.member.state == MemberState::Alive && health::is_in_sync(it) == Some(false));
-    let (ahead, others): (Vec<_>, Vec<_>) = differing.partition(|it| {
-        health::trails_by(it).is_none() && (it.ahead || it.member.changes > Some(space.changes))
-    });
+    let (ahead, others): (Vec<_>, Vec<_>) = differing
+        .partition(|it| health::lag(it, Some(space.changes)).is_some_and(|lag| lag.state == LagState::Ahead));
     let own = (!ahead.is_empty()).then(|| "this node is behind".to_owned());
     let others =
         (!others.is_empty()).then(|| format!("{} not in sync", counted(others.len() as u64, "member")));
@@ -192,7 +191,7 @@ fn lags(space: &Space, members: &[FullMember]) -> Vec<Finding> {
 
 fn member_row(full: &FullMember, all: &[FullMember], space: &Space) -> Row {
     let member = &full.member;
-    let sync = health::sync(full, space.changes);
+    let sync = health::sync(full, Some(space.changes));
     let cells = match member.state {
         MemberState::Alive => [sync.unwrap_or_else(|| "alive".to_owned()), health::round_trip(member)],
         // What it held when it was last heard says nothing about what it has written since.

@@ -241,18 +241,11 @@ fn members(frame: &mut Frame<'_>, area: Rect, state: &State, palette: Palette) {
 
 /// Describes a member's lag behind this node, as of its last report.
 fn lag(full: &FullMember, held: Option<u64>) -> Cow<'static, str> {
-    if let Some(difference) = health::measured(full) {
-        return difference.into();
-    }
-    let member = &full.member;
-    match (health::is_in_sync(full), member.changes, held) {
-        _ if member.state == MemberState::Own => "".into(),
-        (Some(true), ..) => "in sync".into(),
-        (None, Some(_), _) => "unknown".into(),
-        (_, Some(theirs), Some(ours)) if theirs < ours => format!("{} behind", ours - theirs).into(),
-        (_, Some(theirs), Some(ours)) if theirs > ours => format!("{} ahead", theirs - ours).into(),
-        (Some(false), ..) => "differs".into(),
-        _ => "not heard".into(),
+    match health::sync(full, held) {
+        _ if full.member.state == MemberState::Own => "".into(),
+        Some(verdict) => verdict.into(),
+        None if full.member.changes.is_some() => "unknown".into(),
+        None => "not heard".into(),
     }
 }
 
