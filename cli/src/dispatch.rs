@@ -1,6 +1,7 @@
 //! The list of subcommands, and their dispatch.
 
 use std::future::Future;
+use std::pin::Pin;
 
 use clap::Subcommand;
 use starling_api::ExitCode as Exit;
@@ -185,6 +186,11 @@ fn dispatch(global: &Global, command: Command, definition: Definition, out: &mut
 
 /// Runs a command. Ctrl-C exits the process immediately with `Exit::Interrupted`.
 fn interruptible(command: impl Future<Output = Outcome>) -> Outcome {
+    run_until_interrupted(Box::pin(command))
+}
+
+/// This is not generic, so that the runtime's code is compiled once and not for each command.
+fn run_until_interrupted(command: Pin<Box<dyn Future<Output = Outcome> + '_>>) -> Outcome {
     // A separate thread receives the signal even while the command blocks on its input. An abrupt exit damages nothing,
     // because the node does the durable work.
     std::thread::spawn(|| {
