@@ -27,6 +27,9 @@
 //! - `interface`: inputs, outputs, reports and settings. It imports no component.
 //! - `state`: the spaces, and the working state of one step.
 //! - `status`: builds the reports on the node and its spaces.
+//!
+//! [`Screener`]: crate::gossip::Screener
+
 
 mod authority;
 mod core;
