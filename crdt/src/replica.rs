@@ -30,7 +30,6 @@
 //!
 //! [`Screener`]: crate::gossip::Screener
 
-
 mod authority;
 mod core;
 mod documents;

@@ -19,7 +19,11 @@ pub(crate) const PREFIX: &[u8] = b"cache/";
 const VERSION: u8 = 4;
 const CHECKSUM_BYTES: usize = 16;
 
-/// Changes of a document between two saves. A shorter history has no summary and no snapshot.
+/// Bytes of changes after which a summary is due, however few they are. Loads and searches hash all that it lacks.
+pub(crate) const INTERVAL_BYTES: u64 = 4 * 1024 * 1024;
+
+/// Changes of a document between two saves, unless they are large.
+
 pub(crate) fn interval() -> u64 {
     if is_planted("snapshot-often") { 4 } else { 512 }
 }

@@ -99,6 +99,36 @@ fn a_version_from_before_the_snapshot_can_be_read_and_written_on() {
 }
 
 #[test]
+fn a_few_large_changes_get_a_summary_and_stay_readable() {
+    let mut mesh = Mesh::new(2, 1);
+    let space = mesh.shared_space();
+    mesh.put(0, space, "status", r#"{"l":[1]}"#);
+    mesh.run(Duration::from_secs(1));
+    mesh.partition(&[0], &[1]);
+    let mut versions = Vec::new();
+    for letter in 'a'..='k' {
+        mesh.set(0, space, "status", "/seen", &format!("{:?}", letter.to_string().repeat(900_000)));
+        versions.push(mesh.document(0, space, "status").unwrap());
+    }
+    mesh.restart(0);
+    let reader = &mesh.nodes[0].reader;
+    let summarised = reader.long_documents(space, mesh.clock().wall, false).unwrap()[0].bytes;
+    assert_eq!(summarised / 900_000, 10, "every fifth change saves the summary");
+    for (value, heads) in versions {
+        let named = reader.changes_named(space, &name(), &heads[0].to_string()[..12]).unwrap();
+        assert_eq!(named.as_ref(), Some(&heads));
+        let version = reader.version(space, &name(), &heads).unwrap().unwrap();
+        assert!(version.read(None, None).unwrap().to_text() == value);
+    }
+    mesh.set(0, space, "status", "/seen", "-1");
+    mesh.set(1, space, "status", "/l/-", "2");
+    mesh.heal();
+    mesh.run(Duration::from_secs(30));
+    mesh.assert_shown(&[0, 1], space, "status", Some(r#"{"l":[1,2],"seen":-1}"#));
+    assert_eq!(verify(mesh.nodes[0].store(), None).unwrap().findings, []);
+}
+
+#[test]
 fn a_snapshot_with_revoked_changes_is_not_used() {
     let mut mesh = Mesh::new(3, 1);
     let space = mesh.shared_space();

@@ -1,6 +1,6 @@
 //! Keeps only the recent changes of a long history in memory, and finds older ones in the store on demand.
 //!
-//! Deltas are stored by actor and sequence number, but dependencies are hashes. So every 512 changes or more, a *save*
+//! Deltas are stored by actor and sequence number, but dependencies are hashes. So after 512 changes or 4 MiB, a *save*
 //! writes two kinds of cache rows and then evicts, or *archives*, the older changes:
 //! - a `Summary`, from which the history is loaded without reading the archived changes;
 //! - the first four bytes of each change's hash, in sequence order per actor.
@@ -117,6 +117,7 @@ pub(super) struct Archive {
     /// Each actor's last archived sequence number.
     seqs: BTreeMap<Actor, u64>,
     changes: u64,
+    bytes: u64,
     /// True if the prefix rows in the store belong to this history. Otherwise they are stale, and the next save deletes
     /// them.
     is_stored: bool,
@@ -130,7 +131,12 @@ pub(super) struct Archive {
 
 impl Archive {
     pub(super) fn of_base(base: &Outline) -> Self {
-        Self { seqs: seqs(&base.tips()), changes: base.held.changes, ..Self::default() }
+        Self {
+            seqs: seqs(&base.tips()),
+            changes: base.held.changes,
+            bytes: base.held.bytes,
+            ..Self::default()
+        }
     }
 }
 
@@ -148,7 +154,13 @@ impl DocumentHistory {
             ops: held.ops,
             shown: held,
             growth,
-            archive: Archive { seqs, changes: held.changes, is_stored: true, ..Archive::default() },
+            archive: Archive {
+                seqs,
+                changes: held.changes,
+                bytes: held.bytes,
+                is_stored: true,
+                ..Archive::default()
+            },
             ..Self::default()
         };
         base.inspect(|base| history.index_base(base));
@@ -216,7 +228,9 @@ impl DocumentHistory {
         space: SpaceIndex,
         name: &DocumentName,
     ) -> Result<(), StoreError> {
-        if self.changes >= self.archive.changes + self.save_interval()
+        let is_due = self.changes >= self.archive.changes + self.save_interval()
+            || self.change_bytes >= self.archive.bytes + cache::INTERVAL_BYTES;
+        if is_due
             && self.pending.is_empty()
             && !(Source { store: transaction, space, name }).has_rows(Table::Forks)?
         {
@@ -285,6 +299,8 @@ impl DocumentHistory {
         self.archive.unsaved.extend(rows);
         self.archive.seqs = seqs;
         self.archive.changes = self.changes;
+        self.archive.bytes = self.change_bytes;
+
         self.archive.absent.clear();
     }
 
