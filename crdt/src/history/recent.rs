@@ -43,7 +43,8 @@ impl Source<'_> {
         start: Start,
         incarnations: Incarnations<'_>,
     ) -> Result<Loaded, StoreError> {
-        if let Some(record) = self.record()?
+        // A prune marks a record as outdated by setting its changes to 0.
+        if let Some(record) = self.record()?.filter(|record| record.changes > 0)
             && (record.changes >= cache::interval() || record.bytes >= Some(cache::INTERVAL_BYTES))
             && start != Start::Whole
             && !self.has_rows(Table::Forks)?
