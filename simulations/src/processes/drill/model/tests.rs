@@ -164,6 +164,18 @@ fn undoing_a_removal_brings_back_the_increments_that_it_hid() {
 }
 
 #[test]
+fn undoing_a_removal_counts_a_new_hosts_increment_once() {
+    let mut log = Log::default();
+    let removed = after(&mut log, Version::default(), &[inc(100), Edit::Set(vec![(Place::Counter, None)])]);
+    let created = after(&mut log, Version::default(), &[inc(5)]);
+    let evidence = Evidence { shown: created.content(), conflicts: Vec::new() };
+    let (merged, _) = log.merge([&removed, &created], &BTreeSet::new(), &evidence);
+    let is_right =
+        |count: i64| log.undo_fault(&merged, 1, Some(&Content::of(&json!({ "count": count })))).is_none();
+    assert_eq!([105, 100, 110].map(is_right), [true, false, false]);
+}
+
+#[test]
 fn a_listed_edit_excuses_no_other() {
     let edits: [&[Edit]; 3] = [&[name(1)], &[name(2), inc(5)], &[name(3)]];
     let count = |count: i64| judge(edits, &[1], &json!({ "name": "value-00003", "count": count }), &[]);

@@ -51,15 +51,22 @@ impl Log {
                 true
             } else if *place == Place::Counter {
                 let sum = |items: &[Item]| items.iter().map(|item| item.atom.amount()).sum::<i64>();
-                // A removal hides all concurrent increments, and any other write hides the undos of those that it has seen.
-                let removes = undone.added.iter().all(|item| item.place != Place::Counter);
+                // A removal hides the concurrent increments of its counter, but not a counter that a host created anew.
+                // Any other write hides the undos of the increments that it has seen.
+                let removes = |other: &Operation| {
+                    undone.added.iter().all(|item| item.place != Place::Counter)
+                        && other
+                            .past
+                            .intersection(&undone.past)
+                            .any(|seen| self.0[*seen].places.contains(place))
+                };
                 let undoes_seen = |other: &Operation| {
                     std::iter::successors(other.undoes, |of| self.0[*of].undoes)
                         .any(|of| undone.past.contains(&of))
                 };
-                let hidden = concurrent
-                    .iter()
-                    .filter(|other| undone.effect == Effect::Replace && (removes || undoes_seen(other)));
+                let hidden = concurrent.iter().filter(|other| {
+                    undone.effect == Effect::Replace && (removes(other) || undoes_seen(other))
+                });
                 let surplus = after.counter() - before.counter() - sum(&undone.removed) + sum(&undone.added);
                 surplus == hidden.map(|other| sum(&other.added)).sum::<i64>()
             } else if after.count(*place, atom) < before.count(*place, atom) {
