@@ -206,7 +206,7 @@ async fn set(
     Ok(change)
 }
 
-/// Waits for the former keepers, and signs the acceptance of a prune that raced the end of the retention.
+/// Waits for the former keepers, and signs the acceptance of a prune that raced the end of their role.
 async fn accept_last_prune(
     (session, space): (&Session, &str),
     key: &AdminKey,

@@ -40,7 +40,7 @@ pub struct SetRetention {
     /// Leave the policy as it is, and make the prune that a `prune-invalid` warning names count again.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub accept_prune: Option<String>,
-    /// After the drafts that turn retention off are submitted: the `unasked` keepers of that answer, by key. The node
+    /// After the drafts that end a keeper's role are submitted: the `unasked` keepers of that answer, by key. The node
     /// waits for them, and accepts a prune that one of them made meanwhile.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub former_keepers: Vec<String>,
@@ -86,10 +86,10 @@ pub struct RetentionChange {
     /// The ID of the policy's statement; absent if that policy is already in force.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub statement: Option<String>,
-    /// After turning retention off: the former keepers that are not known to have stopped pruning.
+    /// The keepers whose role this ends, and that are not known to have stopped pruning.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub unasked: Vec<Holder>,
-    /// The ID of a prune that raced the end of the retention, and is accepted.
+    /// The ID of a prune that raced the end of its keeper's role, and is accepted.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub accepted_prune: Option<String>,
     /// The resulting policy; absent if nothing is pruned.

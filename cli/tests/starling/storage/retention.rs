@@ -402,6 +402,15 @@ fn a_new_period_keeps_a_keeper_that_has_not_joined() {
 
 #[test]
 fn turning_retention_off_accepts_a_prune_that_the_node_had_not_installed() {
+    end_the_keepers_role_with("off");
+}
+
+#[test]
+fn replacing_the_keeper_accepts_a_prune_that_the_node_had_not_installed() {
+    end_the_keepers_role_with("1h --keeper till");
+}
+
+fn end_the_keepers_role_with(policy: &str) {
     let (fleet, hub, till) = Fleet::new();
     fleet.admin(&hub, "space retention 5s --grace 5s --yes --allow-stale").expect(0);
     text(&hub, "put first {} --confirm 1 --timeout 50s");
@@ -414,7 +423,8 @@ fn turning_retention_off_accepts_a_prune_that_the_node_had_not_installed() {
     let till = Node::start(fleet.path("till").as_ref(), &["--name", "till", "--space-quota", "1"]);
     connect(&till, &hub);
     until("a connection", TIMEOUT, || text(&till, "members").contains("alive"));
-    let change = fleet.admin(&till, "--output json space retention off --yes --allow-stale").expect(0).json();
+    let command = format!("--output json space retention {policy} --yes --allow-stale");
+    let change = fleet.admin(&till, &command).expect(0).json();
     assert!(change["accepted_prune"].is_string(), "{change}");
     stop(till);
     let till = fleet.start("till");

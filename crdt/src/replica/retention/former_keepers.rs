@@ -33,10 +33,14 @@ impl Retention {
         }
     }
 
-    /// The signers and digests of the invalid prunes from the installed one on, latest first.
+    /// The signers and digests of the invalid prunes from the installed one on, latest first. It omits a signer whose
+    /// prune this node has refused.
+
     pub(super) fn unaccepted_prunes(&self, charter: &Charter) -> Vec<(AuthorKey, [u8; 32])> {
         let mut later = Vec::from_iter(self.invalid_prunes.iter().filter(|(signer, prune)| {
-            prune.height > self.height() && !charter.accepts_baseline(prune.digest, **signer)
+            self.refused.as_ref().is_none_or(|(_, author, _)| author != *signer)
+                && prune.height > self.height()
+                && !charter.accepts_baseline(prune.digest, **signer)
         }));
         later.sort_by_key(|(_, prune)| **prune);
         let installed = self.invalid_header(charter).map(|header| (header.author(), header.digest()));

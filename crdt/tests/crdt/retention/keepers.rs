@@ -198,6 +198,26 @@ fn a_member_refuses_a_baseline_that_would_alter_or_drop_a_document() {
 }
 
 #[test]
+fn replacing_a_keeper_does_not_offer_its_refused_prune_for_acceptance() {
+    let (mut mesh, space) = fleet(2, 2, &[]);
+    (0..2).for_each(|_| increment(&mut mesh, 0, space, "stock", 1));
+    wait(&mut mesh, 1);
+    mesh.set_retention(space, [PERIOD, GRACE], &[1]);
+    wait(&mut mesh, 5);
+    isolate(&mut mesh, 0);
+    wait(&mut mesh, PERIOD);
+    mesh.forge_baseline(1, space, |forged| forged.bases.clear());
+    mesh.heal();
+    wait(&mut mesh, 3);
+    mesh.set_retention(space, [PERIOD, GRACE], &[0]);
+    let keeper = Subject::Statements([mesh.nodes[1].key].into());
+    mesh.start_command(0, space, Command::Wait(WaitRequest::new(keeper, Nodes::All, Duration::from_secs(5))));
+    wait(&mut mesh, 3);
+    assert!(mesh.retention(1, space).invalid_prune.is_some());
+    assert_eq!(mesh.retention(0, space).unaccepted_prunes, []);
+}
+
+#[test]
 fn a_serial_number_that_is_used_twice_loses_no_document() {
     let (mut mesh, space) = fleet(2, 2, &[0]);
     let rogue = Rogue::of(&mesh.nodes[1], space, 7);

@@ -218,8 +218,9 @@ fn plan_retention(
     };
     let mut change = RetentionChange::default();
     change.policy = describe_policy(&policy, roster);
-    if policy.period().is_none() && !request.dry_run {
-        change.unasked = roster.holders(charter.keepers());
+    if request.accept_prune.is_none() && !request.dry_run {
+        change.unasked =
+            roster.holders(charter.keepers().into_iter().filter(|key| !policy.keepers().contains(key)));
     }
     change.statement = plan.drafts.last().map(|draft| draft.id().to_string());
     if !plan.drafts.is_empty() {

@@ -1,4 +1,4 @@
-//! The last step of turning retention off. A keeper can prune while the statement is on its way. No other node would
+//! The last step of ending a keeper's role. It can prune while the statement is on its way. No other node would
 //! accept that prune, and the keeper could no longer give them the changes in it.
 
 use std::collections::BTreeSet;
@@ -25,8 +25,8 @@ pub(super) async fn accept_last_prune(
     signing: Signing,
 ) -> Result<RetentionChange, ServiceError> {
     // Behind a load balancer, another node may have taken the statement.
-    if node.retention(space).await?.policy.is_some() {
-        return Err(refused(Code::Busy, "retention is still on, as far as this node knows"));
+    if node.charter(space).await?.keepers().iter().any(|keeper| keepers.contains(keeper)) {
+        return Err(refused(Code::Busy, "one of these members is still a keeper, as far as this node knows"));
     }
     let unasked = &keepers - &stopped_keepers(node, space, &keepers).await?;
     let prunes = node.retention(space).await?.unaccepted_prunes;
