@@ -23,7 +23,6 @@ const CHECKSUM_BYTES: usize = 16;
 pub(crate) const INTERVAL_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Changes of a document between two saves, unless they are large.
-
 pub(crate) fn interval() -> u64 {
     if is_planted("snapshot-often") { 4 } else { 512 }
 }

@@ -35,7 +35,6 @@ impl Retention {
 
     /// The signers and digests of the invalid prunes from the installed one on, latest first. It omits a signer whose
     /// prune this node has refused.
-
     pub(super) fn unaccepted_prunes(&self, charter: &Charter) -> Vec<(AuthorKey, [u8; 32])> {
         let mut later = Vec::from_iter(self.invalid_prunes.iter().filter(|(signer, prune)| {
             self.refused.as_ref().is_none_or(|(_, author, _)| author != *signer)
