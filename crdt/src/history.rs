@@ -13,8 +13,8 @@
 //! - A *chunk* is a change's parsed header.
 //! - The *operation counter* is a Lamport clock. A change's first operation is numbered one above the highest operation
 //!   of its dependencies.
-//! - A history is *long* from 512 changes on (`store::cache::interval`). Only its recent changes then stay in memory:
-//!   see `document_history::archive`.
+//! - A history is *long* from 512 changes or 4 MiB on (`store::cache::is_long`). Only its recent changes then stay in
+//!   memory: see `document_history::archive`.
 //! - A *pruned* history starts from a *base*, a snapshot that a keeper signed, instead of its first changes. The base
 //!   counts as one change. See `retention`.
 

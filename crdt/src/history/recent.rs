@@ -28,11 +28,11 @@ pub(crate) enum Start {
 impl Source<'_> {
     /// Number of changes that loading the history must read.
     pub(crate) fn unsummarised(self) -> Result<u64, StoreError> {
-        let changes = self.record()?.map_or(0, |record| record.changes);
-        if changes < cache::interval() || self.has_rows(Table::Forks)? {
-            return Ok(changes);
+        let Some(record) = self.record()? else { return Ok(0) };
+        if !cache::is_long(&record) || self.has_rows(Table::Forks)? {
+            return Ok(record.changes);
         }
-        Ok(changes.saturating_sub(Summary::of(self)?.map_or(0, |summary| summary.held.changes)))
+        Ok(record.changes.saturating_sub(Summary::of(self)?.map_or(0, |summary| summary.held.changes)))
     }
 
     /// Like [`super::load_verified`], but verifies the changes by each actor's hash chain and last signature. Of a long
@@ -43,9 +43,7 @@ impl Source<'_> {
         start: Start,
         incarnations: Incarnations<'_>,
     ) -> Result<Loaded, StoreError> {
-        // A prune marks a record as outdated by setting its changes to 0.
-        if let Some(record) = self.record()?.filter(|record| record.changes > 0)
-            && (record.changes >= cache::interval() || record.bytes >= Some(cache::INTERVAL_BYTES))
+        if let Some(record) = self.record()?.filter(cache::is_long)
             && start != Start::Whole
             && !self.has_rows(Table::Forks)?
         {

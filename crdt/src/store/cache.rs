@@ -7,7 +7,7 @@
 use minicbor::{Decode, Encode};
 use sha2::{Digest, Sha256};
 
-use super::tables::{SpaceIndex, walk_prefix};
+use super::tables::{DocumentRecord, SpaceIndex, walk_prefix};
 use super::{Row, StoreError, StoreRead, Table};
 use crate::codec;
 use crate::id::DocumentName;
@@ -25,6 +25,12 @@ pub(crate) const INTERVAL_BYTES: u64 = 4 * 1024 * 1024;
 /// Changes of a document between two saves, unless they are large.
 pub(crate) fn interval() -> u64 {
     if is_planted("snapshot-often") { 4 } else { 512 }
+}
+
+/// Returns true if the document's history is long enough to have a summary.
+pub(crate) fn is_long(record: &DocumentRecord) -> bool {
+    // A prune marks a record as outdated by setting its changes to 0.
+    record.changes >= interval() || (record.changes > 0 && record.bytes >= Some(INTERVAL_BYTES))
 }
 
 #[derive(Clone, Copy)]

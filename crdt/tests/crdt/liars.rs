@@ -547,16 +547,17 @@ fn slow_peers_do_not_keep_others_from_being_repaired() {
 
 #[test]
 fn confirming_old_changes_is_charged_for_the_history_read() {
-    const DOCUMENTS: u64 = 4;
+    const DOCUMENTS: u64 = 10;
     let (mut mesh, space, rogue) = scene(17);
     mesh.partition(&[0], &[1]);
     let text = "x".repeat(900_000);
     let mut asked = Vec::new();
     for number in 0..DOCUMENTS {
         let document = format!("large/{number}");
-        let old = mesh.put(0, space, &document, "{}").heads;
-        for part in 0..10 {
-            mesh.set(0, space, &document, &format!("/{part}"), &format!(r#""{text}""#));
+        let mut old = mesh.put(0, space, &document, "{}").heads;
+        // The first document gets a summary of five parts, which a load does not read.
+        for part in 0..if number == 0 { 9 } else { 4 } {
+            old = mesh.set(0, space, &document, &format!("/{part}"), &format!(r#""{text}""#)).heads;
         }
         let now = mesh.set(0, space, &document, "/last", "1").heads;
         asked.push((DocumentName::new(document).unwrap(), old, now));
@@ -574,7 +575,7 @@ fn confirming_old_changes_is_charged_for_the_history_read() {
     assert!(asked.iter().all(|(document, _, now)| ask(&mut mesh, document, now)), "that is at hand");
     let confirmed_count =
         asked.iter().filter(|(document, old, _)| ask(&mut mesh, document, old)).count() as u64;
-    assert_eq!(confirmed_count, HISTORY_READ.burst / 9_000_000, "the history of each is 9 MB");
+    assert_eq!(confirmed_count, HISTORY_READ.burst / 3_600_000, "loading each reads 3.6 MB");
     mesh.run(seconds(10));
     let (document, old, _) = &asked[asked.len() - 1];
     assert!(ask(&mut mesh, document, old), "later there is room again");

@@ -300,7 +300,6 @@ impl DocumentHistory {
         self.archive.seqs = seqs;
         self.archive.changes = self.changes;
         self.archive.bytes = self.change_bytes;
-
         self.archive.absent.clear();
     }
 

@@ -18,9 +18,7 @@ impl DocumentCheck<'_> {
         let authors = self.space;
         let name = self.name.clone();
         let source = Source { store, space: authors.index, name: &name };
-        if source.record()?.is_none_or(|record| record.changes < cache::interval())
-            || source.has_rows(Table::Forks)?
-        {
+        if source.record()?.is_none_or(|record| !cache::is_long(&record)) || source.has_rows(Table::Forks)? {
             return Ok(None);
         }
         self.base(store)?;
