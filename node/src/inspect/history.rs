@@ -333,7 +333,13 @@ fn matching_changes(
     let start = match range.after {
         None => None,
         Some(hash) => {
-            let unknown = || problem(Code::UnknownHeads, format!("the document has no change {hash}"));
+            let unknown = || {
+                let problem = problem(Code::UnknownHeads, format!("the document has no change {hash}"));
+                Box::new(
+                    problem
+                        .with_hint("list the history again; a prune may have passed since the previous page"),
+                )
+            };
             Some(document.change(&hash).ok_or_else(unknown)?)
         }
     };
