@@ -111,20 +111,74 @@ impl Document {
         let mut written = BTreeMap::new();
         for step in steps {
             if let PatchStep::Add { path, value } | PatchStep::Replace { path, value } = step {
-                written.entry(path.steps()).or_insert(Cost::of(value).operations);
+                let is_add = matches!(step, PatchStep::Add { .. });
+                written.entry(path.steps()).or_insert((Cost::of(value).operations, is_add));
             }
         }
         let is_outermost =
             |path: &[String]| (0..path.len()).all(|depth| !written.contains_key(&path[..depth]));
-        let all: usize = written.iter().filter(|(path, _)| is_outermost(path)).map(|(_, count)| count).sum();
+        let outermost = written.iter().filter(|(path, _)| is_outermost(path));
+        let all: usize = outermost.clone().map(|(_, (operations, _))| operations).sum();
         let excess = all.saturating_sub(CHANGE_OPS_MAX as usize);
-        Ok(excess == 0 || excess <= Cost::of(&self.read(None, None)?).operations)
+        if excess == 0 {
+            return Ok(true);
+        }
+        let current = self.read(None, None)?;
+        let kept = BTreeMap::from_iter(
+            outermost.filter_map(|(path, (_, is_add))| reusable(&current, path, *is_add)),
+        );
+        Ok(excess <= kept.into_values().map(|value| Cost::of(value).operations).sum())
     }
 
     fn value_or_none(&self, pointer: &Pointer, at: Option<&[ChangeHash]>) -> Result<Option<Json>, ReadError> {
         match self.read(Some(pointer), at) {
             Err(ReadError::NotFound(_)) => Ok(None),
             found => found.map(Some),
+        }
+    }
+}
+
+/// The present value of which a patch step at `path` can keep parts, with its own path. Earlier steps can shift a list's
+/// elements, so the whole list stands for any of them. An insertion keeps nothing.
+fn reusable<'a>(root: &'a Json, path: &'a [String], is_add: bool) -> Option<(&'a [String], &'a Json)> {
+    let mut value = root;
+    for (depth, step) in path.iter().enumerate() {
+        value = match value {
+            Json::Map(members) => members.get(step)?,
+            Json::List(_) if !is_add || depth + 1 < path.len() => return Some((&path[..depth], value)),
+            _ => return None,
+        };
+    }
+    Some((path, value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::document::{Commit, Patch};
+    use crate::id::Actor;
+
+    #[test]
+    fn only_the_values_at_its_paths_offset_the_cost_of_a_patch() {
+        let zeros = |count| Json::List(vec![Json::Integer(0); count]);
+        let value = Json::Map([("l".to_owned(), Json::List(vec![zeros(100)]))].into());
+        let mut document = Document::new();
+        let commit = Commit { actor: Actor([1; 16]), time_seconds: 0, message: None };
+        document.edit(commit, &Edit::Put { value, base: None }).expect("written");
+        for (op, path, may_fit) in [
+            ("add", "/new", false),
+            ("add", "/l/-", false),
+            ("add", "/l/0", false),
+            ("add", "/l", true),
+            ("replace", "/l/0", true),
+        ] {
+            let row = format!("{op} {path}");
+            let path = path.parse().expect("a pointer");
+            let value = zeros(CHANGE_OPS_MAX as usize + 50);
+            let step =
+                if op == "add" { PatchStep::Add { path, value } } else { PatchStep::Replace { path, value } };
+            let patch = Patch::new(vec![step]).expect("a patch");
+            assert_eq!(document.check_cost(&Edit::Patch(patch), None).is_ok(), may_fit, "{row}");
         }
     }
 }
