@@ -5,6 +5,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::hash::Hash;
 
 use serde_json::Value;
 
@@ -19,6 +20,7 @@ pub(super) fn pair(old: &[Value], new: &[Value]) -> Vec<Option<usize>> {
     pairs.by_unchanged_place();
     pairs.by_key(Some);
     pairs.by_key(id);
+    pairs.by_key(wrapped_id);
     pairs.by_unique_fields();
     pairs.by_key(name);
     pairs.by_place();
@@ -61,8 +63,8 @@ impl<'a> Pairs<'a> {
     }
 
     /// Pairs elements with equal keys, in order.
-    fn by_key(&mut self, key: fn(&'a Value) -> Option<&'a Value>) {
-        let mut free: HashMap<&Value, VecDeque<usize>> = HashMap::new();
+    fn by_key<K: Eq + Hash>(&mut self, key: fn(&'a Value) -> Option<K>) {
+        let mut free: HashMap<K, VecDeque<usize>> = HashMap::new();
         for (old, element) in self.old.iter().enumerate().filter(|(old, _)| !self.is_taken[*old]) {
             if let Some(key) = key(element) {
                 free.entry(key).or_default().push_back(old);
@@ -70,7 +72,7 @@ impl<'a> Pairs<'a> {
         }
         for (new, element) in self.new.iter().enumerate() {
             let key = key(element).filter(|_| self.sources[new].is_none());
-            if let Some(old) = key.and_then(|key| free.get_mut(key)?.pop_front()) {
+            if let Some(old) = key.and_then(|key| free.get_mut(&key)?.pop_front()) {
                 self.link(old, new);
             }
         }
@@ -127,6 +129,12 @@ pub(super) fn id(record: &Value) -> Option<&Value> {
     ids(record).into_iter().flatten().next()
 }
 
+/// The only field of an element, such as an enum's variant, and the ID of the record in it.
+fn wrapped_id(element: &Value) -> Option<(&String, &Value)> {
+    let (field, record) = element.as_object().filter(|fields| fields.len() == 1)?.iter().next()?;
+    Some((field, id(record)?))
+}
+
 /// Compares two records by the first ID field that both have.
 fn ids_differ(old: &Value, new: &Value) -> Option<bool> {
     ids(old).into_iter().zip(ids(new)).find_map(|(old, new)| Some(old? != new?))
@@ -142,9 +150,18 @@ pub(super) fn is_same(old: &Value, new: &Value) -> bool {
     old == new || [id, name].iter().any(|key| key(old).is_some() && key(old) == key(new))
 }
 
+/// How a record left its place.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Removal {
+    Alone,
+    /// Inside another record with an ID.
+    WithParent,
+}
+
 /// Returns true if two records with the same ID, in different places, are one. Unrelated lists often share IDs, so the
-/// records must also have a string in common, or else the same fields and no string that differs.
-pub(super) fn is_moved(old: &Value, new: &Value) -> bool {
+/// records must also have a string in common, or else the same fields and no string that differs. The latter is not
+/// enough for a record that was removed with its parent, because the parent's replacement may number its own from 1 too.
+pub(super) fn is_moved(old: &Value, new: &Value, removal: Removal) -> bool {
     let (Some(old_fields), Some(new_fields)) = (old.as_object(), new.as_object()) else { return false };
     let shared =
         Vec::from_iter(old_fields.iter().filter_map(|(field, old)| Some((old, new_fields.get(field)?))));
@@ -153,7 +170,7 @@ pub(super) fn is_moved(old: &Value, new: &Value) -> bool {
     }
     let mut strings = shared.iter().filter(|(a, b)| a.is_string() && b.is_string() && Some(*a) != id(old));
     strings.clone().any(|(a, b)| a == b && *a != "")
-        || (old_fields.len() == new_fields.len() && strings.all(|(a, b)| a == b))
+        || (removal == Removal::Alone && old_fields.len() == new_fields.len() && strings.all(|(a, b)| a == b))
 }
 
 fn name(record: &Value) -> Option<&Value> {

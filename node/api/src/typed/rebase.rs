@@ -4,11 +4,11 @@ use std::collections::HashMap;
 
 use serde_json::{Map, Value};
 
-use super::pairing::{id, is_moved, is_same, loses_id, pair};
+use super::pairing::{Removal, id, is_moved, is_same, loses_id, pair};
 use super::sets::{self, KnownSets};
 
 /// Records by their ID, each as it is stored and as the struct read it.
-type Records<'a> = HashMap<&'a Value, Vec<(&'a Value, &'a Value)>>;
+type Records<'a> = HashMap<&'a Value, Vec<(&'a Value, &'a Value, Removal)>>;
 
 /// Returns `stored` with the difference between `before` and `after`, which are the struct's serialised forms.
 pub(super) fn rebase(stored: &Value, before: &Value, after: &Value, sets: &KnownSets) -> Value {
@@ -49,7 +49,7 @@ impl<'a> Pass<'a> {
                 self.list(stored, before, elements, self.sets.contains(after))
             }
             _ => {
-                self.remove(stored, before);
+                self.remove(stored, before, Removal::Alone);
                 self.add(after)
             }
         }
@@ -65,7 +65,7 @@ impl<'a> Pass<'a> {
         let mut result = stored.clone();
         for (key, old) in before.into_iter().flatten().filter(|(key, _)| !after.contains_key(*key)) {
             if result.remove(key).is_some() {
-                self.remove(&stored[key], old);
+                self.remove(&stored[key], old, Removal::Alone);
             }
         }
         for (key, new) in after {
@@ -97,7 +97,7 @@ impl<'a> Pass<'a> {
                 None => (None, self.add(new)),
             });
         }
-        self.remove_elements(stored, before, &unused);
+        self.remove_elements(stored, before, &unused, Removal::Alone);
         // A set of an unknown type shows itself by reading its members in another order.
         if is_set || !in_stored.iter().flatten().is_sorted() {
             return sets::arrange(stored, &in_stored, elements);
@@ -106,25 +106,32 @@ impl<'a> Pass<'a> {
     }
 
     /// Notes every record in a value that has left its place.
-    fn remove(&mut self, stored: &'a Value, before: &'a Value) {
+    fn remove(&mut self, stored: &'a Value, before: &'a Value, mut removal: Removal) {
         if let Some(id) = id(stored).and(id(before)) {
-            self.removed.entry(id).or_default().push((stored, before));
+            self.removed.entry(id).or_default().push((stored, before, removal));
+            removal = Removal::WithParent;
         }
         match (stored, before) {
             (Value::Object(_), Value::Object(fields)) => {
-                fields.iter().for_each(|(key, old)| self.remove(&stored[key], old))
+                fields.iter().for_each(|(key, old)| self.remove(&stored[key], old, removal))
             }
             (Value::Array(stored), Value::Array(before)) => {
-                self.remove_elements(stored, before, &pair(stored, before))
+                self.remove_elements(stored, before, &pair(stored, before), removal)
             }
             _ => {}
         }
     }
 
-    fn remove_elements(&mut self, stored: &'a [Value], before: &'a [Value], places: &[Option<usize>]) {
+    fn remove_elements(
+        &mut self,
+        stored: &'a [Value],
+        before: &'a [Value],
+        places: &[Option<usize>],
+        removal: Removal,
+    ) {
         for (old, place) in before.iter().zip(places) {
             if let Some(place) = place {
-                self.remove(&stored[*place], old);
+                self.remove(&stored[*place], old, removal);
             }
         }
     }
@@ -144,11 +151,13 @@ impl<'a> Pass<'a> {
     /// The removed record that `new` is, unless it could be one of several.
     fn origin(&self, new: &Value) -> Option<(&'a Value, &'a Value)> {
         let candidates = self.movable.get(id(new)?)?;
-        let has_equal = candidates.iter().any(|(_, old)| *old == new);
-        let mut matches =
-            candidates.iter().filter(|(_, old)| if has_equal { *old == new } else { is_moved(old, new) });
+        let has_equal = candidates.iter().any(|(_, old, _)| *old == new);
+        let mut matches = candidates
+            .iter()
+            .filter(|(_, old, removal)| if has_equal { *old == new } else { is_moved(old, new, *removal) })
+            .map(|(stored, old, _)| (*stored, *old));
         let first = matches.next()?;
-        matches.all(|other| other == first).then_some(*first)
+        matches.all(|other| other == first).then_some(first)
     }
 }
 
@@ -190,6 +199,9 @@ mod tests {
         {"a":[{"id":1,"x":1}]} {"a":[{"id":1}]} {"b":[{"id":1,"n":1}]} {"b":[{"id":1,"n":1}]}
         {"a":[{"id":1,"x":1}]} {"a":[{"id":1}]} {"a":[{"id":1}],"b":[{"id":1}]} {"a":[{"id":1,"x":1}],"b":[{"id":1}]}
         {"a":{"id":1,"x":1},"b":{"id":1,"x":2}} {"a":{"id":1},"b":{"id":1}} {"c":{"id":1}} {"c":{"id":1}}
+        [{"A":{"id":1,"name":"a","x":1}}] [{"A":{"id":1,"name":"a"}}] [{"A":{"id":2}},{"A":{"id":1,"name":"b"}}] [{"A":{"id":2}},{"A":{"id":1,"name":"b","x":1}}]
+        [{"id":1,"l":[{"id":1,"n":2,"x":1}]}] [{"id":1,"l":[{"id":1,"n":2}]}] [{"id":2,"l":[{"id":1,"n":9}]}] [{"id":2,"l":[{"id":1,"n":9}]}]
+        [{"id":1,"l":[{"id":7,"n":2,"x":1}]}] [{"id":1,"l":[{"id":7,"n":2}]}] [{"id":2,"l":[{"id":7,"n":2}]}] [{"id":2,"l":[{"id":7,"n":2,"x":1}]}]
     "#;
 
     #[test]

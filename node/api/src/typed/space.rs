@@ -69,7 +69,7 @@ impl SpaceClient {
     }
 
     /// Prepares one write with your own request ID. After an uncertain outcome, repeat it on the same node within 24
-    /// hours, and it is applied once.
+    /// hours, and it is applied once. A transaction has its own `request_id`.
     pub fn with_request_id(&self, id: impl Into<String>) -> WriteRequest<'_> {
         WriteRequest::new(self, Some(id.into()))
     }
