@@ -25,6 +25,10 @@ const HABITS: &[(&str, &str)] = &[
         "rm --prefix, rm -r",
         "the prefix follows the flag; preview with `starling rm --prefix PREFIX --dry-run`",
     ),
+    (
+        "ls --prefix, watch --prefix, export --prefix, conflicts --prefix",
+        "give the prefix after the flag, or leave the flag out to select every document",
+    ),
     ("rm /, unset", "to remove a field, use `starling patch DOC '{\"FIELD\": null}'`"),
     (
         "resolve <POINTER>",
@@ -52,7 +56,7 @@ const HABITS: &[(&str, &str)] = &[
         "run `starling invite` on an admin's node, then `starling join TICKET` on the new host",
     ),
     (
-        "member remove, force-leave",
+        "member remove, members remove, force-leave",
         "a member that is down catches up when it returns; only if it is gone for good, an admin runs `starling revoke MEMBER`",
     ),
     (
@@ -63,6 +67,11 @@ const HABITS: &[(&str, &str)] = &[
         "leave, stop, down",
         "to stop a node, send it SIGTERM; only to delete its copy of a space for good, use `starling space leave`",
     ),
+    (
+        "token delete",
+        "`starling token list` shows the tokens; only to end one's access for good, use `starling token revoke`",
+    ),
+    ("maint", "there is no maintenance mode; stop `starling register` to withdraw a service"),
     ("agent, start, serve, server, run", "`starling up` runs a node"),
     ("endpoint, info, alarm, cluster", "`starling status` shows the node, its members and its warnings"),
     (
@@ -90,7 +99,7 @@ const HABITS: &[(&str, &str)] = &[
         "nodes merge by themselves; `starling conflicts` lists what needs a decision",
     ),
     (
-        "checkout, reset, reflog",
+        "checkout, reset, reflog, cherry-pick",
         "`starling history DOC` lists the versions; `starling revert DOC --to HEADS --dry-run` previews a return to one",
     ),
     (
@@ -138,6 +147,7 @@ pub(super) fn hint(error: &clap::Error, words: &[String]) -> Option<String> {
         let mut expected = Vec::from_iter(line.split(' '));
         let is_named = match expected.pop_if(|last| last.starts_with(['-', '/', '<'])) {
             Some("/") => at_fault.starts_with('/'),
+            Some("-1") => at_fault.strip_prefix('-').is_some_and(|count| count.parse::<u8>().is_ok()),
             Some(argument) => at_fault.split(' ').next() == Some(argument),
             None => expected.contains(&at_fault.as_str()),
         };
@@ -158,8 +168,8 @@ pub(super) fn advise(mut error: clap::Error, hint: Option<&str>) -> clap::Error 
         error.remove(ContextKind::SuggestedArg);
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![text.into()]));
     } else if let Some(ContextValue::Strings(mut guesses)) = guesses
-// The closest guess comes last. Without it, the others mislead.
-&& guesses.last().is_some_and(is_harmless)
+        // The closest guess comes last. Without it, the others mislead.
+        && guesses.last().is_some_and(is_harmless)
     {
         guesses.retain(is_harmless);
         error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(guesses));

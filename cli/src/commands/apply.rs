@@ -114,6 +114,8 @@ pub(crate) async fn run(global: &Global, args: ApplyArgs, out: &mut Output) -> O
                 .because("another writer changed them meanwhile")
                 .next("see `starling history`, and apply again"));
         }
+    } else if !args.dry_run {
+        note("nothing was changed");
     }
     let others = match &agreement.holders()[..] {
         [] => String::new(),

@@ -85,8 +85,8 @@ warnings! {
         "starling id";
     TURNED_AWAY "turned-away"
         "A peer closes every connection from this node immediately.",
-        "The two nodes cannot sync. Either another process is using this node's key (a copied data \
-         directory), or the peer has blocked this node or reached its connection limit.",
+        "The two nodes cannot sync. Either the peer has blocked this node or reached its connection limit, \
+         or another process is using this node's key (a copied data directory).",
         "starling id";
     DIVERGED "diverged"
         "This node could not apply a valid change.",

@@ -36,8 +36,9 @@ fn common_spellings_mean_what_the_documented_ones_do() {
 
 #[test]
 fn a_mistake_or_a_command_without_effect_is_explained_in_a_pipe() {
-    let (home, node) = node_with_shop("a");
-    let file = home.path().join("web.json");
+    let (_home, node) = node_with_shop("a");
+    let files = tempfile::tempdir().unwrap();
+    let file = files.path().join("web.json");
     std::fs::write(&file, "{}").unwrap();
     let file = file.display();
     typed(&node, &format!("import {file} --prefix app/")).expect(0);
@@ -47,6 +48,7 @@ fn a_mistake_or_a_command_without_effect_is_explained_in_a_pipe() {
         ("rm --prefix /app/ --yes", 0, "nothing to delete"),
         ("rm absent --if-exists", 0, "nothing to delete"),
         ("batch", 0, "nothing was changed"),
+        (&format!("apply {} --prefix app/", files.path().display()), 0, "nothing was changed"),
         ("export absent/", 0, "nothing was exported"),
         ("space create shop --exist-ok", 0, "nothing was created"),
         ("dismiss struck", 0, "nothing was dismissed"),
