@@ -7,7 +7,7 @@ use examples::{APPENDIX_A, BEYOND, MERGE_APPENDIX_A};
 use proptest::prelude::*;
 use starling_crdt::document::{Commit, Document, Edit, EditError, Edited, Json, Patch, Pointer};
 use starling_crdt::id::Actor;
-use starling_crdt::limits::PATCH_READ_BYTES_MAX;
+use starling_crdt::limits::{CHANGE_OPS_MAX, PATCH_READ_BYTES_MAX};
 
 fn json(text: &str) -> Json {
     Json::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"))
@@ -156,6 +156,26 @@ fn a_short_patch_neither_grows_nor_reads_without_bound() {
     let steps = vec![r#"{"op":"copy","from":"/a","path":"/a"}"#; tests].join(",");
     let error = edit(&mut document, 2, &patch(&format!("[{steps}]"))).expect_err("it reads too much");
     assert_eq!(error, EditError::TooLarge);
+}
+
+#[test]
+fn a_list_element_that_is_written_again_counts_once_against_the_limit() {
+    let large = format!("[{}]", vec!["0"; CHANGE_OPS_MAX as usize / 2 + 1].join(","));
+    for (steps, expected) in [
+        (
+            r#"[{"op":"add","path":"/l/0","value":X},{"op":"add","path":"/l/0","value":1},
+                {"op":"replace","path":"/l/1","value":X}]"#,
+            r#"{"l":[1,X]}"#,
+        ),
+        (
+            r#"[{"op":"add","path":"/l/-","value":{"k":X}},{"op":"add","path":"/l/0/k","value":X}]"#,
+            r#"{"l":[{"k":X}]}"#,
+        ),
+    ] {
+        let mut document = document(r#"{"l":[]}"#);
+        edit(&mut document, 2, &patch(&steps.replace('X', &large))).expect(steps);
+        assert!(shown(&document) == json(&expected.replace('X', &large)), "{steps}");
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::{Edit, EditError, patched};
+use crate::document::pointer::list_position;
 use crate::document::{Document, Json, PatchStep, Pointer, ReadError};
 use crate::id::ChangeHash;
 use crate::limits::{CHANGE_BYTES_MAX, CHANGE_OPS_MAX};
@@ -112,22 +113,20 @@ impl Document {
         for step in steps {
             if let PatchStep::Add { path, value } | PatchStep::Replace { path, value } = step {
                 let is_add = matches!(step, PatchStep::Add { .. });
-                written.entry(path.steps()).or_insert((Cost::of(value).operations, is_add));
+                written.entry(fixed_path(path.steps(), is_add)).or_insert(Cost::of(value).operations);
             }
         }
         let is_outermost =
             |path: &[String]| (0..path.len()).all(|depth| !written.contains_key(&path[..depth]));
         let outermost = written.iter().filter(|(path, _)| is_outermost(path));
-        let all: usize = outermost.clone().map(|(_, (operations, _))| operations).sum();
+        let all: usize = outermost.clone().map(|(_, operations)| operations).sum();
         let excess = all.saturating_sub(CHANGE_OPS_MAX as usize);
         if excess == 0 {
             return Ok(true);
         }
         let current = self.read(None, None)?;
-        let kept = BTreeMap::from_iter(
-            outermost.filter_map(|(path, (_, is_add))| reusable(&current, path, *is_add)),
-        );
-        Ok(excess <= kept.into_values().map(|value| Cost::of(value).operations).sum())
+        let kept = outermost.filter_map(|(path, _)| reusable(&current, path));
+        Ok(excess <= kept.map(|value| Cost::of(value).operations).sum())
     }
 
     fn value_or_none(&self, pointer: &Pointer, at: Option<&[ChangeHash]>) -> Result<Option<Json>, ReadError> {
@@ -138,18 +137,18 @@ impl Document {
     }
 }
 
-/// The present value of which a patch step at `path` can keep parts, with its own path. Earlier steps can shift a list's
-/// elements, so the whole list stands for any of them. An insertion keeps nothing.
-fn reusable<'a>(root: &'a Json, path: &'a [String], is_add: bool) -> Option<(&'a [String], &'a Json)> {
-    let mut value = root;
-    for (depth, step) in path.iter().enumerate() {
-        value = match value {
-            Json::Map(members) => members.get(step)?,
-            Json::List(_) if !is_add || depth + 1 < path.len() => return Some((&path[..depth], value)),
-            _ => return None,
-        };
+/// The part of a patch step's path that always means the same value. Other steps can shift a list's elements, so the
+/// whole list stands for any of them. An insertion overwrites no element, and keeps its position.
+fn fixed_path(path: &[String], is_add: bool) -> &[String] {
+    match path.iter().position(|step| list_position(step).is_some()) {
+        Some(depth) if !is_add || depth + 1 < path.len() => &path[..depth],
+        _ => path,
     }
-    Some((path, value))
+}
+
+/// The present value of which a patch step at a [`fixed_path`] can keep parts. An insertion keeps nothing.
+fn reusable<'a>(root: &'a Json, path: &[String]) -> Option<&'a Json> {
+    path.iter().try_fold(root, |value, step| if let Json::Map(map) = value { map.get(step) } else { None })
 }
 
 #[cfg(test)]
