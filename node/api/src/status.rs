@@ -48,10 +48,10 @@ pub struct Lag {
     pub others: u64,
     /// Number of those members that had exactly this node's current data.
     pub in_sync: u64,
-    /// The member with the fewest changes, if any had fewer than this node.
+    /// The member with the fewest changes, if any lags behind this node.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub behind: Option<Distance>,
-    /// The member with the most changes, if any had more than this node.
+    /// The member with the most changes, if this node lags behind any.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub ahead: Option<Distance>,
 }

@@ -61,7 +61,13 @@ impl Service {
                 .spaces
                 .iter()
                 .filter_map(|space| {
-                    report::lag(space, node.describe_members(space.report.id, &space.members))
+                    let members = node.describe_members(space.report.id, &space.members).into_iter();
+                    let full = |(member, report)| report::full_member(member, report, &space.recovery.report);
+                    report::lag(
+                        space.report.id,
+                        space.report.changes,
+                        members.zip(&space.members).map(full).collect(),
+                    )
                 })
                 .collect(),
             store: StoreStatus {

@@ -5,23 +5,22 @@ use std::time::Duration;
 use starling_api::{
     Heads, Position,
     document::{DocumentItem, WatchEvent, Written},
-    member::{FullMember, Holder, Member, MemberState, Right},
+    member::{self, FullMember, Holder, LagState, Member, MemberState, Right},
     peer::{Blocked, Direction, Peer},
     space::{JoinState, Role, Space},
     status::{DialFailure, Distance, Lag, Network},
 };
 use starling_crdt::{
     charter,
-    id::{AuthorKey, ChangeHash, DocumentName},
+    id::{AuthorKey, ChangeHash, DocumentName, SpaceId},
     presence::State,
-    replica::{DocumentChange, MemberReport, PeerReport, SpaceReport},
+    replica::{DocumentChange, MemberReport, PeerReport, Recovery, SpaceReport},
     store::tables::DocumentRecord,
     time::WallTime,
 };
 
 use crate::network::address::TransportKind;
 use crate::network::{Link, PeerBytes};
-use crate::service::warnings::SpaceSnapshot;
 
 /// Number of key digits shown in place of an unknown name.
 const KEY_DIGITS_SHOWN: usize = 8;
@@ -129,12 +128,18 @@ pub(super) fn member(report: &MemberReport) -> Member {
     }
 }
 
-/// Adds a member's rights, strongest first.
-pub(super) fn with_rights(member: Member, rights: &[charter::Right]) -> FullMember {
+/// Adds a member's rights, strongest first, and its lag.
+pub(super) fn full_member(member: Member, report: &MemberReport, recovery: &Recovery) -> FullMember {
+    let (key, rights) = (&report.member.key, &report.member.rights);
     let mut full = FullMember::from(member);
     full.rights =
         rights.iter().map(|right| Right::new(role_of_core(right.role), prefix_text(Some(right)))).collect();
     full.rights.sort_by(|a, b| (b.role, &a.prefix).cmp(&(a.role, &b.prefix)));
+    full.overdue = recovery.overdue.get(key).copied();
+    full.lag_ms = recovery.lags.get(key).copied().map(millis);
+    full.ahead = recovery.ahead.contains(key);
+    full.keeps_up = recovery.keeping_up.contains(key);
+    full.lag = member::Lag::judge(&full, report.last_word.as_ref().map(|word| word.own_changes));
     full
 }
 
@@ -154,33 +159,30 @@ pub(super) fn members(reports: &[MemberReport], unchanged_for: Duration, uptime:
     reports.iter().map(current).collect()
 }
 
-/// Computes the replication lag of a space. Returns `None` if it has no other members.
-pub(super) fn lag(space: &SpaceSnapshot, mut others: Vec<Member>) -> Option<Lag> {
+/// Summarises the members' lag in a space of which this node has `own` changes. Returns `None` if it has no other members.
+pub(super) fn lag(space: SpaceId, own: u64, mut others: Vec<FullMember>) -> Option<Lag> {
     // Only a member that was written off has left without a reason.
     // An operator writes a member off by declaring it lost without revoking it.
     let is_written_off = |member: &Member| member.state == MemberState::Left && member.reason.is_none();
-    others.retain(|member| member.state != MemberState::Own && !is_written_off(member));
-    let own = space.report.changes;
-    let distance = |member: &Member| {
-        let distance = |changes| Distance {
-            name: member.name.clone(),
-            changes,
-            age_ms: member.age_ms.unwrap_or_default(),
-        };
-        member
-            .changes
-            .map(|changes| (distance(own.saturating_sub(changes)), distance(changes.saturating_sub(own))))
+    others.retain(|full| full.member.state != MemberState::Own && !is_written_off(&full.member));
+    let furthest = |verdicts: &[LagState], gap: &dyn Fn(u64) -> u64| {
+        others
+            .iter()
+            .filter(|full| full.lag.is_some_and(|lag| verdicts.contains(&lag.state)))
+            .map(|FullMember { member, .. }| Distance {
+                name: member.name.clone(),
+                changes: member.changes.map_or(0, gap),
+                age_ms: member.age_ms.unwrap_or_default(),
+            })
+            .filter(|distance| distance.changes > 0)
+            .max_by_key(|distance| distance.changes)
     };
-    let (behind, ahead): (Vec<_>, Vec<_>) =
-        others.iter().filter(|member| member.in_sync.is_some()).filter_map(distance).unzip();
-    let furthest =
-        |all: Vec<Distance>| all.into_iter().filter(|one| one.changes > 0).max_by_key(|one| one.changes);
     (!others.is_empty()).then(|| Lag {
-        space: space.report.id.to_string(),
+        space: space.to_string(),
         others: others.len() as u64,
-        in_sync: others.iter().filter(|member| member.in_sync == Some(true)).count() as u64,
-        behind: furthest(behind),
-        ahead: furthest(ahead),
+        in_sync: others.iter().filter(|full| full.member.in_sync == Some(true)).count() as u64,
+        behind: furthest(&[LagState::Behind], &|changes| own.saturating_sub(changes)),
+        ahead: furthest(&[LagState::Ahead, LagState::Differs], &|changes| changes.saturating_sub(own)),
     })
 }
 
@@ -286,6 +288,8 @@ pub(super) fn holder(key: AuthorKey, members: &[MemberReport]) -> Holder {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -300,6 +304,27 @@ mod tests {
         assert_eq!(transport("/ip4/10.0.0.1/tcp/4710"), "tcp");
         assert_eq!(transport("/ip4/10.0.0.1/udp/4710/quic-v1"), "quic");
         assert_eq!(transport("/dns/quic/tcp/443/tls/ws"), "tcp");
+    }
+
+    #[test]
+    fn the_lag_of_a_space_names_only_a_member_whose_verdict_is_behind() {
+        let member = |name: &str, changes: u64, mut fields: serde_json::Value| {
+            let report =
+                json!({"key": name, "name": name, "role": "writer", "connected": true, "changes": changes});
+            fields.as_object_mut().unwrap().extend(report.as_object().unwrap().clone());
+            let mut full: FullMember = serde_json::from_value(fields).unwrap();
+            full.lag = member::Lag::judge(&full, Some(100));
+            full
+        };
+        let behind =
+            |members| lag(SpaceId([0; 32]), 100, members).unwrap().behind.map(|it| (it.name, it.changes));
+        let mut members = vec![
+            member("in flight", 99, json!({"state": "alive", "in_sync": false, "keeps_up": true})),
+            member("not followed", 10, json!({"state": "unknown", "in_sync": false})),
+        ];
+        assert_eq!(behind(members.clone()), None);
+        members.push(member("stuck", 60, json!({"state": "alive", "lag_ms": 28_000})));
+        assert_eq!(behind(members), Some(("stuck".to_owned(), 40)));
     }
 
     #[test]

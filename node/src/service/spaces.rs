@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use starling_api::{
     Code,
-    member::{FullMemberList, Lag, Member, MemberList, MemberQuery},
+    member::{FullMemberList, Member, MemberList, MemberQuery},
     space::{
         CreateInvite, CreateSpace, Invite, Join, JoinState, Joined, LeaveQuery, Role, Space, SpaceLeft,
         SpaceList,
@@ -136,18 +136,12 @@ impl Service {
             members.extend(reports[expected.len()..].iter().map(report::member));
         }
         let mut list = FullMemberList::default();
-        let members = members.into_iter().zip(&reports);
-        list.items =
-            members.map(|(member, report)| report::with_rights(member, &report.member.rights)).collect();
         let recovery = node.recovery(space).await;
-        for (item, report) in list.items.iter_mut().zip(&reports) {
-            item.overdue = recovery.overdue.get(&report.member.key).copied();
-            item.lag_ms = recovery.lags.get(&report.member.key).copied().map(report::millis);
-            item.ahead = recovery.ahead.contains(&report.member.key);
-            item.keeps_up = recovery.keeping_up.contains(&report.member.key);
-            item.lag = Lag::judge(item, report.last_word.as_ref().map(|word| word.own_changes));
+        for (member, report) in members.into_iter().zip(&reports) {
+            let mut item = report::full_member(member, report, &recovery);
             item.gone =
                 recovery.left_space.contains(&report.member.key) || !expected.contains(&report.member.key);
+            list.items.push(item);
         }
         list.items.retain(|item| query.gone.is_none_or(|gone| item.gone == gone));
         list.items.sort_by(|a, b| (&a.member.name, &a.member.key).cmp(&(&b.member.name, &b.member.key)));
