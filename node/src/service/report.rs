@@ -130,7 +130,8 @@ pub(super) fn member(report: &MemberReport) -> Member {
 
 /// Adds a member's rights, strongest first, and its lag.
 pub(super) fn full_member(member: Member, report: &MemberReport, recovery: &Recovery) -> FullMember {
-    let (key, rights) = (&report.member.key, &report.member.rights);
+    let key = &report.member.key;
+    let rights = &report.member.rights;
     let mut full = FullMember::from(member);
     full.rights =
         rights.iter().map(|right| Right::new(role_of_core(right.role), prefix_text(Some(right)))).collect();
