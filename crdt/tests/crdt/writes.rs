@@ -490,6 +490,32 @@ fn a_join_that_cannot_be_is_refused_with_its_reason() {
 }
 
 #[test]
+fn a_new_ticket_does_not_get_the_refusal_of_the_one_it_replaces() {
+    // The refusal arrives after 200 ms.
+    for replaced_after_ms in (0..=300).step_by(50) {
+        let mut mesh = Mesh::new(2, 7);
+        let space = mesh.create_space(0);
+        mesh.distance = 100_000;
+        mesh.connect_all();
+        let expired = limited(&mut mesh, space, None, Some(seconds(1)));
+        mesh.run(seconds(10));
+        let good = limited(&mut mesh, space, None, None);
+        mesh.request(1, LocalRequest::Join { ticket: Box::new(expired) }).unwrap();
+        mesh.run(Duration::from_millis(replaced_after_ms));
+        mesh.request(1, LocalRequest::Join { ticket: Box::new(good) }).unwrap();
+        for _ in 0..20 {
+            mesh.run(Duration::from_millis(50));
+            let Ok(Reply::Status(status)) = mesh.request(1, LocalRequest::Status) else {
+                panic!("no status")
+            };
+            assert_eq!(status.spaces[0].join_refused, None, "replaced after {replaced_after_ms} ms");
+        }
+        let key = mesh.nodes[1].identity().key();
+        assert!(mesh.charter(1, space).is_member(key), "replaced after {replaced_after_ms} ms");
+    }
+}
+
+#[test]
 fn a_member_that_does_not_know_the_invite_yet_is_asked_again() {
     let mut mesh = Mesh::new(3, 8);
     let space = mesh.create_space(0);

@@ -97,7 +97,7 @@ const TIME_SLICE: Duration = Duration::from_secs(60);
 /// - `Offer` lists the items that the peer lacks, for it to fetch in its own session.
 pub(crate) enum Task {
     Hello,
-    Join { space: SpaceId, request: Vec<u8> },
+    Join { space: SpaceId, invite: StatementId },
     Statements { space: SpaceId, pull: Pull },
     Push { space: SpaceId, ids: VecDeque<StatementId> },
     List(ListTask),

@@ -176,7 +176,17 @@ impl Core {
         // A host with a secret approves its own join, and pushes it.
         let is_own_join =
             matches!(in_flight, InFlight::Task(Task::Push { .. })) && code == RefusalCode::JoinRefused;
-        if let InFlight::Task(Task::Join { space, .. } | Task::Push { space, .. }) = in_flight
+        if let InFlight::Task(Task::Join { space, invite: refused }) = in_flight
+            && let Some(invite) =
+                self.spaces.get(&space).and_then(|space| Some(space.ticket.as_ref()?.invite))
+            && invite != refused
+        {
+            // The refused ticket has been replaced, so ask again with the new one.
+            self.sessions().push_task(key, Task::Join { space, invite });
+            if self.sessions().next_task(step, key).is_ok() {
+                return;
+            }
+        } else if let InFlight::Task(Task::Join { space, .. } | Task::Push { space, .. }) = in_flight
             && (is_own_join || matches!(in_flight, InFlight::Task(Task::Join { .. })))
         {
             // Every peer is asked, but a refusal counts only from a known member (a founder) or a seed.

@@ -22,17 +22,12 @@ impl Sessions<'_> {
     pub(super) fn join_tasks(&self, key: AuthorKey) -> Vec<Task> {
         let spaces = self.context.spaces;
         let peer = self.state.peers.get(&key);
-        let pending = spaces.values().filter_map(|space| {
-            space
-                .ticket
-                .as_deref()
-                .filter(|_| peer.is_some_and(|peer| !peer.inbound || peer.may_hold(key, spaces, space)))
-        });
-        pending
-            .map(|ticket| {
-                let request =
-                    JoinRequest::new(ticket, self.context.identity, self.context.options.name.clone());
-                Task::Join { space: request.space, request: codec::encode(&request) }
+        spaces
+            .values()
+            .filter_map(|space| {
+                let invite = space.ticket.as_ref()?.invite;
+                peer.filter(|peer| !peer.inbound || peer.may_hold(key, spaces, space))
+                    .map(|_| Task::Join { space: space.id, invite })
             })
             .collect()
     }
@@ -108,11 +103,13 @@ impl Sessions<'_> {
                 }
                 Some((InFlight::Task(Task::Hello), Request::Hello(self.hello(peer))))
             }
-            // Another member has approved the join meanwhile.
-            Task::Join { space, .. } if self.context.spaces.get(&space)?.ticket.is_none() => None,
-            Task::Join { space, request } => {
-                let body = Request::Join(ByteVec::from(request.clone()));
-                Some((InFlight::Task(Task::Join { space, request }), body))
+            Task::Join { space, .. } => {
+                // Since the task was queued, the join may have been approved or its ticket replaced.
+                let ticket = self.context.spaces.get(&space)?.ticket.as_deref()?;
+                let request =
+                    JoinRequest::new(ticket, self.context.identity, self.context.options.name.clone());
+                let body = Request::Join(ByteVec::from(codec::encode(&request)));
+                Some((InFlight::Task(Task::Join { space, invite: ticket.invite }), body))
             }
             Task::Statements { space, pull } => {
                 let pull = pull.resume(&self.context.spaces.get(&space)?.charter)?;
