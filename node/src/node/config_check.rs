@@ -20,8 +20,9 @@ impl Explained {
         let config = &self.config;
         let mut faults = Vec::new();
         let mut fault = |key, message: Option<String>| {
-            let origin = self.origin(key);
-            faults.extend(message.map(|message| ConfigFault { key, origin, message }));
+            if let Some(message) = message {
+                faults.push(ConfigFault { key, origin: self.origin(key), message });
+            }
         };
         for text in &config.listen {
             fault("listen", address::listen_fault(text));
