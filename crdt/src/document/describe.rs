@@ -8,6 +8,7 @@
 mod draft;
 
 use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use automerge::{AutomergeError, ObjId, ReadDoc};
 
@@ -138,17 +139,15 @@ impl Locations<'_> {
         // `maker` is the operation that created the object. Its key is a field name, or in a list the operation that
         // inserted the element.
         let (parent_object, key) = index.place(made.maker);
+        let parent_id = (parent_object != ROOT).then(|| index.id(index.object(parent_object).maker));
         // Recursion is bounded by the validator's depth limit.
-        let parent_object =
-            self.object((parent_object != ROOT).then(|| index.id(index.object(parent_object).maker)))?;
+        let parent_object = self.object(parent_id)?;
         let (step, entry) = if parent_object.kind == Kind::Map {
             (index.name(key).to_owned(), self.view.member(&parent_object.copies, index.name(key))?)
         } else {
             let position = match self.position(&parent_object, key)? {
                 Some(position) => position,
-                None => {
-                    self.view.doc.parents(&object)?.find_map(|parent| parent.prop.as_index()).unwrap_or(0)
-                }
+                None => self.automerge_position(parent_id.ok_or(AutomergeError::NotAnObject)?, &object)?,
             };
             (position.to_string(), self.view.element(&parent_object.copies, position)?)
         };
@@ -162,6 +161,17 @@ impl Locations<'_> {
         };
         self.objects.insert(id, place.clone());
         Ok(place)
+    }
+
+    /// The number of live elements before an object in its list, without the merge rules. The object may be removed.
+    fn automerge_position(&self, list: Id, object: &ObjId) -> Result<usize, AutomergeError> {
+        let mut parents = self.view.doc.parents(object)?;
+        // A debug assertion in automerge 0.12 fails if the object is removed and no live element follows it. Programs
+        // that embed a node have those assertions in their debug builds.
+        Ok(match catch_unwind(AssertUnwindSafe(|| parents.find_map(|parent| parent.prop.as_index()))) {
+            Ok(position) => position.unwrap_or(0),
+            Err(_) => self.view.doc.length(bridge::object_id(list)),
+        })
     }
 
     /// The current position of a list element. `None` if it was removed or the list is too long.

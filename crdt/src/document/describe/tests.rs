@@ -71,6 +71,19 @@ fn each_kind_of_operation_is_described_with_its_pointer() {
 }
 
 #[test]
+fn an_edit_of_a_removed_element_is_described_where_the_element_was() {
+    for position in 0..3 {
+        let mut document = Document::new();
+        edit(&mut document, 1, &put(r#"{"l": [{"a": 0}, {"a": 1}, {"a": 2}]}"#));
+        let unset = |pointer: String| Edit::Unset { pointer: pointer.parse().expect("a pointer") };
+        let inside = edit(&mut document, 1, &unset(format!("/l/{position}/a")));
+        edit(&mut document, 1, &unset(format!("/l/{position}")));
+        let told = document.tell(&[&inside]).expect("a description");
+        assert_eq!(words(&told[0]), [format!("/l/{position}/a remove gone")]);
+    }
+}
+
+#[test]
 fn a_resolution_is_described_as_setting_the_kept_value() {
     let (mut here, mut there) = (Document::new(), Document::new());
     let bytes = edit(&mut here, 1, &put(r#"{"a": 1, "l": [null]}"#));
