@@ -55,7 +55,13 @@ fn crosses_a_black_hole(listen: &[&str], transport: &str) {
     let noise = Vec::from_iter((0..1_000_u64).map(|number| number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 12));
     hub.run(&["put", "prices", &serde_json::json!({ "v": noise }).to_string()]).expect(0);
     until_equal(&[&hub, &shop], &["prices"], 2 * TIMEOUT);
-    assert_eq!(items(&shop, &["peers"])[0]["transport"], transport, "{}", shop.log());
+    // If the hub times out the stalled connection only now, it closes the new one too, and the shop redials.
+    let mut peers = Vec::new();
+    until("the shop is connected", TIMEOUT, || {
+        peers = items(&shop, &["peers"]);
+        peers.iter().any(|peer| peer["connected"] == true)
+    });
+    assert_eq!(peers[0]["transport"], transport, "{}", shop.log());
 }
 
 #[test]
