@@ -131,6 +131,7 @@ pub(crate) struct Retention {
     ignored: VecDeque<BaselineId>,
     /// The latest prune that each member made without being a keeper.
     invalid_prunes: BTreeMap<AuthorKey, crate::exchange::confirm::InvalidPrune>,
+    handover: former_keepers::Handover,
     /// The last baseline that failed its check, with its signer and the first faulty document.
     refused: Option<(BaselineId, AuthorKey, crate::id::DocumentName)>,
     keeper: Option<Keeper>,
@@ -264,7 +265,9 @@ impl Retention {
             }
             _ => self.read_erasures(charter),
         };
+        let old_keepers = self.terms.keepers.clone();
         self.read_policy(charter, is_erasure);
+        self.handover.on_keepers(charter, [&old_keepers, &self.terms.keepers], step.now.monotonic);
         self.state.must_rewrite |= is_erasure && (has_data || self.installed.is_some());
         self.take_over_erasures(charter);
         if !is_saved {

@@ -6,6 +6,7 @@ mod keepers;
 mod late_gossip;
 mod other_keepers;
 mod removals;
+mod replaced_keeper;
 
 use std::time::Duration;
 

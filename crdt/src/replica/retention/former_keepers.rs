@@ -1,6 +1,9 @@
 //! Collects the prunes that keepers made before they learned that their role had ended, so that an admin can accept them.
 //!
-//! Such a prune does not count, and only its keeper and that node's neighbours see its baseline.
+//! Such a prune does not count, and only its keeper and that node's neighbours see its baseline. The current keepers
+//! sign nothing meanwhile, because their next baseline withdraws the prune on every node that has installed it.
+
+use std::time::Duration;
 
 use super::Retention;
 use crate::charter::Charter;
@@ -8,6 +11,22 @@ use crate::exchange::Signed;
 use crate::exchange::confirm::InvalidPrune;
 use crate::id::AuthorKey;
 use crate::retention::Header;
+use crate::time::Moment;
+
+/// The longest wait for former keepers. The command that ends their role accepts their last prune within 20 s.
+const HANDOVER_TIME: Duration = Duration::from_secs(30);
+
+/// The members that have recently stopped being keepers, each with the end of the wait for it.
+#[derive(Default)]
+pub(super) struct Handover(Vec<(AuthorKey, Moment)>);
+
+impl Handover {
+    /// Starts the wait for each of the `old` keepers that has lost its role. A removed member is not awaited.
+    pub(super) fn on_keepers(&mut self, charter: &Charter, [old, new]: [&[AuthorKey]; 2], now: Moment) {
+        self.0.extend(old.iter().filter(|key| !new.contains(key)).map(|key| (*key, now + HANDOVER_TIME)));
+        self.0.retain(|(key, end)| *end > now && charter.is_member(*key) && !new.contains(key));
+    }
+}
 
 impl From<&Signed<Header>> for InvalidPrune {
     fn from(header: &Signed<Header>) -> Self {
@@ -16,6 +35,22 @@ impl From<&Signed<Header>> for InvalidPrune {
 }
 
 impl Retention {
+    /// The end of the wait for the former keepers that have not reported that they stopped at the installed baseline.
+    pub(super) fn handover_end(&self, now: Moment) -> Option<Moment> {
+        let installed = self.installed.as_ref().map(|header| header.mark);
+        let has_stopped = |key: AuthorKey| {
+            self.receipts
+                .of(key)
+                .is_some_and(|receipt| receipt.mark.is_none() && receipt.installed == installed)
+        };
+        self.handover
+            .0
+            .iter()
+            .filter(|(key, end)| *end > now && !has_stopped(*key))
+            .map(|(_, end)| *end)
+            .max()
+    }
+
     /// The installed baseline, if it no longer counts.
     pub(super) fn invalid_header(&self, charter: &Charter) -> Option<&Signed<Header>> {
         self.installed.as_ref().filter(|header| !self.stands(charter, header))

@@ -180,7 +180,11 @@ impl Retention {
         }
         // A prune would keep for good the changes that a removal has yet to hide.
         let is_prune_due = is_prune_due && self.delayed.is_empty() && !context.review.is_sweeping();
-        let may_prune = self.pending_erasures().next().is_none() && !context.freshness.is_awaited();
+        let handover_end = self.handover_end(now.monotonic);
+        if let Some((keeper, end)) = self.keeper.as_mut().zip(handover_end) {
+            keeper.check_at = keeper.check_at.min(end);
+        }
+        let may_prune = self.pending.is_empty() && !context.freshness.is_awaited() && handover_end.is_none();
         if let Some(stage) =
             self.next_prune(context.charter, context.presence, now, own, may_prune, is_prune_due)
         {

@@ -1,0 +1,88 @@
+//! A keeper prunes while the statement that ends its role is on its way.
+
+use starling_crdt::feature::VERSION;
+use starling_crdt::internal::{Subject, WaitRequest};
+use starling_crdt::replica::{Command, Nodes};
+use starling_testkit::mesh::forged::HEADER;
+
+use super::*;
+
+const ALL: [usize; 4] = [0, 1, 2, 3];
+const VALUE: &str = r#"{"list":["first","a","tea","b","c","tea"],"n":{"$counter":11}}"#;
+
+fn append(mesh: &mut Mesh, index: usize, space: SpaceId, text: &str) {
+    let value = Json::parse(format!("\"{text}\"")).unwrap();
+    mesh.write(index, space, "doc", Edit::Insert { pointer: "/list/-".parse().unwrap(), value }).unwrap();
+}
+
+/// Keeper 1 has just pruned half of the document's changes, and node 0 is cut off without that prune. If `has_spread`,
+/// nodes 2 and 3 have installed it. Otherwise the keeper is cut off too.
+fn after_a_missed_prune(has_spread: bool) -> (Mesh, SpaceId) {
+    let (mut mesh, space) = fleet(4, 4, &[1, 2, 0]);
+    ALL.into_iter().for_each(|node| mesh.restart_as(node, VERSION));
+    mesh.connect_all();
+    mesh.put(2, space, "doc", r#"{"list":[],"n":{"$counter":0}}"#);
+    append(&mut mesh, 2, space, "first");
+    wait(&mut mesh, 3 * PERIOD);
+    ["a", "tea", "b"].into_iter().for_each(|text| append(&mut mesh, 2, space, text));
+    increment(&mut mesh, 3, space, "doc", 1);
+    wait(&mut mesh, PERIOD);
+    append(&mut mesh, 2, space, "c");
+    wait(&mut mesh, 1);
+    append(&mut mesh, 1, space, "tea");
+    increment(&mut mesh, 1, space, "doc", 10);
+    let header = |mesh: &Mesh| mesh.nodes[1].store().value(Table::Meta, HEADER).unwrap();
+    let old = header(&mesh);
+    while header(&mesh) == old {
+        mesh.run_to_next_step();
+    }
+    isolate(&mut mesh, 0);
+    if !has_spread {
+        isolate(&mut mesh, 1);
+    }
+    mesh.run(Duration::from_millis(900));
+    let heights = ALL.map(|node| mesh.retention(node, space).last_prune.unwrap().height);
+    assert_eq!(heights, if has_spread { [1, 2, 2, 2] } else { [1, 2, 1, 1] });
+    (mesh, space)
+}
+
+fn signer(mesh: &mut Mesh, index: usize, space: SpaceId) -> usize {
+    let keeper = mesh.retention(index, space).last_prune.unwrap().keeper;
+    mesh.nodes.iter().position(|node| node.key == keeper).unwrap()
+}
+
+#[test]
+fn the_new_keepers_leave_time_to_accept_the_last_prune() {
+    for has_spread in [false, true] {
+        let (mut mesh, space) = after_a_missed_prune(has_spread);
+        mesh.set_retention(space, [PERIOD, GRACE], &[0]);
+        mesh.heal();
+        let keeper = Subject::Statements([mesh.nodes[1].key].into());
+        let request = WaitRequest::new(keeper, Nodes::All, Duration::from_secs(10));
+        mesh.start_command(0, space, Command::Wait(request));
+        wait(&mut mesh, 20);
+        let [(_, prune)] = mesh.retention(0, space).unaccepted_prunes[..] else {
+            panic!("no prune to accept")
+        };
+        mesh.administer(0, space, |planner| planner.accept_baseline(prune)).unwrap();
+        wait(&mut mesh, 5);
+        assert_eq!(signer(&mut mesh, 1, space), 0);
+        mesh.assert_shown(&ALL, space, "doc", Some(VALUE));
+        assert_settled(&mut mesh, &ALL, space);
+    }
+}
+
+#[test]
+fn a_new_keeper_waits_only_for_a_former_one_that_is_silent_and_not_for_long() {
+    for (is_cut_off, seconds) in [(false, 3), (true, 31)] {
+        let (mut mesh, space) = after_a_missed_prune(true);
+        mesh.heal();
+        wait(&mut mesh, 3);
+        if is_cut_off {
+            isolate(&mut mesh, 1);
+        }
+        mesh.set_retention(space, [86_400, 86_400], &[0]);
+        wait(&mut mesh, seconds);
+        assert_eq!(signer(&mut mesh, 2, space), 0);
+    }
+}
