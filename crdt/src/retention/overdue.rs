@@ -55,8 +55,14 @@ pub(super) fn of_base(base: &Base, since: WallTime, erasures: &Erasures) -> Opti
         commit: None,
         is_superseded: None,
         is_only_copy: None,
+        withdrawn_heads: None,
         is_missed: None,
     })
+}
+
+/// Saves the value of a base whose prune is withdrawn.
+pub(super) fn of_withdrawn_base(base: &Base, since: WallTime, erasures: &Erasures) -> Option<OverdueRecord> {
+    Some(OverdueRecord { withdrawn_heads: Some(base.heads.clone()), ..of_base(base, since, erasures)? })
 }
 
 /// Stands for a pruned deletion that lost to this base. Its change and its author are gone, so the record has a hash of
@@ -104,6 +110,7 @@ pub(crate) fn of_missed(
         commit: None,
         is_superseded: None,
         is_only_copy: None,
+        withdrawn_heads: None,
         is_missed: Some(true),
     }))
 }
@@ -121,6 +128,9 @@ pub(super) struct Recorder {
     expiring_keepers: BTreeSet<AuthorKey>,
     /// True if the new base may lack changes of the old one, because it is a rival's.
     may_lose_base: bool,
+    /// True if it does lack some, because the old one's prune is withdrawn. The edits are then held with the old base,
+    /// since an insertion would land in the wrong place without it.
+    is_withdrawn: bool,
     /// The changes so far; `None` if the document is being erased, and so gets a new history.
     overdue: Option<BTreeSet<ChangeHash>>,
     since: WallTime,
@@ -129,11 +139,9 @@ pub(super) struct Recorder {
 
 impl Recorder {
     pub(super) fn new(document: Document, rules: &Rules, name: &DocumentName, old: Option<&Base>) -> Self {
+        let is_withdrawn = old.is_some_and(|old| !rules.lists_all(name, &old.heads));
         // A base whose baseline has a height below `ordered_from` may be a rival's.
-        let may_lose_base = old.is_some_and(|old| {
-            old.height < rules.ordered_from
-                || !old.heads.iter().all(|id| rules.baseline.ledger.contains(name, *id))
-        });
+        let may_lose_base = is_withdrawn || old.is_some_and(|old| old.height < rules.ordered_from);
         let erasure = rules.erasures.last(name);
         let overdue = erasure.is_none_or(|erasure| !rules.pending.contains(&erasure)).then(BTreeSet::new);
         Self {
@@ -144,6 +152,7 @@ impl Recorder {
             count: 0,
             expiring_keepers: rules.expiring_keepers.clone(),
             may_lose_base,
+            is_withdrawn,
             overdue,
             since: rules.time,
             erasure,
@@ -218,10 +227,12 @@ impl Recorder {
             is_replaced_base: is_rival,
             is_missed: None,
             edit: Some(codec::encode(&edit).into()),
-            is_automatic: (self.overdue.is_some() || self.holds_decisions).then_some(true),
+            is_automatic: ((self.overdue.is_some() && !self.is_withdrawn) || self.holds_decisions)
+                .then_some(true),
             commit: None,
             is_superseded: None,
             is_only_copy: is_only_copy.then_some(true),
+            withdrawn_heads: self.is_withdrawn.then(|| vec![chunk.into()]),
         }))
     }
 }

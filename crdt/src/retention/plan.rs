@@ -119,9 +119,7 @@ impl Rules {
         }
         let old = source.base()?;
         // If the old base has changes that the new ledger lacks, it gets an overdue record.
-        let is_replaced = old
-            .as_ref()
-            .is_some_and(|old| !old.heads.iter().all(|id| self.baseline.ledger.contains(name, *id)));
+        let is_replaced = old.as_ref().is_some_and(|old| !self.lists_all(name, &old.heads));
         if listed.is_none()
             && prefix.is_deleted()
             && !is_replaced
@@ -137,7 +135,7 @@ impl Rules {
         // A merged ledger lists the changes of a base from before an erasure, although no new base has them.
         let is_void = outline.is_some_and(|base| base.erasure != self.erasures.last(name));
         let lost = old.filter(|old| is_replaced || (is_void && self.escapes_erasure(old)));
-        let save = if is_void { overdue::of_erased_base } else { overdue::of_base };
+        let save = if is_void { overdue::of_erased_base } else { overdue::of_withdrawn_base };
         prune.overdue.extend(lost.and_then(|old| save(&old, self.time, &self.erasures)));
         Ok(Some(Plan::Prune(Box::new(prune))))
     }
@@ -257,6 +255,11 @@ impl Rules {
     pub(crate) fn is_applied(&self, name: &DocumentName, edit: &OverdueRecord) -> bool {
         self.is_repeated(name, edit)
             || (!edit.is_replaced_base && self.baseline.ledger.contains(name, edit.id))
+            || edit.withdrawn_heads.as_ref().is_some_and(|heads| self.lists_all(name, heads))
+    }
+
+    pub(super) fn lists_all(&self, name: &DocumentName, changes: &[ChangeId]) -> bool {
+        changes.iter().all(|id| self.baseline.ledger.contains(name, *id))
     }
 
     /// Returns true if the edit of a change that no longer applies was written again elsewhere, or is an undo that another

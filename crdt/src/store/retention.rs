@@ -211,6 +211,10 @@ pub(crate) struct OverdueRecord {
     /// base.
     #[n(17)]
     pub(crate) is_only_copy: Option<bool>,
+    /// For a version or an edit that a withdrawn prune took out of the document, its last changes. Members that never
+    /// installed that prune may send them again, which makes the record obsolete. Absent before 0.7.0.
+    #[n(18)]
+    pub(crate) withdrawn_heads: Option<Vec<ChangeId>>,
 }
 
 impl OverdueRecord {

@@ -135,7 +135,7 @@ impl Retention {
     }
 }
 
-/// Clears the overdue edits that an admitted delta writes again, or decides about.
+/// Clears the overdue edits that an admitted delta writes again, decides about, or brings back.
 pub(crate) fn note_reissues(
     space: &mut Space,
     step: &mut Step<'_>,
@@ -147,6 +147,9 @@ pub(crate) fn note_reissues(
     }
     if !space.retention.overdue.has(name) {
         return Ok(());
+    }
+    if space.retention.overdue.awaits_changes(name) {
+        space.retention.overdue.readmission.schedule(name);
     }
     let named = Vec::from_iter(
         delta.chunks().iter().filter_map(|chunk| originals(chunk.message.as_deref()?)).flatten(),

@@ -37,6 +37,8 @@ pub(crate) struct Overdue {
     pub(crate) commit: u64,
     pub(super) author: AuthorKey,
     pub(super) is_automatic: bool,
+    /// True if a withdrawn prune took it out of the document, so that a peer may send its changes again.
+    pub(super) may_return: bool,
 }
 
 /// An event in the life of an overdue edit, which waits follow.
@@ -57,6 +59,7 @@ impl From<&OverdueRecord> for Overdue {
             commit: record.commit.unwrap_or(0),
             author: record.author,
             is_automatic: record.is_automatic.is_some(),
+            may_return: record.withdrawn_heads.is_some(),
         }
     }
 }
@@ -80,6 +83,11 @@ impl OverdueIndex {
 
     pub(super) fn contains(&self, name: &DocumentName, change: &ChangeHash) -> bool {
         self.edits.get(name).is_some_and(|edits| edits.contains_key(change))
+    }
+
+    /// Returns true if a change that arrives for the document may make one of its edits obsolete.
+    pub(super) fn awaits_changes(&self, name: &DocumentName) -> bool {
+        self.of(Some(name)).any(|edit| edit.may_return)
     }
 
     /// The edits of one document, or of all.

@@ -18,7 +18,7 @@ use super::decisions::{Decision, Decisions};
 use super::overdue::Fate;
 
 use crate::document::{Edit, NewerWrite, OnClash};
-use crate::history::Source;
+use crate::history::{Frontier, Source};
 use crate::id::{AuthorKey, ChangeHash, DocumentName};
 use crate::presence::Presence;
 use crate::replica::documents::loads::WriteError;
@@ -28,7 +28,7 @@ use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::retention::Deleted;
 use crate::store::StoreError;
-use crate::store::retention::OverdueRecord;
+use crate::store::retention::{ChangeId, OverdueRecord};
 use crate::store::tables::SpaceIndex;
 use crate::time::Moment;
 use crate::view::{Choice, OverdueEdits, Rewritten, ShownEdits};
@@ -217,7 +217,13 @@ fn readmit_document(
         repeated.retain(|change| shown.repeats(*change));
         overdue.remove(step, index, name, repeated, Fate::Written);
     }
-    if !overdue.of(Some(name)).any(|edit| edit.is_automatic && keys.contains(&edit.author)) {
+    let mut has_work = overdue.of(Some(name)).any(|edit| edit.is_automatic && keys.contains(&edit.author));
+    if !has_work && overdue.awaits_changes(name) {
+        let shown = Source { store: &step.transaction, space: index, name }.shown_frontier()?;
+        let records = OverdueRecord::all(&step.transaction, index, name)?;
+        has_work = records.iter().any(|record| has_returned(record, &shown));
+    }
+    if !has_work {
         overdue.readmission.forget(name);
         return Ok(0);
     }
@@ -248,6 +254,12 @@ fn readmit_document(
     Ok(0)
 }
 
+/// Returns true if a withdrawn prune took the record's changes out of the document, and peers have sent them again.
+fn has_returned(record: &OverdueRecord, shown: &Frontier) -> bool {
+    let is_shown = |head: &ChangeId| shown.get(&head.actor).is_some_and(|tip| tip.seq >= head.seq);
+    record.withdrawn_heads.as_ref().is_some_and(|heads| heads.iter().all(is_shown))
+}
+
 /// Writes some of a document's overdue edits again. Returns false if none of `changes` is overdue.
 pub(crate) fn readmit_overdue(
     writer: &mut impl DocumentWriter,
@@ -276,7 +288,8 @@ fn write(
     writer.build_for_write(step, name)?;
     writer.flush(step, name)?;
     let mut records = OverdueRecord::all(&step.transaction, index, name)?;
-    let shown = ShownEdits::read(Source { store: &step.transaction, space: index, name })?;
+    let source = Source { store: &step.transaction, space: index, name };
+    let (shown, tips) = (ShownEdits::read(source)?, source.shown_frontier()?);
     let rules = writer.space().retention.rules(
         Context::of(writer.space()),
         step.now,
@@ -287,7 +300,9 @@ fn write(
     let history = writer.history(name)?;
     // The record of a replaced base names only one of its heads, so finding that head would not prove that it applies.
     let is_in_base = |record: &mut OverdueRecord| {
-        rules.is_applied(name, record) || (!record.is_of_many_changes() && history.shows(&record.change))
+        rules.is_applied(name, record)
+            || has_returned(record, &tips)
+            || (!record.is_of_many_changes() && history.shows(&record.change))
     };
     let in_base = Vec::from_iter(records.extract_if(.., is_in_base).map(|record| record.change));
     let edits = OverdueEdits::new(&records, &shown);

@@ -86,3 +86,68 @@ fn a_new_keeper_waits_only_for_a_former_one_that_is_silent_and_not_for_long() {
         assert_eq!(signer(&mut mesh, 2, space), 0);
     }
 }
+
+#[test]
+fn a_withdrawn_prune_changes_no_value_if_another_member_still_has_its_changes() {
+    for (has_spread, is_revoked) in [(false, false), (true, false), (true, true)] {
+        let (mut mesh, space) = after_a_missed_prune(has_spread);
+        if is_revoked {
+            mesh.revoke(0, space, 1).unwrap();
+        }
+        // No later prune comes to clear the quarantine.
+        mesh.set_retention(space, [86_400, 86_400], &[0]);
+        mesh.heal();
+        wait(&mut mesh, 40);
+        let members = if is_revoked { &[0, 2, 3][..] } else { &ALL };
+        mesh.assert_shown(members, space, "doc", Some(VALUE));
+        for &node in members {
+            let has_withdrawn = node == 1 || (has_spread && node > 0);
+            let warnings =
+                Vec::from_iter(has_withdrawn.then_some(IncidentKind::WithdrawnPrune(mesh.nodes[1].key)));
+            assert_eq!(incidents(&mut mesh, node, space), warnings, "node {node}");
+        }
+    }
+}
+
+#[test]
+fn a_former_keeper_repeats_no_edit_that_the_others_pruned_after_it_withdrew() {
+    let (mut mesh, space) = after_a_missed_prune(false);
+    mesh.set_retention(space, [PERIOD, GRACE], &[0]);
+    mesh.heal();
+    // It is cut off again before it has fetched the changes that it had pruned.
+    while mesh.quarantined(1, space, "doc").is_empty() {
+        mesh.run_to_next_step();
+    }
+    isolate(&mut mesh, 1);
+    wait(&mut mesh, GRACE + 5 * PERIOD);
+    assert_eq!(mesh.quarantined(1, space, "doc").len(), 4);
+    mesh.heal();
+    wait(&mut mesh, 5);
+    assert_eq!(mesh.quarantined(1, space, "doc").len(), 0);
+    mesh.assert_shown(&ALL, space, "doc", Some(VALUE));
+}
+
+#[test]
+fn edits_on_a_withdrawn_version_that_no_member_has_wait_with_it() {
+    let (mut mesh, space) = fleet(2, 2, &[1]);
+    (0..2).for_each(|node| mesh.restart_as(node, VERSION));
+    mesh.connect_all();
+    mesh.put(0, space, "doc", r#"{"list":[],"n":{"$counter":0}}"#);
+    append(&mut mesh, 0, space, "first");
+    wait(&mut mesh, 3 * PERIOD);
+    isolate(&mut mesh, 1);
+    append(&mut mesh, 1, space, "a");
+    increment(&mut mesh, 1, space, "doc", 1);
+    mesh.set_retention(space, [PERIOD, GRACE], &[0]);
+    wait(&mut mesh, GRACE + 5 * PERIOD);
+    append(&mut mesh, 1, space, "b");
+    increment(&mut mesh, 1, space, "doc", 10);
+    mesh.heal();
+    wait(&mut mesh, 5);
+    mesh.assert_shown(&[0, 1], space, "doc", Some(r#"{"list":["first"],"n":{"$counter":0}}"#));
+    assert_eq!(mesh.quarantined(1, space, "doc").len(), 3);
+
+    mesh.readmit_forced(1, space, "doc");
+    wait(&mut mesh, 5);
+    mesh.assert_shown(&[0, 1], space, "doc", Some(r#"{"list":["first","a","b"],"n":{"$counter":11}}"#));
+}
