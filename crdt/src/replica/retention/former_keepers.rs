@@ -9,6 +9,7 @@ use super::Retention;
 use crate::charter::Charter;
 use crate::exchange::Signed;
 use crate::exchange::confirm::InvalidPrune;
+use crate::exchange::retention::Receipt;
 use crate::id::AuthorKey;
 use crate::retention::Header;
 use crate::time::Moment;
@@ -36,19 +37,13 @@ impl From<&Signed<Header>> for InvalidPrune {
 
 impl Retention {
     /// The end of the wait for the former keepers that have not reported that they stopped at the installed baseline.
-    pub(super) fn handover_end(&self, now: Moment) -> Option<Moment> {
+    pub(super) fn handover_end(&mut self, now: Moment) -> Option<Moment> {
         let installed = self.installed.as_ref().map(|header| header.mark);
-        let has_stopped = |key: AuthorKey| {
-            self.receipts
-                .of(key)
-                .is_some_and(|receipt| receipt.mark.is_none() && receipt.installed == installed)
-        };
-        self.handover
-            .0
-            .iter()
-            .filter(|(key, end)| *end > now && !has_stopped(*key))
-            .map(|(_, end)| *end)
-            .max()
+        let has_stopped = |receipt: &Receipt| receipt.mark.is_none() && receipt.installed == installed;
+        let Handover(awaited) = &mut self.handover;
+        awaited
+            .retain(|(key, end)| *end > now && self.receipts.of(*key).is_none_or(|last| !has_stopped(last)));
+        awaited.iter().map(|(_, end)| *end).max()
     }
 
     /// The installed baseline, if it no longer counts.
