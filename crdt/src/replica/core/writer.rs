@@ -205,9 +205,7 @@ impl DocumentWriter for SpaceWriter<'_> {
         Ok(Written { heads: self.history(name)?.view_heads(), position, changed, created })
     }
 
-    fn build_for_write(&mut self, step: &mut Step<'_>, name: &DocumentName) -> Result<(), WriteError> {
-        self.check_permission(name)?;
-        prepare_write(self, step, name)?;
+    fn build(&mut self, step: &mut Step<'_>, name: &DocumentName) -> Result<(), WriteError> {
         if self.core.loads.is_loading(&self.key(name)) {
             return Err(WriteError::Loading);
         }
@@ -215,6 +213,13 @@ impl DocumentWriter for SpaceWriter<'_> {
         if self.core.loaded_view(self.id, name)?.document_mut().is_none() {
             self.core.build(step, self.id, name, None)?;
         }
+        Ok(())
+    }
+
+    fn build_for_write(&mut self, step: &mut Step<'_>, name: &DocumentName) -> Result<(), WriteError> {
+        self.check_permission(name)?;
+        prepare_write(self, step, name)?;
+        self.build(step, name)?;
         let is_live = self.core.limits_live_size(self.id, name)?;
         self.core.loaded_view(self.id, name)?.limit_live_size(is_live);
         Ok(())

@@ -127,7 +127,10 @@ pub(crate) trait DocumentWriter {
         write: impl FnOnce(&mut Document, &mut Rewrite) -> Vec<LocalChange>,
     ) -> Result<Written, WriteError>;
 
-    /// Checks that this node may write the document, and builds it, which quarantines its invalid changes.
+    /// Builds a document, which quarantines its invalid changes. A slow build fails with [`WriteError::Loading`].
+    fn build(&mut self, step: &mut Step<'_>, name: &DocumentName) -> Result<(), WriteError>;
+
+    /// Checks that this node may write the document, and builds it.
     fn build_for_write(&mut self, step: &mut Step<'_>, name: &DocumentName) -> Result<(), WriteError>;
 
     /// Writes the value of a document whose history was just dropped. The caller checks the permission. The quota does

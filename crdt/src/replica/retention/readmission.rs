@@ -18,7 +18,7 @@ use super::decisions::{Decision, Decisions};
 use super::overdue::Fate;
 
 use crate::document::{Edit, NewerWrite, OnClash};
-use crate::history::{Frontier, Source};
+use crate::history::Source;
 use crate::id::{AuthorKey, ChangeHash, DocumentName};
 use crate::presence::Presence;
 use crate::replica::documents::loads::WriteError;
@@ -72,6 +72,25 @@ impl Readmission {
     pub(super) fn forget(&mut self, name: &DocumentName) {
         self.due.remove(name);
         self.postponed.remove(name);
+    }
+
+    /// Handles a failed attempt at a document. Returns the number of edits written, which is 0.
+    fn on_failure(
+        &mut self,
+        now: Moment,
+        name: &DocumentName,
+        error: WriteError,
+    ) -> Result<usize, StoreError> {
+        match error {
+            WriteError::Loading => {
+                self.at = now + LOADING_PAUSE;
+                self.schedule(name);
+            }
+            WriteError::Refused(Refusal::Store(error)) => return Err(error),
+            // The space is full, or this node may not write the document. The warning stays.
+            WriteError::Refused(_) => {}
+        }
+        Ok(0)
     }
 
     pub(super) fn wakeup(&self) -> Option<Moment> {
@@ -217,13 +236,11 @@ fn readmit_document(
         repeated.retain(|change| shown.repeats(*change));
         overdue.remove(step, index, name, repeated, Fate::Written);
     }
-    let mut has_work = overdue.of(Some(name)).any(|edit| edit.is_automatic && keys.contains(&edit.author));
-    if !has_work && overdue.awaits_changes(name) {
-        let shown = Source { store: &step.transaction, space: index, name }.shown_frontier()?;
-        let records = OverdueRecord::all(&step.transaction, index, name)?;
-        has_work = records.iter().any(|record| has_returned(record, &shown));
+    if let Err(error) = remove_returned(writer, step, name) {
+        return writer.space_mut().retention.overdue.readmission.on_failure(step.now.monotonic, name, error);
     }
-    if !has_work {
+    let overdue = &mut writer.space_mut().retention.overdue;
+    if !overdue.of(Some(name)).any(|edit| edit.is_automatic && keys.contains(&edit.author)) {
         overdue.readmission.forget(name);
         return Ok(0);
     }
@@ -241,23 +258,38 @@ fn readmit_document(
             if !has_more {
                 overdue.readmission.forget(name);
             }
-            return Ok(done.len());
+            Ok(done.len())
         }
-        Err(WriteError::Loading) => {
-            overdue.readmission.at = step.now.monotonic + LOADING_PAUSE;
-            overdue.readmission.schedule(name);
-        }
-        Err(WriteError::Refused(Refusal::Store(error))) => return Err(error),
-        // The space is full, or this node may not write the document. The warning stays.
-        Err(WriteError::Refused(_)) => {}
+        Err(error) => overdue.readmission.on_failure(step.now.monotonic, name, error),
     }
-    Ok(0)
 }
 
-/// Returns true if a withdrawn prune took the record's changes out of the document, and peers have sent them again.
-fn has_returned(record: &OverdueRecord, shown: &Frontier) -> bool {
-    let is_shown = |head: &ChangeId| shown.get(&head.actor).is_some_and(|tip| tip.seq >= head.seq);
-    record.withdrawn_heads.as_ref().is_some_and(|heads| heads.iter().all(is_shown))
+/// Removes the edits that a withdrawn prune took out of a document, once peers have sent their changes again.
+fn remove_returned(
+    writer: &mut impl DocumentWriter,
+    step: &mut Step<'_>,
+    name: &DocumentName,
+) -> Result<(), WriteError> {
+    let index = writer.space().index;
+    let returned = |step: &Step<'_>| -> Result<Vec<ChangeHash>, StoreError> {
+        let shown = Source { store: &step.transaction, space: index, name }.shown_frontier()?;
+        let is_shown = |head: &ChangeId| shown.get(&head.actor).is_some_and(|tip| tip.seq >= head.seq);
+        let mut records = OverdueRecord::all(&step.transaction, index, name)?;
+        records
+            .retain(|record| record.withdrawn_heads.as_ref().is_some_and(|heads| heads.iter().all(is_shown)));
+        Ok(records.iter().map(|record| record.change).collect())
+    };
+    if !writer.space().retention.overdue.awaits_changes(name) || returned(step)?.is_empty() {
+        return Ok(());
+    }
+    // Only a build tells whether they apply to the new base.
+    writer.build(step, name)?;
+    writer.flush(step, name)?;
+    let changes = returned(step)?;
+    let retention = &mut writer.space_mut().retention;
+    retention.overdue.remove(step, index, name, changes, Fate::Written);
+    retention.schedule.wake();
+    Ok(())
 }
 
 /// Writes some of a document's overdue edits again. Returns false if none of `changes` is overdue.
@@ -287,9 +319,9 @@ fn write(
     // tells whether an original that a peer has sent back applies.
     writer.build_for_write(step, name)?;
     writer.flush(step, name)?;
+    remove_returned(writer, step, name)?;
     let mut records = OverdueRecord::all(&step.transaction, index, name)?;
-    let source = Source { store: &step.transaction, space: index, name };
-    let (shown, tips) = (ShownEdits::read(source)?, source.shown_frontier()?);
+    let shown = ShownEdits::read(Source { store: &step.transaction, space: index, name })?;
     let rules = writer.space().retention.rules(
         Context::of(writer.space()),
         step.now,
@@ -300,9 +332,7 @@ fn write(
     let history = writer.history(name)?;
     // The record of a replaced base names only one of its heads, so finding that head would not prove that it applies.
     let is_in_base = |record: &mut OverdueRecord| {
-        rules.is_applied(name, record)
-            || has_returned(record, &tips)
-            || (!record.is_of_many_changes() && history.shows(&record.change))
+        rules.is_applied(name, record) || (!record.is_of_many_changes() && history.shows(&record.change))
     };
     let in_base = Vec::from_iter(records.extract_if(.., is_in_base).map(|record| record.change));
     let edits = OverdueEdits::new(&records, &shown);

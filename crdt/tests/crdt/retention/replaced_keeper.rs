@@ -16,16 +16,23 @@ fn append(mesh: &mut Mesh, index: usize, space: SpaceId, text: &str) {
 }
 
 /// Keeper 1 has just pruned half of the document's changes, and node 0 is cut off without that prune. If `has_spread`,
-/// nodes 2 and 3 have installed it. Otherwise the keeper is cut off too.
+/// nodes 2 and 3 have installed it. Otherwise the keeper is cut off too. Node 3 is a reader.
 fn after_a_missed_prune(has_spread: bool) -> (Mesh, SpaceId) {
-    let (mut mesh, space) = fleet(4, 4, &[1, 2, 0]);
+    let (mut mesh, space) = fleet(4, 3, &[]);
+    let ticket = Box::new(mesh.invite(0, space, Role::Reader));
+    wait(&mut mesh, 1);
+    mesh.request(3, LocalRequest::Join { ticket }).unwrap();
+    mesh.connect(3, 0);
+    wait(&mut mesh, 5);
+    mesh.set_retention(space, [PERIOD, GRACE], &[1, 2, 0]);
+    wait(&mut mesh, 3);
     ALL.into_iter().for_each(|node| mesh.restart_as(node, VERSION));
     mesh.connect_all();
     mesh.put(2, space, "doc", r#"{"list":[],"n":{"$counter":0}}"#);
     append(&mut mesh, 2, space, "first");
     wait(&mut mesh, 3 * PERIOD);
     ["a", "tea", "b"].into_iter().for_each(|text| append(&mut mesh, 2, space, text));
-    increment(&mut mesh, 3, space, "doc", 1);
+    increment(&mut mesh, 0, space, "doc", 1);
     wait(&mut mesh, PERIOD);
     append(&mut mesh, 2, space, "c");
     wait(&mut mesh, 1);
@@ -84,6 +91,22 @@ fn a_new_keeper_waits_only_for_a_former_one_that_is_silent_and_not_for_long() {
         mesh.set_retention(space, [86_400, 86_400], &[0]);
         wait(&mut mesh, seconds);
         assert_eq!(signer(&mut mesh, 2, space), 0);
+    }
+}
+
+#[test]
+fn a_former_keeper_that_has_stopped_is_not_awaited_again() {
+    let (mut mesh, space) = fleet(2, 2, &[1]);
+    (0..2).for_each(|_| increment(&mut mesh, 0, space, "doc", 1));
+    wait(&mut mesh, 3 * PERIOD);
+    mesh.set_retention(space, [5, 5], &[0]);
+    wait(&mut mesh, 2);
+    isolate(&mut mesh, 1);
+    for _ in 0..2 {
+        let height = mesh.retention(0, space).last_prune.unwrap().height;
+        increment(&mut mesh, 0, space, "doc", 1);
+        wait(&mut mesh, 13);
+        assert!(mesh.retention(0, space).last_prune.unwrap().height > height);
     }
 }
 
