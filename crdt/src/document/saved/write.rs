@@ -254,6 +254,13 @@ impl Located {
         inserted.collect()
     }
 
+    /// The counter and the amount, if it does nothing but increment one.
+    pub(in crate::document) fn increment(&self) -> Option<(&Pointer, i64)> {
+        let Write::Script(script) = &self.write else { return None };
+        let [Step::Edit(Edit::Increment { pointer, by })] = script.steps.as_slice() else { return None };
+        Some((pointer, *by))
+    }
+
     /// Makes its insertions count once beside equal ones.
     pub(in crate::document) fn make_declarative(&mut self) {
         if let Write::Script(script) = &mut self.write {

@@ -207,7 +207,15 @@ impl<'a> Planner<'a> {
         let mut inverses = Vec::new();
         if index.node(run[0]).intent == Intent::Increment && inverse.removes() {
             // The increment created its counter. Subtract it, and remove the counter only if nobody else has used it.
-            inverses.push(locate(difference([&without, &with])?.negated())?);
+            let (subtraction, subtracted) = locate(difference([&without, &with])?.negated())?;
+            // The counter also shows the concurrent increments of a removed one, and those cause no clash.
+            let has_remainder = subtracted.increment().is_some_and(|(pointer, by)| {
+                copy.read(Some(pointer), None).is_ok_and(|value| value != Json::Counter(by.wrapping_neg()))
+            });
+            inverses.push((subtraction, subtracted));
+            if has_remainder {
+                return Ok(inverses);
+            }
             located.clashes.clear();
         } else if without.is_deleted
             && copy.existing_value(Some(&heads[0]))? == Some(Json::Map(Default::default()))

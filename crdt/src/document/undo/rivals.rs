@@ -9,6 +9,7 @@ use std::rc::Rc;
 
 use crate::document::index::{ChangeRef, Effect, Index, Kind, NONE, OpRef};
 use crate::document::merge::Scope;
+use crate::document::tag::Intent;
 
 /// Most pairs of concurrent changes that one plan examines. Beyond it, older changes have no rivals.
 const EXAMINED_MAX: usize = 16_000_000;
@@ -43,7 +44,7 @@ impl<'a> Rivals<'a> {
         let examined =
             concurrent.take_while(|_| self.examined.replace(self.examined.get() + 1) < EXAMINED_MAX);
         examined.filter(move |other| {
-            !(self.is_increment(change) && self.is_increment(*other))
+            !(self.is_increment(change) && self.only_adds(*other))
                 && filter(*other)
                 && overlap(&own, &self.paths(*other))
         })
@@ -53,6 +54,14 @@ impl<'a> Rivals<'a> {
         let index = self.scope.index;
         !index.node(change).is_empty()
             && index.ops_of(change).all(|op| index.op(op).effect == Effect::Increment)
+    }
+
+    /// Returns true for an increment, also one that created its counter in an existing document. Its undo leaves the
+    /// concurrent increments in that counter.
+    fn only_adds(&self, change: ChangeRef) -> bool {
+        let index = self.scope.index;
+        self.is_increment(change)
+            || (index.node(change).intent == Intent::Increment && !index.starts_afresh(change))
     }
 
     fn paths(&self, change: ChangeRef) -> Rc<BTreeSet<Path>> {

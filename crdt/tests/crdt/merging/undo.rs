@@ -26,6 +26,15 @@ const STORIES: &str = r#"
 {} | split; 0 inc /n 500; 1 inc /n 2; heal; 0 undo 1 | {"n":#2} |
 {} | split; 0 inc /n 500; 1 inc /n 2; 0 undo 1 | {"n":#2} |
 {} | 0 inc /n 500; split; 1 inc /n 2; 0 undo 1 | {} | !'/n'
+{"n":#100} | split; 0 rm /n; 0 inc /n 5; 1 inc /n 10; heal; 0 undo 2 | {"n":#10} |
+{"m":{"n":#100}} | split; 0 rm /m/n; 0 inc /m/n 5; 1 inc /m/n 10; heal; 2 undo 2; 2 undo 3 | {"m":{"n":#0}} |
+{"n":#100} | split; 0 rm /n; 0 inc /n 5; 1 inc /n 10; heal; 0 undo 3 | {"n":#5} |
+{"n":#100} | split; 0 rm /n; 0 inc /n 5; 1 inc /n 10; heal; 0 undo 3; 0 undo 2 | {} |
+{"n":#100} | split; 0 rm /n; 0 inc /n 5; 1 inc /n 10; heal; 0 undo 2; 0 undo 4 | {"n":#15} |
+{} | split; 0 inc /n 5; 1 inc /n 1; 1 inc /n 10; heal; 0 undo 1; 0 undo 3; 0 undo 2 | {} |
+{"n":#100} | split; 0 rm /n; 0 inc /n 5; 1 inc /n 10; 1 undo 3; heal; 0 undo 2 | {} |
+{"n":#100} | split; 0 rm /n; 0 inc /n 5; 1 inc /n 10; heal; split; 0 undo 2; 1 undo 2 | {"n":#10} |
+{"n":#100} | split; 0 rm /n; 0 inc /n 5; 1 inc /n 10; 0 undo 2 | {} | !'/n'
 {"n":#1} | 0 rm; 0 inc /n 500; 1 inc /n 2; 0 undo 2 | {"n":#2} |
 {"n":#1} | 0 rm; 0 inc /n 500; 0 undo 2 | none |
 {"n":#1} | split; 0 rm; 0 inc /n 500; 1 inc /n 20; heal; 0 resolve; 1 inc /n 3; 0 undo 2 | {"n":#23} |
