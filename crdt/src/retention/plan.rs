@@ -101,12 +101,17 @@ impl Rules {
     pub(crate) fn install(&self, source: Source<'_>) -> Result<Option<Plan>, StoreError> {
         let name = source.name;
         let listed = self.baseline.manifest.get(source.name);
-        if listed.is_none() && self.erasures.last(name).is_some_and(|id| self.pending.contains(&id)) {
-            // The erasure drops the document once its present value has arrived.
-            return Ok(None);
-        }
         let outline = source.outline()?;
         let mut frontier = source.frontier()?;
+        let erasure = self.erasures.last(name);
+        let is_void = outline.as_ref().is_some_and(|base| base.erasure != erasure);
+        if listed.is_none()
+            && erasure.is_some_and(|id| self.pending.contains(&id))
+            && (is_void || frontier.keys().any(|actor| self.erasures.listed(name, *actor) > 0))
+        {
+            // The erasure drops this history once the present value has arrived. It leaves a later history alone.
+            return Ok(None);
+        }
         // `verify --repair` of release 0.2.0 removes a base's actors from the frontier. Installation restores them.
         let damaged = outline.as_ref().filter(|base| !base.is_in(&frontier));
         for (actor, tip) in damaged.iter().flat_map(|base| base.tips()) {
@@ -133,7 +138,6 @@ impl Rules {
             self.prune(source, (old.as_ref(), frontier), &prefix, Rest::On(base.map(Box::new)))?;
         prune.removed = prune.removed.filter(|_| damaged.is_none());
         // A merged ledger lists the changes of a base from before an erasure, although no new base has them.
-        let is_void = outline.is_some_and(|base| base.erasure != self.erasures.last(name));
         let lost = old.filter(|old| is_replaced || (is_void && self.escapes_erasure(old)));
         let save = if is_void { overdue::of_erased_base } else { overdue::of_withdrawn_base };
         prune.overdue.extend(lost.and_then(|old| save(&old, self.time, &self.erasures)));

@@ -275,3 +275,29 @@ fn an_erasure_that_was_planned_before_another_rewrote_the_document_is_refused() 
         mesh.assert_shown(&[0, 1], space, "config", Some(CLEAN));
     }
 }
+
+#[test]
+fn a_pruned_deletion_reaches_a_member_that_was_cut_off_with_the_new_value_of_a_pending_erasure() {
+    for has_written in [false, true] {
+        let (mut mesh, space) = fleet(3, 3, &[0]);
+        mesh.put(1, space, "doc", r#"{"a":1}"#);
+        wait(&mut mesh, 1);
+        let old = mesh.document(2, space, "doc");
+        mesh.erase(0, space, "doc");
+        while mesh.document(2, space, "doc") == old {
+            mesh.run_to_next_step();
+        }
+        isolate(&mut mesh, 2);
+        wait(&mut mesh, 1);
+        assert!(mesh.retention(2, space).erasure.unwrap().pending.contains(&mesh.nodes[2].key));
+        if has_written {
+            mesh.set(2, space, "doc", "/a", "2");
+        }
+        remove(&mut mesh, 1, space, "doc");
+        wait(&mut mesh, GRACE + 5 * PERIOD);
+        mesh.heal();
+        wait(&mut mesh, 5);
+        mesh.assert_shown(&[0, 1, 2], space, "doc", None);
+        assert_eq!(mesh.quarantined(2, space, "doc").len(), usize::from(has_written));
+    }
+}
