@@ -1,15 +1,53 @@
-//! A space with a bootstrap secret reveals no statements or items to non-members.
+//! Hosts with a bootstrap secret introduce themselves, but reveal no statements or items to non-members.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use starling_crdt::charter::{Grant, JoinRequest, Label, Role, StatementBody};
+use starling_crdt::charter::{Charter, CloseInvite, Grant, JoinRequest, Label, Role, StatementBody, Ticket};
 use starling_crdt::exchange::{Greeting, Request, Response, encode_message, greeting_tag};
 use starling_crdt::id::{AuthorKey, SpaceId};
-use starling_crdt::replica::Command;
+use starling_crdt::replica::{Command, LocalRequest};
 use starling_crdt::time::WallTime;
 use starling_testkit::mesh::Mesh;
+
+/// Has node 0 sign and submit a statement.
+fn issue(mesh: &mut Mesh, space: SpaceId, body: StatementBody) {
+    let statement = mesh.charter(0, space).issue(&mesh.nodes[0].identity(), WallTime(1), body).unwrap();
+    mesh.command(0, space, Command::Submit(vec![statement])).unwrap();
+}
+
+/// A bootstrap secret: a ticket whose key is a member, and the membership log at the time of its issue.
+struct Secret {
+    ticket: Ticket,
+    charter: Charter,
+}
+
+impl Secret {
+    fn new(mesh: &mut Mesh, space: SpaceId) -> Self {
+        let ticket = mesh.invite(0, space, Role::Writer);
+        let member = ticket.invite_identity().key();
+        issue(
+            mesh,
+            space,
+            StatementBody::Grant(Grant { member, role: Role::Writer, prefix: None, name: None }),
+        );
+        Self { ticket, charter: mesh.charter(0, space) }
+    }
+
+    /// Has a node approve its own join.
+    fn admit(&self, mesh: &mut Mesh, index: usize) {
+        let witness = self.ticket.invite_identity();
+        let request =
+            JoinRequest::new(&self.ticket, &mesh.nodes[index].identity(), Label::new("host").unwrap());
+        let body = self.charter.witness(&request, witness.key(), WallTime(1)).unwrap().unwrap();
+        let join = self.charter.issue(&witness, WallTime(1), body).unwrap();
+        let statements = self.charter.statements().cloned().chain([join]).collect();
+        let ticket = Box::new(self.ticket.clone());
+        let space = ticket.genesis.space_id();
+        mesh.command(index, space, Command::Bootstrap { ticket, statements, awaited: None }).unwrap();
+    }
+}
 
 /// Returns the requests that node 0 sends to a stranger who knows the space's ID and claims to lack all its statements.
 fn sent_to_stranger(mesh: &mut Mesh, space: SpaceId, stranger: AuthorKey) -> Vec<Request> {
@@ -50,9 +88,11 @@ fn a_stranger_who_knows_the_id_of_a_bootstrapped_space_is_sent_no_statement_or_i
     let sent = sent_to_stranger(&mut mesh, space, AuthorKey([0xfe; 32]));
     assert!(sent.iter().any(|request| matches!(request, Request::TakeStatements { .. })), "{sent:?}");
 
-    let body = StatementBody::Grant(Grant { member, role: Role::Writer, prefix: None, name: None });
-    let grant = mesh.charter(0, space).issue(&mesh.nodes[0].identity(), WallTime(1), body).unwrap();
-    mesh.command(0, space, Command::Submit(vec![grant])).unwrap();
+    issue(
+        &mut mesh,
+        space,
+        StatementBody::Grant(Grant { member, role: Role::Writer, prefix: None, name: None }),
+    );
     let sent = sent_to_stranger(&mut mesh, space, AuthorKey([0xff; 32]));
     assert!(sent.iter().any(|request| matches!(request, Request::Statements { .. })), "{sent:?}");
     assert!(
@@ -65,18 +105,7 @@ fn a_stranger_who_knows_the_id_of_a_bootstrapped_space_is_sent_no_statement_or_i
 fn a_host_of_another_space_that_dials_in_is_sent_no_introduction() {
     let mut mesh = Mesh::new(2, 1);
     let space = mesh.create_space(0);
-    let ticket = mesh.invite(0, space, Role::Writer);
-    let secret = ticket.invite_identity();
-    let mut charter = mesh.charter(0, space);
-    let grant =
-        StatementBody::Grant(Grant { member: secret.key(), role: Role::Writer, prefix: None, name: None });
-    charter.insert(charter.issue(&mesh.nodes[0].identity(), WallTime(1), grant).unwrap()).unwrap();
-    let request = JoinRequest::new(&ticket, &mesh.nodes[1].identity(), Label::new("host").unwrap());
-    let join = charter.witness(&request, secret.key(), WallTime(1)).unwrap().unwrap();
-    charter.insert(charter.issue(&secret, WallTime(1), join).unwrap()).unwrap();
-    let statements = charter.statements().cloned().collect();
-    mesh.command(1, space, Command::Bootstrap { ticket: Box::new(ticket), statements, awaited: None })
-        .unwrap();
+    Secret::new(&mut mesh, space).admit(&mut mesh, 1);
 
     let sent = Rc::new(RefCell::new(Vec::new()));
     let record = Rc::clone(&sent);
@@ -91,4 +120,44 @@ fn a_host_of_another_space_that_dials_in_is_sent_no_introduction() {
     mesh.run(Duration::from_secs(60));
     let sent = sent.take();
     assert!(!sent.is_empty() && sent.iter().all(|request| matches!(request, Request::Hello(_))), "{sent:?}");
+}
+
+/// Node 2 connects to node `seed` with a closed secret, and gets a new one after `pause`. Returns true if it then joins
+/// and syncs. The secrets name node 0 as a member, but not node 1, which has no introduction of its own either.
+fn joins_with_new_secret(seed: usize, is_closed_first: bool, pause: Duration) -> bool {
+    let mut mesh = Mesh::new(3, 1);
+    let space = mesh.create_space(0);
+    mesh.put(0, space, "doc", r#"{"a":1}"#);
+    let old = Secret::new(&mut mesh, space);
+    let earlier = (!is_closed_first).then(|| Secret::new(&mut mesh, space));
+    issue(&mut mesh, space, StatementBody::CloseInvite(CloseInvite { invite: old.ticket.invite }));
+    let new = earlier.unwrap_or_else(|| Secret::new(&mut mesh, space));
+    let ticket = Box::new(mesh.invite(0, space, Role::Writer));
+    mesh.request(1, LocalRequest::Join { ticket }).unwrap();
+    mesh.connect(1, 0);
+    mesh.run(Duration::from_secs(10));
+
+    mesh.partition(&[2], &[1 - seed]);
+    old.admit(&mut mesh, 2);
+    mesh.connect(2, seed);
+    mesh.run(pause);
+    let host = mesh.nodes[2].key;
+    assert!(!mesh.charter(seed, space).is_member(host));
+
+    new.admit(&mut mesh, 2);
+    mesh.run(Duration::from_secs(10));
+    mesh.charter(seed, space).is_member(host)
+        && mesh.document(2, space, "doc") == mesh.document(0, space, "doc")
+}
+
+#[test]
+fn a_host_that_connected_with_a_closed_secret_joins_when_it_gets_a_new_one() {
+    for (seed, is_closed_first) in [(0, true), (0, false), (1, true), (1, false)] {
+        for pause in [0, 50, 100, 150, 200, 300, 1_000, 10_000].map(Duration::from_millis) {
+            assert!(
+                joins_with_new_secret(seed, is_closed_first, pause),
+                "{seed} {is_closed_first} {pause:?}"
+            );
+        }
+    }
 }

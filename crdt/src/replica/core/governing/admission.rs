@@ -66,16 +66,8 @@ impl Core {
         for founder in Vec::from_iter(connected.filter(|key| self.spaces.shared_with(*key, id).is_some())) {
             self.membership().presence_up(step, id, founder);
         }
-        self.sync_with_holders(step, id);
+        self.sessions().sync_with_holders(step.now.monotonic, id);
         Ok(())
-    }
-
-    fn sync_with_holders(&mut self, step: &Step<'_>, space: SpaceId) {
-        let mut sessions = self.sessions();
-        sessions
-            .possible_holders(space)
-            .into_iter()
-            .for_each(|peer| sessions.sync_now(step.now.monotonic, peer));
     }
 
     /// Starts a join: adds the ticket's space, dials its addresses and asks peers to witness the join.
@@ -98,7 +90,7 @@ impl Core {
                 step.transaction.put(Table::Spaces, space.0.to_vec(), &record);
             }
         }
-        self.sync_with_holders(step, space);
+        self.sessions().sync_with_holders(step.now.monotonic, space);
         let joined = self.spaces.get(&space).is_some_and(|space| space.ticket.is_none());
         Ok(Reply::Joining { space, joined })
     }

@@ -121,6 +121,15 @@ impl Sessions<'_> {
         }
     }
 
+    /// Syncs at once with the peers that may hold a space that this node is joining. What it has pushed to them proves
+    /// only an earlier join, which they may have rejected.
+    pub(crate) fn sync_with_holders(&mut self, now: Moment, space: SpaceId) {
+        for key in self.possible_holders(space) {
+            self.state.peers.entry(key).and_modify(|peer| peer.forget_pushes(space));
+            self.sync_now(now, key);
+        }
+    }
+
     /// Records the spaces that the current session covers.
     pub(crate) fn plan_coverage(
         &mut self,

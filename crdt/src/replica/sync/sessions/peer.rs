@@ -215,11 +215,16 @@ impl Peer {
         self.deferred.retain(|_, since| self.session_started_at < *since + DEFERRAL_TIMEOUT);
     }
 
-    /// Clears the state for a space that this node is leaving, so that a rejoin fetches everything.
-    pub(crate) fn forget_space(&mut self, space: SpaceId) {
+    /// Lets the next session prove this node's membership of a space again.
+    pub(super) fn forget_pushes(&mut self, space: SpaceId) {
         self.pushed.remove(&space);
         self.awaits_pull.remove(&space);
         self.introduced.remove(&space);
+    }
+
+    /// Clears the state for a space that this node is leaving, so that a rejoin fetches everything.
+    pub(crate) fn forget_space(&mut self, space: SpaceId) {
+        self.forget_pushes(space);
         self.discovery.probed.remove(&space);
         self.stalls.remove(&space);
         self.last_offers.remove(&space);
