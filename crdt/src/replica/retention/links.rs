@@ -18,7 +18,7 @@ use crate::charter::Charter;
 use crate::exchange::Signed;
 use crate::exchange::retention::{BaselineId, Receipt, RetentionRequest, RetentionResponse, Status, Summary};
 use crate::history::ItemKey;
-use crate::id::{AuthorKey, SpaceId};
+use crate::id::{AuthorKey, SpaceId, StatementId};
 use crate::replica::interface::effect::Counted;
 use crate::replica::state::step::Step;
 use crate::replica::sync::server::chunk::CHUNK_BYTES;
@@ -205,12 +205,37 @@ impl Retention {
         }
     }
 
-    /// Accepts the receipts that waited for a complete session with a peer.
-    pub(crate) fn on_session(&mut self, step: &mut Step<'_>, index: SpaceIndex, peer: AuthorKey) {
+    /// Accepts the receipts that waited for a complete session with a peer. One that would finish an erasure waits for
+    /// another session if the `unfetched` changes may include a new value: its document would seem deleted.
+    pub(crate) fn on_session(
+        &mut self,
+        step: &mut Step<'_>,
+        index: SpaceIndex,
+        peer: AuthorKey,
+        unfetched: &[(ItemKey, u64)],
+    ) {
+        // The value may need a baseline that settles this difference, and a keeper signs none during an erasure.
+        let is_blocked = self.differing_baselines(peer).is_some();
         let Some(link) = self.links.get_mut(&peer) else { return };
-        link.retry_at = None;
-        link.retry_delay = Duration::ZERO;
-        for (author, receipt) in std::mem::take(&mut link.held_back) {
+        let erasures = &self.terms.erasures;
+        let may_lack_value = |id: &StatementId| {
+            if erasures.ids().any(|known| known == *id) {
+                !is_blocked
+                    && !self.state.applied.contains(id)
+                    && unfetched.iter().any(|(item, _)| erasures.covers(*item))
+            } else {
+                !unfetched.is_empty()
+            }
+        };
+        let ready;
+        (link.held_back, ready) = std::mem::take(&mut link.held_back)
+            .into_iter()
+            .partition(|(_, receipt)| receipt.erased.iter().any(may_lack_value));
+        if link.held_back.is_empty() {
+            link.retry_at = None;
+            link.retry_delay = Duration::ZERO;
+        }
+        for (author, receipt) in ready {
             if self.receipts.accept(step, index, receipt) {
                 self.schedule.wake();
                 let keeper = self.keeper.as_mut();

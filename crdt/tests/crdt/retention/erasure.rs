@@ -301,3 +301,30 @@ fn a_pruned_deletion_reaches_a_member_that_was_cut_off_with_the_new_value_of_a_p
         assert_eq!(mesh.quarantined(2, space, "doc").len(), usize::from(has_written));
     }
 }
+
+#[test]
+fn a_watcher_sees_no_deletion_if_a_sync_brings_the_receipt_without_the_new_value() {
+    // The value waits for the erasure, or for the baseline that its writer has just signed.
+    for delay in (330..730).step_by(28) {
+        let (mut mesh, space) = fleet(4, 4, &[1, 0]);
+        mesh.grant(0, space, 1, Role::Admin);
+        leak(&mut mesh, space);
+        wait(&mut mesh, 3 * PERIOD);
+        mesh.put(1, space, "config", CLEAN);
+        wait(&mut mesh, 1);
+        mesh.distance = 20_000;
+        mesh.gossip_loss = 50;
+        while holds(&mesh, 1, "hunter2") {
+            mesh.run(Duration::from_millis(20));
+        }
+        mesh.run(Duration::from_millis(delay));
+        mesh.erase(1, space, "config");
+        wait(&mut mesh, PERIOD);
+        mesh.assert_shown(&[0, 1, 2, 3], space, "config", Some(CLEAN));
+        assert_eq!(mesh.retention(0, space).erasure.unwrap().pending, [], "after {delay} ms");
+        let mut effects = mesh.nodes.iter().flat_map(|node| &node.effects);
+        let deletion =
+            effects.find(|effect| effect.starts_with("Changed") && effect.contains("deleted: true"));
+        assert_eq!(deletion, None, "after {delay} ms");
+    }
+}
