@@ -78,6 +78,11 @@ impl Erasures {
         self.find(name).map(|(id, _)| id)
     }
 
+    /// The last erasure of an item's document.
+    pub(crate) fn last_of_item(&self, item: ItemKey) -> Option<StatementId> {
+        self.all.get(*self.documents.get(&item.document())?).map(|(id, _)| *id)
+    }
+
     /// The height of the baseline that the issuer of the document's last erasure had installed.
     pub(super) fn height(&self, name: &DocumentName) -> u64 {
         self.find(name).map_or(0, |(_, height)| height)

@@ -222,15 +222,17 @@ impl Retention {
             if erasures.ids().any(|known| known == *id) {
                 !is_blocked
                     && !self.state.applied.contains(id)
-                    && unfetched.iter().any(|(item, _)| erasures.covers(*item))
+                    && unfetched.iter().any(|(item, _)| erasures.last_of_item(*item) == Some(*id))
             } else {
                 !unfetched.is_empty()
             }
         };
+        // A value that has not come after about a minute of retries must not keep erased history alive.
+        let may_wait = link.retry_delay < RETRY.1;
         let ready;
         (link.held_back, ready) = std::mem::take(&mut link.held_back)
             .into_iter()
-            .partition(|(_, receipt)| receipt.erased.iter().any(may_lack_value));
+            .partition(|(_, receipt)| may_wait && receipt.erased.iter().any(may_lack_value));
         if link.held_back.is_empty() {
             link.retry_at = None;
             link.retry_delay = Duration::ZERO;

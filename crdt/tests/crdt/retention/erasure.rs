@@ -328,3 +328,22 @@ fn a_watcher_sees_no_deletion_if_a_sync_brings_the_receipt_without_the_new_value
         assert_eq!(deletion, None, "after {delay} ms");
     }
 }
+
+#[test]
+fn erasures_of_deleted_documents_on_both_sides_of_a_partition_finish() {
+    let (mut mesh, space) = fleet(2, 2, &[]);
+    mesh.grant(0, space, 1, Role::Admin);
+    for name in ["a", "b"] {
+        mesh.put(0, space, name, r#"{"password":"hunter2"}"#);
+        remove(&mut mesh, 0, space, name);
+    }
+    wait(&mut mesh, 1);
+    isolate(&mut mesh, 1);
+    mesh.erase(0, space, "a");
+    mesh.erase(1, space, "b");
+    wait(&mut mesh, 1);
+    mesh.heal();
+    wait(&mut mesh, 5);
+    assert!(!holds(&mesh, 0, "hunter2") && !holds(&mesh, 1, "hunter2"));
+    assert_settled(&mut mesh, &[0, 1], space);
+}
