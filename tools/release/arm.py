@@ -106,7 +106,8 @@ def read_recording(binary: str, archive: Path) -> dict[tuple[str, str], str]:
         copy = Path(name)
         subprocess.run(["tar", "--no-same-owner", "-xzf", archive, "-C", copy], check=True)
         stores, backups = [store.parent for store in copy.rglob("store.redb")], list(copy.rglob("*backup"))
-        assert stores and backups, archive
+        is_release = archive.name[0].isdigit()
+        assert stores and (backups or not is_release), archive
         for backup in backups:
             stores.append(backup.with_name(f"{backup.name}.restored"))
             Node(binary, stores[-1], [], timeout=TIMEOUT_SECONDS).run("restore", str(backup))
