@@ -309,7 +309,7 @@ impl Space {
         let Some(theirs) = answer.theirs else { return };
         // A member has accepted this node after all.
         self.join_refused.take_if(|_| self.ticket.is_none());
-        // What a partial session left may never come, and an erasure must finish without it.
+        // Changes that a partial session left may never come, and an erasure must finish without them.
         let expected = if answer.is_partial { &[][..] } else { &unfetched };
         self.retention.on_session(step, self.index, peer, expected);
         let freshness = &mut self.freshness;

@@ -121,7 +121,7 @@ impl Sessions<'_> {
         }
     }
 
-    /// Syncs at once with the peers that may hold a space that this node is joining. What it has pushed to them proves
+    /// Syncs at once with the peers that may hold a space that this node is joining. Its earlier pushes to them prove
     /// only an earlier join, which they may have rejected.
     pub(crate) fn sync_with_holders(&mut self, now: Moment, space: SpaceId) {
         for key in self.possible_holders(space) {
