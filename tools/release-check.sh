@@ -19,6 +19,7 @@ releases=(
     ecd85466 # 0.4.0
     069e8cc5 # 0.5.0
     698ee408 # 0.6.0
+    8c2a9d29 # 0.7.0
 )
 # 0.5.0 is the only release that merges by line but ignores the merge tags of 0.6.0.
 baseline_releases=(069e8cc5 "${releases[-1]}")

@@ -13,6 +13,7 @@ mod returned;
 mod schemas;
 mod surface;
 mod sync_record;
+mod winning;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,7 +25,7 @@ use tempfile::TempDir;
 use crate::support::{Node, run, run_with_input};
 
 /// The recorded releases, oldest first.
-const RELEASES: [&str; 6] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"];
+const RELEASES: [&str; 7] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"];
 
 /// A private copy of each release's recording.
 fn releases() -> impl Iterator<Item = TempDir> {
@@ -174,6 +175,13 @@ fn a_scenario_with_its_own_data_and_its_saved_run_open() {
 }
 
 #[test]
+fn a_scenario_with_a_winning_write_and_windowed_assertions_and_its_saved_run_open() {
+    for release in releases_since("0.7.0") {
+        assert_simulation_opens(release.path(), "assertions.toml", "assertions-run.json");
+    }
+}
+
+#[test]
 fn no_command_flag_route_metric_or_output_member_is_gone_or_narrowed() {
     let (_directory, node) = crate::support::spaces::node_with_shop("one");
     let commands = surface::commands();
@@ -207,6 +215,7 @@ fn a_new_recording_opens_whole() {
     returned::assert_all(recording.path());
     decided::assert_all(recording.path());
     deployed::assert_all(recording.path());
+    winning::assert_all(recording.path());
     sync_record::assert_all(recording.path());
     if let Some(destination) = destination {
         fs::write(destination, fs::read(archive).unwrap()).unwrap();

@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use super::{
     administered, contents, decided, deployed, file, json, pruned, published_schemas, returned, surface,
-    sync_record,
+    sync_record, winning,
 };
 use crate::manual::inspecting::fleet::Fleet;
 use crate::support::directories::stop;
@@ -54,10 +54,11 @@ dial_transports = ["tcp", "websocket"]
 pub fn record(out: &Path) {
     let scratch = tempfile::tempdir().unwrap();
     std::thread::scope(|scope| {
-        // These three mostly wait for a retention period to pass.
+        // These four mostly wait for a retention period to pass.
         scope.spawn(|| pruned::record(out));
         scope.spawn(|| returned::record(out));
         scope.spawn(|| decided::record(out));
+        scope.spawn(|| winning::record(out));
         sync_record::record(out);
         stores(scratch.path(), out);
         administered::record(out);
@@ -139,11 +140,13 @@ fn simulations(out: &Path) {
     fs::write(out.join("revocation.toml"), include_str!("revocation.toml")).unwrap();
     fs::write(out.join("fork.toml"), include_str!("fork.toml")).unwrap();
     fs::write(out.join("spaces.toml"), include_str!("spaces.toml")).unwrap();
+    fs::write(out.join("assertions.toml"), include_str!("assertions.toml")).unwrap();
     for (scenario, saved_run) in [
         ("scenario.toml", "run.json"),
         ("revocation.toml", "revocation-run.json"),
         ("fork.toml", "fork-run.json"),
         ("own-data.toml", "own-data-run.json"),
+        ("assertions.toml", "assertions-run.json"),
     ] {
         let runs = tempfile::tempdir().unwrap();
         run(["sim", "run", &file(out, scenario), "--out", runs.path().to_str().unwrap()]).expect(0);
