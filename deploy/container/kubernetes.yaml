@@ -74,7 +74,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: "starling"}
       containers:
         - name: starling
-          image: "starling:0.7.0"
+          image: "starling:0.8.0"
           args: [up, --log-format, json, --output, json]
           env:
             - {name: STARLING_BOOTSTRAP, value: /run/secrets/starling/bootstrap}
