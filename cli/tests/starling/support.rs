@@ -17,6 +17,7 @@ pub mod watched;
 
 use std::ffi::OsStr;
 use std::io::{Read, Write};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
@@ -30,8 +31,11 @@ const COMMAND_TIME_MAX: Duration = Duration::from_secs(60);
 /// Timeout for a node to start serving.
 const START_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// Polling interval.
+/// Interval for polls that start no process, and the first one for those that may.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The longest interval of a poll that backs off. Many polls start the program, which takes CPU time from other tests.
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(320);
 
 /// The result of a command.
 #[derive(Debug)]
@@ -145,26 +149,32 @@ where
 
 /// Waits for a process to exit. Returns `None` on timeout.
 pub fn wait_for(child: &mut Child, most: Duration) -> Option<ExitStatus> {
-    let give_up = Instant::now() + most;
-    loop {
-        if let Some(status) = child.try_wait().expect("a child can be waited for") {
-            return Some(status);
-        }
-        if Instant::now() > give_up {
-            return None;
-        }
-        thread::sleep(POLL_INTERVAL);
-    }
+    let mut status = None;
+    // Most commands end within a few milliseconds.
+    poll(Duration::from_millis(2)..=POLL_INTERVAL, most, || {
+        status = child.try_wait().expect("a child can be waited for");
+        status.is_some()
+    });
+    status
 }
 
 /// Polls until `holds` returns true. Panics with `what` on timeout.
 #[track_caller]
-pub fn until(what: &str, most: Duration, mut holds: impl FnMut() -> bool) {
-    let give_up = Instant::now() + most;
+pub fn until(what: &str, most: Duration, holds: impl FnMut() -> bool) {
+    assert!(poll(POLL_INTERVAL..=POLL_INTERVAL_MAX, most, holds), "{what}: not within {most:?}");
+}
+
+/// Polls until `holds` returns true, or returns false on timeout. The interval is a quarter of the time spent so far,
+/// within `intervals`, so that a short wait ends promptly and a long one is cheap.
+fn poll(intervals: RangeInclusive<Duration>, most: Duration, mut holds: impl FnMut() -> bool) -> bool {
+    let began = Instant::now();
     while !holds() {
-        assert!(Instant::now() < give_up, "{what}: not within {most:?}");
-        thread::sleep(POLL_INTERVAL);
+        if began.elapsed() > most {
+            return false;
+        }
+        thread::sleep((began.elapsed() / 4).clamp(*intervals.start(), *intervals.end()));
     }
+    true
 }
 
 fn read_all(from: &mut impl Read) -> String {
@@ -189,18 +199,15 @@ impl Node {
     /// Waits until the node serves.
     #[track_caller]
     pub fn serving(mut self) -> Self {
-        let give_up = Instant::now() + START_TIME_MAX;
-        loop {
+        let serves = poll(POLL_INTERVAL..=POLL_INTERVAL_MAX, START_TIME_MAX, || {
             if self.process.try_wait().expect("a child can be waited for").is_some() {
                 panic!("the node ended: {}", self.log());
             }
             // Avoid `status`, which also succeeds on a stopped node.
-            if run(["--data-dir", &self.directory.display().to_string(), "peers"]).code == Some(0) {
-                return self;
-            }
-            assert!(Instant::now() < give_up, "the node does not answer: {}", self.log());
-            thread::sleep(POLL_INTERVAL);
-        }
+            run(["--data-dir", &self.directory.display().to_string(), "peers"]).code == Some(0)
+        });
+        assert!(serves, "the node does not answer: {}", self.log());
+        self
     }
 
     /// Starts a node and does not wait.
