@@ -3,7 +3,6 @@
 
 pub mod examples;
 pub mod inspecting;
-mod runbooks;
 mod script;
 mod shell;
 mod transcript;
@@ -53,6 +52,7 @@ fn check(page: &str) {
         }
     }
     shell.prepare(&script.finish());
+    shell.assert_outputs_fit();
     assert_eq!(differences, 0, "the commands above differ from {}", page.display());
 }
 
@@ -117,6 +117,7 @@ pages! {
     sites: "docs/operate/sites.md",
     troubleshooting: "docs/operate/troubleshooting.md",
     upgrading: "docs/operate/upgrading.md",
+    recovery_cases: "docs/reference/recovery-cases.md",
     lab: "docs/simulate/lab.md",
     simulation: "docs/simulate/simulation.md",
     from_etcd: "docs/start/from-etcd.md",

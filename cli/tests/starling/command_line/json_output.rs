@@ -78,11 +78,14 @@ fn every_shape_is_in_the_table_and_compared_with_what_is_printed() {
     assert_eq!(files, expected);
 
     let subjects = fs::read_dir(path("tests/starling")).expect("a directory").flatten();
-    let sources = subjects.flat_map(|subject| fs::read_dir(subject.path())).flatten().flatten();
+    let subjects = subjects.map(|subject| subject.path()).chain([path("tests/starling/manual/pages")]);
+    let sources = subjects.flat_map(fs::read_dir).flatten().flatten();
     let sources: String = sources.filter_map(|file| fs::read_to_string(file.path()).ok()).collect();
     let sources: String = sources.split_whitespace().collect();
-    // An argument of `fits` or `prints`, or a row of the cases above.
-    let compared = |shape: &str| sources.contains(&format!("(\"{shape}\","));
+    // An argument of `fits` or `prints`, or a row of the cases above. A page's script quotes it.
+    let compared = |shape: &str| {
+        sources.contains(&format!("(\"{shape}\",")) || sources.contains(&format!("fits'{shape}'"))
+    };
     let untested: Vec<&String> = files
         .iter()
         .filter(|shape| !OF_THE_SIMULATOR.contains(&shape.as_str()) && !compared(shape))

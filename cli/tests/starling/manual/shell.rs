@@ -9,6 +9,7 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use tempfile::TempDir;
 
 use super::TIMEOUT;
+use crate::support::json_schema::fits;
 
 /// The shell prints this byte before and after each exit code.
 const SEPARATOR: u8 = 0x1e;
@@ -67,6 +68,14 @@ impl Shell {
     /// Returns what that command has printed so far.
     pub(super) fn peek(&mut self) -> (i32, String) {
         self.send("prepare", r#"cat "$ROOT/followed""#)
+    }
+
+    /// Compares each output that the script's `fits` has saved with its schema.
+    pub(super) fn assert_outputs_fit(&self) {
+        for file in fs::read_dir(self.home.path().join("outputs")).expect("the shell created it").flatten() {
+            let output = serde_json::from_slice(&fs::read(file.path()).expect("a file")).expect("JSON");
+            fits(file.file_name().to_str().expect("a schema's name"), &output);
+        }
     }
 
     fn send(&mut self, function: &str, commands: &str) -> (i32, String) {

@@ -3,7 +3,7 @@
 # All hosts share one working directory. shell.rs sets ROOT, REPOSITORY and PAGE.
 
 export HOME=$ROOT/work TMPDIR=$ROOT TERM=xterm NO_COLOR=1 LANG=C.UTF-8 SHELL=/bin/bash STARLING_DATA_DIR
-mkdir "$HOME" "$ROOT/hosts"
+mkdir "$HOME" "$ROOT/hosts" "$ROOT/outputs"
 cd "$HOME" || exit
 
 # Lets the page show one text where this run has another, in commands and in output.
@@ -30,7 +30,30 @@ on() { # HOST ARGUMENT...
 
 # Polls a shell command until it succeeds. The test ends a wait that takes too long.
 await() { # COMMAND
-    until eval "$1" >/dev/null 2>&1; do sleep 0.1; done
+    local pause_ms=20
+    until eval "$1" >/dev/null 2>&1; do
+        sleep "${pause_ms}e-3"
+        pause_ms=$((pause_ms < 200 ? 2 * pause_ms : pause_ms))
+    done
+}
+
+# Fails unless the command ends with this exit code. Prints both of its output streams.
+exits() { # CODE COMMAND...
+    local code=0
+    "${@:2}" 2>&1 || code=$?
+    ((code == $1))
+}
+
+# Prints the program's JSON output, and saves it. The test compares it with the schema after the page.
+fits() { # SCHEMA ARGUMENT...
+    starling --output json "${@:2}" | tee "$ROOT/outputs/$1"
+}
+
+# Succeeds if these are exactly the host's warnings about a recovery.
+warns() { # HOST [CODE]
+    local status
+    status=$(on "$1" --output json status) || return
+    [[ $(grep -oP '"code": ?"\K(hidden-changes|late-changes|struck|not-synced)(?=")' <<<"$status") == "${2:-}" ]]
 }
 
 # Starts a node and waits until it serves. After a restart it has another port, and dials the members that it knows.
@@ -45,9 +68,11 @@ start() { # HOST [FLAG]...
     kill -0 $! 2>/dev/null || ! cat "$ROOT/$1.log"
 }
 
+# Without a signal, the node must shut down cleanly, and must have had no trouble with its record of syncs.
 stop() { # HOST [SIGNAL]
     kill "-${2:-TERM}" "$(<"$ROOT/$1.pid")"
-    wait "$(<"$ROOT/$1.pid")" || true
+    wait "$(<"$ROOT/$1.pid")" || [[ ${2:-} ]] || return
+    ! grep -F sync.json "$ROOT/$1.log"
 } 2>/dev/null
 
 address() { # HOST

@@ -1,15 +1,11 @@
 //! Replacing any host of a small fleet, the founder included.
 
-use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::Command;
 
 use crate::storage::retention::{TIMEOUT, ask, connect, json, text, warning};
 use crate::support::directories::stop;
 use crate::support::json_schema::fits;
-use crate::support::{Node, run_with_input, until};
-
-const GUIDE: &str = include_str!("../../../../docs/operate/removing-hosts.md");
+use crate::support::{Node, until};
 
 fn start(home: &Path, directory: &str, name: &str) -> Node {
     Node::start(&home.join(directory), &["--name", name])
@@ -44,26 +40,17 @@ fn without_founder(home: &Path) -> (Node, Node, String) {
 }
 
 #[test]
-fn the_guide_replaces_the_founder_whose_write_off_ends_when_it_is_heard() {
+fn the_founders_write_off_ends_when_it_is_heard() {
     let home = tempfile::tempdir().unwrap();
     let (b, c, founder) = without_founder(home.path());
+    text(&b, &format!("dismiss members-away --member {founder}"));
+    [&b, &c].into_iter().for_each(|node| until_state(node, &founder, "left"));
     let new = start(home.path(), "new", "a");
-    let section = GUIDE.split("\n## ").find(|text| text.starts_with("Replace any host")).unwrap();
-    let program = Path::new(env!("CARGO_BIN_EXE_starling")).parent().unwrap().display();
-    let variables = BTreeMap::from([("PATH", format!("{program}:/usr/bin:/bin")), ("OLD", founder.clone())]);
-    for (host, line) in section.lines().filter_map(|line| line.split_once("$ ")) {
-        let mut command = Command::new("bash");
-        command
-            .args(["-c", line])
-            .current_dir(&home)
-            .envs(&variables)
-            .env("STARLING_DATA_DIR", home.path().join(host));
-        run_with_input(command, "").expect(0);
-    }
-    assert!(text(&new, "get d /n").contains('5'));
-    [&b, &c, &new].into_iter().for_each(|node| until_state(node, &founder, "left"));
-    assert_eq!(json(&b, "status")["lag"][0]["others"], 2, "the founder is not counted");
-    assert!(ask(&b, "undo --author a --since 1h --yes").stderr.contains(&founder));
+    text(&new, &format!("join --wait {}", text(&b, "invite --role admin --uses 1")));
+    assert!(
+        ask(&b, "undo --author a --since 1h --yes").stderr.contains(&founder),
+        "two hosts have that name"
+    );
 
     // Only a heartbeat carries the new name, and only a heartbeat ends the write-off beyond the connection.
     let old = start(home.path(), "a", "returned");

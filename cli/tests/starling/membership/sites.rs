@@ -1,10 +1,8 @@
-//! Runs `docs/operate/sites.md` exactly as printed, and tests the commands that work across spaces.
+//! Tests the commands that work across spaces.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead as _, BufReader};
-use std::net::TcpListener;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -14,187 +12,11 @@ use crate::storage::retention::{ask, connect, warning};
 use crate::support::{Node, Ran, run_with_input, starling, until};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-const GUIDE: &str = include_str!("../../../../docs/operate/sites.md");
-
-/// Stands in for rsync, and copies into a host's data directory.
-const RSYNC: &str =
-    r#"rsync() { mkdir -p "hosts/${4%%:*}/secrets" && cp -r "$3". "hosts/${4%%:*}/secrets"; }; "#;
-
-/// Hosts with the configuration that the guide assumes. They share one working directory.
-struct Chain {
-    home: tempfile::TempDir,
-    running: BTreeMap<String, Node>,
-    hubs: BTreeMap<&'static str, String>,
-    keys: Vec<(&'static str, String)>,
-}
-
-impl Chain {
-    fn new() -> Self {
-        let ports = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let addresses = ports.map(|port| format!("/ip4/127.0.0.1/tcp/{}", port.local_addr().unwrap().port()));
-        let hubs = ["hub-1", "hub-2"].into_iter().zip(addresses).collect();
-        Self { home: tempfile::tempdir().unwrap(), running: BTreeMap::new(), hubs, keys: Vec::new() }
-    }
-
-    fn directory(&self, host: &str) -> PathBuf {
-        self.home.path().join("hosts").join(host)
-    }
-
-    fn start(&mut self, host: &str) {
-        let directory = self.directory(host);
-        let hub = self.hubs.get(host);
-        let secrets = directory.join("secrets");
-        let seeds = Vec::from_iter(self.hubs.values());
-        let listen = hub.map_or("/ip4/127.0.0.1/tcp/0", String::as_str);
-        let advertise = Vec::from_iter(hub);
-        let settings = format!(
-            "name = '{host}'\nbootstrap = {secrets:?}\nlisten = ['{listen}']\njoin = {seeds:?}\nadvertise = {advertise:?}\n"
-        );
-        fs::write(directory.join("starling.toml"), settings).unwrap();
-        let command = starling(["up", "--no-mdns", "--profile", "local"]);
-        self.running.insert(host.to_owned(), Node::launch(&directory, command).serving());
-    }
-
-    /// Runs a command on a host. The office has no node, and talks to the second hub's.
-    fn shell(&self, host: &str, line: &str) -> Ran {
-        let program = Path::new(env!("CARGO_BIN_EXE_starling")).parent().unwrap().display().to_string();
-        let mut command = Command::new("timeout");
-        command
-            .args(["55", "bash", "-c", &format!("{RSYNC}{line}")])
-            .current_dir(self.home.path())
-            .env_clear();
-        command.env("PATH", format!("{program}:{}", std::env::var("PATH").unwrap())).envs(self.keys.clone());
-        command.env("STARLING_DATA_DIR", self.directory(if host == "office" { "hub-2" } else { host }));
-        run_with_input(command, "")
-    }
-
-    #[track_caller]
-    fn until(&self, host: &str, line: &str) {
-        until(&format!("{host}$ {line}"), TIMEOUT, || self.shell(host, line).code == Some(0));
-    }
-
-    /// Runs a section's commands with `shop` in place of `shop-7`, and returns their output.
-    fn follow(&mut self, section: &str, shop: &str) -> Vec<String> {
-        let (_, text) = GUIDE.split_once(&format!("\n## {section}\n")).unwrap();
-        let text = text.split("\n## ").next().unwrap().replace("shop-7", shop);
-        let steps =
-            text.lines().filter_map(|line| line.split_once("$ ")).filter(|(host, _)| !host.contains(' '));
-        let mut printed = Vec::new();
-        for (host, line) in steps {
-            match line {
-                "systemctl start starling" => self.start(host),
-                "systemctl reload starling" => hang_up(self.running.get_mut(host).unwrap()),
-                _ => printed.push(self.shell(host, line).expect(0).stdout),
-            }
-        }
-        assert!(printed.len() >= 3, "{section}");
-        printed
-    }
-}
 
 fn hang_up(node: &mut Node) {
     assert!(
         Command::new("kill").args(["-HUP", &node.process().id().to_string()]).status().unwrap().success()
     );
-}
-
-#[test]
-fn the_guide_keeps_shops_apart_through_a_lost_hub_and_a_theft() {
-    if Command::new("curl").arg("--version").output().is_err() {
-        return crate::support::skip::skip("curl", "the guide waits with it");
-    }
-    let mut chain = Chain::new();
-    chain.follow("Provision", "");
-    for (variable, hub) in [("HUB_1", "hub-1"), ("HUB_2", "hub-2")] {
-        let key = chain.shell(hub, "starling --output json id").expect(0).json()["key"]
-            .as_str()
-            .unwrap()
-            .to_owned();
-        chain.keys.push((variable, key));
-    }
-    chain.until("hub-2", "starling get tea");
-    // Enough sites that the hubs stop greeting every peer in every space.
-    chain.shell("office", "for n in 1 2 3 4 5 6 7 8; do starling space init site-$n --out hubs/site-$n --admin-key prices/admin.pem; done").expect(0);
-    for shop in ["shop-7", "shop-8"] {
-        chain.follow("Add a shop", shop);
-    }
-    chain.shell("shop-7", "starling --space prices set tea /cents 1").expect(4);
-    chain.shell("shop-8", "starling --space shop-8 put only-in-shop-8 '{}'").expect(0);
-    chain.until("hub-1", "[ $(starling --space 'shop-*' ls | wc -l) = 3 ]");
-    let printed = chain.follow("Read all sales", "");
-    assert_eq!(printed[1], "shop-7\tsales/1\t{\"cents\":350}\nshop-8\tsales/1\t{\"cents\":350}\n");
-    assert!(
-        fs::read_to_string(chain.home.path().join("sales.ndjson"))
-            .unwrap()
-            .contains(r#""space_name":"shop-8""#)
-    );
-
-    chain.until("hub-2", "[ $(starling --space '*' members | grep -c 'hub-1.*alive') = 11 ]");
-    chain.running.remove("hub-1").unwrap().kill();
-    fs::remove_dir_all(chain.directory("hub-1")).unwrap();
-    chain.shell("shop-7", "starling --space shop-7 put sales/2 '{}' --confirm 1 --timeout 50s").expect(0);
-    chain.until("hub-2", "starling status | grep -q 'hub-1: away.*in 11 spaces'");
-    until("the loss is logged", TIMEOUT, || chain.running["hub-2"].log().contains("member is away"));
-    assert_eq!(chain.running["hub-2"].log().matches("member is away").count(), 1);
-    chain.follow("Lose a hub", "");
-    chain.until("hub-1", "[ $(starling --space 'shop-*' ls sales/ | wc -l) = 3 ]");
-
-    let printed = chain.follow("Remove a stolen shop", "shop-7");
-    assert!(
-        !printed[2].contains("\tshop-7\t") && printed[2].contains("prices\tshop-8\treader"),
-        "{}",
-        printed[2]
-    );
-    chain
-        .shell(
-            "hub-2",
-            "starling --space prices wait --timeout 50s && starling --space prices put coffee '{}'",
-        )
-        .expect(0);
-    chain.until("shop-8", "starling --space prices get coffee");
-    chain.until("shop-7", "[ $(starling status | grep -c 'warning.revoked') = 2 ]");
-    chain.shell("shop-7", "starling --space prices get coffee").expect(3);
-    // The shop has the name of the other's host, and nothing of its space.
-    chain.shell("shop-7", "grep -rqa only-in-shop-8 hosts/shop-7").expect(1);
-    chain.shell("shop-8", "grep -rqa only-in-shop-8 hosts/shop-8").expect(0);
-    chain.follow("Add a shop", "shop-9");
-
-    chain.running.remove("shop-9").unwrap().kill();
-    fs::remove_dir_all(chain.directory("shop-9")).unwrap();
-    chain.until("hub-2", "starling --space shop-9 get sales/1");
-    chain.follow("Replace a shop's hardware", "shop-9");
-    chain.shell("shop-9", "starling --space shop-9 get sales/1").expect(0);
-    chain.until("hub-2", "[ $(starling --space '*' members | cut -f2 | grep -c shop-9) = 2 ]");
-    for line in [
-        "revoke shop-9 --all-spaces --admin-key prices/admin.pem",
-        "--space 'shop-*' undo --author shop-9 --since 1h",
-    ] {
-        assert!(
-            chain.shell("office", &format!("starling {line} --yes")).stderr.contains("2 members"),
-            "{line}"
-        );
-    }
-    chain.follow("Close a shop", "shop-8");
-    hang_up(chain.running.get_mut("hub-2").unwrap());
-    until("the reload", TIMEOUT, || chain.running["hub-2"].log().contains("bootstrap_skipped"));
-    chain.shell("hub-2", "starling space show shop-8").expect(3);
-    let line = "starling --space '*' charter && starling --space '*' readmit --all --dry-run";
-    let summaries = chain.shell("office", line).expect(0).stderr;
-    assert!(summaries.contains("\nshop-9: would restore 0 changes"), "{summaries}");
-
-    let grant = "starling --space shop-9 invite --admin-key";
-    chain.follow("Replace the admin key", "");
-    chain.shell("office", &format!("{grant} prices/admin.pem")).expect(4);
-    chain.shell("office", &format!("{grant} admin-2.pem")).expect(0);
-    assert!(chain.home.path().join("hubs-2/shop-9").is_file());
-    chain.shell("hub-2", "starling status | grep -q 'partly-rotated.*site-'").expect(0);
-    chain
-        .shell(
-            "office",
-            "starling --space '*' space rotate-admin --admin-key prices/admin.pem --to admin-2.pem",
-        )
-        .expect(0);
-    chain.shell("hub-2", "starling status | grep -q partly-rotated").expect(1);
 }
 
 /// A node with the spaces `prices`, `shop-1` and `shop-2`, each with the document `a`.

@@ -21,9 +21,19 @@ await "starling get prices && starling compare hub"
 starling set prices /tea 4
 await "starling compare hub"
 
+#: before systemctl start
+exits 5 starling id rotate | grep -e --allow-stale
+
 #: settles starling members
 
 #: before restore newest.backup
+key=$(starling id | grep -oE '[0-9a-f]{64}')
+await "on hub members | grep $key"
+# The name covers both keys of the rotated host.
+on hub readmit --author shop-2 --dry-run
+for name in hub shop-2; do
+    await "((\$(on $name get prices /tea) == 4)) && warns $name"
+done
 stop hub KILL
 stop shop-2 KILL
 rm -r "$ROOT/hosts/hub" "$ROOT/hosts/shop-2"

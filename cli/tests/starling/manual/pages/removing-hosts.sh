@@ -4,6 +4,7 @@
 fleet prod a b
 default_host b
 OLD=$(on a id | grep -oE '[0-9a-f]{64}')
+on a inc sales /n 5 --confirm 1 --timeout 50s
 stop a KILL
 start c
 starling invite --role writer | on c join --wait -
@@ -12,6 +13,14 @@ start new
 await "starling get config/web && starling members --state away | grep $OLD"
 
 #: settles members --state left
+
+#: before revoke c
+on new get sales /n | grep 5
+for name in b c new; do
+    await "on $name members --state left | grep $OLD"
+done
+# The founder is not counted.
+starling --output json status | grep -E '"others": ?2\b'
 
 #: before set config/web
 await "on c status | grep revoked"
