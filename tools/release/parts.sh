@@ -1,0 +1,349 @@
+# shellcheck shell=bash
+# The releases, and the parts of tools/release-check.sh. Part NAME is the function check_NAME.
+#
+# That script sets `target`, `cache`, `scratch`, `package_binary` and `arm_binary`. It sets `is_long` for the long forms.
+# shellcheck disable=SC2034,SC2154
+
+releases=(
+    73fb893  # 0.1.0
+    136125b3 # 0.2.0
+    d92aa916 # 0.3.0
+    ecd85466 # 0.4.0
+    069e8cc5 # 0.5.0
+    698ee408 # 0.6.0
+    8c2a9d29 # 0.7.0
+)
+# In the order in which they run.
+parts=(upgrade semver rustdoc lint install library deploy systemd arm macos proxies clients recipes console lab idle
+    confirmations drill planted torture)
+# These run only by name, or with `all`.
+long_parts=(confirmations torture)
+
+# A part that has an entry here is needed only if one of these files has changed since the last release. They are git
+# pathspecs, in which `*` matches a slash too.
+manifests='*Cargo.toml Cargo.lock .cargo'
+packages='deploy/package.sh deploy/debian deploy/starling.* cli/Cargo.toml'
+browser='cli/src/console* tools/release/web/nodes.mjs tools/release/web/package.json'
+declare -A covered=(
+    [library]="$manifests examples/rust tools/release/library.sh"
+    [deploy]="deploy cli/Cargo.toml .dockerignore node/src/monitoring/metrics* docs/operate/containers.md
+        docs/operate/install.md docs/operate/remote-api.md tools/release/packages.sh tools/release/deployment.py
+        tools/release/cluster.py tools/release/container*"
+    [systemd]="$packages node/src/process* docs/operate/install.md tools/release/systemd*"
+    [arm]="$manifests $packages node/src/process/platform.rs tools/release/arm.py tools/nodes.py"
+    [macos]="$manifests *.rs"
+    [proxies]="node/src/network/transport* node/api/src/client/connection.rs node/api/src/client/exchange.rs
+        node/api/src/client/tls* docs/operate/networks.md tools/release/*proxies.py tools/bench/fleet_network.py tools/nodes.py"
+    [clients]="node/src/http/openapi* examples/python/generator.yaml tools/release/web/client* tools/release/web/calls.mjs
+        tools/release/web/nodes.mjs tools/release/web/package.json"
+    [recipes]="docs/build/applications.md docs/build/bundles.md docs/build/deploying.md docs/build/files.md docs/build/flags.md
+        docs/operate/remote-api.md node/src/http/targets.rs tools/release/recipes.py tools/release/outages.py
+        tools/release/code_blocks.py tools/two_sites.py tools/nodes.py"
+    [console]="$browser cli/src/commands/ui.rs node/src/http/cors.rs clients/javascript examples/browser
+        tools/release/web/console.mjs tools/release/web/browser.mjs"
+    [lab]="$browser cli/src/commands/lab* tools/release/web/lab.mjs"
+)
+
+libraries=(starling-crdt starling-store starling-api starling-node starling-simulations)
+
+# Fails early if a part would fail for a missing tool, which otherwise shows only after the other parts have run.
+require_tools() { # PART
+    if [[ $1 == console || $1 == lab ]] && ! node -e 'process.exit(parseInt(process.versions.node) >= 20 ? 0 : 1)'; then
+        echo "the part $1 needs Node.js 20 or newer for Playwright; Debian 12 has 18" >&2
+        return 2
+    fi
+}
+
+checkout_release() { # COMMIT
+    [[ -d $cache/$1 ]] || git clone --quiet . "$cache/$1"
+    git -C "$cache/$1" checkout --quiet "$1"
+}
+
+# The releases share a target directory, to build common dependencies once. This checkout does not use it, because cargo
+# would confuse its crates with those of a release with the same version.
+build_release() { # COMMIT
+    [[ ! -x $cache/$1.starling ]] || return 0
+    checkout_release "$1"
+    (cd "$cache/$1" && cargo build --locked --bin starling --target-dir "$cache/target")
+    cp "$cache/target/debug/starling" "$cache/$1.starling"
+}
+
+# A mixed fleet under writes, driven by the released CLI. The fixtures cover the stores of the releases in between.
+check_upgrade() {
+    local release older=("${releases[0]}" "${releases[-1]}")
+    [[ ! $is_long ]] || older=("${releases[@]}")
+    cargo build --locked
+    for release in "${older[@]}"; do
+        echo "--- upgrade from $release"
+        build_release "$release"
+        python3 tools/release/upgrade.py "$cache/$release.starling" "$target/debug/starling"
+    done
+    # Each release since 0.5.0 merges by line, and ignores the merge tags of the next one.
+    for release in "${releases[@]:4}"; do
+        echo "--- baselines of $release"
+        build_release "$release"
+        python3 tools/release/baselines.py "$cache/$release.starling" "$target/debug/starling"
+    done
+}
+
+# cargo-semver-checks would resolve and build the dependencies anew for each crate, so it gets rustdoc's JSON instead.
+describe_api() { # CHECKOUT OUT
+    (cd "$1" && RUSTC_BOOTSTRAP=1 \
+        RUSTDOCFLAGS="-Z unstable-options --output-format json --document-private-items --document-hidden-items --cap-lints allow" \
+        cargo doc --locked --no-deps --lib --target-dir "$target" "${libraries[@]/#/--package=}")
+    mkdir -p "$2"
+    mv "$target"/doc/starling_*.json "$2"
+}
+
+# The last release passed this check, so its API includes that of the earlier ones.
+check_semver() {
+    export PATH=$cache/bin:$PATH
+    command -v cargo-semver-checks >/dev/null || cargo install --locked --root "$cache" cargo-semver-checks
+    describe_api . "$scratch/api"
+    local failed=0 release older=("${releases[-1]}")
+    [[ ! $is_long ]] || older=("${releases[@]}")
+    for release in "${older[@]}"; do
+        echo "--- semver against $release"
+        if [[ ! -d $cache/$release.api ]]; then
+            checkout_release "$release"
+            describe_api "$cache/$release" "$cache/$release.api"
+        fi
+        for library in "${libraries[@]//-/_}"; do
+            cargo semver-checks --release-type minor --baseline-rustdoc "$cache/$release.api/$library.json" \
+                --current-rustdoc "$scratch/api/$library.json" || failed=1
+        done
+    done
+    return "$failed"
+}
+
+check_rustdoc() {
+    RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps -F starling-bench/drivers
+}
+
+# The crates outside the workspace. Needs Debian's protobuf-compiler and libprotobuf-dev.
+# A check does not link libFuzzer, and naming one skips its build.
+check_lint() {
+    for crate in fuzz tools/figures; do
+        cargo fmt --check --manifest-path $crate/Cargo.toml
+        CUSTOM_LIBFUZZER_PATH=none/libfuzzer.a cargo clippy --locked --manifest-path $crate/Cargo.toml \
+            --target-dir "$target" -- -D warnings
+    done
+}
+
+# Cargo takes another checkout's build of the same version as current, and would install that. The target directory is
+# separate, so that this does not delete the release build of other parts.
+install_afresh() { # ARGUMENT...
+    cargo clean --release --target-dir "$cache/install" "${libraries[@]/#/--package=}" --package=starling-cli
+    cargo install --locked --target-dir "$cache/install" "$@"
+}
+
+# The demo passes outside the checkout, installed from git and installed from the packaged crates.
+check_install() {
+    local repository settings=()
+    repository=$(git rev-parse --path-format=absolute --git-common-dir)
+    install_afresh --root "$scratch/git" --git "file://$repository" --rev "$(git rev-parse HEAD)" starling-cli
+    (cd "$scratch" && git/bin/starling demo)
+
+    rm -rf "$target/package"
+    cargo package --locked --workspace
+    for crate in "${libraries[@]}" starling-cli; do
+        mkdir "$scratch/$crate"
+        tar -xzf "$target/package/$crate"-[0-9]*.crate --strip-components=1 -C "$scratch/$crate"
+    done
+    for library in "${libraries[@]}"; do
+        settings+=(--config "patch.crates-io.$library.path='$scratch/$library'")
+    done
+    # The installation from git has optimised the same code. This one shows that the packages are complete.
+    if [[ ! $is_long ]]; then
+        for crate in "${libraries[@]}" starling-cli; do
+            settings+=(--config "profile.release.package.$crate.opt-level=0")
+        done
+    fi
+    install_afresh --root "$scratch/packaged" --path "$scratch/starling-cli" "${settings[@]}"
+    (cd "$scratch" && packaged/bin/starling demo)
+}
+
+# An application that embeds a node builds with the newest dependencies and cargo's default profiles.
+check_library() {
+    tools/release/library.sh "$cache/library"
+}
+
+run_web_script() { # SCRIPT [ARGUMENT]...
+    cargo build --locked
+    mkdir -p "$cache/web"
+    cp tools/release/web/* examples/python/generator.yaml "$cache/web"
+    (cd "$cache/web" && npm install --silent && PATH=$PWD/node_modules/.bin:$PATH node "$1" "$target/debug/starling" "${@:2}")
+}
+
+# Clients generated from the OpenAPI document call every route.
+check_clients() {
+    python3 -m venv "$cache/venv"
+    "$cache/venv/bin/pip" --quiet install openapi-python-client==0.29.1
+    PATH=$cache/venv/bin:$PATH run_web_script clients.mjs
+}
+
+# The manual's recipes work. Needs traefik, and Debian's prometheus, nginx, haproxy, curl and openssl.
+check_recipes() {
+    cargo build --locked
+    python3 tools/release/recipes.py "$target/debug/starling"
+    python3 tools/release/recipes.py "$target/debug/starling" --busy
+    python3 -m venv "$cache/venv"
+    "$cache/venv/bin/pip" --quiet install openfeature-provider-flagd==0.6.1
+    "$cache/venv/bin/python" tools/release/outages.py "$target/debug/starling"
+    "$cache/venv/bin/python" tools/release/outages.py "$target/debug/starling" --busy
+}
+
+# The web console in a browser, through a partition and a heal.
+check_console() {
+    run_web_script console.mjs "$cache/screenshots"
+    run_web_script browser.mjs "$cache/screenshots" "$PWD"
+    echo "screenshots: $cache/screenshots"
+}
+
+# The lab's page in a browser: faults, writes and conflicts.
+check_lab() {
+    run_web_script lab.mjs "$cache/screenshots"
+    echo "screenshots: $cache/screenshots"
+}
+
+install_cargo_deb() {
+    export PATH=$cache/bin:$PATH
+    command -v cargo-deb >/dev/null || cargo install --locked --root "$cache" cargo-deb
+}
+
+# Fills dist/ once, so that every check sees the files that are released.
+build_packages() {
+    [[ ! -e $scratch/packaged.done ]] || return 0
+    install_cargo_deb
+    deploy/package.sh "$package_binary"
+    touch "$scratch/packaged.done"
+}
+
+# The packages install, and the container and monitoring files work. Needs root, micromamba, and Debian's bubblewrap,
+# dnsmasq-base, dpkg-dev, etcd-server, iproute2, mmdebstrap, netavark, openssl, podman, prometheus, python3-yaml and systemd.
+check_deploy() {
+    local last=${releases[-1]} base=$cache/bookworm.tar
+    promtool test rules deploy/monitoring/alerts.test.yml
+    build_packages
+    tools/release/packages.sh
+    build_release "$last"
+    if [[ ! -e $base ]]; then
+        mmdebstrap --variant=minbase --include=ca-certificates bookworm "$scratch/base.tar"
+        mv "$scratch/base.tar" "$base"
+    fi
+    if [[ ! -x $cache/kubernetes/bin/helm ]]; then
+        micromamba create --yes --quiet --prefix "$cache/kubernetes" --override-channels --channel conda-forge \
+            kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 docker-compose=5
+    fi
+    PATH=$cache/kubernetes/bin:$PATH python3 tools/release/deployment.py "$base" dist/starling-*.tar.gz "$cache/$last.starling" "$last"
+}
+
+# The Debian package and its unit in a booted system. Needs root on Debian, debootstrap, dpkg-dev and systemd-container.
+check_systemd() {
+    local last=${releases[-1]}
+    build_packages
+    build_release "$last"
+    checkout_release "$last"
+    "$cache/$last/deploy/package.sh" "$cache/$last.starling"
+    tools/release/systemd.sh "$cache/debian" "$cache/$last/dist" dist
+}
+
+# Runs a command with a Rust toolchain that has the standard libraries of the other platforms. It has a target directory
+# of its own, because two compilers would rebuild each other's output. Needs micromamba.
+with_cross_toolchain() { # COMMAND...
+    if [[ ! -x $cache/rust/bin/cargo ]]; then
+        micromamba create --yes --quiet --prefix "$cache/rust" --override-channels --channel conda-forge \
+            rust=1.94 rust-std-aarch64-unknown-linux-gnu=1.94 rust-std-aarch64-apple-darwin=1.94
+    fi
+    PATH=$cache/rust/bin:$PATH CARGO_TARGET_DIR=$cache/cross "$@"
+}
+
+# The ARM64 packages build, and their binary agrees with the x86-64 one under QEMU. Needs Linux 6.7 on x86-64, and
+# Debian's dpkg-dev, iproute2, gcc-aarch64-linux-gnu, libc6-dev-arm64-cross and qemu-user-static.
+check_arm() {
+    local triple=aarch64-unknown-linux-gnu
+    install_cargo_deb
+    with_cross_toolchain deploy/package.sh --target $triple "$arm_binary"
+    [[ $(dpkg-deb --field dist/$triple/*.deb Architecture) == arm64 ]]
+    # cargo-deb only warns if it cannot resolve the libraries.
+    dpkg-deb --field dist/$triple/*.deb Depends | grep libc6
+    mkdir -p "$scratch/arm"
+    tar -xzf dist/$triple/*.tar.gz --strip-components=1 -C "$scratch/arm"
+    [[ $package_binary ]] || cargo build --locked
+    python3 tools/release/arm.py "${package_binary:-$target/debug/starling}" "$scratch/arm/bin/starling"
+}
+
+# The workspace type-checks for macOS. Nothing is linked or run. Zig compiles the C code of the dependencies.
+check_macos() {
+    python3 -m venv "$cache/venv"
+    "$cache/venv/bin/pip" --quiet install cargo-zigbuild==0.24.1 ziglang==0.17.1
+    PATH=$cache/venv/bin:$PATH with_cross_toolchain cargo-zigbuild check --locked --workspace --target aarch64-apple-darwin
+}
+
+# A shop behind Squid reaches a hub behind nginx. The CLI works through three reverse proxies. Needs root, traefik, and
+# Debian's squid, nginx, caddy, openssl, iproute2 and nftables.
+check_proxies() {
+    cargo build --locked
+    python3 tools/release/reverse_proxies.py "$target/debug/starling"
+    python3 tools/release/proxies.py "$target/debug/starling"
+}
+
+# The tests of real processes do not depend on a slow machine. Run nothing beside this.
+check_idle() {
+    cargo test --locked --release --workspace --no-fail-fast --test starling --test node
+    npm ci --no-audit --no-fund
+    clients/check.sh "$target/release/starling"
+}
+
+# Every command that confirms, in every layout, over a satellite's round trip and while other hosts write.
+check_confirmations() {
+    [[ $package_binary ]] || cargo build --locked --release
+    python3 tools/release/confirmations.py "${package_binary:-$target/release/starling}" --round-trip-ms 600 --busy
+}
+
+# Prints the arguments of one drill for each seed. The last seeds also upgrade from the last release.
+drill_runs() { # SCENARIO FIRST_SEED PLAIN_SEEDS UPGRADING_SEEDS
+    local seed
+    for ((seed = $2; seed < $2 + $3 + $4; seed++)); do
+        printf '%s --seed %d' "$1" "$seed"
+        ((seed < $2 + $3)) || printf ' --old-binary %q' "$cache/${releases[-1]}.starling"
+        echo
+    done
+}
+
+# An operator's procedures in random combinations. The commit chooses 40 seeds; the long form runs 400 fixed ones.
+check_drill() {
+    [[ $package_binary ]] || cargo build --locked
+    build_release "${releases[-1]}"
+    local drills=$cache/drills name
+    local drill=("${package_binary:-$target/debug/starling}" sim processes --out "$drills")
+    local first=$((16#$(git rev-parse --short=8 HEAD))) random=(4 1) rivals=(4 0) in_use=(1 0) effects=(--allow-missed)
+    [[ ! $is_long ]] || first=1 random=(50 10) in_use=(5 1) effects=()
+    rm -rf "$drills"
+    {
+        for name in random-drill retention-drill fleet-drill sites-drill busy-drill keepers-drill; do
+            drill_runs "$name" "$first" "${random[@]}"
+        done
+        drill_runs simulations/drills/rival-prunes.toml "$first" "${rivals[@]}"
+    } | xargs --verbose -L 1 -P "${STARLING_DRILL_JOBS:-4}" "${drill[@]}"
+    # The drills under the load and the round trips of two-busy-sites. One such fleet can fill two cores.
+    for name in simulations/drills/in-use/*.toml; do
+        drill_runs "$name" "$first" "${in_use[@]}"
+    done | xargs --verbose -L 1 "${drill[@]}"
+    python3 tools/release/effects.py "$drills" "${effects[@]}"
+}
+
+# The simulator finds each defect that a special build injects into the core.
+check_planted() {
+    simulations/planted.sh
+}
+
+# The long forms of the randomised tests, with the libraries' own debug assertions. Two tests run only without those:
+# redb's read every page when it opens, and automerge's scan the whole text for each insertion.
+check_torture() {
+    STARLING_TEST_CRASH_ROUNDS=500 STARLING_TEST_MUTATIONS=10000 STARLING_TEST_FUZZ=15000 \
+        STARLING_TEST_READ_ERRORS=1000000 STARLING_TEST_EXHAUSTIVE=1 MERGE_SEEDS=200 PROPTEST_CASES=768 \
+        cargo test --locked --workspace --config 'profile.dev.package."*".debug-assertions=true' \
+        -- --skip fails_only_the_reads_that --skip a_long_text_is_applied
+    SMOKE_RUNS=440 simulations/smoke.sh
+}
