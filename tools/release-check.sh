@@ -23,7 +23,10 @@ trap 'rm -rf "$scratch"' EXIT
 source tools/release/parts.sh
 
 is_long=
-if [[ ${1:-} == all ]]; then
+if [[ ${1:-} == --help ]]; then
+    sed -n '2,/^[^#]/s/^# \?//p' tools/release-check.sh
+    exit
+elif [[ ${1:-} == all ]]; then
     is_long=1
     shift
 fi
@@ -58,6 +61,13 @@ list_changed_files() {
     done
 }
 
+# Succeeds if the last release had another function for this part. Releases before 0.8.0 have no such file.
+has_new_steps() { # PART
+    local old
+    old=$(git show "${releases[-1]}:tools/release/parts.sh" 2>/dev/null) || return 1
+    [[ $(declare -f "check_$1") != "$(bash -c "$old"$'\n'"declare -f check_$1")" ]]
+}
+
 # Prints why a run without names leaves a part out, or nothing if it must run.
 reason_to_skip() { # PART
     local patterns changed
@@ -70,7 +80,7 @@ reason_to_skip() { # PART
     elif [[ ${covered[$1]:-} ]]; then
         read -ra patterns <<<"${covered[$1]//$'\n'/ }"
         changed=$(list_changed_files "${patterns[@]}" | wc -c)
-        ((changed > 0)) || echo "no file that it covers has changed since the last release, ${releases[-1]}"
+        ((changed > 0)) || has_new_steps "$1" || echo "no file that it covers has changed since the last release, ${releases[-1]}"
     fi
 }
 
@@ -97,7 +107,9 @@ done
 [[ $commit ]] || echo "the tree has uncommitted changes, so no part is recorded as passed"
 for part in "${selected[@]}"; do
     printf '\n=== %s\n' "$part"
-    # A part that fails now has not passed, whatever it did before.
+    # A part that fails now has not passed, whatever it did before. One that passes keeps the record of its long form.
+    record=$passed/$part
+    [[ ! $is_long && ! -e $record.long ]] || record+=.long
     [[ ! $commit ]] || rm -f "$passed/$part" "$passed/$part.long"
     began=$SECONDS
     # The parts use variables of their own, and change PATH.
@@ -105,7 +117,7 @@ for part in "${selected[@]}"; do
     echo "=== $part passed in $((SECONDS - began)) s"
     if [[ $commit && $commit == "$(clean_commit)" ]]; then
         mkdir -p "$passed"
-        touch "$passed/$part${is_long:+.long}"
+        touch "$record"
     fi
 done
 echo

@@ -94,6 +94,8 @@ fn a_part_runs_only_if_a_file_that_it_covers_differs_in_more_than_the_version() 
         ("mv deploy/compose.yaml compose.yaml", "always packages"),
         ("touch 'deploy/new file'", "always packages"),
         ("echo '[workspace]' >>Cargo.toml", "always packages"),
+        ("sed -i 's/(last)/(first last)/' tools/release/parts.sh", "always"),
+        ("sed -i 's/echo ended/echo done/' tools/release/parts.sh", "always packages source"),
         ("echo '// More.' >>node/src/lib.rs", "always source"),
     ] {
         let checkout = Checkout::new();
@@ -116,11 +118,12 @@ fn an_interrupted_check_resumes_at_the_same_commit_and_a_named_part_always_runs(
     assert_eq!(checkout.check("all"), "source-long slow-long");
     assert_eq!(checkout.check(""), "");
     assert_eq!(checkout.check("slow always"), "slow always");
-    assert_eq!(checkout.check("all"), "always-long slow-long", "a short form does not count as the long one");
+    assert_eq!(checkout.check("all"), "", "a short form keeps the record of the long one");
     assert_eq!(checkout.check("all source"), "source-long");
 
     assert!(!checkout.run("FAILS=always tools/release-check.sh always").status.success());
     assert_eq!(checkout.check(""), "always", "a failure ends the record");
+    assert_eq!(checkout.check("all"), "always-long", "a short form does not count as the long one");
     checkout.shell("git commit -qm next --allow-empty");
     assert_eq!(checkout.check(""), "always");
 }
