@@ -312,11 +312,12 @@ drill_runs() { # SCENARIO FIRST_SEED PLAIN_SEEDS UPGRADING_SEEDS
 }
 
 # An operator's procedures in random combinations. The commit chooses 40 seeds; the long form runs 400 fixed ones.
+# A drill runs thousands of commands, so a debug build would fill the cores.
 check_drill() {
-    [[ $package_binary ]] || cargo build --locked
+    [[ $package_binary ]] || cargo build --locked --release
     build_release "${releases[-1]}"
     local drills=$cache/drills name
-    local drill=("${package_binary:-$target/debug/starling}" sim processes --out "$drills")
+    local drill=("${package_binary:-$target/release/starling}" sim processes --out "$drills")
     local first=$((16#$(git rev-parse --short=8 HEAD))) random=(4 1) rivals=(4 0) in_use=(1 0) effects=(--allow-missed)
     [[ ! $is_long ]] || first=1 random=(50 10) in_use=(5 1) effects=()
     rm -rf "$drills"
