@@ -147,7 +147,12 @@ async fn wait(
                 .iter()
                 .any(|member| member.state == state && pending.iter().any(|one| one.key == member.key))
         };
-        match progress.filter(|progress| !is_pending(&progress.pending, MemberState::Own)) {
+        // A node does not report its own erasure while another's is unfinished.
+        let is_applied = |progress: &ErasureProgress| {
+            let unfinished = if progress.awaited.is_empty() { &progress.pending } else { &progress.awaited };
+            !is_pending(unfinished, MemberState::Own)
+        };
+        match progress.filter(is_applied) {
             Some(progress) => {
                 let waited = applied_at.get_or_insert_with(Instant::now).elapsed();
                 if waited >= timeout || !is_pending(&progress.pending, MemberState::Alive) {

@@ -349,12 +349,14 @@ fn print_status(status: &Retention, out: &mut Output) -> io::Result<()> {
     Ok(())
 }
 
-pub(super) fn progress_fields(progress: &ErasureProgress) -> [(&'static str, Option<String>); 3] {
+pub(super) fn progress_fields(progress: &ErasureProgress) -> [(&'static str, Option<String>); 4] {
+    let awaited = |nodes| format!("an unfinished erasure by {nodes}");
     let restart = |members| format!("{members} (erased, but the bytes stay in the store file until then)");
     [
         ("erased", listed(&progress.erased)),
         ("must restart", listed(&progress.needs_restart).map(restart)),
         ("not erased yet", listed(&progress.pending)),
+        ("waits for", listed(&progress.awaited).map(awaited)),
     ]
 }
 

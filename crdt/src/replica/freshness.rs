@@ -31,6 +31,7 @@ use super::interface::freshness::{CopyState, FreshnessReport, WaitReason};
 use super::interface::recovery::AwaitedSync;
 use super::members::peers::Peers;
 use super::members::peers::seeds::Seeds;
+use super::retention::erasures_without_values;
 use super::state::space::Space;
 use super::state::spaces::Spaces;
 use super::state::step::Step;
@@ -309,9 +310,10 @@ impl Space {
         let Some(theirs) = answer.theirs else { return };
         // A member has accepted this node after all.
         self.join_refused.take_if(|_| self.ticket.is_none());
-        // Changes that a partial session left may never come, and an erasure must finish without them.
-        let expected = if answer.is_partial { &[][..] } else { &unfetched };
-        self.retention.on_session(step, self.index, peer, expected);
+        let compared = answer.wanted.is_some().then_some(unfetched.as_slice());
+        let without_values = erasures_without_values(self, &step.transaction, compared);
+        let has_unfetched = compared.is_none_or(|unfetched| !unfetched.is_empty());
+        self.retention.on_session(step, (self.index, &self.charter), peer, &without_values, has_unfetched);
         let freshness = &mut self.freshness;
         freshness.has_answer = true;
         freshness.apply(Event::Heard(theirs.claim));

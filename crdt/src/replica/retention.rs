@@ -47,6 +47,7 @@ use minicbor::{Decode, Encode};
 pub(super) use self::admission::{note_reissues, prepare_write, without_pruned};
 pub(super) use self::apply::withdraw_dormant;
 pub(super) use self::context::Context;
+pub(super) use self::erase::erasures_without_values;
 use self::keeper::Keeper;
 use self::links::Link;
 pub(super) use self::other_keepers::KeeperAnswers;
@@ -159,6 +160,7 @@ impl Retention {
         store: &dyn StoreRead,
         index: SpaceIndex,
         charter: &Charter,
+        own: AuthorKey,
         now: Moment,
         faults: &mut Vec<StoreError>,
     ) -> Result<Self, StoreError> {
@@ -167,6 +169,7 @@ impl Retention {
             return Ok(retention);
         }
         retention.state = readable(Kind::State.read(store, index, &[]), faults)?.unwrap_or_default();
+        retention.return_erasures(charter, own);
         retention.read_erasures(charter);
         retention.read_policy(charter, true);
         retention.installed = readable(Signed::installed(store, charter.space(), index), faults)?;

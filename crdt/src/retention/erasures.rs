@@ -1,15 +1,19 @@
 //! An index of the charter's *erasures*, the statements that order every member to drop some documents' history.
 //!
-//! After an erasure, a document accepts only actors whose incarnation cites it. The changes that it lists are dropped.
+//! After an erasure, a document accepts only actors whose incarnation cites it. The changes that it lists are dropped,
+//! with their ancestors.
 //! Any others from before it are *overdue*: they leave the history, and are saved as edits that can be applied again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::charter::{Accepted, Charter, Erasure};
+use crate::chunk::ChangeChunk;
 use crate::document::{Annotation, Commit, Document, Edit, EditError, Json};
-use crate::history::{Frontier, ItemKey};
+use crate::history::{Frontier, ItemKey, Source, Stream};
 use crate::id::ChangeHash;
 use crate::id::{Actor, DocumentName, StatementId};
+use crate::planted::is_planted;
+use crate::store::StoreError;
 use crate::time::WallTime;
 
 /// The sequence number of an entry that names a change by its hash.
@@ -104,6 +108,42 @@ impl Erasures {
         self.items.range((item, 0)..=(item, usize::MAX)).map(|(_, seq)| *seq).max().unwrap_or(0)
     }
 
+    /// The changes up to `frontier` that a document's erasures drop: those that they list, and the ancestors of those.
+    /// A list omits the actors that its issuer's base had forgotten, which a node with an older baseline still has.
+    pub(crate) fn erased_changes(
+        &self,
+        source: Source<'_>,
+        frontier: &Frontier,
+    ) -> Result<ErasedChanges, StoreError> {
+        let listed = frontier.keys().map(|actor| (*actor, self.listed(source.name, *actor)));
+        let mut erased = ErasedChanges(listed.filter(|(_, seq)| *seq > 0).collect());
+        let has_unlisted =
+            frontier.iter().any(|(actor, tip)| erased.0.get(actor).is_none_or(|last| *last < tip.seq));
+        if erased.0.is_empty() || !has_unlisted || is_planted("erase-without-ancestors") {
+            return Ok(erased);
+        }
+        let mut unlisted = BTreeMap::new();
+        let mut ancestors = Vec::new();
+        let mut stream = Stream::new(source, &source.pruned()?, frontier)?;
+        while let Some(group) = stream.next_group()? {
+            for chunk in group.into_iter().map(|change| change.chunk) {
+                if erased.contains(&chunk) {
+                    ancestors
+                        .extend(chunk.dependencies.into_iter().filter(|hash| unlisted.contains_key(hash)));
+                } else {
+                    unlisted.insert(chunk.hash, (chunk.actor, chunk.seq, chunk.dependencies));
+                }
+            }
+        }
+        while let Some(hash) = ancestors.pop() {
+            let Some((actor, seq, dependencies)) = unlisted.remove(&hash) else { continue };
+            let last = erased.0.entry(actor).or_default();
+            *last = seq.max(*last);
+            ancestors.extend(dependencies);
+        }
+        Ok(erased)
+    }
+
     /// Returns true if an erased change wrote this one again.
     pub(crate) fn has_repeated(&self, name: &DocumentName, change: ChangeHash) -> bool {
         self.listed(name, hash_as_actor(change)) == BY_HASH
@@ -133,6 +173,15 @@ impl Erasures {
         } else {
             Coverage::Unknown
         }
+    }
+}
+
+/// Each actor's last erased change to one document.
+pub(crate) struct ErasedChanges(BTreeMap<Actor, u64>);
+
+impl ErasedChanges {
+    pub(crate) fn contains(&self, chunk: &ChangeChunk) -> bool {
+        self.0.get(&chunk.actor).is_some_and(|last| chunk.seq <= *last)
     }
 }
 

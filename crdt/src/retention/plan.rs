@@ -107,7 +107,9 @@ impl Rules {
         let is_void = outline.as_ref().is_some_and(|base| base.erasure != erasure);
         if listed.is_none()
             && erasure.is_some_and(|id| self.pending.contains(&id))
-            && (is_void || frontier.keys().any(|actor| self.erasures.listed(name, *actor) > 0))
+            && (is_void
+                || frontier.keys().any(|actor| self.erasures.listed(name, *actor) > 0)
+                || is_planted("skip-pruned-deletion"))
         {
             // The erasure drops this history once the present value has arrived. It leaves a later history alone.
             return Ok(None);
@@ -169,9 +171,10 @@ impl Rules {
         outline: Option<&Outline>,
         frontier: &Frontier,
     ) -> Result<Prefix, StoreError> {
+        let erased = self.erasures.erased_changes(source, frontier)?;
         Prefix::select(source, outline, frontier, |change, _| {
             self.baseline.ledger.contains(source.name, (&change.chunk).into())
-                || change.chunk.seq <= self.erasures.listed(source.name, change.chunk.actor)
+                || erased.contains(&change.chunk)
         })
     }
 

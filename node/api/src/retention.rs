@@ -172,6 +172,9 @@ pub struct ErasureProgress {
     pub needs_restart: Vec<Holder>,
     /// The members that have not reported it yet.
     pub pending: Vec<Holder>,
+    /// The nodes that ran the erasures that this node has not finished. No later erasure is reported before those.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub awaited: Vec<Holder>,
 }
 
 /// A prune that this node has installed.

@@ -213,7 +213,7 @@ impl<'a> Planner<'a> {
                 copy.read(Some(pointer), None).is_ok_and(|value| value != Json::Counter(by.wrapping_neg()))
             });
             inverses.push((subtraction, subtracted));
-            if has_remainder {
+            if has_remainder && !crate::planted::is_planted("undo-drops-increments") {
                 return Ok(inverses);
             }
             located.clashes.clear();

@@ -75,6 +75,8 @@ pub struct ErasureStatus {
     pub needs_restart: Vec<AuthorKey>,
     /// The members that have not reported it.
     pub pending: Vec<AuthorKey>,
+    /// The writers of the erasures that this node has not finished. No later erasure is reported before those.
+    pub awaited: Vec<AuthorKey>,
 }
 
 /// The bytes of a space's changes, by what they are.

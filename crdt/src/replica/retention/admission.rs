@@ -92,8 +92,12 @@ impl Retention {
         let erasure = self.terms.erasures.last(&delta.delta().document);
         // The sender's baseline may be a *rival*, one that is concurrent with this node's. That decides whether erasing
         // this node's base loses an edit.
-        let may_be_rival =
-            erasure.is_some_and(|id| !self.state.applied.contains(&id)) && !self.agrees_with(from);
+        let is_erasing = erasure.is_some_and(|id| !self.state.applied.contains(&id));
+        let may_be_rival = is_erasing && !self.agrees_with(from);
+        // This node will not install the sender's baseline, and an erasure's new value must not wait for that.
+        if is_erasing && self.differing_baselines(from).is_some() {
+            return false;
+        }
         // The next height is always awaited. A greater one is awaited only until both nodes have processed each other's
         // baselines, which shows that the claimed height is false.
         may_be_rival
@@ -194,8 +198,8 @@ pub(crate) fn without_pruned(
         if space.retention.awaits_baseline(from, &delta) && source.has_rows(Table::Frontiers)? {
             return Ok(Err(DeltaOutcome::Waiting));
         }
+        erase_document(writer, step, &name, IfEmpty::Replace).map_err(store_error)?;
         if writer.check_quota().is_ok() {
-            erase_document(writer, step, &name, IfEmpty::Replace).map_err(store_error)?;
             drop_dormant(writer, step, &name).map_err(store_error)?;
         }
     } else if space.retention.keeper.is_some()

@@ -2,6 +2,7 @@
 
 use super::Retention;
 use crate::charter::Charter;
+use crate::history::Items;
 use crate::presence::Presence;
 use crate::replica::authority::review::state::Review;
 use crate::replica::freshness::Freshness;
@@ -13,6 +14,7 @@ use crate::store::tables::SpaceIndex;
 pub(crate) struct Context<'a> {
     pub(super) index: SpaceIndex,
     pub(super) charter: &'a Charter,
+    pub(super) items: &'a Items,
     pub(super) presence: &'a Presence,
     pub(super) review: &'a Review,
     pub(super) freshness: &'a Freshness,
@@ -21,13 +23,13 @@ pub(crate) struct Context<'a> {
 
 impl<'a> Context<'a> {
     pub(crate) fn of(space: &'a Space) -> Self {
-        let Space { index, charter, presence, review, freshness, usage, .. } = space;
-        Self { index: *index, charter, presence, review, freshness, usage: *usage }
+        let Space { index, charter, items, presence, review, freshness, usage, .. } = space;
+        Self { index: *index, charter, items, presence, review, freshness, usage: *usage }
     }
 
     /// Borrows a space's retention for a change.
     pub(crate) fn split(space: &'a mut Space) -> (&'a mut Retention, Self) {
-        let Space { retention, index, charter, presence, review, freshness, usage, .. } = space;
-        (retention, Self { index: *index, charter, presence, review, freshness, usage: *usage })
+        let Space { retention, index, charter, items, presence, review, freshness, usage, .. } = space;
+        (retention, Self { index: *index, charter, items, presence, review, freshness, usage: *usage })
     }
 }

@@ -13,11 +13,12 @@ use std::collections::BTreeSet;
 use super::Context;
 use super::Retention;
 use super::apply::{IfEmpty, apply_prune};
-use crate::charter::{Charter, Role, StatementKind, VerifiedStatement, covers};
+use crate::charter::{Accepted, Charter, Role, StatementKind, VerifiedStatement, covers};
 use crate::document::{Annotation, Json};
-use crate::history::Items;
-use crate::history::Source;
+use crate::exchange::retention::ERASED_MAX;
+use crate::history::{ItemKey, Items, Source};
 use crate::id::{AuthorKey, DocumentName, StatementId};
+use crate::planted::is_planted;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::effect::Refusal;
@@ -37,13 +38,14 @@ use crate::view::BuiltView;
 const ERASE_WRITES: u64 = 32;
 
 impl Retention {
-    /// Records that a statement is being submitted on this node. If it is an erasure that this node planned, the node
-    /// also takes over the pending ones, because its receipt will vouch for them.
+    /// Records that a statement is being submitted on this node.
     pub(crate) fn on_submit(&mut self, own: AuthorKey, statement: &VerifiedStatement) {
         match statement.kind() {
             StatementKind::Erasure(erasure) if erasure.writer == own => {
-                let pending = Vec::from_iter(self.pending_erasures());
-                self.state.own.extend(pending.into_iter().chain([statement.id()]));
+                self.state.own.insert(statement.id());
+                if is_planted("take-over-erasures") {
+                    self.state.own.extend(&self.pending);
+                }
             }
             StatementKind::Revoke(revoke) if revoke.scope.is_none() => {
                 self.state.revoked.get_or_insert_default().insert(revoke.member);
@@ -52,19 +54,63 @@ impl Retention {
         }
     }
 
-    /// Takes over the pending erasures if the writer of one was revoked on this node: the revocation hides every new
+    /// Takes over each pending erasure whose writer was revoked on this node: the revocation hides every new
     /// value that this node lacks.
     pub(super) fn take_over_erasures(&mut self, charter: &Charter) {
         let Some(revoked) = &self.state.revoked else { return };
-        let is_orphaned = |id: &StatementId| match charter.statement(*id).map(VerifiedStatement::kind) {
-            Some(StatementKind::Erasure(erasure)) => {
-                revoked.contains(&erasure.writer) && !charter.is_member(erasure.writer)
-            }
-            _ => false,
+        let is_orphaned = |id: &&StatementId| {
+            writer_of(charter, **id).is_some_and(|key| revoked.contains(&key) && !charter.is_member(key))
         };
-        if self.pending.iter().any(is_orphaned) {
-            self.state.own.extend(&self.pending);
-        }
+        self.state.own.extend(self.pending.iter().filter(is_orphaned));
+    }
+
+    /// Leaves the erasures of other members to them. Releases before 0.8.0 took those over with any erasure of their own.
+    pub(super) fn return_erasures(&mut self, charter: &Charter, own: AuthorKey) {
+        self.state
+            .own
+            .retain(|id| writer_of(charter, *id).is_none_or(|key| key == own || !charter.is_member(key)));
+    }
+
+    /// The applied erasures for this node's receipt, newest first. A receipt also vouches for every erasure that these
+    /// cite, so it leaves out one that cites an erasure whose new values are still to come.
+    pub(super) fn reported_erasures(&self, charter: &Charter, items: &Items) -> Vec<StatementId> {
+        let may_report = |id: &StatementId| {
+            self.pending.is_empty()
+                || charter
+                    .past_of(&[*id])
+                    .is_some_and(|cites| !self.cites_awaited_erasure(charter, items, &cites))
+        };
+        let applied = self.terms.erasures.ids().rev().filter(|id| self.state.applied.contains(id));
+        applied.filter(may_report).take(ERASED_MAX).collect()
+    }
+
+    /// Returns true if a pending erasure is cited, and was not repeated by other cited ones. A repetition ends the wait
+    /// for a lost writer, and cannot name the documents that this node lacks.
+    fn cites_awaited_erasure(
+        &self,
+        charter: &Charter,
+        items: &Items,
+        cites: &dyn Fn(StatementId) -> bool,
+    ) -> bool {
+        let mut cited = charter.erasures().filter(|(id, ..)| self.pending.contains(id) && cites(*id));
+        cited.any(|(id, _, entries)| {
+            let (repeated, others): (Vec<&Accepted>, Vec<_>) = entries.partition(|entry| {
+                self.terms.erasures.last_of_item(entry.item).is_some_and(|last| last != id && cites(last))
+            });
+            repeated.is_empty() || others.iter().any(|entry| document_of(items, entry.item).is_some())
+        })
+    }
+
+    /// Returns true if an item may be the new value of a pending erasure. That is fetched even if the quota is full.
+    pub(crate) fn may_be_new_value(&self, items: &Items, item: ItemKey) -> bool {
+        self.terms.erasures.last_of_item(item).is_some_and(|id| self.pending.contains(&id))
+            && items.item(item).is_none()
+    }
+
+    /// Returns true if a pending erasure has left a document without history, so that the next change is its new value.
+    /// That is admitted even if the quota is full, because the document would otherwise seem deleted.
+    pub(crate) fn awaits_new_value(&self, items: &Items, item: ItemKey) -> bool {
+        self.may_be_new_value(items, item) && document_of(items, item).is_none()
     }
 
     /// The pending erasures whose new values this node has, or writes itself.
@@ -149,7 +195,7 @@ impl Retention {
         Ok(of_missed(source, Some(&value), now, erasure)?)
     }
 
-    /// A document's value at the changes that its erasure lists; `None` if it is deleted.
+    /// A document's value at the changes that its erasure covers; `None` if it is deleted.
     fn erased_value(
         &self,
         index: SpaceIndex,
@@ -157,9 +203,8 @@ impl Retention {
         name: &DocumentName,
     ) -> Result<Option<Json>, Refusal> {
         let source = Source { store, space: index, name };
-        let erasures = &self.terms.erasures;
-        let tips = source
-            .shorten(source.shown_frontier()?, |chunk| Ok(chunk.seq <= erasures.listed(name, chunk.actor)))?;
+        let erased = self.terms.erasures.erased_changes(source, &source.frontier()?)?;
+        let tips = source.shorten(source.shown_frontier()?, |chunk| Ok(erased.contains(chunk)))?;
         if tips.is_empty() {
             return Ok(None);
         }
@@ -168,6 +213,37 @@ impl Retention {
             .then(|| document.read(None, None).map_err(|_| Refusal::Internal))
             .transpose()
     }
+}
+
+pub(super) fn writer_of(charter: &Charter, erasure: StatementId) -> Option<AuthorKey> {
+    match charter.statement(erasure)?.kind() {
+        StatementKind::Erasure(erasure) => Some(erasure.writer),
+        _ => None,
+    }
+}
+
+/// The name of an item's document, if this node has any change to it.
+fn document_of(items: &Items, item: ItemKey) -> Option<&DocumentName> {
+    let (key, first) = items.range(item.first_of_document(), None).next()?;
+    (key.document() == item.document()).then_some(&*first.document)
+}
+
+/// The pending erasures of which a session may have left a new value unfetched. `unfetched` is `None` if the session did
+/// not compare the items.
+pub(crate) fn erasures_without_values(
+    space: &Space,
+    store: &dyn StoreRead,
+    unfetched: Option<&[(ItemKey, u64)]>,
+) -> BTreeSet<StatementId> {
+    let retention = &space.retention;
+    let Some(unfetched) = unfetched else { return retention.pending_erasures().collect() };
+    let lacks_value = |item: &ItemKey| {
+        retention.may_be_new_value(&space.items, *item)
+            && document_of(&space.items, *item)
+                .is_none_or(|name| unapplied_erasure(space, store, name) != Ok(None))
+    };
+    let lacked = unfetched.iter().map(|(item, _)| *item).filter(lacks_value);
+    lacked.filter_map(|item| retention.terms.erasures.last_of_item(item)).collect()
 }
 
 /// The pending erasure of a document that still has history from before it.

@@ -11,6 +11,7 @@ use crate::exchange::Signed;
 use crate::exchange::confirm::InvalidPrune;
 use crate::exchange::retention::Receipt;
 use crate::id::AuthorKey;
+use crate::planted::is_planted;
 use crate::retention::Header;
 use crate::time::Moment;
 
@@ -43,7 +44,7 @@ impl Retention {
         let Handover(awaited) = &mut self.handover;
         awaited
             .retain(|(key, end)| *end > now && self.receipts.of(*key).is_none_or(|last| !has_stopped(last)));
-        awaited.iter().map(|(_, end)| *end).max()
+        awaited.iter().map(|(_, end)| *end).max().filter(|_| !is_planted("sign-during-handover"))
     }
 
     /// The installed baseline, if it no longer counts.

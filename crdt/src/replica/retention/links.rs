@@ -19,6 +19,7 @@ use crate::exchange::Signed;
 use crate::exchange::retention::{BaselineId, Receipt, RetentionRequest, RetentionResponse, Status, Summary};
 use crate::history::ItemKey;
 use crate::id::{AuthorKey, SpaceId, StatementId};
+use crate::planted::is_planted;
 use crate::replica::interface::effect::Counted;
 use crate::replica::state::step::Step;
 use crate::replica::sync::server::chunk::CHUNK_BYTES;
@@ -206,33 +207,29 @@ impl Retention {
     }
 
     /// Accepts the receipts that waited for a complete session with a peer. One that would finish an erasure waits for
-    /// another session if the `unfetched` changes may include a new value: its document would seem deleted.
+    /// another session if this one left a new value unfetched: its document would seem deleted.
+    ///
+    /// `without_values` holds those erasures. If `has_unfetched`, an erasure that this node does not know may be one too.
     pub(crate) fn on_session(
         &mut self,
         step: &mut Step<'_>,
-        index: SpaceIndex,
+        (index, charter): (SpaceIndex, &Charter),
         peer: AuthorKey,
-        unfetched: &[(ItemKey, u64)],
+        without_values: &BTreeSet<StatementId>,
+        has_unfetched: bool,
     ) {
-        // The value may need a baseline that settles this difference, and a keeper signs none during an erasure.
+        // The value may be in a baseline that needs a merge, and a keeper signs none during an erasure.
         let is_blocked = self.differing_baselines(peer).is_some();
         let Some(link) = self.links.get_mut(&peer) else { return };
-        let erasures = &self.terms.erasures;
-        let may_lack_value = |id: &StatementId| {
-            if erasures.ids().any(|known| known == *id) {
-                !is_blocked
-                    && !self.state.applied.contains(id)
-                    && unfetched.iter().any(|(item, _)| erasures.last_of_item(*item) == Some(*id))
-            } else {
-                !unfetched.is_empty()
-            }
+        let is_early = |receipt: &Signed<Receipt>| match receipt.erased.as_slice() {
+            _ if is_planted("accept-receipt-early") => false,
+            erased if erased.iter().any(|id| charter.statement(*id).is_none()) => has_unfetched,
+            _ if is_blocked || without_values.is_empty() => false,
+            erased => charter.past_of(erased).is_none_or(|cites| without_values.iter().any(|id| cites(*id))),
         };
-        // A value that has not come after about a minute of retries must not keep erased history alive.
-        let may_wait = link.retry_delay < RETRY.1;
         let ready;
-        (link.held_back, ready) = std::mem::take(&mut link.held_back)
-            .into_iter()
-            .partition(|(_, receipt)| may_wait && receipt.erased.iter().any(may_lack_value));
+        (link.held_back, ready) =
+            std::mem::take(&mut link.held_back).into_iter().partition(|(_, receipt)| is_early(receipt));
         if link.held_back.is_empty() {
             link.retry_at = None;
             link.retry_delay = Duration::ZERO;

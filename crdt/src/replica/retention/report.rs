@@ -4,9 +4,10 @@
 //! Before a prune, the keeper waits for each member's *receipt*, a signed
 //! progress report, to confirm its mark, for at most the policy's *grace period*.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::erase::writer_of;
 use super::other_keepers::has_departed;
 use super::work::Stage;
 use super::{Context, Progress, Retention};
@@ -139,8 +140,14 @@ impl Retention {
         presence: &Presence,
         statement: StatementId,
     ) -> ErasureStatus {
-        let mut status =
-            ErasureStatus { statement, erased: Vec::new(), needs_restart: Vec::new(), pending: Vec::new() };
+        let writers = self.pending_erasures().filter_map(|id| writer_of(charter, id));
+        let mut status = ErasureStatus {
+            statement,
+            erased: Vec::new(),
+            needs_restart: Vec::new(),
+            pending: Vec::new(),
+            awaited: Vec::from_iter(BTreeSet::from_iter(writers)),
+        };
         for key in charter.nodes().map(|member| member.key) {
             match self.receipts.of(key).filter(|receipt| receipt.erased.contains(&statement)) {
                 Some(receipt) if receipt.needs_restart => status.needs_restart.push(key),

@@ -23,7 +23,7 @@ use super::work::{Pruning, Stage};
 use super::{Progress, Retention, decisions};
 use crate::charter::Charter;
 use crate::exchange::Signed;
-use crate::exchange::retention::{ABSENT_MAX, ERASED_MAX, Receipt, Summary};
+use crate::exchange::retention::{ABSENT_MAX, Receipt, Summary};
 use crate::id::AuthorKey;
 use crate::identity::Identity;
 use crate::presence::Presence;
@@ -36,7 +36,6 @@ use crate::replica::state::step::Step;
 use crate::retention::{Baseline, Deleted, Header, Prune};
 use crate::store::retention::Kind;
 use crate::store::tables::REWRITE_KEY;
-use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, StoreRead, Table};
 use crate::time::{Moment, Now};
 
@@ -124,7 +123,13 @@ impl Retention {
     }
 
     /// This node's receipt, without a counter.
-    fn receipt(&self, store: &dyn StoreRead, now: Moment, own: AuthorKey) -> Result<Receipt, StoreError> {
+    fn receipt(
+        &self,
+        context: Context<'_>,
+        store: &dyn StoreRead,
+        now: Moment,
+        own: AuthorKey,
+    ) -> Result<Receipt, StoreError> {
         let mark = self.keeper.as_ref().and_then(Keeper::mark).map(|mark| mark.id);
         let marks = self
             .terms
@@ -136,8 +141,7 @@ impl Retention {
             .iter()
             .zip(&self.terms.policy)
             .flat_map(|(keeper, policy)| keeper.waiting(now, policy.grace()));
-        let applied = self.terms.erasures.ids().rev().filter(|id| self.state.applied.contains(id));
-        let erased = Vec::from_iter(applied.take(ERASED_MAX));
+        let erased = self.reported_erasures(context.charter, context.items);
         Ok(Receipt {
             counter: 0,
             mark,
@@ -312,18 +316,20 @@ impl Retention {
     /// Signs a new receipt if this node's progress differs from its last. Returns true if it confirms a new mark.
     fn update_receipt(
         &mut self,
-        index: SpaceIndex,
-        charter: &Charter,
+        context: Context<'_>,
         step: &mut Step<'_>,
         identity: &Identity,
     ) -> Result<bool, StoreError> {
+        let Context { index, charter, .. } = context;
         let own = identity.key();
         if !charter.is_member(own) {
             return Ok(false);
         }
         let last = self.receipts.of(own).map(|last| (**last).clone()).unwrap_or_default();
-        let receipt =
-            Receipt { counter: last.counter, ..self.receipt(&step.transaction, step.now.monotonic, own)? };
+        let receipt = Receipt {
+            counter: last.counter,
+            ..self.receipt(context, &step.transaction, step.now.monotonic, own)?
+        };
         if receipt == last {
             return Ok(false);
         }
@@ -420,7 +426,8 @@ fn tend(
     }
     if is_dirty || is_prune_due.is_some() {
         let (space, node) = writer.space_and_node();
-        if space.retention.update_receipt(space.index, &space.charter, step, node.identity)? {
+        let (retention, context) = Context::split(space);
+        if retention.update_receipt(context, step, node.identity)? {
             // The keeper may now forget this node's earlier actors.
             space.own = None;
         }

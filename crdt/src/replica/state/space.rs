@@ -274,7 +274,7 @@ impl Space {
             Ok(())
         })?;
         space.retention =
-            Retention::load(store, space.index, &space.charter, now.monotonic, &mut space.faults)?;
+            Retention::load(store, space.index, &space.charter, own, now.monotonic, &mut space.faults)?;
         if space.retention.is_enabled() {
             // A *dormant* document is deleted and pruned, but keeps its rows until every member knows that.
             // `load_items` has read those rows too, and their pruned changes must stay out of anti-entropy.

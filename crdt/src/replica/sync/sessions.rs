@@ -394,6 +394,16 @@ impl<'a> Sessions<'a> {
     }
 
     /// Returns true if this node could not store further changes of the space.
+    /// Returns true if an item is fetched although the quota is full.
+    fn may_exceed_quota(&self, space: SpaceId, item: ItemKey) -> bool {
+        !self.state.backoff.is_unwritable()
+            && self
+                .context
+                .spaces
+                .get(&space)
+                .is_some_and(|held| held.retention.may_be_new_value(&held.items, item))
+    }
+
     fn is_quota_exhausted(&self, space: SpaceId) -> bool {
         self.quota_state(space) == QuotaState::Exhausted
     }

@@ -347,3 +347,126 @@ fn erasures_of_deleted_documents_on_both_sides_of_a_partition_finish() {
     assert!(!holds(&mesh, 0, "hunter2") && !holds(&mesh, 1, "hunter2"));
     assert_settled(&mut mesh, &[0, 1], space);
 }
+
+fn reported_deletions(mesh: &Mesh, name: &str) -> usize {
+    let effects = mesh.nodes.iter().flat_map(|node| &node.effects);
+    effects
+        .filter(|it| it.starts_with("Changed") && it.contains(name) && it.contains("deleted: true"))
+        .count()
+}
+
+/// Erases a document on node 0, and gives the other nodes only the statement.
+fn erase_and_tell(mesh: &mut Mesh, space: SpaceId, document: &str, others: &[usize]) {
+    let signer = mesh.nodes[0].identity();
+    let plan = mesh.erase(0, space, document);
+    let signed = Vec::from_iter(plan.drafts.into_iter().map(|draft| draft.sign(&signer).unwrap()));
+    others.iter().for_each(|node| _ = mesh.command(*node, space, Command::Submit(signed.clone())).unwrap());
+}
+
+/// Admins 1 and 2 have `hunter2` in `config` and `second`, and are cut off from node 0.
+fn cut_off_with_two_leaks(keepers: &[usize]) -> (Mesh, SpaceId) {
+    let (mut mesh, space) = fleet(3, 3, keepers);
+    (1..3).for_each(|node| mesh.grant(0, space, node, Role::Admin));
+    leak(&mut mesh, space);
+    mesh.put(1, space, "second", r#"{"password":"hunter2"}"#);
+    mesh.put(1, space, "other", r#"{"n":"4111"}"#);
+    mesh.put(1, space, "other", r#"{"n":2}"#);
+    wait(&mut mesh, 1);
+    isolate(&mut mesh, 0);
+    (mesh, space)
+}
+
+#[test]
+fn erasing_another_document_leaves_a_pending_erasure_to_its_writer() {
+    let (mut mesh, space) = cut_off_with_two_leaks(&[]);
+    mesh.put(0, space, "config", CLEAN);
+    erase_and_tell(&mut mesh, space, "config", &[1, 2]);
+    mesh.erase(1, space, "other");
+    wait(&mut mesh, 300);
+    // The later erasure has taken effect, but a report of it would vouch for the earlier one.
+    assert!(!holds(&mesh, 1, "4111") && !holds(&mesh, 2, "4111"));
+    let status = mesh.retention(1, space).erasure.unwrap();
+    assert_eq!((status.pending.len(), status.awaited), (3, vec![mesh.nodes[0].key]));
+
+    mesh.heal();
+    wait(&mut mesh, 10);
+    mesh.assert_shown(&[0, 1, 2], space, "config", Some(CLEAN));
+    mesh.assert_shown(&[0, 1, 2], space, "other", Some(r#"{"n":2}"#));
+    assert_eq!(reported_deletions(&mesh, "config"), 0);
+    assert_eq!(mesh.retention(2, space).erasure.unwrap().pending, []);
+    assert_settled(&mut mesh, &[0, 1, 2], space);
+}
+
+#[test]
+fn two_erasures_of_a_lost_writer_end_when_each_is_repeated() {
+    for order in [["config", "second"], ["second", "config"]] {
+        let (mut mesh, space) = cut_off_with_two_leaks(&[]);
+        ["config", "second"].into_iter().for_each(|name| erase_and_tell(&mut mesh, space, name, &[1, 2]));
+        for (name, awaited) in order.into_iter().zip([true, false]) {
+            mesh.put(1, space, name, CLEAN);
+            mesh.erase(1, space, name);
+            wait(&mut mesh, 10);
+            assert_eq!(
+                mesh.retention(1, space).erasure.unwrap().awaited.contains(&mesh.nodes[0].key),
+                awaited
+            );
+        }
+        order.into_iter().for_each(|name| mesh.assert_shown(&[1, 2], space, name, Some(CLEAN)));
+        assert_eq!(mesh.retention(2, space).erasure.unwrap().pending, [mesh.nodes[0].key]);
+        assert!(!holds(&mesh, 1, "hunter2") && !holds(&mesh, 2, "hunter2"));
+    }
+}
+
+#[test]
+fn a_node_that_lacks_the_last_prune_finishes_the_erasure_of_a_revoked_writer() {
+    let (mut mesh, space) = fleet(3, 3, &[1]);
+    mesh.grant(0, space, 1, Role::Admin);
+    // The prune forgets node 1's actor, whose only edit is overwritten.
+    leak(&mut mesh, space);
+    mesh.put(2, space, "config", CLEAN);
+    mesh.restart(1);
+    mesh.connect_all();
+    wait(&mut mesh, 1);
+    isolate(&mut mesh, 1);
+    wait(&mut mesh, GRACE + 5 * PERIOD);
+    assert!(!holds(&mesh, 1, "hunter2") && holds(&mesh, 0, "hunter2"));
+    let signer = mesh.nodes[1].identity();
+    let drafts = mesh.erase(1, space, "config").drafts;
+    let signed = drafts.into_iter().map(|draft| draft.sign(&signer).unwrap()).collect();
+    mesh.command(0, space, Command::Submit(signed)).unwrap();
+
+    mesh.revoke(0, space, 1).unwrap();
+    wait(&mut mesh, 120);
+    mesh.assert_shown(&[0, 2], space, "config", Some(CLEAN));
+    assert_eq!(mesh.retention(2, space).erasure.unwrap().pending, []);
+    assert!(!holds(&mesh, 0, "hunter2") && !holds(&mesh, 2, "hunter2"));
+    increment(&mut mesh, 0, space, "config", 1);
+}
+
+#[test]
+fn a_full_node_replaces_an_erased_document_and_passes_it_on() {
+    // The new value comes by gossip, or in a sync after a backlog. Node 2 reaches only the full node.
+    for is_away in [false, true] {
+        let (mut mesh, space) = fleet(3, 3, &[]);
+        leak(&mut mesh, space);
+        mesh.restart_with_quota(1, Some(1));
+        mesh.connect_all();
+        mesh.partition(&[0], if is_away { &[1, 2] } else { &[2] });
+        mesh.put(0, space, "config", CLEAN);
+        (0..40).for_each(|number| _ = mesh.put(0, space, &format!("logs/{number}"), "{}"));
+        wait(&mut mesh, 5);
+        mesh.erase(0, space, "config");
+        increment(&mut mesh, 0, space, "logs/0", 1);
+        if is_away {
+            wait(&mut mesh, 5);
+            mesh.heal();
+            mesh.partition(&[0], &[2]);
+        }
+        wait(&mut mesh, 200);
+        mesh.assert_shown(&[0, 1, 2], space, "config", Some(CLEAN));
+        assert_eq!(reported_deletions(&mesh, "config"), 0);
+        assert_eq!(mesh.retention(0, space).erasure.unwrap().pending, []);
+        assert!((0..3).all(|node| !holds(&mesh, node, "hunter2")));
+        mesh.assert_shown(&[1], space, "logs/0", None);
+    }
+}

@@ -352,6 +352,7 @@ fn describe(space: SpaceId, status: RetentionStatus, roster: &Roster) -> Retenti
         progress.statement = erasure.statement.to_string();
         [progress.erased, progress.needs_restart, progress.pending] =
             [erasure.erased, erasure.needs_restart, erasure.pending].map(|keys| roster.holders(keys));
+        progress.awaited = roster.holders(erasure.awaited);
         progress
     });
     retention

@@ -114,7 +114,10 @@ impl Core {
         if !self.has_history(step, space, &document)? {
             return Ok(DeltaOutcome::Deferred);
         }
-        if self.quota_refusal(space).is_some() {
+        let item = ItemKey::of(&document, actor);
+        if self.quota_refusal(space).is_some()
+            && !self.spaces.get(&space).is_some_and(|held| held.retention.awaits_new_value(&held.items, item))
+        {
             return self.check_over_quota(step, from, &delta);
         }
         let is_unneeded = self.needs_no_late_changes(step, &delta)?;

@@ -23,8 +23,10 @@ impl Sessions<'_> {
     ) -> Option<(InFlight, Request)> {
         if self.is_quota_exhausted(space) {
             self.state.leave_over_quota(peer, space);
-            // Fork proofs are fetched even when the quota is full.
-            goals.retain(|_, goal| matches!(goal, Goal::ProveFork(_)));
+            // Fork proofs and the new values of erasures are fetched even when the quota is full.
+            goals.retain(|item, goal| {
+                matches!(goal, Goal::ProveFork(_)) || self.may_exceed_quota(space, *item)
+            });
         }
         let items = &self.context.spaces.get(&space)?.items;
         let tip = |key: ItemKey| items.item(key).map_or(0, |item| item.tip.seq);

@@ -71,9 +71,9 @@ impl Sessions<'_> {
         }
         let Some(peer) = self.state.peers.get(&key) else { return };
         let is_unstored = self.context.spaces.get(&space).map(|held| held.retention.unstored(now, key));
-        let wants = wants.into_iter().filter(move |(item, seq)| {
-            has_quota
-                && !peer.is_refused(now, (space, *item), *seq)
+        let wants = wants.into_iter().filter(|(item, _)| has_quota || self.may_exceed_quota(space, *item));
+        let wants = wants.filter(move |(item, seq)| {
+            !peer.is_refused(now, (space, *item), *seq)
                 && !is_unstored.as_ref().is_some_and(|test| test(*item))
         });
         let mut goals: Goals = wants.map(|(item, seq)| (item, Goal::Reach(seq))).collect();

@@ -125,7 +125,9 @@ impl Sessions<'_> {
     /// only an earlier join, which they may have rejected.
     pub(crate) fn sync_with_holders(&mut self, now: Moment, space: SpaceId) {
         for key in self.possible_holders(space) {
-            self.state.peers.entry(key).and_modify(|peer| peer.forget_pushes(space));
+            if !crate::planted::is_planted("prove-only-first-join") {
+                self.state.peers.entry(key).and_modify(|peer| peer.forget_pushes(space));
+            }
             self.sync_now(now, key);
         }
     }
