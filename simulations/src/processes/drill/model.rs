@@ -11,6 +11,8 @@
 
 mod content;
 mod merge;
+#[cfg(test)]
+mod mesh_tests;
 mod order;
 mod overdue;
 #[cfg(test)]
