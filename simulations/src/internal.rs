@@ -1,4 +1,4 @@
-//! Re-exports what only the `starling` program needs, such as the test fleet behind `starling lab`.
+//! Re-exports what only the `starling` program and the random search need, such as the test fleet behind `starling lab`.
 //!
 //! These items are outside the compatibility promise, and may change in any release.
 
@@ -6,3 +6,4 @@ pub use crate::command::sweep::fit_to_terminal;
 pub use crate::processes::lab::{
     Judgement, Lab, LabError, LinkState, LinkStatus, NodeChange, NodeState, NodeStatus, Plan, Status,
 };
+pub use crate::shrink::{ShrinkError, shrunk};

@@ -72,6 +72,8 @@ const ADDED: &[(u32, &str)] = &[
     (retention::EXPIRY, "only-idle-documents-expire"),
     (recovery::FOLLOWED, "followers-keep-live-documents"),
     (recovery::REPAIRED, "warnings-can-be-repaired"),
+    (retention::NO_FALSE_DELETION, "no-false-deletion"),
+    (retention::FINISHES, "erasures-and-prunes-finish"),
 ];
 
 /// Number and name of every property, in numeric order.

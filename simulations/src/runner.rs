@@ -5,6 +5,7 @@
 mod act;
 mod application;
 mod blame;
+mod commands;
 mod compat;
 mod entries;
 pub(crate) mod expected;
@@ -108,8 +109,9 @@ impl<'a> Stage<'a> {
             .ephemeral
             .map(|time| std::time::Duration::from_secs(time.0.div_ceil(1_000_000).max(1)));
         let layout = Layout::new(plans).map_err(|error| RunError(error.to_string()))?;
-        let (founding, spaces) = remembering(|| Founding::of_spaces(&layout.spaces, extensions.secret))
-            .map_err(|error| RunError(error.to_string()))?;
+        let (founding, spaces) =
+            remembering(|| Founding::of_spaces(&layout.spaces, extensions.secret, extensions.keys))
+                .map_err(|error| RunError(error.to_string()))?;
         Ok(Self { scenario, extensions, toml, founding, layout: Arc::new(layout), spaces })
     }
 
@@ -155,7 +157,8 @@ impl<'a> Stage<'a> {
     }
 
     /// Runs one seed without the extra runs that establish which fault caused a violation.
-    pub(crate) fn run_once(&self, seed: u64) -> Result<RunRecord, RunError> {
+    #[doc(hidden)]
+    pub fn run_once(&self, seed: u64) -> Result<RunRecord, RunError> {
         self.execute(seed, faults::plan_with(self.scenario, &self.extensions, seed), None)
             .map(|full| full.record)
     }

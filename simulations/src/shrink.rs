@@ -19,13 +19,16 @@ use crate::world::chance::Chance;
 
 /// Shrinking could not start.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ShrinkError {
+pub enum ShrinkError {
+    /// The scenario does not fail that check.
     #[error(
         "the simulator does not reproduce {0}: the run may come from another version or from real processes"
     )]
     NotReproduced(String),
+    /// TOML has no such integer.
     #[error("seed {0} is too large for a scenario file")]
     Seed(u64),
+    /// The scenario cannot run.
     #[error(transparent)]
     Run(#[from] RunError),
 }
@@ -184,6 +187,16 @@ impl Shrinker {
         crate::scenario::extensions::copy_fault_keys(&self.file, &mut file);
         Some(file)
     }
+}
+
+/// The smallest scenario file that at most `runs_max` simulations find, and that violates `name` like `original`.
+///
+/// # Errors
+/// [`ShrinkError`] if `original` does not violate it with its own seed.
+pub fn shrunk(original: &Loaded, name: &str, runs_max: u64) -> Result<String, ShrinkError> {
+    let mut shrinker = Shrinker::new(original, original.scenario.seed, name, runs_max)?;
+    while shrinker.improve() {}
+    Ok(shrinker.text())
 }
 
 fn with_seed(loaded: &Loaded, seed: u64) -> Option<Value> {

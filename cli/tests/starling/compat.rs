@@ -150,6 +150,7 @@ fn scenarios_and_a_saved_run_open() {
             "busy.toml",
             "busy-drill.toml",
             "keepers-drill.toml",
+            "commands.toml",
         ] {
             if release.path().join(name).exists() {
                 run(["sim", "lint", &file(&release, name)]).expect(0);

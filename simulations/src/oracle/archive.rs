@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use starling_crdt::chunk::ChangeChunk;
 use starling_crdt::document::{Annotation, Document};
-use starling_crdt::id::ChangeHash;
+use starling_crdt::id::{ChangeHash, StatementId};
 use starling_crdt::internal::replaced_base_hash;
 
 use crate::world::queue::Time;
@@ -31,6 +31,8 @@ pub(crate) struct Change {
     pub(crate) is_expiry: bool,
     /// True if it is a client's write, and not one that readmits, endorses or follows an erasure.
     pub(crate) is_write: bool,
+    /// True if it is the first change after an erasure, which writes the whole value again.
+    pub(crate) is_rewrite: bool,
     /// The changes that it writes again, as a readmission or as the first change after an erasure.
     pub(crate) repeats: Changes,
     /// The time since which each node has had it, as a change or in a base. Pruning does not end that.
@@ -47,11 +49,15 @@ pub(crate) struct Change {
 
 /// One erasure of the document.
 pub(crate) struct Erasure {
+    pub(crate) statement: StatementId,
+    /// The node that issued it, and when.
+    pub(crate) issuer: usize,
+    pub(crate) at: Time,
     /// The issuer's view.
     pub(crate) view: Changes,
     /// Every change that the issuer had.
     pub(crate) held: Changes,
-    /// The change that writes the present value again.
+    /// The issuer's change that writes the present value again.
     pub(crate) rewrite: Option<usize>,
 }
 
@@ -111,9 +117,18 @@ impl Archive {
         let named = named.filter_map(|hash| hash.parse().ok());
         let mut repeats = Changes::from_iter(named.flat_map(|hash| self.named_by(&hash)));
         let is_rewrite = Annotation::of(&chunk).message() == Some("erased");
-        if let Some(erasure) = self.erasures.last_mut().filter(|_| is_rewrite) {
-            erasure.rewrite = Some(self.changes.len());
-            repeats.extend(&erasure.view);
+        // The issuer writes the value again, unless another node has taken its erasure over.
+        let own =
+            self.erasures.iter().rposition(|erasure| erasure.issuer == author && erasure.rewrite.is_none());
+        let written = own.or(self.erasures.len().checked_sub(1)).filter(|_| is_rewrite);
+        if let Some(erasure) = written.map(|at| &mut self.erasures[at]) {
+            let shown = self.views.get(&author).filter(|_| erasure.issuer != author).unwrap_or(&erasure.view);
+            repeats.extend(shown.intersection(&erasure.view));
+            // A node that takes an erasure over keeps its own value, without the changes that it lacks.
+            erasure.view.difference(shown).for_each(|lacked| self.changes[*lacked].is_erased = true);
+            if erasure.issuer == author {
+                erasure.rewrite = Some(self.changes.len());
+            }
         }
         let is_write = originals.is_none() && !is_rewrite && (chunk.ops > 0 || chunk.deletes());
         let mut change = Change {
@@ -123,6 +138,7 @@ impl Archive {
             author,
             born,
             is_write,
+            is_rewrite,
             repeats,
             ..Change::default()
         };
@@ -143,7 +159,7 @@ impl Archive {
         Some(self.changes.len() - 1)
     }
 
-    fn creates(&self, change: &Change) -> bool {
+    pub(crate) fn creates(&self, change: &Change) -> bool {
         !change.deletes && change.dependencies.iter().all(|below| self.changes[*below].deletes)
     }
 
@@ -151,6 +167,15 @@ impl Archive {
     pub(crate) fn replace_base(&mut self, head: usize) {
         let heads = self.bases.iter().filter(|heads| heads.contains(&head)).flatten().copied();
         self.replaced.insert(head, self.past(heads.chain([head])));
+    }
+
+    /// Returns true for a change from before the last erasure that a replaced base holds. It cannot be told from the
+    /// erased values, so it cannot be readmitted.
+    pub(crate) fn is_in_erased_base(&self, number: usize) -> bool {
+        let rewrite = self.erasures.last().and_then(|erasure| erasure.rewrite);
+        !self.erasures.is_empty()
+            && rewrite.is_none_or(|rewrite| !self.past([number]).contains(&rewrite))
+            && self.replaced.values().any(|base| base.contains(&number))
     }
 
     /// These changes and their ancestors.

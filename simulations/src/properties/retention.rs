@@ -1,4 +1,4 @@
-//! Properties 29 to 34 and 36: pruning and erasure remove what they should, and nothing else.
+//! Properties 29 to 34, 36, 39 and 40: pruning and erasure remove what they should, and nothing else.
 
 use crate::oracle::archive::{Archive, Changes};
 
@@ -16,6 +16,10 @@ pub(crate) const UNNOTICED: u32 = 33;
 pub(crate) const ERASURE: u32 = 34;
 /// A keeper deletes no document early, or while a member that it can reach has a newer change.
 pub(crate) const EXPIRY: u32 = 36;
+/// No watcher sees a deletion that nobody made.
+pub(crate) const NO_FALSE_DELETION: u32 = 39;
+/// Every erasure ends and pruning resumes, unless the erasure's writer was lost.
+pub(crate) const FINISHES: u32 = 40;
 
 /// The properties whose checks need stores that hold every change. A run that prunes lists them as not checked.
 pub(crate) const NOT_APPLICABLE: &[u32] = &[3, 4, 5, 6, 8, 15, 19, 21];
@@ -30,6 +34,26 @@ pub(crate) fn undoes(archive: &Archive, view: &Changes, deletion: usize) -> bool
     let builds_on_it =
         |number: &usize| archive.changes[*number].dependencies.iter().any(|below| deleted.contains(below));
     !view.is_disjoint(&deleted) && !view.difference(&deleted).any(builds_on_it)
+}
+
+/// Returns true if a document that showed `view` may be gone: somebody deleted a part of that history which was not
+/// created again on top, or each creation in it is listed as hidden.
+pub(crate) fn may_vanish(archive: &Archive, view: &Changes) -> bool {
+    let shown = archive.effects(view.iter().copied());
+    let is_revived = |deletion: &usize| {
+        let follows = |number: &usize| {
+            !archive.changes[*number].deletes && archive.changes[*number].dependencies.contains(deletion)
+        };
+        view.iter().any(follows)
+    };
+    let deletions =
+        archive.select(|change| change.deletes).into_iter().filter(|deletion| !is_revived(deletion));
+    let deleted = archive.effects(archive.past(deletions));
+    // A creation on top of a deletion is hidden with the document, because the deletion itself shows nothing.
+    let creations = Vec::from_iter(
+        view.iter().map(|number| &archive.changes[*number]).filter(|change| archive.creates(change)),
+    );
+    !deleted.is_disjoint(&shown) || creations.last().is_some_and(|last| last.listed.is_some())
 }
 
 /// The writes in `held` that are neither in the view, listed, erased nor deleted, nor repeated by such a change.
@@ -58,6 +82,17 @@ mod tests {
         for (view, is_undone) in [(&[][..], false), (&[0, 1, 2], false), (&[0, 3], false), (&[0], true)] {
             assert_eq!(undoes(&example(), &view.iter().copied().collect(), 2), is_undone, "{view:?}");
         }
+    }
+
+    #[test]
+    fn a_document_may_vanish_only_through_a_deletion_or_a_hidden_creation() {
+        let mut archive = example();
+        assert!(may_vanish(&archive, &[0, 1].into()));
+        archive.changes[2].deletes = false;
+        archive.changes[1].listed = Some(0);
+        assert!(!may_vanish(&archive, &[0, 1].into()));
+        archive.changes[0].listed = Some(0);
+        assert!(may_vanish(&archive, &[0, 1].into()));
     }
 
     #[test]

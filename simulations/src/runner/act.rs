@@ -113,6 +113,7 @@ impl Run<'_> {
             Agenda::Write(_)
             | Agenda::Race(_)
             | Agenda::Retention(_)
+            | Agenda::CommandTimeout(_)
             | Agenda::Entries
             | Agenda::Sample
             | Agenda::Healed

@@ -1,7 +1,7 @@
 //! Checks that simulated nodes do not act on stale data (property 27), in scenarios whose hosts have a bootstrap
 //! secret.
 //!
-//! A revocation or an erasure must first pass the freshness check of a real node. A host that lost its disk must have
+//! A revocation, an erasure or another command of an admin must first pass the freshness check of a real node. A host that lost its disk must have
 //! caught up when it reports its copy as current.
 //!
 //! A *bootstrap secret* lets a host approve its own join. A *chain* (`RunKey`) is one actor's changes to one document,
@@ -21,11 +21,12 @@ use crate::world::queue::{SECOND, Time};
 /// Interval at which the operator repeats a command until it is accepted.
 const REPEAT_AFTER: Time = 5 * SECOND;
 
-/// A `[[revoke]]` or an `[[erase]]`, by its index.
+/// A `[[revoke]]`, an `[[erase]]` or a `[[command]]`, by its index.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Guarded {
     Revoke(usize),
     Erase(usize),
+    Command(usize),
 }
 
 #[derive(Default)]
@@ -47,6 +48,11 @@ struct Wiped {
 impl Run<'_> {
     fn is_current(&self, node: usize) -> bool {
         self.world.node(node).copy.is_some_and(|copy| copy.state == CopyState::Current)
+    }
+
+    /// Returns true unless the node waits for a sync.
+    pub(super) fn has_current_copy(&self, node: usize) -> bool {
+        !self.extensions.secret || self.is_current(node)
     }
 
     /// Handles the loss of a node's disk, which leaves it waiting for this reason.
@@ -111,6 +117,7 @@ impl Run<'_> {
                 (&self.extensions.revoke[event].by, Some(&self.extensions.revoke[event].member))
             }
             Guarded::Erase(event) => (&self.extensions.erase[event].by, None),
+            Guarded::Command(event) => (&self.extensions.commands[event].by, None),
         };
         let admin = by.candidates(self.scenario)[0];
         let revoked = member.map(|member| self.world.node(member.candidates(self.scenario)[0]).key);
@@ -124,6 +131,7 @@ impl Run<'_> {
         // confirmation as well as a current copy.
         let need = match revoked {
             Some(_) if keepers.is_empty() => Need::Current,
+            None if matches!(command, Guarded::Command(_)) => Need::Current,
             _ => Need::of_keepers(&keepers, self.world.node(admin).key),
         };
         let check = CheckRequest { revoked: revoked.into_iter().collect(), ..need.into() };
@@ -146,6 +154,7 @@ impl Run<'_> {
         match command {
             Guarded::Revoke(event) => self.revoke(event),
             Guarded::Erase(event) => self.erase(event),
+            Guarded::Command(event) => self.run_command(event),
         }
     }
 
@@ -154,7 +163,9 @@ impl Run<'_> {
         if !self.extensions.secret {
             return;
         }
-        if self.freshness.accepted.len() < self.extensions.revoke.len() + self.extensions.erase.len() {
+        // `check_commands` reports the commands that did not happen.
+        let accepted = self.freshness.accepted.iter().filter(|it| !matches!(it, Guarded::Command(_)));
+        if accepted.count() < self.extensions.revoke.len() + self.extensions.erase.len() {
             self.findings
                 .undecided
                 .push("a revoke or erase did not happen: its node never had a current copy".to_owned());

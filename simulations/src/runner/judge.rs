@@ -127,6 +127,7 @@ impl Run<'_> {
         }
         self.check_revocations();
         self.check_forks();
+        self.check_commands();
         self.isolated(all);
         self.fates(&sound);
         self.answers();

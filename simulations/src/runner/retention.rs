@@ -2,13 +2,14 @@
 //! deletes documents.
 //!
 //! In such a run, `observe` copies every commit into the archives (unpruned histories kept outside the nodes), and
-//! `judge` checks properties 29 to 34 against them.
+//! `judge` checks properties 29 to 34 and 39 against them. `finishing` checks property 40.
 //!
 //! In an archive, a node's *view* is the changes behind its heads. A change is *held* by the nodes that have had it,
 //! and *listed* once one reports it as overdue or quarantined. To *readmit* it is to write it again. *Short-lived*
 //! documents are extra ones that writers create, edit and delete repeatedly. *Incidents* are the problems that a
 //! replica reports, such as overdue edits or a refused baseline.
 
+mod finishing;
 mod judge;
 mod observe;
 
@@ -17,14 +18,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use starling_crdt::admin::Erased;
 use starling_crdt::document::{Edit, Json, Pointer};
 use starling_crdt::id::{AuthorKey, StatementId};
-use starling_crdt::replica::{Command, Condition, Incident, LocalRequest, Write};
+use starling_crdt::replica::{Command, Condition, Incident, LocalRequest, RetentionStatus, Write};
+use starling_crdt::store::Table;
 
 use super::freshness::Guarded;
 use super::run::{Agenda, Run};
 use super::workload;
-use crate::oracle::archive::{Archive, Erasure};
+use crate::oracle::archive::{Archive, Changes, Erasure};
 use crate::properties::retention::{NO_RESURRECTION, NOT_APPLICABLE};
 use crate::record::{FaultRecord, FaultSpan};
+use crate::scenario::layout::SHARED;
 use crate::world::chance::Purpose;
 use crate::world::link::ppm;
 use crate::world::process::Death;
@@ -48,6 +51,8 @@ pub(super) enum Due {
     /// The write with this number to a short-lived document.
     Write(u64),
     Poll,
+    /// Ask every node for its progress, just before the end.
+    Status,
     PowerOn(usize),
 }
 
@@ -60,10 +65,14 @@ pub(super) struct Retention {
     first_short_lived: usize,
     /// The (node, document) pairs that were written and have not been read since.
     unread: BTreeSet<(usize, usize)>,
-    /// The planned erasures, each with its document.
-    erasures: Vec<(usize, StatementId)>,
+    /// The erasures that were submitted and are not in their issuer's store yet, each with its event and document.
+    uncommitted: Vec<(usize, usize, Erasure)>,
+    /// The view that each (node, document) had before it last lost changes.
+    replaced_views: BTreeMap<(usize, usize), Changes>,
+    /// Each node's last report of its progress.
+    pub(super) statuses: BTreeMap<(usize, SpaceId), RetentionStatus>,
     /// Each node's latest incidents.
-    incidents: BTreeMap<(usize, SpaceId), Vec<Incident>>,
+    pub(super) incidents: BTreeMap<(usize, SpaceId), Vec<Incident>>,
     /// The keepers whose baseline a node has given up.
     withdrawn: BTreeSet<AuthorKey>,
     /// The first time at which a node showed a deletion undone, by (document, deletion, node).
@@ -84,6 +93,16 @@ impl Retention {
     /// Returns true if the scenario prunes or erases.
     pub(super) fn is_on(&self) -> bool {
         !self.archives.is_empty()
+    }
+
+    /// Records that an operator has given up the changes that are listed as hidden, in one document or in all.
+    pub(super) fn allow_dropping_listed(&mut self, only: Option<(usize, &Changes)>) {
+        for (document, archive) in self.archives.iter_mut().enumerate() {
+            for (number, change) in archive.changes.iter_mut().enumerate() {
+                let is_meant = only.is_none_or(|(of, changes)| of == document && changes.contains(&number));
+                change.is_erased |= is_meant && change.listed.is_some();
+            }
+        }
     }
 
     /// Records that a node's disk went back to `time`.
@@ -118,6 +137,7 @@ impl Run<'_> {
         for (at, due) in policy.chain(erasures).chain(readmits).chain(write).chain([(POLL, Due::Poll)]) {
             self.put(at, Agenda::Retention(due));
         }
+        self.put(self.scenario.end().0.saturating_sub(SECOND), Agenda::Retention(Due::Status));
     }
 
     pub(super) fn retention_due(&mut self, due: Due) {
@@ -129,18 +149,23 @@ impl Run<'_> {
             Due::Write(number) => _ = self.write_short_lived(number),
             Due::Poll => {
                 self.put(now + POLL, Agenda::Retention(Due::Poll));
-                for node in self.sound() {
-                    for space in self.oracle.ledger.spaces_of(node) {
-                        self.world.command_in(self.spaces[space].id, node, Command::Recovery);
-                    }
-                }
+                self.ask_everyone(|| Command::Recovery);
             }
+            Due::Status => self.ask_everyone(|| Command::Retention),
             Due::PowerOn(node) => {
                 if self.world.kill_pending(node) {
                     self.world.end(node, Death::Unsynced);
                 }
                 self.harm.end(node, now);
                 self.start(node);
+            }
+        }
+    }
+
+    fn ask_everyone(&mut self, command: fn() -> Command) {
+        for node in self.sound() {
+            for space in self.oracle.ledger.spaces_of(node) {
+                self.world.command_in(self.spaces[space].id, node, command());
             }
         }
     }
@@ -152,6 +177,15 @@ impl Run<'_> {
     /// Returns true if a node is a member of a document's space.
     fn replicates(&self, node: usize, document: usize) -> bool {
         self.oracle.ledger.replicates(node, self.retention.names[document].as_str())
+    }
+
+    /// Returns true if a node shows a workload document that does not stem from the initial one, because a host that had
+    /// lost its disk created it again. It lacks the fields that writes need.
+    pub(super) fn shows_bare_document(&self, node: usize, document: usize) -> bool {
+        let Some(archive) = self.retention.archives.get(document) else { return false };
+        let Some(view) = archive.views.get(&node) else { return false };
+        let stems_from_initial = archive.effects(view.iter().copied()).contains(&0);
+        !stems_from_initial && (0..self.plans.len()).any(|node| self.loses_disk(node))
     }
 
     /// The number of the document that an `[[erase]]` names. It counts only those of the shared space.
@@ -190,18 +224,67 @@ impl Run<'_> {
             let why = format!("erase {event} did not happen: its node was down or refused");
             return self.findings.undecided.push(why);
         };
-        let archive = &mut self.retention.archives[document];
+        let archive = &self.retention.archives[document];
         let view = archive.views.get(&admin).cloned().unwrap_or_default();
         let held = archive.select(|change| change.held.contains_key(&admin));
-        // The value must survive. The issuer's hidden changes need not, nor edits that are already overdue anywhere.
-        for (number, change) in archive.changes.iter_mut().enumerate() {
-            change.is_erased |= held.contains(&number) && !view.contains(&number) && change.listed.is_some();
+        let erasure = Erasure { statement, issuer: admin, at: self.world.now(), view, held, rewrite: None };
+        self.retention.uncommitted.push((event, document, erasure));
+    }
+
+    /// Records the erasures that a node has just stored. One whose commit fails never happens.
+    fn note_erasures(&mut self, node: usize) {
+        for (event, document, erasure) in std::mem::take(&mut self.retention.uncommitted) {
+            if erasure.issuer != node || self.has_statement(node, erasure.statement) != Some(true) {
+                self.retention.uncommitted.push((event, document, erasure));
+                continue;
+            }
+            let overdue = Changes::from_iter(
+                (0..self.world.nodes().len()).flat_map(|node| self.listed(node, document)),
+            );
+            let archive = &mut self.retention.archives[document];
+            // The value must survive. The issuer's hidden changes need not, nor edits that are already overdue anywhere.
+            for number in (&erasure.held | &overdue).difference(&erasure.view) {
+                archive.changes[*number].is_erased |= archive.changes[*number].listed.is_some();
+            }
+            let span = FaultSpan { from_us: erasure.at, to_us: erasure.at, nodes: vec![node as u32] };
+            archive.erasures.push(erasure);
+            self.retention.unread.extend((0..self.world.nodes().len()).map(|node| (node, document)));
+            let words = format!("erase {} at {}", self.name_of(document), self.plans[node].name);
+            self.retention.actions.push(FaultRecord::action("erase", words, span));
         }
-        archive.erasures.push(Erasure { view, held, rewrite: None });
-        self.retention.erasures.push((document, statement));
-        self.retention.unread.extend((0..self.world.nodes().len()).map(|node| (node, document)));
-        let words = format!("erase {} at {}", self.name_of(document), self.plans[admin].name);
-        self.note_action("erase", words, &[admin]);
+    }
+
+    /// Returns true if a node stores a statement of the shared space; `None` if its store cannot be read.
+    fn has_statement(&self, node: usize, statement: StatementId) -> Option<bool> {
+        let store = self.world.node(node).reader()?.store();
+        let key = self.oracle.index_of_space(store, SHARED).statement(statement);
+        Some(store.value(Table::Statements, &key).ok()?.is_some())
+    }
+
+    /// Returns false if a node knows that the revocation of an erasure's issuer has cancelled it.
+    fn is_standing(&self, node: usize, erasure: StatementId) -> bool {
+        let charter = self.world.charter(self.founding.space, node);
+        charter.is_none_or(|charter| charter.statement(erasure).is_none() || charter.stands(erasure))
+    }
+
+    /// Discards each overdue edit that a node holds in the shared space.
+    pub(super) fn discard_overdue(&mut self, node: usize) {
+        let space = self.founding.space;
+        for number in 0..self.retention.names.len() {
+            let document = self.name_of(number);
+            let hidden = self
+                .world
+                .node(node)
+                .reader()
+                .and_then(|reader| reader.hidden(space, &document, |_| true).ok());
+            for change in
+                hidden.into_iter().flatten().filter(|hidden| hidden.is_overdue).map(|hidden| hidden.change)
+            {
+                let discarded = self.retention.archives[number].named_by(&change);
+                self.retention.allow_dropping_listed(Some((number, &discarded)));
+                self.world.command(node, Command::DiscardOverdue { document: document.clone(), change });
+            }
+        }
     }
 
     fn readmit(&mut self, event: usize) {

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use super::act::StagedFault;
 use super::application::Application;
+use super::commands::Commands;
 use super::entries::Entries;
 use super::faults::PlannedFault;
 use super::findings::Findings;
@@ -61,6 +62,8 @@ pub(super) enum Agenda {
     /// Make the scenario's own write with this index.
     OwnWrite(usize),
     Retention(retention::Due),
+    /// End the wait for the request of a `[[command]]` with this ticket.
+    CommandTimeout(u64),
     /// Start or end a fault.
     Begin {
         fault: usize,
@@ -193,6 +196,7 @@ pub(super) struct Run<'a> {
     pub(super) freshness: Freshness,
     pub(super) entries: Entries,
     pub(super) retention: Retention,
+    pub(super) commands: Commands,
     /// Reusable buffer for observations.
     pub(super) seen: Vec<Seen>,
     pub(super) began: Instant,
@@ -266,6 +270,7 @@ impl<'a> Run<'a> {
             freshness: Freshness::default(),
             entries: Entries::default(),
             retention: Retention::default(),
+            commands: Commands::default(),
             seen: Vec::new(),
             began,
             world,
@@ -296,6 +301,7 @@ impl<'a> Run<'a> {
         self.plan_faults();
         self.plan_revocations();
         self.plan_forks();
+        self.plan_commands();
         if self.extensions.workload.entries > 0 {
             self.put(self.scenario.workload.from.0, Agenda::Entries);
         }
@@ -377,6 +383,7 @@ impl<'a> Run<'a> {
             Agenda::OwnWrite(index) => self.write_own(index),
             Agenda::Race(write) => self.write_race(write),
             Agenda::Retention(due) => self.retention_due(due),
+            Agenda::CommandTimeout(ticket) => self.continue_command(ticket, None),
             Agenda::Entries => self.entries_due(),
             Agenda::Sample => self.sample(),
             Agenda::Healed => {

@@ -45,7 +45,9 @@ impl Run<'_> {
         let Some(reader) = self.world.node(node).reader() else { return };
         let own = self.oracle.ledger.spaces_of(node).map(|space| &self.spaces[space]);
         let lost: Vec<_> = own.filter(|space| reader.space(space.id).is_err()).collect();
+        let reissued = self.commands.secret.clone();
         for space in lost {
+            let space = reissued.as_deref().filter(|new| new.id == space.id).unwrap_or(space);
             let ticket = Box::new(space.ticket_of(self.world.stands_at(node)).clone());
             let host = self.world.node(node);
             let Some(mut copy) = host.copy.filter(|_| space.id == self.founding.space) else {

@@ -79,7 +79,13 @@ impl Run<'_> {
             replay: format!("starling sim run {} --seed {}", self.scenario.name, self.seed),
             verdict: self.findings.verdict(),
             nodes: self.node_records(),
-            faults: [self.fault_records(), self.revocation_records(), self.retention_records()].concat(),
+            faults: [
+                self.fault_records(),
+                self.revocation_records(),
+                self.retention_records(),
+                self.command_records(),
+            ]
+            .concat(),
             timings: Timings {
                 virtual_us: now,
                 healed_us: goal.map_or(now, |goal| goal.since),

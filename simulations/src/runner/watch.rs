@@ -39,7 +39,10 @@ impl Run<'_> {
     fn look(&mut self, seen: &Seen) {
         match &seen.what {
             Observation::Stepped { node, .. } if self.retention.is_on() => self.observe_step(*node),
-            Observation::Changed { .. } if self.retention.is_on() => self.count_check(7),
+            Observation::Changed { node, change } if self.retention.is_on() => {
+                self.count_check(7);
+                self.check_reported_change(*node, change);
+            }
             Observation::Started { node } if self.retention.is_on() => {
                 self.observe_start(*node);
                 self.runs_again(*node);
@@ -191,6 +194,7 @@ impl Run<'_> {
         match seen.what {
             Observation::Replied { node, ticket, reply } => {
                 self.check_replied(node, ticket);
+                self.command_replied(ticket, &reply);
                 self.entry_replied(node, ticket, &reply);
                 self.probe_replied(node, ticket, &reply);
                 self.replied(at, node, ticket, reply);

@@ -88,8 +88,11 @@ impl Run<'_> {
         let planned = asked.planned;
         let fair = asked.fair;
         let took = at - asked_at;
-        let harmed = self.is_harmed(node) || self.harm.last(node).is_some_and(|until| until >= asked_at);
         let write = self.writes[planned].clone();
+        let harmed = self.is_harmed(node)
+            || self.harm.last(node).is_some_and(|until| until >= asked_at)
+            || (matches!(reply, Err(Refusal::Edit(_)))
+                && self.shows_bare_document(node, write.document as usize));
         self.count_check(13);
         // Exclude a write whose node was impaired while it was pending.
         let fair = fair && !harmed;

@@ -36,6 +36,10 @@ pub(crate) struct Extensions {
     pub(crate) retention: Option<Retention>,
     pub(crate) erase: Vec<Erase>,
     pub(crate) readmit: Vec<Readmit>,
+    #[serde(rename = "command")]
+    pub(crate) commands: Vec<Command>,
+    /// Chooses the keys of the nodes.
+    pub(crate) keys: u32,
     /// True for a drill.
     pub(crate) bootstrap: bool,
     /// True if simulated hosts hold a bootstrap secret, and their commands are guarded.
@@ -178,6 +182,39 @@ pub(crate) struct Readmit {
     pub(crate) at: Span,
     #[serde(default)]
     pub(crate) on: Selector,
+}
+
+/// A `[[command]]`.
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct Command {
+    pub(crate) at: Span,
+    pub(crate) by: Selector,
+    #[serde(flatten)]
+    pub(crate) kind: CommandKind,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(tag = "kind", rename_all = "kebab-case")]
+pub(crate) enum CommandKind {
+    SetKeepers { keepers: Vec<Selector> },
+    AcceptPrune,
+    WriteOff { member: Selector },
+    Discard,
+    Dismiss,
+    Reissue,
+}
+
+impl CommandKind {
+    pub(crate) fn name(&self) -> &'static str {
+        match self {
+            Self::SetKeepers { .. } => "set-keepers",
+            Self::AcceptPrune => "accept-prune",
+            Self::WriteOff { .. } => "write-off",
+            Self::Discard => "discard",
+            Self::Dismiss => "dismiss",
+            Self::Reissue => "reissue",
+        }
+    }
 }
 
 /// Added keys of `[workload]`.

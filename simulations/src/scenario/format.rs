@@ -8,6 +8,7 @@
 
 pub(super) mod actions;
 mod application;
+mod commands;
 mod faults;
 mod network;
 mod spaces;
@@ -17,6 +18,7 @@ use super::shape::{Field, Shape, added, may, must};
 use super::{NODES_MAX, SCENARIO_VERSION};
 use actions::ACTION;
 use application::{ASSERT, DATA, WRITE};
+use commands::COMMAND;
 use faults::FAULT;
 pub(crate) use faults::FAULT_KINDS;
 use network::{NETWORK, TOPOLOGY};
@@ -98,6 +100,7 @@ pub(crate) const SCENARIO: Shape = Shape::Table(&[
         Shape::Whole(0, ROUNDS_MAX as i64),
         "Number of random rounds of commands in a drill, after its duration. Default 0.",
     ),
+    added("keys", Shape::Whole(0, u32::MAX as i64), "Chooses the nodes' keys, which break ties. Default 0."),
     must("group", Shape::List(&GROUP), "The fleet: groups of identical nodes."),
     may("network", NETWORK, "Link properties."),
     may("topology", TOPOLOGY, "Which addresses each node knows at the start."),
@@ -112,6 +115,7 @@ pub(crate) const SCENARIO: Shape = Shape::Table(&[
     added("retention", RETENTION, "A retention policy, which the founder sets."),
     added("erase", Shape::List(&ERASE), "Erasures of a document's history."),
     added("readmit", Shape::List(&READMIT), "Readmissions of all hidden changes."),
+    added("command", Shape::List(&COMMAND), "Other commands of an admin, such as a change of keepers."),
     added("action", Shape::List(&ACTION), "What the operator does in a drill, and when."),
     may("random", RANDOM, "Random faults, chosen from the seed."),
     must("expect", EXPECT, "Limits to check in addition to the invariants."),

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use starling_crdt::charter::Label;
 
-use super::extensions::Extensions;
+use super::extensions::{CommandKind, Extensions, Retention};
 use super::fault::{DISK_KINDS, FLAPS_MAX, FaultKind, OCCURRENCES_MAX, Partition, Shape};
 use super::fleet::{DiskKind, Role};
 use super::network::{Latency, Topology};
@@ -38,6 +38,7 @@ pub(crate) fn lint(scenario: &Scenario, extensions: &Extensions, tree: &Node) ->
     }
     lint.authority();
     lint.retention();
+    lint.commands();
     lint.application();
     lint.random();
     lint.expect();
@@ -89,18 +90,9 @@ impl Lint<'_> {
         let mut documents = scenario.workload.documents;
         if let Some(retention) = retention {
             documents += retention.short_lived;
-            retention.keepers.iter().for_each(|keepers| self.selector(keepers, &["retention", "keepers"]));
-            let keepers = retention.keepers(scenario);
-            let nodes = scenario.nodes();
-            if keepers.iter().any(|keeper| nodes[*keeper].group.role == Role::Reader) {
-                self.complain(&["retention", "keepers"], "a reader cannot be a keeper");
-            }
+            self.keepers(retention, &retention.keepers, &["retention"]);
             if retention.expire.is_some() && retention.short_lived == 0 {
                 self.complain(&["retention", "expire"], "this needs \"short_lived\" documents");
-            }
-            let keys = keepers.into_iter().map(|keeper| identity(keeper).key()).collect();
-            if let Err(error) = retention.policy(keys) {
-                self.complain(&["retention"], error.to_string());
             }
         }
         for (index, event) in erase.iter().enumerate() {
@@ -142,14 +134,59 @@ impl Lint<'_> {
         }
     }
 
+    /// Checks the policy with the keepers that the table at `path` names.
+    fn keepers(&mut self, retention: &Retention, keepers: &[Selector], path: &[&str]) {
+        let key = [path, &["keepers"]].concat();
+        keepers.iter().for_each(|keepers| self.selector(keepers, &key));
+        let keepers = Vec::from_iter(keepers.iter().flat_map(|keepers| keepers.candidates(self.scenario)));
+        let nodes = self.scenario.nodes();
+        if keepers.iter().any(|keeper| nodes[*keeper].group.role == Role::Reader) {
+            self.complain(&key, "a reader cannot be a keeper");
+        }
+        if let Err(error) =
+            retention.policy(keepers.into_iter().map(|keeper| identity(keeper).key()).collect())
+        {
+            self.complain(path, error.to_string());
+        }
+    }
+
+    fn commands(&mut self) {
+        let extensions = self.extensions;
+        for (index, command) in extensions.commands.iter().enumerate() {
+            let path = ["command", &index.to_string()];
+            self.one_node(path, "by", &command.by);
+            if command.at >= self.scenario.end() {
+                self.complain(&[path[0], path[1], "at"], "this must happen before the run ends");
+            }
+            match (&command.kind, &extensions.retention) {
+                (CommandKind::SetKeepers { keepers }, Some(retention)) => {
+                    self.keepers(retention, keepers, &path)
+                }
+                (CommandKind::SetKeepers { .. } | CommandKind::AcceptPrune, None) => {
+                    self.complain(&path, "this needs \"retention\"");
+                }
+                (CommandKind::Discard | CommandKind::Dismiss, _) if !extensions.forgets() => {
+                    self.complain(&path, "this needs \"retention\" or \"erase\"");
+                }
+                (CommandKind::Reissue, _) if !extensions.secret => {
+                    self.complain(&path, "this needs \"secret\"")
+                }
+                (CommandKind::WriteOff { member }, _) => self.one_node(path, "member", member),
+                _ => {}
+            }
+        }
+    }
+
     fn event(&mut self, [kind, index]: [&str; 2], at: Span, nodes: &[(&str, &Selector)]) {
         if at.0 >= self.scenario.duration.0 {
             self.complain(&[kind, index, "at"], "this must happen before the end of the duration");
         }
-        for (key, node) in nodes {
-            if node.candidates(self.scenario).len() != 1 {
-                self.complain(&[kind, index, key], "name exactly one node, such as \"shop-0\"");
-            }
+        nodes.iter().for_each(|(key, node)| self.one_node([kind, index], key, node));
+    }
+
+    fn one_node(&mut self, [kind, index]: [&str; 2], key: &str, node: &Selector) {
+        if node.candidates(self.scenario).len() != 1 {
+            self.complain(&[kind, index, key], "name exactly one node, such as \"shop-0\"");
         }
     }
 

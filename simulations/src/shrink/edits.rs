@@ -23,6 +23,8 @@ const KEPT: [&str; 10] = [
 ];
 /// Keys for which a lower value is a simpler scenario.
 const HALVED: [&str; 6] = ["at", "documents", "duration", "for", "rate", "until"];
+/// The lists of faults and commands.
+const EVENTS: [&str; 5] = ["command", "erase", "fault", "readmit", "revoke"];
 /// Keys that hold names of nodes.
 const SELECTORS: [&str; 10] =
     ["confirm_from", "from", "nodes", "of", "on", "pairs", "per", "sides", "to", "writers"];
@@ -59,7 +61,7 @@ pub(super) fn all(file: &Value) -> Vec<Edit> {
         }
     }
     edits.sort_by_key(|edit| match edit {
-        Edit::Remove(path) if path[0] == "fault" && path.len() <= 2 => 0,
+        Edit::Remove(path) if EVENTS.contains(&path[0].as_str()) && path.len() <= 2 => 0,
         Edit::RemoveNodes { .. } => 1,
         Edit::Halve(_) => 2,
         Edit::Remove(_) | Edit::RemoveDefault(_) => 3,

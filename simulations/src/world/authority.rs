@@ -24,8 +24,13 @@ impl World {
         removal.members.insert(self.nodes[member].key);
         removal.keep_invites = true;
         let revocation = self.administer(space, admin, |planner| planner.remove(&removal))?;
-        self.keys_differ = true;
+        self.expect_new_gossip_keys();
         Some(revocation)
+    }
+
+    /// Records a removal, after which the members replace their gossip key.
+    pub(crate) fn expect_new_gossip_keys(&mut self) {
+        self.keys_differ = true;
     }
 
     /// Hands `receivers` one branch of a fork by `author`, across any partition. Branches with the same `fork` share an

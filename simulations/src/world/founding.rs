@@ -87,7 +87,12 @@ fn label(text: &str) -> Result<Label, FoundingError> {
 
 /// The identity of the node with this index.
 pub fn identity(index: usize) -> Identity {
-    Identity::from_seed(&Chance::new(FLEET_SEED).bytes(Purpose::Identity, index as u64, 0))
+    identity_among(0, index)
+}
+
+/// The identity of the node with this index, in a scenario with these `keys`.
+fn identity_among(keys: u32, index: usize) -> Identity {
+    Identity::from_seed(&Chance::new(FLEET_SEED).bytes(Purpose::Identity, index as u64, keys.into()))
 }
 
 /// The name of the workload document with this index.
@@ -231,15 +236,17 @@ impl Founding {
     /// # Errors
     /// [`FoundingError`] if the core refuses any step.
     pub fn new(roles: &[Role], documents: u32) -> Result<Self, FoundingError> {
-        Self::of_spaces(&[SpacePlan::shared(roles, documents)], false).map(|(founding, _)| founding)
+        Self::of_spaces(&[SpacePlan::shared(roles, documents)], false, 0).map(|(founding, _)| founding)
     }
 
     /// Creates every space of a layout. The `Founding` describes the shared one.
     pub(crate) fn of_spaces(
         plans: &[SpacePlan],
         has_secret: bool,
+        keys: u32,
     ) -> Result<(Self, Vec<FoundedSpace>), FoundingError> {
-        let identities: Vec<Identity> = (0..plans[SHARED].members.len()).map(identity).collect();
+        let identities =
+            Vec::from_iter((0..plans[SHARED].members.len()).map(|index| identity_among(keys, index)));
         let mut spaces = Vec::new();
         let mut counters = MetaRecord::default();
         for (number, plan) in plans.iter().enumerate() {
@@ -319,6 +326,12 @@ impl FoundedSpace {
             _ => rows_at(store, SpaceIndex(number as u32)).map_err(failed)?,
         };
         Ok(Self { id, rows, ticket, restricted, secret: bootstrap })
+    }
+
+    /// The same space after its bootstrap secret was replaced with `ticket`, which `charter` allows to approve joins.
+    pub(crate) fn reissued(&self, ticket: Ticket, charter: Charter) -> Self {
+        let restricted = self.restricted.clone();
+        Self { id: self.id, rows: WriteBatch::default(), ticket, restricted, secret: Some(charter) }
     }
 
     /// The statements with which a writer approves its own join, if it has the bootstrap secret.

@@ -4,7 +4,7 @@
 
 use starling_crdt::admin::{Plan, PlanError, Planner};
 use starling_crdt::id::{DocumentName, SpaceId, StatementId};
-use starling_crdt::replica::{Action, Command, Event, Incident};
+use starling_crdt::replica::{Action, Command, Event, Incident, RetentionStatus};
 
 use super::World;
 
@@ -15,6 +15,8 @@ pub(crate) struct Reports {
     pub(crate) prunes: u64,
     /// The last reply to [`Command::Recovery`] in each space.
     pub(crate) incidents: std::collections::BTreeMap<SpaceId, Vec<Incident>>,
+    /// The last reply to [`Command::Retention`] in each space.
+    pub(crate) statuses: std::collections::BTreeMap<SpaceId, RetentionStatus>,
     /// The keys of the rows that it wrote or removed.
     pub(crate) keys: Vec<Vec<u8>>,
 }
@@ -26,6 +28,7 @@ impl Reports {
             Action::Recovery(space, recovery) => {
                 drop(self.incidents.insert(*space, recovery.incidents.clone()))
             }
+            Action::Retention(space, status) => drop(self.statuses.insert(*space, (**status).clone())),
             _ => {}
         }
     }
@@ -54,13 +57,22 @@ impl World {
         admin: usize,
         plan: impl FnOnce(&Planner<'_>) -> Result<Plan, PlanError>,
     ) -> Option<StatementId> {
+        let drafts = self.plan(space, admin, plan)?.drafts;
+        let statement = drafts.last()?.id();
+        self.command_in(space, admin, Command::Issue(drafts)).map(|_| statement)
+    }
+
+    /// Makes a plan on an admin's node, unless that is down or refuses.
+    pub(crate) fn plan(
+        &self,
+        space: SpaceId,
+        admin: usize,
+        plan: impl FnOnce(&Planner<'_>) -> Result<Plan, PlanError>,
+    ) -> Option<Plan> {
         let node = &self.nodes[admin];
         let reader = node.reader()?;
         let time = node.clock.now(self.now).wall;
-        let planner = Planner::new(reader.store(), &reader.space(space).ok()?, node.key, time).ok()?;
-        let drafts = plan(&planner).ok()?.drafts;
-        let statement = drafts.last()?.id();
-        self.command_in(space, admin, Command::Issue(drafts)).map(|_| statement)
+        plan(&Planner::new(reader.store(), &reader.space(space).ok()?, node.key, time).ok()?).ok()
     }
 
     /// Readmits the hidden changes of one document.

@@ -137,6 +137,7 @@ fn simulations(out: &Path) {
     fs::copy(sources.join("scenarios/two-busy-sites.toml"), out.join("busy.toml")).unwrap();
     fs::copy(sources.join("drills/in-use/runbook.toml"), out.join("busy-drill.toml")).unwrap();
     fs::copy(sources.join("drills/keepers-drill.toml"), out.join("keepers-drill.toml")).unwrap();
+    fs::copy(sources.join("regressions/admin-commands.toml"), out.join("commands.toml")).unwrap();
     fs::write(out.join("revocation.toml"), include_str!("revocation.toml")).unwrap();
     fs::write(out.join("fork.toml"), include_str!("fork.toml")).unwrap();
     fs::write(out.join("spaces.toml"), include_str!("spaces.toml")).unwrap();
@@ -170,6 +171,7 @@ fn assert_scenario_keys(out: &Path) {
         "busy.toml",
         "busy-drill.toml",
         "keepers-drill.toml",
+        "commands.toml",
     ]
     .map(|name| fs::read_to_string(out.join(name)).unwrap());
     let lines = texts.iter().flat_map(|text| text.lines());

@@ -10,23 +10,25 @@
 
 use starling_crdt::document::Json;
 use starling_crdt::id::ChangeHash;
-use starling_crdt::replica::IncidentKind;
+use starling_crdt::replica::{DocumentChange, IncidentKind};
 use starling_crdt::verify::verify;
 
-use crate::oracle::archive::Change;
+use crate::oracle::archive::{Change, Erasure};
 use crate::oracle::contents::Contents;
 use crate::properties::Finding;
 use crate::properties::retention::{
-    self, ERASURE, EXACT_COUNTERS, EXPIRY, NO_RESURRECTION, NO_SILENT_LOSS, TWIN, UNNOTICED,
+    self, ERASURE, EXACT_COUNTERS, EXPIRY, NO_FALSE_DELETION, NO_RESURRECTION, NO_SILENT_LOSS, TWIN,
+    UNNOTICED,
 };
 use crate::report::figures;
 use crate::runner::run::Run;
 use crate::runner::workload::PlannedEdit;
+use crate::scenario::extensions::CommandKind;
 use crate::world::disk::rows_of;
 use crate::world::queue::{SECOND, Time};
 
 /// Time that nodes may need to reconnect and sync after a fault.
-const RECONNECT: Time = 10 * SECOND;
+pub(super) const RECONNECT: Time = 10 * SECOND;
 /// A shorter value may occur in a hash by chance.
 const VALUE_BYTES_MIN: usize = 8;
 
@@ -57,13 +59,26 @@ impl Run<'_> {
             self.check_erasures(document, &nodes);
         }
         self.check_resurrections();
-        if let Some(retention) = &self.extensions.retention {
-            if self.retention.prunes == 0 {
-                self.findings.undecided.push("nothing was pruned".to_owned());
-            } else if retention.power_cuts > 0.0 && self.retention.power_cuts == 0 {
-                self.findings.undecided.push("no power cut hit a prune".to_owned());
+        self.check_finished();
+    }
+
+    /// Checks an event that watchers get.
+    pub(in crate::runner) fn check_reported_change(&mut self, node: usize, change: &DocumentChange) {
+        let number = self.retention.names.iter().position(|name| *name == change.document);
+        let Some(document) = number.filter(|_| change.deleted && self.is_honest(node)) else { return };
+        let archive = &self.retention.archives[document];
+        let is_explained = match archive.numbers(&change.heads) {
+            // The oracle could not read the store after that commit.
+            None => return,
+            Some(heads) if !heads.is_empty() => heads.iter().all(|head| archive.changes[*head].deletes),
+            Some(_) => {
+                let shown = archive.views.get(&node).filter(|view| !view.is_empty());
+                let before = self.retention.replaced_views.get(&(node, document));
+                shown.into_iter().chain(before).any(|view| retention::may_vanish(archive, view))
             }
-        }
+        };
+        let failure = (!is_explained).then(|| "told its watchers of a deletion that nobody made".to_owned());
+        self.judge(NO_FALSE_DELETION, node, document, failure);
     }
 
     /// Counts a check, and records its failure if there is one.
@@ -169,12 +184,21 @@ impl Run<'_> {
     fn check_counter(&mut self, node: usize, document: usize, value: Option<Json>) {
         let archive = &self.retention.archives[document];
         let increments = self.increments(document);
-        let Some(&(_, perhaps)) = self.clients.increments.get(&(document as u32)) else { return };
-        let effects = archive.effects(archive.views.get(&node).into_iter().flatten().copied());
-        // Readmitting a replaced base sets the counter. A node that lost its request IDs applies a retry again.
-        let is_set = |number: &usize| {
-            archive.replaced.keys().any(|head| archive.changes[*number].repeats.contains(head))
+        let Some(&(acknowledged, unanswered)) = self.clients.increments.get(&(document as u32)) else {
+            return;
         };
+        // A write that an erasure drops in its own commit never reaches the archive, but may be readmitted.
+        let unarchived = acknowledged - increments.iter().map(|(_, by)| by).sum::<i64>();
+        let perhaps = unanswered + if archive.erasures.is_empty() { 0 } else { unarchived };
+        let effects = archive.effects(archive.views.get(&node).into_iter().flatten().copied());
+        // Readmitting a replaced base, or the value of a rival erasure, sets the counter.
+        let is_set = |number: &usize| {
+            let change = &archive.changes[*number];
+            archive.replaced.keys().any(|head| change.repeats.contains(head))
+                || (!change.is_rewrite
+                    && change.repeats.iter().any(|other| archive.changes[*other].is_rewrite))
+        };
+        // A node that lost its request IDs applies a retry again.
         let may_repeat =
             self.scenario.workload.retries > 0.0 && (0..self.plans.len()).any(|node| self.loses_disk(node));
         if may_repeat {
@@ -199,6 +223,7 @@ impl Run<'_> {
             let change = &archive.changes[*number];
             increments.iter().any(|(increment, _)| increment == number)
                 && !effects.contains(number)
+                && !archive.is_in_erased_base(*number)
                 && change
                     .listed
                     .zip(readmitted)
@@ -273,7 +298,8 @@ impl Run<'_> {
         }
     }
 
-    /// The time from which an edit may be overdue: the first revocation, lost disk, clone, or run of faults that may
+    /// The time from which an edit may be overdue: the first revocation, write-off, change of keepers, lost disk, clone,
+    /// or run of faults that may
     /// outlast the grace period. A very short grace period can end without any fault.
     fn in_touch_until(&self) -> Time {
         let grace = self.extensions.retention.as_ref().map_or(Time::MAX, |retention| retention.grace.0);
@@ -295,8 +321,13 @@ impl Run<'_> {
             .filter(|fault| ["wipe", "restore", "bit-rot", "clone"].contains(&fault.kind.name()));
         let destructive = destructive.flat_map(|fault| &fault.spans).map(|span| span.from_us);
         let revocations = self.extensions.revoke.iter().map(|revoke| revoke.at.0);
+        // Keepers wait for no member that is written off, and a former keeper's prune can be withdrawn.
+        let commands = self.extensions.commands.iter().filter(|command| {
+            matches!(command.kind, CommandKind::WriteOff { .. } | CommandKind::SetKeepers { .. })
+        });
         destructive
             .chain(revocations)
+            .chain(commands.map(|command| command.at.0))
             .chain(long)
             .chain((grace <= RECONNECT).then_some(0))
             .min()
@@ -325,7 +356,9 @@ impl Run<'_> {
 
     fn check_erasures(&mut self, document: usize, nodes: &[usize]) {
         let archive = &self.retention.archives[document];
-        let Some(erasure) = archive.erasures.last() else { return };
+        let is_standing =
+            |erasure: &&Erasure| nodes.iter().all(|node| self.is_standing(*node, erasure.statement));
+        let Some(erasure) = archive.erasures.iter().rfind(is_standing) else { return };
         let kept = Contents::of(&archive.twin(&erasure.view));
         let rewritten = erasure.rewrite.map(|rewrite| Contents::of(&archive.twin(&[rewrite].into())));
         let changed = rewritten.filter(|rewritten| rewritten.value != kept.value && kept.value.is_some());

@@ -63,6 +63,10 @@ impl Run<'_> {
     /// Collects a node's reports, and reads the documents that it has written.
     pub(in crate::runner) fn observe_step(&mut self, node: usize) {
         let reports = self.world.take_reports(node);
+        self.note_erasures(node);
+        self.retention
+            .statuses
+            .extend(reports.statuses.into_iter().map(|(space, status)| ((node, space), status)));
         let documents = self.retention.archives.len();
         let written = reports.keys.iter().flat_map(|key| documents_in(key)).filter(|one| *one < documents);
         self.retention.unread.extend(written.map(|document| (node, document)));
@@ -174,7 +178,11 @@ impl Run<'_> {
         let is_back = |erasure: &Erasure| {
             erasure.rewrite.is_some_and(|new| view.contains(&new)) && !held.is_disjoint(&erasure.view)
         };
-        let has_erased = archive.erasures.iter().any(is_back);
+        let returned =
+            Vec::from_iter(archive.erasures.iter().filter(|it| is_back(it)).map(|it| it.statement));
+        if let Some(before) = archive.views.get(&node).filter(|before| !before.is_subset(&view)) {
+            self.retention.replaced_views.insert((node, document), before.clone());
+        }
         archive.views.insert(node, view);
         let expiry = (known..archive.changes.len()).find(|number| archive.changes[*number].is_expiry);
         let base = stored.base.as_ref().and_then(|heads| archive.numbers(heads));
@@ -184,7 +192,7 @@ impl Run<'_> {
         if let Some(expiry) = expiry {
             self.check_expiry(node, document, expiry);
         }
-        if has_erased && self.is_honest(node) {
+        if self.is_honest(node) && returned.into_iter().any(|erasure| self.is_standing(node, erasure)) {
             self.judge(ERASURE, node, document, Some("stored an erased change again".to_owned()));
         }
         self.note_hidden(node, document, &stored.hidden);
@@ -195,14 +203,12 @@ impl Run<'_> {
     }
 
     fn note_hidden(&mut self, node: usize, document: usize, hidden: &[KeptOut]) {
-        let Some(reader) = self.world.node(node).reader().filter(|_| !hidden.is_empty()) else { return };
-        let awaits_erasure = self.retention.erasures.iter().any(|(erased, statement)| {
-            let key = self
-                .oracle
-                .index_of(reader.store(), self.retention.names[*erased].as_str())
-                .statement(*statement);
-            *erased == document && reader.store().value(Table::Statements, &key) == Ok(None)
-        });
+        if hidden.is_empty() {
+            return;
+        }
+        let mut erasures = self.retention.archives[document].erasures.iter();
+        let awaits_erasure =
+            erasures.any(|erasure| self.has_statement(node, erasure.statement) == Some(false));
         let archive = &mut self.retention.archives[document];
         let now = self.world.now();
         for kept in hidden {
@@ -215,6 +221,16 @@ impl Run<'_> {
                 change.is_erased |= awaits_erasure && kept.code.as_deref() == Some(OVERDUE);
             }
         }
+    }
+
+    /// The number of a document's shown changes that a node stores outside its base.
+    pub(super) fn unpruned_changes(&self, node: usize, document: usize) -> usize {
+        let stored = self.stored(node, &self.name_of(document)).filter(|stored| stored.exists);
+        let archive = &self.retention.archives[document];
+        let base =
+            stored.as_ref().and_then(|stored| archive.numbers(stored.base.as_deref().unwrap_or_default()));
+        base.zip(archive.views.get(&node))
+            .map_or(0, |(base, view)| view.difference(&archive.past(base)).count())
     }
 
     /// The changes to a document that a node lists as overdue or quarantined.

@@ -1,0 +1,249 @@
+//! Runs a scenario's `[[command]]` events in the shared space, with the requests that the real commands make.
+//!
+//! A command is a sequence of requests to one node. Each reply starts the next, so a node that dies ends the command.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use starling_crdt::admin::{Plan, PlanError, Planner, Removal};
+use starling_crdt::charter::{Grant, Label, OFFLINE_KEY_NAME, Role, Ticket};
+use starling_crdt::id::AuthorKey;
+use starling_crdt::identity::Identity;
+use starling_crdt::internal::{CheckRequest, Need, Subject, WaitRequest};
+use starling_crdt::replica::{Command, IncidentKind, LocalRequest, Nodes, Refusal, Reply};
+
+use super::freshness::Guarded;
+use super::run::{Agenda, Run};
+use crate::record::{FaultRecord, FaultSpan};
+use crate::scenario::Selector;
+use crate::scenario::extensions::CommandKind;
+use crate::world::chance::Purpose;
+use crate::world::founding::FoundedSpace;
+use crate::world::queue::{SECOND, Time};
+
+/// Time for former keepers to receive the new policy, and again for a sync with them.
+const ASK_TIME: Time = 10 * SECOND;
+
+/// The request that a command waits for.
+enum Awaited {
+    /// The new policy. These keepers have lost their role.
+    Policy(BTreeSet<AuthorKey>),
+    /// The wait until they have it.
+    Informed(BTreeSet<AuthorKey>),
+    /// A sync with them, in which they offer their last prune.
+    Synced(BTreeSet<AuthorKey>),
+    /// The list of prunes that do not count. One is accepted if one of these keepers made it.
+    Prunes(BTreeSet<AuthorKey>),
+    Incidents,
+    Closed,
+    Invite,
+    /// The grant that lets this ticket approve joins.
+    Grant(Box<Ticket>),
+    /// The last request.
+    End,
+}
+
+#[derive(Default)]
+pub(super) struct Commands {
+    /// Each open request's command and step, by ticket.
+    open: BTreeMap<u64, (usize, Awaited)>,
+    /// The commands that have ended as the real one does with exit code 0.
+    done: BTreeSet<usize>,
+    /// The time at which the latest command began.
+    pub(super) last_start: Time,
+    /// The shared space with its newest bootstrap secret, once that has been replaced.
+    pub(super) secret: Option<Rc<FoundedSpace>>,
+}
+
+impl Run<'_> {
+    pub(super) fn plan_commands(&mut self) {
+        for (index, command) in self.extensions.commands.iter().enumerate() {
+            self.put(command.at.0, Agenda::Guarded(Guarded::Command(index)));
+        }
+    }
+
+    pub(super) fn run_command(&mut self, index: usize) {
+        self.commands.last_start = self.world.now();
+        let next = self.start_command(index);
+        self.await_request(index, next);
+    }
+
+    pub(super) fn command_replied(&mut self, ticket: u64, reply: &Result<Reply, Refusal>) {
+        if let Ok(reply) = reply {
+            self.continue_command(ticket, Some(reply));
+        }
+    }
+
+    fn node_of_command(&self, index: usize) -> usize {
+        self.extensions.commands[index].by.candidates(self.scenario)[0]
+    }
+
+    fn keys_of(&self, nodes: &[Selector]) -> Vec<AuthorKey> {
+        nodes
+            .iter()
+            .flat_map(|nodes| nodes.candidates(self.scenario))
+            .map(|node| self.world.node(node).key)
+            .collect()
+    }
+
+    /// Makes a command's first request. Returns its ticket, unless the node is down or refuses.
+    fn start_command(&mut self, index: usize) -> Option<(u64, Awaited)> {
+        let node = self.node_of_command(index);
+        match &self.extensions.commands[index].kind {
+            CommandKind::SetKeepers { keepers } => {
+                let keys = self.keys_of(keepers);
+                let old = self.world.charter(self.founding.space, node)?.keepers();
+                let former = old.into_iter().filter(|key| !keys.contains(key)).collect();
+                let policy = self.extensions.retention.as_ref()?.policy(keys).ok()?;
+                Some((self.issue(node, |planner| planner.retention(policy))?, Awaited::Policy(former)))
+            }
+            CommandKind::AcceptPrune => {
+                let anyone = self.world.nodes().iter().map(|node| node.key).collect();
+                Some((self.world.command(node, Command::Retention)?, Awaited::Prunes(anyone)))
+            }
+            CommandKind::WriteOff { member } => {
+                let keys = self.keys_of(std::slice::from_ref(member));
+                Some((self.issue(node, |planner| planner.write_off(&keys, false))?, Awaited::End))
+            }
+            CommandKind::Discard => {
+                self.discard_overdue(node);
+                // Its reply shows that the node has handled the requests before it.
+                Some((self.world.command(node, Command::Recovery)?, Awaited::End))
+            }
+            CommandKind::Dismiss => Some((self.world.command(node, Command::Recovery)?, Awaited::Incidents)),
+            CommandKind::Reissue => {
+                let mut removal = Removal::default();
+                removal.invites.insert(
+                    self.commands.secret.as_ref().map_or(&self.founding.ticket, |new| &new.ticket).invite,
+                );
+                self.world.expect_new_gossip_keys();
+                Some((self.issue(node, |planner| planner.remove(&removal))?, Awaited::Closed))
+            }
+        }
+    }
+
+    /// Makes the request that follows the one with this ticket. `reply` is `None` after a timeout.
+    pub(super) fn continue_command(&mut self, ticket: u64, reply: Option<&Reply>) {
+        let Some((index, awaited)) = self.commands.open.remove(&ticket) else { return };
+        if matches!(awaited, Awaited::End) {
+            self.commands.done.insert(index);
+        } else {
+            let next = self.next_request(index, awaited, reply);
+            self.await_request(index, next);
+        }
+    }
+
+    fn next_request(
+        &mut self,
+        index: usize,
+        awaited: Awaited,
+        reply: Option<&Reply>,
+    ) -> Option<(u64, Awaited)> {
+        let node = self.node_of_command(index);
+        let space = self.founding.space;
+        match awaited {
+            Awaited::Policy(former) => {
+                let wait = WaitRequest::new(
+                    Subject::Statements(former.clone()),
+                    Nodes::All,
+                    Duration::from_micros(ASK_TIME),
+                );
+                Some((self.world.command(node, Command::Wait(wait))?, Awaited::Informed(former)))
+            }
+            Awaited::Informed(former) => {
+                let check = CheckRequest { names_keepers: true, ..Need::Recent.into() };
+                let ticket = self.world.command(node, Command::Check(check))?;
+                self.put(self.world.now() + ASK_TIME, Agenda::CommandTimeout(ticket));
+                Some((ticket, Awaited::Synced(former)))
+            }
+            Awaited::Synced(former) => {
+                Some((self.world.command(node, Command::Retention)?, Awaited::Prunes(former)))
+            }
+            Awaited::Prunes(keepers) => {
+                let prunes = &self.retention.statuses.get(&(node, space))?.unaccepted_prunes;
+                let last =
+                    prunes.iter().find(|(signer, _)| keepers.contains(signer)).map(|(_, digest)| *digest);
+                let accept = |planner: &Planner<'_>| {
+                    last.map_or(Ok(Plan::default()), |it| planner.accept_baseline(it))
+                };
+                Some((self.issue(node, accept)?, Awaited::End))
+            }
+            Awaited::Incidents => {
+                let incidents = self.retention.incidents.get(&(node, space)).into_iter().flatten();
+                let hidden = incidents.filter(|incident| {
+                    matches!(incident.kind, IncidentKind::Excluded(..) | IncidentKind::Overdue(..))
+                });
+                let ids = Vec::from_iter(hidden.map(|incident| incident.id));
+                if !ids.is_empty() {
+                    self.retention.allow_dropping_listed(None);
+                }
+                Some((self.issue(node, |planner| planner.dismiss(ids))?, Awaited::End))
+            }
+            Awaited::Closed => {
+                let secret = Identity::from_seed(&self.world.chance().bytes(
+                    Purpose::Identity,
+                    u64::MAX,
+                    index as u64,
+                ));
+                let invite = LocalRequest::Invite {
+                    space,
+                    role: Role::Writer,
+                    prefix: None,
+                    uses: None,
+                    expires_in: None,
+                    secret,
+                };
+                Some((self.world.submit(node, invite)?, Awaited::Invite))
+            }
+            Awaited::Invite => {
+                let Reply::Ticket(ticket) = reply? else { return None };
+                let name = Label::new(OFFLINE_KEY_NAME).ok();
+                let grant =
+                    Grant { member: ticket.invite_identity().key(), role: Role::Writer, prefix: None, name };
+                Some((self.issue(node, |planner| planner.grant(grant))?, Awaited::Grant(ticket.clone())))
+            }
+            Awaited::Grant(ticket) => {
+                let charter = self.world.charter(space, node)?;
+                self.commands.secret = Some(Rc::new(self.spaces[0].reissued(*ticket, charter)));
+                self.commands.done.insert(index);
+                None
+            }
+            Awaited::End => None,
+        }
+    }
+
+    fn await_request(&mut self, index: usize, request: Option<(u64, Awaited)>) {
+        self.commands.open.extend(request.map(|(ticket, awaited)| (ticket, (index, awaited))));
+    }
+
+    /// Issues a plan, which may be empty. Returns the request's ticket.
+    fn issue(
+        &mut self,
+        node: usize,
+        plan: impl FnOnce(&Planner<'_>) -> Result<Plan, PlanError>,
+    ) -> Option<u64> {
+        let drafts = self.world.plan(self.founding.space, node, plan)?.drafts;
+        self.world.command(node, Command::Issue(drafts))
+    }
+
+    /// The commands that finished, as actions of the run record.
+    pub(super) fn command_records(&self) -> Vec<FaultRecord> {
+        let record = |index: &usize| {
+            let command = &self.extensions.commands[*index];
+            let node = self.node_of_command(*index);
+            let span = FaultSpan { from_us: command.at.0, to_us: command.at.0, nodes: vec![node as u32] };
+            let kind = command.kind.name();
+            FaultRecord::action(kind, format!("{kind} at {}", self.plans[node].name), span)
+        };
+        self.commands.done.iter().map(record).collect()
+    }
+
+    /// Makes the run undecided for each command that did not end.
+    pub(super) fn check_commands(&mut self) {
+        let failed = (0..self.extensions.commands.len()).filter(|index| !self.commands.done.contains(index));
+        let words =
+            failed.map(|index| format!("command {index} did not finish: its node was down or refused"));
+        self.findings.undecided.extend(words);
+    }
+}
