@@ -255,8 +255,22 @@ impl Charter {
     pub(crate) fn erasures(
         &self,
     ) -> impl DoubleEndedIterator<Item = (StatementId, &Erasure, impl Iterator<Item = &Accepted>)> {
-        self.retention_log().filter_map(|(at, kind)| {
-            let StatementKind::Erasure(erasure) = kind else { return None };
+        self.erasures_that_stand(true)
+    }
+
+    /// Like [`Self::erasures`], for those that a removal of their issuer has struck.
+    pub(crate) fn cancelled_erasures(
+        &self,
+    ) -> impl DoubleEndedIterator<Item = (StatementId, &Erasure, impl Iterator<Item = &Accepted>)> {
+        self.erasures_that_stand(false)
+    }
+
+    fn erasures_that_stand(
+        &self,
+        stands: bool,
+    ) -> impl DoubleEndedIterator<Item = (StatementId, &Erasure, impl Iterator<Item = &Accepted>)> {
+        self.retention.values().filter(move |at| self.authority.stands(**at) == stands).filter_map(|&at| {
+            let StatementKind::Erasure(erasure) = self.graph.statement(at).kind() else { return None };
             let entries = self.frontiers.get(&at)?.iter().flat_map(|part| self.entries(*part));
             Some((self.graph.statement(at).id(), erasure, entries))
         })

@@ -7,7 +7,8 @@
 //! - `keeper` and `other_keepers` decide when to prune, and `expiry` deletes the documents that have stopped changing.
 //! - `receipts` holds each member's signed progress, and `links` exchanges receipts and baselines with peers.
 //! - `apply` writes the plan for one document. `admission` keeps pruned and erased changes out.
-//! - `erase` applies erasures. `overdue` lists the edits that no longer apply, and `readmission` writes them again.
+//! - `erase` applies erasures, and `cancelled` undoes those that a revocation cancels.
+//! - `overdue` lists the edits that no longer apply, and `readmission` writes them again.
 //! - `decisions` replicates what was decided about those edits, and `delivery` makes waits account for them.
 //! - `removals` makes a revocation wait for the baseline that its issuer had.
 //!
@@ -20,6 +21,7 @@
 
 mod admission;
 mod apply;
+mod cancelled;
 mod context;
 mod decisions;
 mod delivery;
@@ -46,6 +48,7 @@ use minicbor::{Decode, Encode};
 
 pub(super) use self::admission::{note_reissues, prepare_write, without_pruned};
 pub(super) use self::apply::withdraw_dormant;
+pub(super) use self::cancelled::drop_cancelled_rewrites;
 pub(super) use self::context::Context;
 pub(super) use self::erase::erasures_without_values;
 use self::keeper::Keeper;
@@ -68,7 +71,7 @@ use crate::retention::{Erasures, Header, Ledger};
 use crate::store::retention::{Kind, name_in};
 use crate::store::tables::SpaceIndex;
 use crate::store::{KeyRange, StoreError, StoreRead, Table};
-use crate::time::Moment;
+use crate::time::{Moment, WallTime};
 
 /// The row of kind [`Kind::State`].
 #[derive(Default, Encode, Decode)]
@@ -106,6 +109,8 @@ struct Terms {
     /// The named keepers that are not members yet.
     unjoined: Vec<AuthorKey>,
     erasures: Arc<Erasures>,
+    /// The erasures that a removal of their issuer has cancelled.
+    cancelled: Arc<Erasures>,
     /// A digest of the keepers and the erasures. When it changes, a keeper signs the baseline again.
     context: u64,
 }
@@ -117,6 +122,8 @@ pub(crate) struct Retention {
     state: State,
     /// The erasures that are not in [`State::applied`], oldest first.
     pending: Vec<StatementId>,
+    /// When each member's rewrite last replaced a history here, in this run. `None` once that has delayed its revocation.
+    rewritten_at: BTreeMap<AuthorKey, Option<WallTime>>,
     installed: Option<Signed<Header>>,
     /// The installed baseline's ledger; `None` while it is damaged.
     ledger: Option<Arc<Ledger>>,
@@ -198,6 +205,9 @@ impl Retention {
 
     /// Indexes all erasures again if they have changed, and returns true if so.
     fn read_erasures(&mut self, charter: &Charter) -> bool {
+        if !self.terms.cancelled.ids().eq(charter.cancelled_erasures().map(|(id, ..)| id)) {
+            self.terms.cancelled = Arc::new(Erasures::cancelled(charter));
+        }
         let is_changed = !self.terms.erasures.ids().eq(charter.erasures().map(|(id, ..)| id));
         if is_changed {
             self.terms.erasures = Arc::new(Erasures::of(charter));
@@ -253,11 +263,10 @@ impl Retention {
             })
         };
         let is_saved = self.pending.is_empty() && added.is_some_and(|added| added.iter().all(keeps_state));
-        let is_standing_erasure = |id: &&StatementId| {
+        let is_erasure = |id: &&StatementId| {
             charter.statement(**id).is_some_and(|new| matches!(new.kind(), StatementKind::Erasure(_)))
-                && charter.stands(**id)
         };
-        let added = added.map(|added| Vec::from_iter(added.iter().filter(is_standing_erasure).copied()));
+        let added = added.map(|added| Vec::from_iter(added.iter().filter(is_erasure).copied()));
         // A single new erasure that sorts last is appended, which avoids indexing all of them again.
         let is_erasure = match (added.as_deref(), charter.erasures().next_back()) {
             (Some([]), _) => false,
@@ -266,12 +275,21 @@ impl Retention {
                 self.pending.extend(Some(last).filter(|id| !self.state.applied.contains(id)));
                 true
             }
-            _ => self.read_erasures(charter),
+            _ => {
+                if self.terms.erasures.ids().any(|id| !charter.stands(id)) {
+                    self.refetch_bases(step, index);
+                }
+                self.read_erasures(charter)
+            }
         };
         let old_keepers = self.terms.keepers.clone();
         self.read_policy(charter, is_erasure);
         self.handover.on_keepers(charter, [&old_keepers, &self.terms.keepers], step.now.monotonic);
         self.state.must_rewrite |= is_erasure && (has_data || self.installed.is_some());
+        if is_erasure && self.pending.len() > 1 {
+            let Self { overdue, terms, pending, state, .. } = self;
+            step.attempt(|step| overdue.carry_over(step, index, &terms.erasures, pending, &state.own));
+        }
         self.take_over_erasures(charter);
         if !is_saved {
             self.save(step, index);

@@ -24,6 +24,7 @@ use crate::store::{StoreError, StoreRead};
 pub(crate) struct Check {
     pub(crate) baseline: Baseline,
     pub(crate) erasures: Arc<Erasures>,
+    pub(crate) cancelled: Arc<Erasures>,
 }
 
 /// The findings for some documents.
@@ -126,7 +127,7 @@ impl Check {
         };
         // A difference is expected after an erasure, or if this node's base has changes that the ledger lacks.
         let is_replaced = old.is_some_and(|old| !old.heads.iter().all(|id| ledger.contains(name, *id)));
-        if is_changed && !is_replaced && self.erasures.last(name).is_none() {
+        if is_changed && !is_replaced && self.erasures.last(name).or(self.cancelled.last(name)).is_none() {
             checked.changed = Some(name.clone());
         }
         Ok(())

@@ -53,6 +53,18 @@ impl Erasures {
         index
     }
 
+    /// The erasures that a removal of their issuer has cancelled. A keeper may have applied one before it knew that.
+    pub(crate) fn cancelled(charter: &Charter) -> Self {
+        let mut index = Self::default();
+        charter.cancelled_erasures().for_each(|(id, erasure, entries)| index.push(id, erasure, entries));
+        index
+    }
+
+    /// Returns true if an erasure lists changes of an actor in a document's present history.
+    pub(super) fn lists_any(&self, name: &DocumentName, frontier: &Frontier) -> bool {
+        frontier.keys().any(|actor| self.listed(name, *actor) > 0)
+    }
+
     /// Adds an erasure that is later than all others.
     pub(crate) fn push<'a>(
         &mut self,
@@ -181,7 +193,11 @@ pub(crate) struct ErasedChanges(BTreeMap<Actor, u64>);
 
 impl ErasedChanges {
     pub(crate) fn contains(&self, chunk: &ChangeChunk) -> bool {
-        self.0.get(&chunk.actor).is_some_and(|last| chunk.seq <= *last)
+        self.has(chunk.actor, chunk.seq)
+    }
+
+    pub(super) fn has(&self, actor: Actor, seq: u64) -> bool {
+        self.0.get(&actor).is_some_and(|last| seq <= *last)
     }
 }
 

@@ -19,7 +19,7 @@ use crate::history::{Source, StoredChange};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, StatementId};
 use crate::incarnation::Incarnation;
 use crate::store::retention::{ChangeId, DECISIONS_SUFFIX, OverdueRecord, replaced_base_hash};
-use crate::store::tables::record;
+use crate::store::tables::{FrontierRecord, record};
 use crate::store::{StoreError, Table};
 use crate::time::WallTime;
 use crate::view::ERASED_MESSAGE;
@@ -91,8 +91,33 @@ pub(crate) fn of_missed(
     since: WallTime,
     erasure: StatementId,
 ) -> Result<Option<OverdueRecord>, StoreError> {
-    let Some((actor, tip)) = source.frontier()?.pop_last() else { return Ok(None) };
-    Ok(Some(OverdueRecord {
+    let Some(last) = source.frontier()?.pop_last() else { return Ok(None) };
+    let record = of_value(source, last, value, since)?;
+    Ok(Some(OverdueRecord { erasure: Some(erasure), is_missed: Some(true), ..record }))
+}
+
+/// Records a version with this head like a replaced base. One without a `value` cannot be readmitted.
+pub(super) fn of_version(
+    source: Source<'_>,
+    head: (Actor, FrontierRecord),
+    value: Option<&Json>,
+    rules: &Rules,
+) -> Result<OverdueRecord, StoreError> {
+    let record = of_value(source, head, value, rules.time)?;
+    Ok(OverdueRecord {
+        change: replaced_base_hash(record.change),
+        erasure: rules.erasures.last(source.name),
+        ..record
+    })
+}
+
+fn of_value(
+    source: Source<'_>,
+    (actor, tip): (Actor, FrontierRecord),
+    value: Option<&Json>,
+    since: WallTime,
+) -> Result<OverdueRecord, StoreError> {
+    Ok(OverdueRecord {
         change: tip.hash,
         id: ChangeId { actor, seq: tip.seq, serial: None },
         author: author(source, source.base()?.as_ref(), actor)?,
@@ -103,7 +128,7 @@ pub(crate) fn of_missed(
         to: Some(value.map(Json::to_text).unwrap_or_default()),
         intent: "~set".to_owned(),
         before: None,
-        erasure: Some(erasure),
+        erasure: None,
         is_replaced_base: true,
         edit: None,
         is_automatic: None,
@@ -111,8 +136,8 @@ pub(crate) fn of_missed(
         is_superseded: None,
         is_only_copy: None,
         withdrawn_heads: None,
-        is_missed: Some(true),
-    }))
+        is_missed: None,
+    })
 }
 
 /// Applies changes in causal order, and saves the edit of each.
@@ -135,6 +160,7 @@ pub(super) struct Recorder {
     overdue: Option<BTreeSet<ChangeHash>>,
     since: WallTime,
     erasure: Option<StatementId>,
+    has_cancelled_erasure: bool,
 }
 
 impl Recorder {
@@ -156,6 +182,7 @@ impl Recorder {
             overdue,
             since: rules.time,
             erasure,
+            has_cancelled_erasure: rules.cancelled.last(name).is_some(),
         }
     }
 
@@ -218,7 +245,11 @@ impl Recorder {
             author,
             time_seconds: chunk.time,
             since: self.since,
-            order: (chunk.start_op, self.count),
+            // The edits that follow a cancelled erasure's value do not wait for a decision about it.
+            order: (
+                if is_rival && self.has_cancelled_erasure { u64::MAX } else { chunk.start_op },
+                self.count,
+            ),
             from: String::new(),
             to: Some(String::new()),
             intent: String::new(),

@@ -18,15 +18,16 @@ use std::sync::Arc;
 use super::overdue::{self, Recorder};
 use super::prefix::Prefix;
 use super::{Baseline, Erasures};
-use crate::document::{Base, Document};
+use crate::document::{Base, Document, Json};
 use crate::history::{Frontier, Outline, Source, Stream};
-use crate::id::{AuthorKey, DocumentName};
+use crate::id::{Actor, AuthorKey, DocumentName};
 use crate::id::{ChangeHash, StatementId};
 use crate::planted::is_planted;
 use crate::store::retention::{BlobId, ChangeId, DormantRecord, OverdueRecord};
 use crate::store::tables::{FrontierRecord, OVERDUE, QuarantineRecord, REISSUED, REVOKED, record};
 use crate::store::{StoreError, Table};
 use crate::time::WallTime;
+use crate::view::BuiltView;
 
 /// Number of the latest remaining changes that a plan remembers, to recognise the changes that follow them.
 const RECENT_MAX: usize = 1_024;
@@ -50,8 +51,13 @@ pub(crate) struct Rules {
     pub(crate) erasures: Arc<Erasures>,
     /// The erasures that this node has not applied to every document.
     pub(crate) pending: BTreeSet<StatementId>,
+    pub(crate) cancelled: Arc<Erasures>,
+    /// The cancelled erasures for which this node writes the values again, if the baseline has lost them.
+    pub(crate) restored: BTreeSet<StatementId>,
     /// The keys that have been keepers under an expiry rule.
     pub(crate) expiring_keepers: BTreeSet<AuthorKey>,
+    /// The height of the installed baseline.
+    pub(crate) height: u64,
     /// A base below this height may be a rival's, so its height cannot be compared with another baseline's.
     pub(crate) ordered_from: u64,
     pub(crate) deleted: Deleted,
@@ -80,10 +86,12 @@ pub(crate) struct DocumentPrune {
     /// Each actor's last dropped change.
     pub(crate) dropped: Frontier,
     /// For each actor with overdue changes, the first of them.
-    pub(crate) rejected: BTreeMap<crate::id::Actor, u64>,
+    pub(crate) rejected: BTreeMap<Actor, u64>,
     /// The quarantined changes that are removed.
     pub(crate) unquarantined: Vec<ChangeHash>,
     pub(crate) overdue: Vec<OverdueRecord>,
+    /// The value to write again after the history is dropped.
+    pub(crate) value: Option<Json>,
     /// If the document keeps its heads, the number and the size of the dropped changes, including the old base.
     pub(crate) removed: Option<(u64, u64)>,
     recent: VecDeque<ChangeHash>,
@@ -93,6 +101,8 @@ pub(crate) struct DocumentPrune {
 enum Rest {
     /// The changes that apply to this base, or to an empty document.
     On(Option<Box<Base>>),
+    /// All changes but these.
+    Without(BTreeSet<ChangeHash>),
     Nothing,
 }
 
@@ -107,9 +117,7 @@ impl Rules {
         let is_void = outline.as_ref().is_some_and(|base| base.erasure != erasure);
         if listed.is_none()
             && erasure.is_some_and(|id| self.pending.contains(&id))
-            && (is_void
-                || frontier.keys().any(|actor| self.erasures.listed(name, *actor) > 0)
-                || is_planted("skip-pruned-deletion"))
+            && (is_void || self.erasures.lists_any(name, &frontier) || is_planted("skip-pruned-deletion"))
         {
             // The erasure drops this history once the present value has arrived. It leaves a later history alone.
             return Ok(None);
@@ -119,7 +127,12 @@ impl Rules {
         for (actor, tip) in damaged.iter().flat_map(|base| base.tips()) {
             frontier.entry(actor).or_insert(tip);
         }
-        let is_same = damaged.is_none() && outline.as_ref().map(|base| &base.parts) == listed;
+        // An outline that names a cancelled erasure is written again, or no later erasure would find the base.
+        let seen = outline.as_ref().and_then(|base| base.erasure);
+        let names_cancelled = self.cancelled.ids().any(|id| Some(id) == seen);
+        let is_void = is_void && !names_cancelled;
+        let is_same =
+            damaged.is_none() && !names_cancelled && outline.as_ref().map(|base| &base.parts) == listed;
         let prefix = self.select(source, outline.as_ref(), &frontier)?;
         if is_same && prefix.changes == 0 && !has_rejected_change(source, &frontier)? {
             return Ok(None);
@@ -139,11 +152,84 @@ impl Rules {
         let mut prune =
             self.prune(source, (old.as_ref(), frontier), &prefix, Rest::On(base.map(Box::new)))?;
         prune.removed = prune.removed.filter(|_| damaged.is_none());
+        if self.cancelled.lists_any(name, &prune.frontier) && !is_replaced {
+            self.keep_cancelled_value(source, &prefix, &mut prune)?;
+        }
         // A merged ledger lists the changes of a base from before an erasure, although no new base has them.
         let lost = old.filter(|old| is_replaced || (is_void && self.escapes_erasure(old)));
         let save = if is_void { overdue::of_erased_base } else { overdue::of_withdrawn_base };
         prune.overdue.extend(lost.and_then(|old| save(&old, self.time, &self.erasures)));
         Ok(Some(Plan::Prune(Box::new(prune))))
+    }
+
+    /// Keeps the value of a document whose history the keeper may have dropped for an erasure that is now cancelled.
+    fn keep_cancelled_value(
+        &self,
+        source: Source<'_>,
+        prefix: &Prefix,
+        prune: &mut DocumentPrune,
+    ) -> Result<(), StoreError> {
+        // The erasure's new value may include these edits.
+        prune.overdue.iter_mut().for_each(|edit| edit.is_automatic = None);
+        if prune.base.is_some() || prefix.is_empty() || prefix.is_deleted() {
+            return Ok(());
+        }
+        let shown = source.shown(&prune.frontier)?;
+        let document = BuiltView::version(source, shown.clone())?.ok_or_else(|| source.damaged_base())?;
+        let Some(value) = document.existing_value(None).map_err(|_| source.damaged_base())? else {
+            return Ok(());
+        };
+        prune.overdue.retain(|edit| shown.get(&edit.id.actor).is_none_or(|tip| tip.seq < edit.id.seq));
+        let is_gone = |(actor, tip): (&Actor, &FrontierRecord)| {
+            prune.rejected.contains_key(actor) || prefix.tips.get(actor) == Some(tip)
+        };
+        if self.cancelled.last(source.name).is_some_and(|id| self.restored.contains(&id))
+            && shown.iter().all(is_gone)
+        {
+            prune.value = Some(value);
+        } else {
+            let head = shown.into_iter().rfind(|(_, tip)| document.heads().contains(&tip.hash));
+            prune
+                .overdue
+                .extend(head.map(|head| overdue::of_version(source, head, Some(&value), self)).transpose()?);
+        }
+        Ok(())
+    }
+
+    /// Plans the removal of these actors' first changes and of all that build on them. `None` if the document shows no
+    /// other change, or if one builds on both.
+    pub(crate) fn drop_rewrites(
+        &self,
+        source: Source<'_>,
+        actors: &[Actor],
+    ) -> Result<Option<DocumentPrune>, StoreError> {
+        if actors.is_empty() {
+            return Ok(None);
+        }
+        let (frontier, outline) = (source.frontier()?, source.outline()?);
+        let shown = source.shown(&frontier)?;
+        let mut dropped = BTreeSet::new();
+        let mut shows_others = outline.is_some();
+        let mut stream = Stream::new(source, &source.pruned()?, &frontier)?;
+        while let Some(group) = stream.next_group()? {
+            for chunk in group.into_iter().map(|change| change.chunk) {
+                let on_dropped = chunk.dependencies.iter().filter(|hash| dropped.contains(*hash)).count();
+                if on_dropped == 0 && !(chunk.seq == 1 && actors.contains(&chunk.actor)) {
+                    shows_others |= shown.get(&chunk.actor).is_some_and(|tip| chunk.seq <= tip.seq);
+                } else if on_dropped < chunk.dependencies.len() {
+                    return Ok(None);
+                } else {
+                    dropped.insert(chunk.hash);
+                }
+            }
+        }
+        if !shows_others {
+            return Ok(None);
+        }
+        let prefix = Prefix::select(source, outline.as_ref(), &frontier, |_, _| false)?;
+        let prune =
+            self.prune(source, (source.base()?.as_ref(), frontier), &prefix, Rest::Without(dropped))?;
+        Ok(Some(DocumentPrune { base: outline, ..prune }))
     }
 
     /// Plans the removal of a document's whole history.
@@ -152,8 +238,18 @@ impl Rules {
         let frontier = source.frontier()?;
         let prefix = self.select(source, source.outline()?.as_ref(), &frontier)?;
         let mut prune = self.prune(source, (old.as_ref(), frontier), &prefix, Rest::Nothing)?;
-        let unseen = old.filter(|old| self.escapes_erasure(old));
-        prune.overdue.extend(unseen.and_then(|old| overdue::of_erased_base(&old, self.time, &self.erasures)));
+        if let Some(unseen) = old.filter(|old| self.escapes_erasure(old)) {
+            prune.overdue.extend(overdue::of_erased_base(&unseen, self.time, &self.erasures));
+        } else if self.height > self.erasures.height(source.name) {
+            // The same holds for the changes of a base that this node has not installed, because the erasure made it void.
+            let erased = self.erasures.erased_changes(source, &prune.frontier)?;
+            let unseen = prefix
+                .tips
+                .iter()
+                .rfind(|(actor, tip)| prefix.last.contains_key(actor) && !erased.has(**actor, tip.seq));
+            let record = unseen.map(|(actor, tip)| overdue::of_version(source, (*actor, *tip), None, self));
+            prune.overdue.extend(record.transpose()?);
+        }
         Ok(prune)
     }
 
@@ -213,6 +309,7 @@ impl Rules {
                 )?;
                 (Some(replayed.poison.iter().map(|poison| poison.hash).collect()), base)
             }
+            Rest::Without(changes) => (Some(changes), None),
             Rest::Nothing => (None, None),
         };
         let parts = self.baseline.manifest.get(source.name).cloned().unwrap_or_default();
@@ -254,6 +351,7 @@ impl Rules {
             rejected,
             unquarantined,
             overdue,
+            value: None,
             recent,
         })
     }

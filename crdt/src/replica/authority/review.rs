@@ -28,6 +28,7 @@ use crate::id::{ChangeHash, DocumentName, StatementId};
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::effect::{Counted, Note, Refusal, store_error};
 use crate::replica::maintenance::background::run_page;
+use crate::replica::retention::drop_cancelled_rewrites;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::store::tables::{FORKED, QuarantineRecord, REISSUED, REVOKED};
@@ -171,7 +172,8 @@ pub(crate) fn review(
         exclude(writer, step, document, &excluded)?;
     }
     let (space, history) = writer.space_and_history(document)?;
-    Ok(space.record_findings(&step.transaction, document, history, &excluded)?)
+    space.record_findings(&step.transaction, document, history, &excluded)?;
+    drop_cancelled_rewrites(writer, step, document)
 }
 
 /// Sets the quarantine to `excluded`, the invalid changes and the descendants of both.

@@ -238,6 +238,7 @@ impl Core {
                     self.identity.key(),
                     &statements,
                 )?;
+                self.spaces.require_mut(space)?.retention.check_revocations(&statements)?;
                 self.submit(step, space, statements)?;
             }
             Command::Join(ticket, _) | Command::Bootstrap { ticket, .. }

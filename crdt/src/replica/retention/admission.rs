@@ -10,7 +10,7 @@ use super::{Context, Fate, Progress, Retention};
 use crate::charter::Charter;
 use crate::chunk::{ChangeChunk, Serial};
 use crate::delta::VerifiedDelta;
-use crate::document::{Compactor, PoisonReason};
+use crate::document::{Annotation, Compactor, PoisonReason};
 use crate::history::{ItemKey, Items, Source, originals};
 use crate::id::{Actor, AuthorKey, DocumentName};
 use crate::incarnation::VerifiedIncarnation;
@@ -24,6 +24,7 @@ use crate::retention::Deleted;
 use crate::store::retention::{DECISIONS_SUFFIX, DormantRecord};
 use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, StoreRead, Table};
+use crate::view::ERASED_MESSAGE;
 
 impl Retention {
     /// The serial number for this node's next write, if the space has a retention policy. Each actor numbers its writes
@@ -198,7 +199,13 @@ pub(crate) fn without_pruned(
         if space.retention.awaits_baseline(from, &delta) && source.has_rows(Table::Frontiers)? {
             return Ok(Err(DeltaOutcome::Waiting));
         }
-        erase_document(writer, step, &name, IfEmpty::Replace).map_err(store_error)?;
+        // Any other creation, as by a writer that has lost its disk, leaves the erased document without its value.
+        let is_rewrite = Annotation::of(&delta.chunks()[0]).message() == Some(ERASED_MESSAGE);
+        if is_rewrite {
+            writer.space_mut().retention.on_rewrite(delta.author(), step.now.wall);
+        }
+        erase_document(writer, step, &name, if is_rewrite { IfEmpty::Replace } else { IfEmpty::Report })
+            .map_err(store_error)?;
         if writer.check_quota().is_ok() {
             drop_dormant(writer, step, &name).map_err(store_error)?;
         }

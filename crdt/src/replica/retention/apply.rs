@@ -10,18 +10,21 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::document::Annotation;
 use crate::history::{Frontier, Source};
 use crate::id::{Actor, DocumentName};
+use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::effect::Refusal;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::{Step, Touch};
-use crate::retention::{DocumentPrune, Plan, Rules};
+use crate::retention::{DocumentPrune, Plan, Rules, check_rewrite};
 use crate::store::cache::Cache;
 use crate::store::retention::{DormantRecord, Kind, name_in};
 use crate::store::tables::{DeltaRecord, DocumentRecord, delta_key, evicted_key, record, walk_prefix};
 use crate::store::{StoreError, StoreRead, Table};
 use crate::time::WallTime;
+use crate::view::ERASED_MESSAGE;
 
 /// The treatment of a document that has no change left.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -190,7 +193,28 @@ pub(super) fn install_document(
     Ok(())
 }
 
+/// Drops the planned history, and writes the plan's value again if it has one.
 pub(super) fn apply_prune(
+    writer: &mut impl DocumentWriter,
+    step: &mut Step<'_>,
+    name: &DocumentName,
+    prune: &DocumentPrune,
+    if_empty: IfEmpty,
+) -> Result<(), Refusal> {
+    let Some(value) = &prune.value else { return drop_history(writer, step, name, prune, if_empty) };
+    writer.check_permission(name)?;
+    check_rewrite(value.clone(), step.now.wall).map_err(Refusal::Edit)?;
+    drop_history(writer, step, name, prune, IfEmpty::Replace)?;
+    let annotation = Annotation::default().with_message(ERASED_MESSAGE).unwrap_or_default();
+    let written = writer.rewrite(step, name, value.clone(), &annotation);
+    if let Err(error) = written.map_err(WriteError::into_refusal) {
+        // Committing now would lose the value.
+        step.abort = Some(error);
+    }
+    Ok(())
+}
+
+fn drop_history(
     writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
     name: &DocumentName,

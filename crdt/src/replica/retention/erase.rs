@@ -14,19 +14,17 @@ use super::Context;
 use super::Retention;
 use super::apply::{IfEmpty, apply_prune};
 use crate::charter::{Accepted, Charter, Role, StatementKind, VerifiedStatement, covers};
-use crate::document::{Annotation, Json};
+use crate::document::Json;
 use crate::exchange::retention::ERASED_MAX;
 use crate::history::{ItemKey, Items, Source};
 use crate::id::{AuthorKey, DocumentName, StatementId};
 use crate::planted::is_planted;
-use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::effect::Refusal;
 use crate::replica::interface::effect::store_error;
 use crate::replica::maintenance::background::run_page;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
-use crate::retention::check_rewrite;
 use crate::retention::{Coverage, Deleted, Manifest, Names, OUTDATED_ERASURE, Page, of_missed};
 use crate::store::retention::OverdueRecord;
 use crate::store::tables::SpaceIndex;
@@ -57,11 +55,14 @@ impl Retention {
     /// Takes over each pending erasure whose writer was revoked on this node: the revocation hides every new
     /// value that this node lacks.
     pub(super) fn take_over_erasures(&mut self, charter: &Charter) {
-        let Some(revoked) = &self.state.revoked else { return };
-        let is_orphaned = |id: &&StatementId| {
-            writer_of(charter, **id).is_some_and(|key| revoked.contains(&key) && !charter.is_member(key))
-        };
-        self.state.own.extend(self.pending.iter().filter(is_orphaned));
+        let orphaned =
+            Vec::from_iter(self.pending_erasures().filter(|id| self.has_revoked_writer(charter, *id)));
+        self.state.own.extend(orphaned);
+    }
+
+    pub(super) fn has_revoked_writer(&self, charter: &Charter, erasure: StatementId) -> bool {
+        let revoked = self.state.revoked.as_ref().zip(writer_of(charter, erasure));
+        revoked.is_some_and(|(revoked, key)| revoked.contains(&key) && !charter.is_member(key))
     }
 
     /// Leaves the erasures of other members to them. Releases before 0.8.0 took those over with any erasure of their own.
@@ -330,6 +331,7 @@ pub(super) fn erase_document(
         .retention
         .rules(Context::of(space), step.now, writer.own_key(), None, Deleted::Drop)
         .erase(source)?;
+    prune.value = value;
     match space.retention.terms.erasures.coverage(name, &source.frontier()?, space.retention.height()) {
         // This node lacks some of the changes that the erasure lists, so it reports that its value may be an older one.
         Coverage::Partial if is_own => prune.overdue.extend(of_missed(source, None, step.now.wall, erasure)?),
@@ -345,21 +347,10 @@ pub(super) fn erase_document(
         }
         _ => {}
     }
-    if let Some(value) = &value {
-        writer.check_permission(name)?;
-        check_rewrite(value.clone(), step.now.wall).map_err(Refusal::Edit)?;
-    }
-    apply_prune(writer, step, name, &prune, if value.is_some() { IfEmpty::Replace } else { if_empty })?;
+    apply_prune(writer, step, name, &prune, if_empty)?;
     let space = writer.space_mut();
     if !std::mem::replace(&mut space.retention.state.must_rewrite, true) {
         space.retention.save(step, space.index);
-    }
-    let Some(value) = value else { return Ok(()) };
-    let annotation = Annotation::default().with_message(crate::view::ERASED_MESSAGE).unwrap_or_default();
-    let written = writer.rewrite(step, name, value, &annotation);
-    if let Err(error) = written.map_err(WriteError::into_refusal) {
-        // Committing now would lose the value.
-        step.abort = Some(error);
     }
     Ok(())
 }

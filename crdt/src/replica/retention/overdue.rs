@@ -301,6 +301,28 @@ impl OverdueIndex {
         self.apply(step, index, name, |edit| is_selected(edit).then_some(Decision::Discarded)).map(drop)
     }
 
+    /// Counts the edits that an unfinished erasure has saved as saved by the next erasure of their document, if that is
+    /// another node's. Its operator cannot be expected to have seen them.
+    pub(super) fn carry_over(
+        &mut self,
+        step: &mut Step<'_>,
+        index: SpaceIndex,
+        erasures: &Erasures,
+        pending: &[StatementId],
+        own: &BTreeSet<StatementId>,
+    ) -> Result<(), StoreError> {
+        for name in self.names() {
+            let erasure = erasures.last(&name).filter(|id| pending.contains(id) && !own.contains(id));
+            let edits = erasure.map(|_| OverdueRecord::all(&step.transaction, index, &name)).transpose()?;
+            for edit in edits.into_iter().flatten() {
+                if edit.erasure != erasure && edit.erasure.is_some_and(|id| pending.contains(&id)) {
+                    self.update(step, index, &name, &OverdueRecord { erasure, ..edit });
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Removes the edits that were saved before their document's erasure.
     pub(super) fn erase(
         &mut self,

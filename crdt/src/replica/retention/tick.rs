@@ -303,6 +303,9 @@ impl Retention {
             baseline: baseline.unwrap_or_else(ledger_only),
             erasures: self.terms.erasures.clone(),
             pending: self.pending_erasures().collect(),
+            cancelled: self.terms.cancelled.clone(),
+            restored: BTreeSet::new(),
+            height: self.height(),
             expiring_keepers: context.charter.expiring_keepers(),
             ordered_from: match self.rivals.is_empty() {
                 true => self.installed.as_ref().map_or(0, |header| header.last_merge),

@@ -249,7 +249,8 @@ impl Retention {
                 Arc::new(move |store| open.read(store, index))
             }
             Stage::Check(Candidate { baseline, .. }, ..) => {
-                let check = Check { baseline: baseline.clone(), erasures: self.terms.erasures.clone() };
+                let (erasures, cancelled) = (self.terms.erasures.clone(), self.terms.cancelled.clone());
+                let check = Check { baseline: baseline.clone(), erasures, cancelled };
                 Arc::new(move |store| {
                     check.page(store, index, &page).map(|(checked, next)| Output::Checked(checked, next))
                 })

@@ -106,6 +106,20 @@ impl<'s> Step<'s> {
         self.unsigned.keys().any(|(id, _)| *id == space)
     }
 
+    /// Drops the event of each document that lost its history and was written again in this step. No reader saw it absent.
+    pub(crate) fn drop_transient_removals(&mut self) {
+        let mut removals = BTreeMap::new();
+        let mut transient = BTreeSet::new();
+        for (at, effect) in self.effects.iter().enumerate() {
+            let Effect::Changed(change) = effect else { continue };
+            let document = (change.space, &change.document);
+            transient.extend(removals.remove(&document));
+            removals.extend(change.heads.is_empty().then_some((document, at)));
+        }
+        let mut positions = 0..;
+        self.effects.retain(|_| positions.next().is_none_or(|at| !transient.contains(&at)));
+    }
+
     pub(crate) fn reply(&mut self, ticket: RequestTicket, reply: Result<Reply, Refusal>) {
         self.effects.push(Effect::Reply { ticket, reply });
     }

@@ -470,3 +470,160 @@ fn a_full_node_replaces_an_erased_document_and_passes_it_on() {
         mesh.assert_shown(&[1], space, "logs/0", None);
     }
 }
+
+/// Lets the nodes write their overdue edits again by themselves, which needs every member's version.
+fn announce_versions(mesh: &mut Mesh) {
+    (0..mesh.nodes.len()).for_each(|node| mesh.restart_as(node, env!("CARGO_PKG_VERSION")));
+    mesh.connect_all();
+    wait(mesh, 1);
+}
+
+#[test]
+fn a_document_survives_an_erasure_that_a_revocation_cancels() {
+    // Admin 2 erases beside node 1, while node 0 revokes it. Node 3 is on either side.
+    for case in 0..48 {
+        let keeper = case % 2;
+        let was_pruned = case / 2 % 2 == 1;
+        let side: &[usize] = if case / 4 % 2 == 1 { &[0, 3] } else { &[0] };
+        let edits_after = case / 8 % 2 == 1;
+        let apart = [1, 8, GRACE + 4 * PERIOD][case / 16];
+        let (mut mesh, space) = fleet(4, 4, &[keeper]);
+        announce_versions(&mut mesh);
+        mesh.grant(0, space, 2, Role::Admin);
+        leak(&mut mesh, space);
+        increment(&mut mesh, 3, space, "config", 1);
+        wait(&mut mesh, if was_pruned { 3 * PERIOD } else { 1 });
+        mesh.set(1, space, "config", "/password", r#""safe""#);
+        increment(&mut mesh, 1, space, "config", 10);
+        wait(&mut mesh, 1);
+        mesh.partition(side, &Vec::from_iter((0..4).filter(|node| !side.contains(node))));
+        mesh.erase(2, space, "config");
+        increment(&mut mesh, 0, space, "config", 100);
+        mesh.revoke(0, space, 2).unwrap();
+        wait(&mut mesh, 1);
+        if edits_after {
+            increment(&mut mesh, 1, space, "config", 1_000);
+        }
+        wait(&mut mesh, apart);
+        mesh.heal();
+        wait(&mut mesh, 4 * PERIOD);
+
+        let value = |count| format!(r#"{{"n":{{"$counter":{count}}},"password":"safe"}}"#);
+        let shown = mesh.document(0, space, "config").map(|(value, _)| value);
+        mesh.assert_shown(&[1, 3], space, "config", shown.as_deref());
+        let listed = Vec::from_iter(mesh.quarantined(0, space, "config").into_iter().map(|edit| edit.reason));
+        // A keeper that has pruned the new value keeps it, as it keeps every pruned change of a revoked member.
+        if apart > GRACE && keeper == 1 && edits_after {
+            assert_eq!(shown, Some(value(1_012)), "case {case}");
+            assert!(listed.iter().any(|reason| reason.contains("100")), "case {case}: {listed:?}");
+        } else {
+            assert_eq!(shown, Some(value(if edits_after { 1_112 } else { 112 })), "case {case}");
+        }
+        mesh.erase(0, space, "config");
+        wait(&mut mesh, 5);
+        mesh.assert_shown(&[0, 1, 3], space, "config", shown.as_deref());
+        assert!([0, 1, 3].into_iter().all(|node| !holds(&mesh, node, "hunter2")), "case {case}");
+        assert_eq!(mesh.nodes[1].reader.document(space, &name("config")).unwrap().changes, 1, "case {case}");
+    }
+}
+
+#[test]
+fn an_edit_stays_listed_if_two_erasures_reach_its_node_at_once() {
+    let (mut mesh, space) = fleet(2, 2, &[]);
+    leak(&mut mesh, space);
+    isolate(&mut mesh, 1);
+    increment(&mut mesh, 1, space, "config", 5);
+    let signer = mesh.nodes[0].identity();
+    let first = mesh.erase(0, space, "config");
+    let signed = Vec::from_iter(first.drafts.into_iter().map(|draft| draft.sign(&signer).unwrap()));
+    mesh.command(1, space, Command::Submit(signed)).unwrap();
+    mesh.heal();
+    while mesh.quarantined(1, space, "config").is_empty() {
+        mesh.run_to_next_step();
+    }
+    isolate(&mut mesh, 1);
+    assert_eq!(mesh.retention(1, space).erasure.unwrap().awaited, [mesh.nodes[0].key]);
+    mesh.erase(0, space, "config");
+    mesh.heal();
+    wait(&mut mesh, 10);
+    assert_eq!(mesh.readmit_all(1, space), 1);
+    wait(&mut mesh, 1);
+    mesh.assert_shown(&[0, 1], space, "config", Some(r#"{"n":{"$counter":6},"password":"hunter2"}"#));
+}
+
+#[test]
+fn a_watcher_sees_no_deletion_when_a_node_writes_its_overdue_creation_again() {
+    let (mut mesh, space) = fleet(2, 2, &[0]);
+    announce_versions(&mut mesh);
+    mesh.put(0, space, "job", "{}");
+    remove(&mut mesh, 0, space, "job");
+    wait(&mut mesh, 1);
+    isolate(&mut mesh, 1);
+    wait(&mut mesh, GRACE + 5 * PERIOD);
+    mesh.put(1, space, "job", r#"{"n":1}"#);
+    let before = reported_deletions(&mesh, "job");
+    mesh.heal();
+    wait(&mut mesh, 10);
+    mesh.assert_shown(&[0, 1], space, "job", Some(r#"{"n":1}"#));
+    assert_eq!(reported_deletions(&mesh, "job"), before);
+}
+
+#[test]
+fn a_watcher_sees_no_deletion_while_a_baseline_takes_minutes() {
+    let (mut mesh, space) = fleet(2, 2, &[0]);
+    leak(&mut mesh, space);
+    isolate(&mut mesh, 1);
+    mesh.put(0, space, "config", CLEAN);
+    for number in 0..2 {
+        mesh.put(0, space, "other", &format!(r#"{{"n":{number}}}"#));
+    }
+    wait(&mut mesh, GRACE + 5 * PERIOD);
+    erase_and_tell(&mut mesh, space, "config", &[1]);
+    mesh.distance = 4_000_000;
+    mesh.heal();
+    let began = mesh.clock().monotonic;
+    while holds(&mesh, 1, "hunter2") {
+        assert!(mesh.clock().monotonic.since(began).as_secs() < 600);
+        wait(&mut mesh, 1);
+    }
+    assert!(mesh.clock().monotonic.since(began).as_secs() > 60);
+    mesh.assert_shown(&[0, 1], space, "config", Some(CLEAN));
+    assert_eq!(reported_deletions(&mesh, "config"), 0);
+}
+
+#[test]
+fn a_revocation_that_was_planned_just_before_its_members_erasure_is_refused() {
+    let (mut mesh, space) = fleet(2, 2, &[]);
+    mesh.grant(0, space, 1, Role::Admin);
+    mesh.put(0, space, "config", CLEAN);
+    wait(&mut mesh, 1);
+    let node = &mesh.nodes[0];
+    let planner = Planner::new(node.store(), &node.reader.space(space).unwrap(), node.key, mesh.clock().wall);
+    let mut removal = starling_crdt::admin::Removal::default();
+    removal.members.insert(mesh.nodes[1].key);
+    let plan = planner.unwrap().remove(&removal).unwrap();
+    mesh.erase(1, space, "config");
+    wait(&mut mesh, 1);
+    let refusal = mesh.command(0, space, Command::Issue(plan.drafts)).unwrap_err();
+    assert!(refusal.to_string().contains("revoke it again"), "{refusal}");
+    mesh.revoke(0, space, 1).unwrap();
+    wait(&mut mesh, 1);
+    mesh.assert_shown(&[0], space, "config", Some(CLEAN));
+}
+
+#[test]
+fn a_value_is_listed_if_its_erasure_lost_its_writer_and_a_newcomer_creates_the_document() {
+    let (mut mesh, space) = fleet(3, 2, &[]);
+    mesh.put(1, space, "config", CLEAN);
+    let ticket = Box::new(mesh.invite(0, space, Role::Writer));
+    wait(&mut mesh, 1);
+    isolate(&mut mesh, 0);
+    erase_and_tell(&mut mesh, space, "config", &[1]);
+    mesh.request(2, LocalRequest::Join { ticket }).unwrap();
+    mesh.connect(2, 1);
+    wait(&mut mesh, 5);
+    mesh.put(2, space, "config", r#"{"new":true}"#);
+    wait(&mut mesh, 5);
+    mesh.assert_shown(&[1, 2], space, "config", Some(r#"{"new":true}"#));
+    assert!(mesh.quarantined(1, space, "config")[0].reason.contains(CLEAN));
+}

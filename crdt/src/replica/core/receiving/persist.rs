@@ -62,8 +62,10 @@ impl Core {
         }
         let is_within_cutoff =
             matches!(cutoff, Some(Ok(cutoff)) if cutoff.is_none_or(|cutoff| last_seq <= cutoff.seq));
-        if (!is_within_cutoff || !out_of_view.is_empty())
-            && let Some(space) = self.spaces.get(&space_id)
+        if let Some(space) = self.spaces.get(&space_id)
+            && (!is_within_cutoff
+                || !out_of_view.is_empty()
+                || space.retention.has_cancelled_erasure(&sent.document))
         {
             space.mark_for_review(step, &sent.document);
         }

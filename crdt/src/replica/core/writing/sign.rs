@@ -251,6 +251,7 @@ impl Core {
             self.write_record(step, space, &document, touch)?;
             self.save_caches(step, &(self.space(space)?.index, document));
         }
+        step.drop_transient_removals();
         self.documents.note_cold(std::mem::take(&mut step.cold));
         Ok(())
     }

@@ -62,12 +62,14 @@ impl Retention {
     }
 
     /// Stores the header of a baseline, so that its ledger applies, and returns the work of installing it.
+    /// `holds_all` is true if this node has every pruned change, so that no deletion is hidden in the ledger.
     fn begin_install(
         &mut self,
         context: Context<'_>,
         step: &mut Step<'_>,
         own: AuthorKey,
         Candidate { header, baseline }: Candidate,
+        holds_all: bool,
     ) -> Work {
         if !self.is_installed(&header) {
             if let Some((old, ledger)) = self.installed.as_ref().zip(self.ledger.as_ref()) {
@@ -100,7 +102,12 @@ impl Retention {
         self.ledger = Some(baseline.ledger.clone());
         self.progress = Progress::Unfinished;
         let deleted = self.state.dormant.map_or(Deleted::Drop, |_| Deleted::Keep { generation });
-        Stage::Install(Arc::new(self.rules(context, step.now, own, Some(baseline), deleted))).into()
+        let mut rules = self.rules(context, step.now, own, Some(baseline), deleted);
+        let cancelled = self.terms.cancelled.ids();
+        rules
+            .restored
+            .extend(cancelled.filter(|id| holds_all && self.has_revoked_writer(context.charter, *id)));
+        Stage::Install(Arc::new(rules)).into()
     }
 
     fn finish_install(
@@ -181,14 +188,14 @@ impl Retention {
                 && old.height + 1 == header.height
                 && header.last_merge < header.height
         });
-        let changed =
-            checked.changed.filter(|_| is_periodic && checked.held.includes(&candidate.baseline.ledger));
+        let holds_all = checked.held.includes(&candidate.baseline.ledger);
+        let changed = checked.changed.filter(|_| is_periodic && holds_all);
         let is_accepted =
             || context.charter.dismissed(own).contains(&std::array::from_fn(|at| header.id().0[at]));
         // A `wrong` base is malformed or differs from its history, and is always refused. An operator can accept a
         // `changed` document by dismissing the warning.
         let Some(name) = checked.wrong.or(changed.filter(|_| !is_accepted())) else {
-            return Ok(self.begin_install(context, step, own, candidate));
+            return Ok(self.begin_install(context, step, own, candidate, holds_all));
         };
         self.schedule.has_garbage = true;
         match prune {
@@ -283,7 +290,7 @@ fn transition(
         (Stage::Open(header), Some(Output::Opened(baseline, includes))) => {
             let candidate = Candidate { header, baseline };
             if retention.is_installed(&candidate.header) {
-                retention.begin_install(context, step, own, candidate)
+                retention.begin_install(context, step, own, candidate, false)
             } else if includes {
                 Stage::Check(candidate, Checked::default(), None).into()
             } else {
@@ -292,7 +299,7 @@ fn transition(
             }
         }
         (Stage::Open(header), Some(Output::Damaged(baseline))) => {
-            let mut work = retention.begin_install(context, step, own, Candidate { header, baseline });
+            let mut work = retention.begin_install(context, step, own, Candidate { header, baseline }, false);
             work.page.has_skipped = true;
             work
         }
