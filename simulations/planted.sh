@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Plants one defect after the other, and prints a table: what found it. Each must be found by at least
-# two pairs of seeds.toml; and without any defect all pairs must hold. One build serves all of them: our
-# own crates, with STARLING_PLANTED set, in a directory of their own.
+# two pairs of seeds.toml, or else by the random search; and without any defect all pairs must hold.
+# One build serves all of them: our own crates, with STARLING_PLANTED set, in a directory of their own.
 #
 #   simulations/planted.sh [DEFECT ...]   all of them and none, or only those named; "" names none
 #
@@ -19,22 +19,58 @@ all=(announce-before-persist write-on-after-failed-commit never-recover skip-sig
     admit-pruned-changes admit-erased-changes drop-overdue-silently merge-rivals-silently expire-without-sync
     prune-past-later-changes prune-without-waiting readmit-twice lose-increments-in-base assumed-host-confirms
     snapshot-often list-often "")
+# The random search must find each of these from fresh seeds, and the drills' model the last one.
+searched=(take-over-erasures erase-without-ancestors accept-receipt-early skip-pruned-deletion sign-during-handover)
+modelled=undo-drops-increments
+search_cpu_seconds_max=300
 # Pairs of one defect may take this long together, in seconds: a defect may not hang the search for it.
 defect_seconds_max=900
 
-(($#)) || set -- "${all[@]}"
+(($#)) || set -- "${all[@]}" "${searched[@]}" "$modelled"
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-target}/planted"
 # Our crates too are built to run: a few minutes for the build, and one or two for all pairs of all defects.
 export CARGO_PROFILE_DEV_OPT_LEVEL="${CARGO_PROFILE_DEV_OPT_LEVEL:-2}"
 profile="${PLANTED_PROFILE:-dev}"
 # The features of the tests.
-STARLING_PLANTED=1 cargo build --quiet --profile "$profile" --workspace --locked --example seeds --bin starling-sim || exit 1
-[[ $profile == dev ]] && profile=debug
+STARLING_PLANTED=1 cargo build --quiet --profile "$profile" --workspace --locked --example seeds --example search --bin starling-sim || exit 1
+built=$CARGO_TARGET_DIR/${profile/#dev/debug}
+
+# Prints the row of a defect that the random search must find.
+search() { # DEFECT
+    local output
+    output=$(
+        ulimit -t "$search_cpu_seconds_max"
+        "$built/examples/search" --plant "$1" --seeds 1000000 --shrink-runs 0 --out "${PLANTED_RUNS:-$built/runs}/$1"
+    )
+    (($? == 1)) || return 1
+    echo "| $1 | $(sed -n 's/^[0-9]* s, \(.* CPU minutes\), .*/the search, in \1/p' <<<"$output") |" \
+        "$(sed -n '1s/^\(seed [0-9]*\) violates \([^:]*\):.*/\1 | \2/p' <<<"$output") |"
+}
+
+# Prints the row of a defect that the comparison of replicas with the drills' model must find.
+model() { # DEFECT
+    local seed
+    seed=$(STARLING_PLANTED=1 STARLING_PLANT=$1 MODEL_FROM=$RANDOM$RANDOM MODEL_SEEDS=2000 \
+        cargo test --quiet --profile "$profile" --workspace --locked --lib -- replicas_follow_the_model 2>&1 |
+        sed -n 's/^MODEL_FROM=\([0-9]*\) .*/\1/p')
+    [[ $seed ]] && echo "| $1 | the model | seed $seed | |"
+}
+
+pairs() { # DEFECT
+    timeout --kill-after=10 "$defect_seconds_max" "$built/examples/seeds" \
+        simulations/seeds.toml "$1" ${PLANTED_RUNS:+"$PLANTED_RUNS/${1:-none}"}
+}
+
 failed=0
 printf '| defect | found by | pairs | properties (pairs) |\n| --- | --- | --- | --- |\n'
 for defect in "$@"; do
-    timeout --kill-after=10 "$defect_seconds_max" "$CARGO_TARGET_DIR/$profile/examples/seeds" \
-        simulations/seeds.toml "$defect" ${PLANTED_RUNS:+"$PLANTED_RUNS/${defect:-none}"} || {
+    if [[ $defect == "$modelled" ]]; then
+        model "$defect"
+    elif [[ $defect && " ${searched[*]} " == *" $defect "* ]]; then
+        search "$defect"
+    else
+        pairs "$defect"
+    fi || {
         echo "not as wanted: ${defect:-nothing planted}" >&2
         failed=1
     }

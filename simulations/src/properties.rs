@@ -14,6 +14,7 @@ pub mod convergence;
 pub mod determinism;
 pub mod durability;
 pub(crate) mod entries;
+pub(crate) mod exceptions;
 pub mod firing;
 pub(crate) mod health;
 pub mod idempotence;

@@ -33,6 +33,7 @@ mod settle;
 mod sides;
 mod signed;
 mod spaces;
+mod stranded;
 mod strike;
 pub(crate) mod summarise;
 mod transfers;
@@ -49,6 +50,7 @@ use starling_crdt::internal::{lock, unpoisoned};
 
 pub use self::compat::{run, run_seeds};
 use self::faults::PlannedFault;
+use crate::properties::exceptions::Exceptions;
 use crate::properties::{self, determinism};
 use crate::record::data::FullRecord;
 use crate::record::{RunRecord, Verdict, Violation};
@@ -79,6 +81,7 @@ pub struct Stage<'a> {
     layout: Arc<Layout>,
     /// The initial state of each space of the layout.
     spaces: Vec<FoundedSpace>,
+    pub(crate) exceptions: Exceptions,
 }
 
 impl<'a> Stage<'a> {
@@ -112,7 +115,8 @@ impl<'a> Stage<'a> {
         let (founding, spaces) =
             remembering(|| Founding::of_spaces(&layout.spaces, extensions.secret, extensions.keys))
                 .map_err(|error| RunError(error.to_string()))?;
-        Ok(Self { scenario, extensions, toml, founding, layout: Arc::new(layout), spaces })
+        let exceptions = Exceptions::default();
+        Ok(Self { scenario, extensions, toml, founding, layout: Arc::new(layout), spaces, exceptions })
     }
 
     /// Runs one seed.

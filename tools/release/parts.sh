@@ -15,7 +15,7 @@ releases=(
 )
 # In the order in which they run.
 parts=(upgrade semver rustdoc lint install library deploy systemd arm macos proxies clients recipes console lab idle
-    confirmations drill planted torture)
+    confirmations drill search planted torture)
 # These run only by name, or with `all`.
 long_parts=(confirmations torture)
 
@@ -332,6 +332,11 @@ check_drill() {
         drill_runs "$name" "$first" "${in_use[@]}"
     done | xargs --verbose -L 1 "${drill[@]}"
     python3 tools/release/effects.py "$drills" "${effects[@]}"
+}
+
+# The random search, with ten times the seeds of CI. The commit chooses them.
+check_search() {
+    simulations/search.sh --seeds 4000 --from $(((16#$(git rev-parse --short=8 HEAD) << 16) + 400)) --out "$cache/search"
 }
 
 # The simulator finds each defect that a special build injects into the core.

@@ -20,9 +20,6 @@ use starling_simulations::record::{RunRecord, Verdict};
 use starling_simulations::runner::Stage;
 use starling_simulations::scenario::{Loaded, load_text};
 
-/// Most simulations for shrinking one violation.
-const SHRINK_RUNS_MAX: u64 = 200;
-
 /// Draws a scenario from each seed, and runs it. Exits 1 at the first violation, which it shrinks and saves.
 #[derive(Parser)]
 #[command(name = "simulations/search.sh")]
@@ -42,10 +39,13 @@ struct Args {
     /// Go on after a violation, and save each failing scenario without shrinking it.
     #[arg(long)]
     keep_going: bool,
+    /// Most simulations for shrinking the violation.
+    #[arg(long, value_name = "N", default_value_t = 200)]
+    shrink_runs: u64,
     /// Print the scenario of the first seed, and run nothing.
     #[arg(long)]
     show: bool,
-    /// Inject this defect, in a build that has the defects.
+    /// Inject this defect. `simulations/planted.sh` makes the build that has them.
     #[arg(long, value_name = "DEFECT")]
     plant: Option<String>,
 }
@@ -139,7 +139,7 @@ fn save(args: &Args, name: &str, text: &str) -> Result<PathBuf, String> {
 /// Returns true if no seed violated anything.
 fn search_and_shrink(args: &Args) -> Result<bool, String> {
     if args.plant.as_ref().is_some_and(|defect| !starling_crdt::planted::plant(defect)) {
-        return Err("this build has no defects; use simulations/planted.sh".to_owned());
+        return Err("this build has no defects; run simulations/planted.sh DEFECT".to_owned());
     }
     let began = Instant::now();
     let tally = search(args)?;
@@ -148,7 +148,7 @@ fn search_and_shrink(args: &Args) -> Result<bool, String> {
         save(args, &format!("search-{seed}.toml"), &draw::scenario(*seed))?;
     }
     if let Some((seed, name)) = tally.violated.first_key_value().filter(|_| !args.keep_going) {
-        let text = shrunk(&load(*seed)?, name, SHRINK_RUNS_MAX).map_err(|error| error.to_string())?;
+        let text = shrunk(&load(*seed)?, name, args.shrink_runs).map_err(|error| error.to_string())?;
         let path = save(args, &format!("search-{seed}.min.toml"), &format!("# Violates {name}.\n{text}"))?;
         println!("{text}\nreplay it with: starling sim run {}", path.display());
     }

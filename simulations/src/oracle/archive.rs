@@ -41,6 +41,8 @@ pub(crate) struct Change {
     pub(crate) shown: BTreeMap<usize, Time>,
     /// The first time at which a node listed it as overdue or quarantined.
     pub(crate) listed: Option<Time>,
+    /// True if its author is revoked, and a node has listed it.
+    pub(crate) is_late: bool,
     /// True if an erasure may remove it without a trace.
     pub(crate) is_erased: bool,
     /// True if it creates the document, and so does a concurrent change.
@@ -59,6 +61,8 @@ pub(crate) struct Erasure {
     pub(crate) held: Changes,
     /// The issuer's change that writes the present value again.
     pub(crate) rewrite: Option<usize>,
+    /// The nodes that know that a revocation has cancelled it.
+    pub(crate) cancelled_on: BTreeSet<usize>,
 }
 
 #[derive(Default)]
@@ -72,6 +76,8 @@ pub(crate) struct Archive {
     /// The changes in bases that were listed as replaced, by the head that stands for them.
     pub(crate) replaced: BTreeMap<usize, Changes>,
     pub(crate) erasures: Vec<Erasure>,
+    /// The changes that a node lacked when it took an erasure over, until a node lists the document.
+    pub(crate) missed: Changes,
 }
 
 impl Archive {
@@ -79,13 +85,9 @@ impl Archive {
         self.numbers.get(hash).copied()
     }
 
-    /// The head of the replaced base that a node lists under this hash.
+    /// The head of the replaced base or version that a node lists under this hash.
     pub(crate) fn base_head(&self, hash: &ChangeHash) -> Option<usize> {
-        self.bases
-            .iter()
-            .flatten()
-            .copied()
-            .find(|head| replaced_base_hash(ChangeHash(self.changes[*head].hash)) == *hash)
+        (0..self.changes.len()).find(|head| replaced_base_hash(ChangeHash(self.changes[*head].hash)) == *hash)
     }
 
     /// The changes that a listed or repeated hash stands for: one change, or a whole base.
@@ -121,11 +123,15 @@ impl Archive {
         let own =
             self.erasures.iter().rposition(|erasure| erasure.issuer == author && erasure.rewrite.is_none());
         let written = own.or(self.erasures.len().checked_sub(1)).filter(|_| is_rewrite);
+        let covered =
+            Changes::from_iter(self.erasures.iter().filter(|_| is_rewrite).flat_map(|it| it.view.clone()));
         if let Some(erasure) = written.map(|at| &mut self.erasures[at]) {
+            // The node that cancelled an erasure writes all that it shows.
+            let is_cancelled = erasure.cancelled_on.contains(&author);
             let shown = self.views.get(&author).filter(|_| erasure.issuer != author).unwrap_or(&erasure.view);
-            repeats.extend(shown.intersection(&erasure.view));
+            repeats.extend(shown.iter().filter(|it| is_cancelled || covered.contains(it)));
             // A node that takes an erasure over keeps its own value, without the changes that it lacks.
-            erasure.view.difference(shown).for_each(|lacked| self.changes[*lacked].is_erased = true);
+            self.missed.extend(erasure.view.difference(shown));
             if erasure.issuer == author {
                 erasure.rewrite = Some(self.changes.len());
             }
@@ -159,14 +165,31 @@ impl Archive {
         Some(self.changes.len() - 1)
     }
 
+    /// Returns true if the document was absent or deleted at a change's dependencies. Those include the actor's last
+    /// change, even if that is no head.
     pub(crate) fn creates(&self, change: &Change) -> bool {
-        !change.deletes && change.dependencies.iter().all(|below| self.changes[*below].deletes)
+        let (deletions, edits): (Vec<usize>, Vec<usize>) =
+            change.dependencies.iter().partition(|below| self.changes[**below].deletes);
+        let is_deleted =
+            |edit: &usize| !deletions.is_empty() && self.past(deletions.iter().copied()).contains(edit);
+        !change.deletes && edits.iter().all(is_deleted)
     }
 
     /// Records that a node lists the base with this head as replaced.
     pub(crate) fn replace_base(&mut self, head: usize) {
         let heads = self.bases.iter().filter(|heads| heads.contains(&head)).flatten().copied();
-        self.replaced.insert(head, self.past(heads.chain([head])));
+        let base = self.past(heads.chain([head]));
+        self.replaced.entry(head).or_default().extend(base);
+    }
+
+    /// Returns true if a node has held an erasure's new value that a revocation did not accept.
+    pub(crate) fn hides_rewrite(&self, node: usize) -> bool {
+        let is_late = |change: &&Change| change.is_rewrite && change.is_late;
+        self.changes.iter().filter(is_late).any(|change| change.held.contains_key(&node))
+    }
+
+    pub(crate) fn has_cancelled_erasure(&self, node: usize) -> bool {
+        self.erasures.iter().any(|erasure| erasure.cancelled_on.contains(&node))
     }
 
     /// Returns true for a change from before the last erasure that a replaced base holds. It cannot be told from the
@@ -216,6 +239,7 @@ impl Archive {
 
     /// Forgets what a node has received since `time`, because its disk went back to then.
     pub(crate) fn roll_back(&mut self, node: usize, time: Time) {
+        self.views.remove(&node);
         for change in &mut self.changes {
             for times in [&mut change.held, &mut change.shown] {
                 times.retain(|holder, since| *holder != node || *since < time);

@@ -42,7 +42,8 @@ pub(crate) fn may_vanish(archive: &Archive, view: &Changes) -> bool {
     let shown = archive.effects(view.iter().copied());
     let is_revived = |deletion: &usize| {
         let follows = |number: &usize| {
-            !archive.changes[*number].deletes && archive.changes[*number].dependencies.contains(deletion)
+            let change = &archive.changes[*number];
+            !change.deletes && change.listed.is_none() && change.dependencies.contains(deletion)
         };
         view.iter().any(follows)
     };

@@ -15,6 +15,7 @@ use starling_crdt::replica::{Command, IncidentKind, LocalRequest, Nodes, Refusal
 
 use super::freshness::Guarded;
 use super::run::{Agenda, Run};
+use crate::properties::exceptions::Exception;
 use crate::record::{FaultRecord, FaultSpan};
 use crate::scenario::Selector;
 use crate::scenario::extensions::CommandKind;
@@ -85,6 +86,15 @@ impl Run<'_> {
             .flat_map(|nodes| nodes.candidates(self.scenario))
             .map(|node| self.world.node(node).key)
             .collect()
+    }
+
+    /// Returns true if a command has written a member off by now.
+    pub(super) fn is_written_off(&self, key: AuthorKey) -> bool {
+        let mut commands = self.extensions.commands.iter().filter(|command| command.at.0 <= self.world.now());
+        self.exceptions.has(Exception::WrittenOff)
+            && commands.any(|command| {
+                matches!(&command.kind, CommandKind::WriteOff { member } if self.keys_of(std::slice::from_ref(member)) == [key])
+            })
     }
 
     /// Makes a command's first request. Returns its ticket, unless the node is down or refuses.
@@ -176,7 +186,7 @@ impl Run<'_> {
                 });
                 let ids = Vec::from_iter(hidden.map(|incident| incident.id));
                 if !ids.is_empty() {
-                    self.retention.allow_dropping_listed(None);
+                    self.note_dismissal(node);
                 }
                 Some((self.issue(node, |planner| planner.dismiss(ids))?, Awaited::End))
             }

@@ -38,6 +38,7 @@ pub(super) struct Freshness {
     accepted: BTreeSet<Guarded>,
 }
 
+#[derive(Default)]
 struct Wiped {
     /// The changes that every current member held at the wipe: the last sequence number of each chain.
     needed: BTreeMap<RunKey, u64>,
@@ -63,8 +64,11 @@ impl Run<'_> {
         self.world.await_sync(node, reason);
         self.freshness.wiped.remove(&node);
         self.freshness.wiped.values_mut().for_each(|wiped| _ = wiped.seeds.remove(&node));
-        // Pruned stores cannot be compared change by change.
-        if reason == WaitReason::Restored || self.retention.is_on() {
+        if reason == WaitReason::Restored {
+            return;
+        } else if self.retention.is_on() {
+            // Pruned stores cannot be compared change by change.
+            self.freshness.wiped.insert(node, Wiped::default());
             return;
         }
         let holdings = self.oracle.ledger.holdings().iter().enumerate();
@@ -171,9 +175,9 @@ impl Run<'_> {
                 .push("a revoke or erase did not happen: its node never had a current copy".to_owned());
         }
         let nodes = self.sound();
-        if nodes.len() > 1
-            && (self.freshness.wiped.is_empty() || nodes.iter().any(|node| self.is_current(*node)))
-        {
+        // Restored hosts become current together, unless they wait for the address of a revoked one.
+        let may_need_operator = !(self.freshness.wiped.is_empty() && self.extensions.revoke.is_empty());
+        if nodes.len() > 1 && (!may_need_operator || nodes.iter().any(|node| self.is_current(*node))) {
             self.count_check(CURRENT);
             // With `true`, the copy must also be current on more than the node's own word.
             let is_late =

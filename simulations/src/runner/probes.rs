@@ -109,8 +109,10 @@ impl Run<'_> {
         self.findings.count_checks(property, u64::from(is_healthy));
         let finding = match (probe, reply) {
             (Probe::Members, Ok(Reply::Members(members))) if is_healthy => {
-                let absent =
-                    members.iter().filter(|member| matches!(member.state, Some(State::Away | State::Left)));
+                let absent = members.iter().filter(|member| match member.state {
+                    Some(State::Left) => !self.is_written_off(member.member.key),
+                    state => state == Some(State::Away),
+                });
                 let absent: Vec<usize> =
                     absent.flat_map(|member| self.world.nodes_of(member.member.key)).collect();
                 membership::check(node, &absent)

@@ -25,6 +25,7 @@ use super::freshness::Guarded;
 use super::run::{Agenda, Run};
 use super::workload;
 use crate::oracle::archive::{Archive, Changes, Erasure};
+use crate::properties::exceptions::Exception;
 use crate::properties::retention::{NO_RESURRECTION, NOT_APPLICABLE};
 use crate::record::{FaultRecord, FaultSpan};
 use crate::scenario::layout::SHARED;
@@ -95,18 +96,9 @@ impl Retention {
         !self.archives.is_empty()
     }
 
-    /// Records that an operator has given up the changes that are listed as hidden, in one document or in all.
-    pub(super) fn allow_dropping_listed(&mut self, only: Option<(usize, &Changes)>) {
-        for (document, archive) in self.archives.iter_mut().enumerate() {
-            for (number, change) in archive.changes.iter_mut().enumerate() {
-                let is_meant = only.is_none_or(|(of, changes)| of == document && changes.contains(&number));
-                change.is_erased |= is_meant && change.listed.is_some();
-            }
-        }
-    }
-
     /// Records that a node's disk went back to `time`.
     pub(super) fn roll_back(&mut self, node: usize, time: Time) {
+        self.replaced_views.retain(|(of, _), _| *of != node);
         self.archives.iter_mut().for_each(|archive| archive.roll_back(node, time));
     }
 }
@@ -151,7 +143,10 @@ impl Run<'_> {
                 self.put(now + POLL, Agenda::Retention(Due::Poll));
                 self.ask_everyone(|| Command::Recovery);
             }
-            Due::Status => self.ask_everyone(|| Command::Retention),
+            Due::Status => {
+                self.retention.statuses.clear();
+                self.ask_everyone(|| Command::Retention);
+            }
             Due::PowerOn(node) => {
                 if self.world.kill_pending(node) {
                     self.world.end(node, Death::Unsynced);
@@ -180,12 +175,15 @@ impl Run<'_> {
     }
 
     /// Returns true if a node shows a workload document that does not stem from the initial one, because a host that had
-    /// lost its disk created it again. It lacks the fields that writes need.
+    /// lost its disk created it again, or a revocation hides an erasure's new value. It lacks the fields that writes need.
     pub(super) fn shows_bare_document(&self, node: usize, document: usize) -> bool {
         let Some(archive) = self.retention.archives.get(document) else { return false };
         let Some(view) = archive.views.get(&node) else { return false };
         let stems_from_initial = archive.effects(view.iter().copied()).contains(&0);
-        !stems_from_initial && (0..self.plans.len()).any(|node| self.loses_disk(node))
+        let has_lost_disk = (0..self.plans.len()).any(|node| self.loses_disk(node));
+        !stems_from_initial
+            && ((has_lost_disk && self.exceptions.has(Exception::BareDocument))
+                || (archive.hides_rewrite(node) && self.exceptions.has(Exception::HiddenRewrite)))
     }
 
     /// The number of the document that an `[[erase]]` names. It counts only those of the shared space.
@@ -227,7 +225,15 @@ impl Run<'_> {
         let archive = &self.retention.archives[document];
         let view = archive.views.get(&admin).cloned().unwrap_or_default();
         let held = archive.select(|change| change.held.contains_key(&admin));
-        let erasure = Erasure { statement, issuer: admin, at: self.world.now(), view, held, rewrite: None };
+        let erasure = Erasure {
+            statement,
+            issuer: admin,
+            at: self.world.now(),
+            view,
+            held,
+            rewrite: None,
+            cancelled_on: BTreeSet::new(),
+        };
         self.retention.uncommitted.push((event, document, erasure));
     }
 
@@ -265,6 +271,25 @@ impl Run<'_> {
     fn is_standing(&self, node: usize, erasure: StatementId) -> bool {
         let charter = self.world.charter(self.founding.space, node);
         charter.is_none_or(|charter| charter.statement(erasure).is_none() || charter.stands(erasure))
+            || !self.exceptions.has(Exception::CancelledErasure)
+    }
+
+    /// Records that an operator has given up those of a document's changes that were listed as hidden.
+    fn give_up(&mut self, document: usize, changes: &Changes) {
+        for number in changes.iter().filter(|_| self.exceptions.has(Exception::GivenUp)) {
+            let change = &mut self.retention.archives[document].changes[*number];
+            change.is_erased |= change.listed.is_some();
+        }
+    }
+
+    /// Records a dismissal on a node. It gives up no change that was written again there.
+    pub(super) fn note_dismissal(&mut self, node: usize) {
+        for document in 0..self.retention.archives.len() {
+            let archive = &self.retention.archives[document];
+            let view = archive.views.get(&node).into_iter().flatten().copied();
+            let unlisted = view.filter(|number| archive.changes[*number].listed.is_none());
+            self.give_up(document, &(&archive.select(|_| true) - &archive.effects(unlisted)));
+        }
     }
 
     /// Discards each overdue edit that a node holds in the shared space.
@@ -280,8 +305,7 @@ impl Run<'_> {
             for change in
                 hidden.into_iter().flatten().filter(|hidden| hidden.is_overdue).map(|hidden| hidden.change)
             {
-                let discarded = self.retention.archives[number].named_by(&change);
-                self.retention.allow_dropping_listed(Some((number, &discarded)));
+                self.give_up(number, &self.retention.archives[number].named_by(&change));
                 self.world.command(node, Command::DiscardOverdue { document: document.clone(), change });
             }
         }

@@ -26,6 +26,7 @@ use super::workload::{self, PlannedWrite};
 use super::writes::Clients;
 use super::{Stage, fleet, judge};
 use crate::oracle::Oracle;
+use crate::properties::exceptions::Exceptions;
 use crate::properties::{self, quiescence};
 use crate::record::{Band, SAMPLES_MAX, Waited, data::FullRecord};
 use crate::scenario::extensions::Extensions;
@@ -169,6 +170,7 @@ pub(super) struct Run<'a> {
     /// Current node impairments.
     pub(super) harm: Harm,
     pub(super) findings: Findings,
+    pub(super) exceptions: Exceptions,
     pub(super) clients: Clients,
     pub(super) races: Races,
     pub(super) transfers: Transfers,
@@ -248,6 +250,7 @@ impl<'a> Run<'a> {
             backups: BTreeMap::new(),
             harm: Harm::default(),
             findings: Findings::default(),
+            exceptions: stage.exceptions,
             clients: Clients::default(),
             races: Races::default(),
             transfers: Transfers::default(),

@@ -46,6 +46,8 @@ impl Run<'_> {
 
     pub(super) fn heal(&mut self) {
         self.heal_faults();
+        // A disk error may have failed the first attempt.
+        self.harm.bare.clone().into_iter().for_each(|node| self.rejoin(node));
         let now = self.world.now();
         let harm = self.faults.iter().any(|fault| fault.is_active_at(now));
         self.healed = Some(now);

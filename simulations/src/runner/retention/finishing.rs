@@ -8,6 +8,7 @@ use starling_crdt::replica::RetentionStatus;
 
 use super::judge::RECONNECT;
 use crate::properties::Finding;
+use crate::properties::exceptions::Exception;
 use crate::properties::retention::FINISHES;
 use crate::runner::run::Run;
 use crate::scenario::FaultKind;
@@ -72,6 +73,18 @@ impl Run<'_> {
         })
     }
 
+    /// Returns true if a node has not finished the erasure of a lost writer. The later erasures wait for that one.
+    pub(in crate::runner) fn awaits_lost_writer(&self, node: usize) -> bool {
+        self.exceptions.has(Exception::LostWriter)
+            && self.awaited_writers(node, self.founding.space).iter().any(|writer| self.is_lost(*writer))
+    }
+
+    /// Returns true if every node has lost its disk since a revocation, and so perhaps the baseline that it refers to.
+    fn has_lost_baseline_of_revocation(&self, nodes: &[usize]) -> bool {
+        let mut revocations = self.extensions.revoke.iter();
+        revocations.any(|revoke| nodes.iter().all(|node| self.has_lost_disk_since(*node, revoke.at.0)))
+    }
+
     /// The time of the last fault, erasure or command.
     fn quiet_since(&self) -> Time {
         let erasures =
@@ -84,12 +97,12 @@ impl Run<'_> {
             return;
         }
         for node in self.sound() {
+            if self.status_of(node, self.founding.space).is_none() && self.has_current_copy(node) {
+                self.findings.undecided.push("a node did not report its erasures".to_owned());
+            }
             self.count_check(FINISHES);
             let awaited = self.awaited_writers(node, self.founding.space);
-            // The erasures after that of a lost writer wait for it.
-            if let Some(writer) =
-                awaited.first().filter(|_| !awaited.iter().any(|writer| self.is_lost(*writer)))
-            {
+            if let Some(writer) = awaited.first().filter(|_| !self.awaits_lost_writer(node)) {
                 let writer = self.world.nodes_of(*writer).next().unwrap_or(node);
                 self.find(
                     Finding::at(FINISHES, node, "has not finished an erasure by {other}").about(writer),
@@ -113,6 +126,10 @@ impl Run<'_> {
             return Some("the only keeper was revoked, or a keeper is down or hostile");
         } else if nodes.iter().any(|node| !self.awaited_writers(*node, space).is_empty()) {
             return Some("an erasure has not ended");
+        } else if self.exceptions.has(Exception::EveryCopyLost)
+            && self.has_lost_baseline_of_revocation(&nodes)
+        {
+            return Some("a revocation waits for a baseline that was lost with a disk");
         } else if status
             .keepers
             .iter()

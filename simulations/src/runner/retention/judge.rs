@@ -16,6 +16,7 @@ use starling_crdt::verify::verify;
 use crate::oracle::archive::{Change, Erasure};
 use crate::oracle::contents::Contents;
 use crate::properties::Finding;
+use crate::properties::exceptions::Exception;
 use crate::properties::retention::{
     self, ERASURE, EXACT_COUNTERS, EXPIRY, NO_FALSE_DELETION, NO_RESURRECTION, NO_SILENT_LOSS, TWIN,
     UNNOTICED,
@@ -74,7 +75,12 @@ impl Run<'_> {
             Some(_) => {
                 let shown = archive.views.get(&node).filter(|view| !view.is_empty());
                 let before = self.retention.replaced_views.get(&(node, document));
-                shown.into_iter().chain(before).any(|view| retention::may_vanish(archive, view))
+                let is_hidden = shown.is_none()
+                    && archive.hides_rewrite(node)
+                    && self.exceptions.has(Exception::HiddenRewrite);
+                shown.or(before).is_none()
+                    || is_hidden
+                    || shown.into_iter().chain(before).any(|view| retention::may_vanish(archive, view))
             }
         };
         let failure = (!is_explained).then(|| "told its watchers of a deletion that nobody made".to_owned());
@@ -189,19 +195,23 @@ impl Run<'_> {
         };
         // A write that an erasure drops in its own commit never reaches the archive, but may be readmitted.
         let unarchived = acknowledged - increments.iter().map(|(_, by)| by).sum::<i64>();
-        let perhaps = unanswered + if archive.erasures.is_empty() { 0 } else { unarchived };
+        let may_be_erased = !archive.erasures.is_empty() && self.exceptions.has(Exception::ErasedInOwnCommit);
+        let perhaps = unanswered + if may_be_erased { unarchived } else { 0 };
         let effects = archive.effects(archive.views.get(&node).into_iter().flatten().copied());
         // Readmitting a replaced base, or the value of a rival erasure, sets the counter.
         let is_set = |number: &usize| {
             let change = &archive.changes[*number];
             archive.replaced.keys().any(|head| change.repeats.contains(head))
-                || (!change.is_rewrite
+                || (self.exceptions.has(Exception::RivalErasure)
+                    && !change.is_rewrite
                     && change.repeats.iter().any(|other| archive.changes[*other].is_rewrite))
         };
         // A node that lost its request IDs applies a retry again.
         let may_repeat =
             self.scenario.workload.retries > 0.0 && (0..self.plans.len()).any(|node| self.loses_disk(node));
-        if may_repeat {
+        let is_lost =
+            archive.changes.iter().all(|change| !change.held.keys().any(|holder| self.is_honest(*holder)));
+        if may_repeat || (is_lost && self.exceptions.has(Exception::EveryCopyLost)) {
             return;
         }
         let sets = Vec::from_iter(effects.iter().copied().filter(is_set));
@@ -223,7 +233,7 @@ impl Run<'_> {
             let change = &archive.changes[*number];
             increments.iter().any(|(increment, _)| increment == number)
                 && !effects.contains(number)
-                && !archive.is_in_erased_base(*number)
+                && !(archive.is_in_erased_base(*number) && self.exceptions.has(Exception::ErasedBase))
                 && change
                     .listed
                     .zip(readmitted)
@@ -299,8 +309,7 @@ impl Run<'_> {
     }
 
     /// The time from which an edit may be overdue: the first revocation, write-off, change of keepers, lost disk, clone,
-    /// or run of faults that may
-    /// outlast the grace period. A very short grace period can end without any fault.
+    /// or run of faults that may outlast the grace period. A very short grace period can end without any fault.
     fn in_touch_until(&self) -> Time {
         let grace = self.extensions.retention.as_ref().map_or(Time::MAX, |retention| retention.grace.0);
         // Keepers also stop waiting for an ephemeral host once it counts as gone.
@@ -324,6 +333,7 @@ impl Run<'_> {
         // Keepers wait for no member that is written off, and a former keeper's prune can be withdrawn.
         let commands = self.extensions.commands.iter().filter(|command| {
             matches!(command.kind, CommandKind::WriteOff { .. } | CommandKind::SetKeepers { .. })
+                && self.exceptions.has(Exception::UnawaitedMember)
         });
         destructive
             .chain(revocations)
@@ -356,8 +366,13 @@ impl Run<'_> {
 
     fn check_erasures(&mut self, document: usize, nodes: &[usize]) {
         let archive = &self.retention.archives[document];
-        let is_standing =
-            |erasure: &&Erasure| nodes.iter().all(|node| self.is_standing(*node, erasure.statement));
+        let is_lost = |erasure: &Erasure| {
+            self.exceptions.has(Exception::EveryCopyLost)
+                && nodes.iter().all(|node| self.has_statement(*node, erasure.statement) == Some(false))
+        };
+        let is_standing = |erasure: &&Erasure| {
+            nodes.iter().all(|node| self.is_standing(*node, erasure.statement)) && !is_lost(erasure)
+        };
         let Some(erasure) = archive.erasures.iter().rfind(is_standing) else { return };
         let kept = Contents::of(&archive.twin(&erasure.view));
         let rewritten = erasure.rewrite.map(|rewrite| Contents::of(&archive.twin(&[rewrite].into())));
@@ -384,6 +399,7 @@ impl Run<'_> {
                 let key = key[..key.len().min(32)].escape_ascii();
                 Some(format!("still has the erased value {value} in the {} row {key}", table.name()))
             });
+            let left = left.filter(|_| !self.awaits_lost_writer(node));
             self.judge(ERASURE, node, document, changed.clone().or(left));
         }
     }

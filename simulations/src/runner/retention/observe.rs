@@ -17,6 +17,7 @@ use starling_crdt::view::{KeptOut, ReadFault};
 use crate::oracle;
 use crate::oracle::archive::{Changes, Erasure};
 use crate::properties::Finding;
+use crate::properties::exceptions::Exception;
 use crate::properties::retention::{self, ERASURE, NO_RESURRECTION, UNNOTICED};
 use crate::runner::run::Run;
 use crate::world::queue::Time;
@@ -146,6 +147,16 @@ impl Run<'_> {
     fn archive(&mut self, node: usize, document: usize, stored: &Stored) {
         let now = self.world.now();
         let name = self.name_of(document);
+        for at in 0..self.retention.archives[document].erasures.len() {
+            let Erasure { statement, issuer, cancelled_on, .. } =
+                &self.retention.archives[document].erasures[at];
+            if !self.is_honest(*issuer)
+                && !cancelled_on.contains(&node)
+                && !self.is_standing(node, *statement)
+            {
+                self.retention.archives[document].erasures[at].cancelled_on.insert(node);
+            }
+        }
         let archive = &mut self.retention.archives[document];
         let mut held = Changes::new();
         let mut left = Vec::from_iter(&stored.changes);
@@ -171,7 +182,10 @@ impl Run<'_> {
         for deletion in
             archive.select(|change| stored.exists && change.deletes && change.shown.contains_key(&node))
         {
-            if retention::undoes(archive, &view, deletion) {
+            // The history that a cancelled erasure dropped returns in order. The final check still applies.
+            let is_returning =
+                archive.has_cancelled_erasure(node) && self.exceptions.has(Exception::HiddenRewrite);
+            if retention::undoes(archive, &view, deletion) && !is_returning {
                 self.retention.undone.entry((document, deletion, node)).or_insert(now);
             }
         }
@@ -207,19 +221,41 @@ impl Run<'_> {
             return;
         }
         let mut erasures = self.retention.archives[document].erasures.iter();
-        let awaits_erasure =
-            erasures.any(|erasure| self.has_statement(node, erasure.statement) == Some(false));
+        let awaits_erasure = erasures
+            .any(|erasure| self.has_statement(node, erasure.statement) == Some(false))
+            && self.exceptions.has(Exception::ErasedOverdue);
         let archive = &mut self.retention.archives[document];
         let now = self.world.now();
         for kept in hidden {
             if let Some(head) = archive.base_head(&kept.change) {
                 archive.replace_base(head);
+                // After an erasure, the record stands for all that the node showed and does not list singly.
+                let version = self.retention.replaced_views.get(&(node, document));
+                let version = version.filter(|view| view.contains(&head) && !archive.erasures.is_empty());
+                let listed =
+                    Changes::from_iter(hidden.iter().filter_map(|kept| archive.number(&kept.change)));
+                archive
+                    .replaced
+                    .entry(head)
+                    .or_default()
+                    .extend(version.iter().flat_map(|view| view.difference(&listed)));
             }
+            // An erased change is listed only to stand for the value that its erasure left without a successor.
+            let number = archive.number(&kept.change);
+            let erasure =
+                number.and_then(|it| archive.erasures.iter().find(|erasure| erasure.view.contains(&it)));
+            archive
+                .missed
+                .extend(erasure.filter(|it| !it.cancelled_on.contains(&node)).iter().flat_map(|it| &it.view));
             for number in archive.named_by(&kept.change) {
                 let change = &mut archive.changes[number];
                 change.listed.get_or_insert(now);
+                change.is_late = self.oracle.hostile.contains(&change.author);
                 change.is_erased |= awaits_erasure && kept.code.as_deref() == Some(OVERDUE);
             }
+        }
+        for missed in std::mem::take(&mut archive.missed) {
+            archive.changes[missed].is_erased |= self.exceptions.has(Exception::TakenOver);
         }
     }
 

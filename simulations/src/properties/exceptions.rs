@@ -1,0 +1,79 @@
+//! The documented limits that the checkers of pruning and erasure allow for.
+//!
+//! Each has a scenario in `regressions/exceptions` that violates nothing with the exception, and an invariant without it.
+
+use clap::ValueEnum;
+
+/// A case in which an invariant is not expected to hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Exception {
+    /// A host that lost its disk has created a document again, without the fields that later writes need.
+    BareDocument,
+    /// An erasure that a revocation has cancelled leaves the history in place.
+    CancelledErasure,
+    /// Readmitting the value of a concurrent erasure sets its counters.
+    RivalErasure,
+    /// An edit in a base from before an erasure cannot be readmitted.
+    ErasedBase,
+    /// The oracle never sees a write that an erasure makes overdue in the same commit.
+    ErasedInOwnCommit,
+    /// An erasure whose writer is lost leaves an older value or none, and a warning reports that.
+    TakenOver,
+    /// An erasure drops the edits that were overdue when it arrived.
+    ErasedOverdue,
+    /// An erasure does not end, and so leaves values in the store, if its writer has lost its disk.
+    LostWriter,
+    /// After a write-off or a change of keepers, an edit can be overdue within the grace period.
+    UnawaitedMember,
+    /// A member that was written off is shown as left until its next heartbeat.
+    WrittenOff,
+    /// Every copy of a document, an erasure or a baseline was lost with a disk.
+    EveryCopyLost,
+    /// A revocation has hidden an erasure's new value, and the revoking node's copy has not arrived yet.
+    HiddenRewrite,
+    /// An operator has discarded or dismissed the listed changes.
+    GivenUp,
+    /// Peers connect to only one of two processes with the same key.
+    UnreachedClone,
+    /// A node keeps a revoked keeper's prune, and warns of it, until a keeper is named.
+    NoKeeper,
+}
+
+/// The exceptions that a run allows for: all, or all but one.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Exceptions {
+    pub(crate) without: Option<Exception>,
+}
+
+impl Exceptions {
+    pub(crate) fn has(self, exception: Exception) -> bool {
+        self.without != Some(exception)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::runner::Stage;
+    use crate::scenario::load;
+
+    #[test]
+    fn a_checker_fails_without_each_of_its_exceptions() {
+        for exception in Exception::value_variants() {
+            let name = exception.to_possible_value().unwrap().get_name().to_owned();
+            let path =
+                Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("regressions/exceptions/{name}.toml"));
+            let loaded = load(&path).unwrap_or_else(|complaints| panic!("{name}: {complaints:?}"));
+            let mut stage = Stage::load(&loaded).unwrap();
+            assert_eq!(stage.run_once(loaded.scenario.seed).unwrap().violations, [], "{name}");
+
+            stage.exceptions.without = Some(*exception);
+            let violations = stage.run_once(loaded.scenario.seed).unwrap().violations;
+            let text = std::fs::read_to_string(&path).unwrap();
+            let is_expected = |found: &String| text.starts_with(&format!("# Violates {found} without"));
+            assert!(violations.iter().map(|found| &found.name).any(is_expected), "{name}: {violations:?}");
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! Finds the nodes that cannot converge with the rest at the end of a run, until an operator acts.
+//!
+//! The final checks leave them out, as they do revoked members, and the run is undecided.
+
+use std::collections::BTreeSet;
+
+use super::run::Run;
+use crate::properties::exceptions::Exception;
+
+impl Run<'_> {
+    pub(super) fn exclude_stranded(&mut self) {
+        if self.is_converged() {
+            return;
+        }
+        let causes = [
+            (self.cut_off_by_clones(), "peers are connected to only one of two processes with the same key"),
+            (
+                Vec::from_iter(self.sound().into_iter().filter(|node| self.awaits_lost_writer(*node))),
+                "it waits for the lost writer of an erasure",
+            ),
+            (self.awaiting_keeper(), "it keeps the prune of a revoked keeper, and no keeper is left"),
+        ];
+        for (nodes, cause) in causes {
+            for node in nodes {
+                self.oracle.hostile.insert(node);
+                self.findings
+                    .undecided
+                    .push(format!("{} was not checked: {cause}", self.world.node(node).name));
+            }
+        }
+    }
+
+    /// The nodes outside the largest connected part of a fleet that has a clone.
+    fn cut_off_by_clones(&self) -> Vec<usize> {
+        if self.world.nodes().len() == self.plans.len() || !self.exceptions.has(Exception::UnreachedClone) {
+            return Vec::new();
+        }
+        let sound = self.sound();
+        let mut parts = Vec::from_iter(sound.iter().map(|node| BTreeSet::from([*node])));
+        for (one, other) in self.world.healthy_connections() {
+            let joined = parts.extract_if(.., |part| part.contains(&one) || part.contains(&other));
+            let joined = joined.flatten().collect();
+            parts.push(joined);
+        }
+        let largest = parts.into_iter().max_by_key(BTreeSet::len).unwrap_or_default();
+        sound.into_iter().filter(|node| !largest.contains(node)).collect()
+    }
+
+    /// The nodes that warn of a baseline which their peers ignore, in a space without keepers.
+    fn awaiting_keeper(&self) -> Vec<usize> {
+        let is_waiting = |node: &usize| {
+            self.retention.statuses.get(&(*node, self.founding.space)).is_some_and(|status| {
+                status.keepers.is_empty()
+                    && status.invalid_prune.is_some()
+                    && !status.differing_members.is_empty()
+            })
+        };
+        self.sound()
+            .into_iter()
+            .filter(|node| self.exceptions.has(Exception::NoKeeper) && is_waiting(node))
+            .collect()
+    }
+}
