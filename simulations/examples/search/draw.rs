@@ -53,6 +53,9 @@ impl Timeline {
     }
 }
 
+/// The member to revoke, and when.
+type Revocation = (&'static str, i64);
+
 /// A scenario in the making.
 struct Draft {
     dice: Dice,
@@ -76,12 +79,19 @@ pub fn scenario(seed: u64) -> String {
     draft.groups();
     let erasures = draft.dice.pick(if has_retention { &[0, 1, 1, 2, 2, 3][..] } else { &[1, 2, 3] });
     let erasures = Vec::from_iter((0..erasures).map(|_| draft.timeline.new_anchor(&mut draft.dice)));
-    let revocation = draft.fleet.revoked.map(|member| (member, draft.timeline.new_anchor(&mut draft.dice)));
+    let mut revocation =
+        draft.fleet.revoked.map(|member| (member, draft.timeline.new_anchor(&mut draft.dice)));
     for _ in 0..draft.dice.within(1..=4) {
         draft.faults.push(faults::draw(&mut draft.dice, &draft.kinds, &draft.fleet, &mut draft.timeline));
     }
-    erasures.into_iter().for_each(|at| draft.erase(at, revocation));
-    revocation.into_iter().for_each(|(member, at)| draft.revoke(member, at));
+    if let Some(&at) = erasures.first().filter(|_| draft.dice.percent(25)) {
+        draft.cut_off_near(at);
+    }
+    if draft.dice.percent(40) {
+        draft.act_on_return(&mut revocation);
+    }
+    erasures.into_iter().for_each(|at| draft.erase(at, &draft.fleet.admins.clone(), revocation));
+    revocation.into_iter().for_each(|revocation| draft.revoke(revocation));
     if draft.dice.percent(45) {
         draft.commands();
     }
@@ -197,9 +207,9 @@ impl Draft {
 
     /// One of `nodes` that runs from just before `at` until `length` later.
     fn running(&mut self, nodes: &[&'static str], at: i64, length: i64) -> Option<&'static str> {
-        let stops = self.faults.iter().filter_map(|fault| fault.stops.as_ref());
-        let stopped = stops.filter(|(_, time)| *time.start() <= at + length && *time.end() >= at - 5);
-        let stopped = Vec::from_iter(stopped.map(|(node, _)| *node));
+        let is_stopped =
+            |fault: &&Fault| fault.stops && *fault.time.start() <= at + length && *fault.time.end() >= at - 5;
+        let stopped = Vec::from_iter(self.faults.iter().filter(is_stopped).map(|fault| fault.node));
         let running = Vec::from_iter(nodes.iter().copied().filter(|node| !stopped.contains(node)));
         (!running.is_empty()).then(|| self.dice.pick(&running))
     }
@@ -208,8 +218,40 @@ impl Draft {
         self.fleet.admins.iter().copied().filter(|admin| Some(*admin) != self.fleet.revoked).collect()
     }
 
-    fn erase(&mut self, at: i64, revocation: Option<(&str, i64)>) {
-        let mut admins = self.fleet.admins.clone();
+    /// Cuts a node off from just after an erasure until nearly the end.
+    fn cut_off_near(&mut self, erasure: i64) {
+        let at = erasure + self.dice.within(0..=2 * self.timeline.round_trip);
+        let node = self.dice.pick(&self.fleet.nodes);
+        let end = self.dice.within(self.timeline.duration - 3_000..=self.timeline.duration);
+        self.faults.extend((at < end).then(|| faults::absence(node, at..=end)));
+    }
+
+    /// Lets an admin erase or revoke just after its return, while it catches up with an erasure that it has missed.
+    fn act_on_return(&mut self, revocation: &mut Option<Revocation>) {
+        let node = self.dice.pick(&self.trusted_admins());
+        let end = self.dice.within(self.timeline.duration * 2 / 3..=self.timeline.duration - 1_500);
+        self.faults.push(faults::absence(node, self.dice.within(500..=end / 2)..=end));
+        let others = Vec::from_iter(self.fleet.admins.iter().copied().filter(|admin| *admin != node));
+        let missed = end - self.dice.within(0..=3_000);
+        // It needs up to a few seconds to connect again.
+        let at = end
+            + self.dice.within(0..=6 * self.timeline.round_trip)
+            + self.dice.pick(&[0, 1]) * self.dice.within(0..=2_000);
+        let at = at.min(self.timeline.duration - 1);
+        match revocation {
+            Some((member, time)) if others.contains(member) && node == self.fleet.nodes[0] => {
+                *time = at;
+                self.erase(missed, &[*member], None);
+            }
+            _ => {
+                self.erase(missed, &others, *revocation);
+                self.erase(at, &[node], None);
+            }
+        }
+    }
+
+    fn erase(&mut self, at: i64, admins: &[&'static str], revocation: Option<Revocation>) {
+        let mut admins = admins.to_vec();
         admins.retain(|admin| revocation.is_none_or(|(member, since)| member != *admin || at < since));
         if let Some(by) = self.running(&admins, at, 0) {
             let document = self.dice.within(0..=self.documents - 1);
@@ -217,7 +259,7 @@ impl Draft {
         }
     }
 
-    fn revoke(&mut self, member: &str, at: i64) {
+    fn revoke(&mut self, (member, at): Revocation) {
         // Only the founder is senior to every other admin.
         let admins = if self.fleet.admins.contains(&member) {
             vec![self.fleet.nodes[0]]

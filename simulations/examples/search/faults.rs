@@ -38,14 +38,17 @@ impl Kinds {
 
 pub struct Fault {
     pub table: Table,
-    /// The node that it keeps from running commands, and when.
-    pub stops: Option<(&'static str, RangeInclusive<i64>)>,
+    /// The node that it strikes, or one of those that it cuts off.
+    pub node: &'static str,
+    pub time: RangeInclusive<i64>,
+    /// True if the node cannot run commands during that time.
+    pub stops: bool,
 }
 
 /// Draws one fault. Its end may become an anchor of the timeline.
 pub fn draw(dice: &mut Dice, kinds: &Kinds, fleet: &Fleet, timeline: &mut Timeline) -> Fault {
     let kind = dice.pick(&kinds.0);
-    let node = dice.pick(&fleet.nodes);
+    let mut node = dice.pick(&fleet.nodes);
     let is_brief = ["restore", "wipe", "restart", "crash", "torn-write"].contains(&kind) && dice.percent(70);
     let lengths = if is_brief { 50..=2_000 } else { dice.pick(&[50..=1_000, 1_000..=6_000, 6_000..=35_000]) };
     let mut length = dice.within(lengths);
@@ -74,6 +77,7 @@ pub fn draw(dice: &mut Dice, kinds: &Kinds, fleet: &Fleet, timeline: &mut Timeli
         } else {
             dice.sample(&fleet.nodes, 1..=fleet.nodes.len() as i64 - 1)
         };
+        node = side[0];
         let others = Vec::from_iter(fleet.nodes.iter().copied().filter(|node| !side.contains(node)));
         table.insert("shape".into(), if kind == "one-way" { kind } else { "halves" }.into());
         table.insert("sides".into(), vec![names(&side), names(&others)].into());
@@ -87,5 +91,18 @@ pub fn draw(dice: &mut Dice, kinds: &Kinds, fleet: &Fleet, timeline: &mut Timeli
         _ => None,
     });
     let is_network = is_partition || ["slow", "loss"].contains(&kind);
-    Fault { table, stops: (!is_network).then_some((node, at..=at + length)) }
+    Fault { table, node, time: at..=at + length, stops: !is_network }
+}
+
+/// Cuts a node off for so long that keepers may prune without it.
+pub fn absence(node: &'static str, time: RangeInclusive<i64>) -> Fault {
+    let table = toml! {
+        optional = true
+        kind = "partition"
+        shape = "isolate"
+        sides = [node]
+        at = (span(*time.start()))
+        for = (span(time.end() - time.start()))
+    };
+    Fault { table, node, time, stops: false }
 }

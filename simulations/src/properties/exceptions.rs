@@ -27,7 +27,7 @@ pub(crate) enum Exception {
     UnawaitedMember,
     /// A member that was written off is shown as left until its next heartbeat.
     WrittenOff,
-    /// Every copy of a document, an erasure or a baseline was lost with a disk.
+    /// Every copy of a document, an erasure, a baseline or a membership was lost with a disk.
     EveryCopyLost,
     /// A revocation has hidden an erasure's new value, and the revoking node's copy has not arrived yet.
     HiddenRewrite,
@@ -37,6 +37,8 @@ pub(crate) enum Exception {
     UnreachedClone,
     /// A node keeps a revoked keeper's prune, and warns of it, until a keeper is named.
     NoKeeper,
+    /// An erasure on a node that lacks the document, which needs `--force`, leaves it no value.
+    ForcedErasure,
 }
 
 /// The exceptions that a run allows for: all, or all but one.

@@ -10,7 +10,7 @@ pub(crate) const NO_SILENT_LOSS: u32 = 30;
 pub(crate) const EXACT_COUNTERS: u32 = 31;
 /// Values, conflicts and heads are those of the unpruned history.
 pub(crate) const TWIN: u32 = 32;
-/// No baseline is refused, and nothing is overdue while the members stay in touch.
+/// No baseline is refused or withdrawn, and nothing is overdue while the members stay in touch.
 pub(crate) const UNNOTICED: u32 = 33;
 /// An erasure keeps the present value, and leaves earlier ones in no row.
 pub(crate) const ERASURE: u32 = 34;

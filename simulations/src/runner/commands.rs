@@ -97,6 +97,20 @@ impl Run<'_> {
             })
     }
 
+    /// Returns true if the keepers have changed once, and nothing else can have kept them apart since shortly before.
+    pub(super) fn is_orderly_handover(&self) -> bool {
+        let now = self.world.now();
+        let started = self.extensions.commands.iter().filter(|command| command.at.0 <= now);
+        let changes = started
+            .filter(|it| matches!(it.kind, CommandKind::SetKeepers { .. } | CommandKind::WriteOff { .. }));
+        let [change] = Vec::from_iter(changes)[..] else { return false };
+        let mut spans = self.faults.iter().flat_map(|fault| &fault.spans);
+        self.extensions.revoke.iter().all(|revoke| revoke.at.0 > now)
+            && self.retention.power_cuts == 0
+            && !(0..self.plans.len()).any(|node| self.loses_disk(node))
+            && spans.all(|span| span.from_us > now || span.to_us.saturating_add(ASK_TIME) < change.at.0)
+    }
+
     /// Makes a command's first request. Returns its ticket, unless the node is down or refuses.
     fn start_command(&mut self, index: usize) -> Option<(u64, Awaited)> {
         let node = self.node_of_command(index);

@@ -84,7 +84,7 @@ pub(super) struct Retention {
     values: Vec<(usize, String)>,
     actions: Vec<FaultRecord>,
     prunes: u64,
-    power_cuts: u64,
+    pub(super) power_cuts: u64,
     /// Writes that were lost silently, and that were lost with a disk.
     pub(super) lost: usize,
     pub(super) lost_with_disks: u64,

@@ -4,6 +4,8 @@
 
 use std::collections::BTreeSet;
 
+use starling_crdt::charter::Charter;
+
 use super::run::Run;
 use crate::properties::exceptions::Exception;
 
@@ -19,6 +21,7 @@ impl Run<'_> {
                 "it waits for the lost writer of an erasure",
             ),
             (self.awaiting_keeper(), "it keeps the prune of a revoked keeper, and no keeper is left"),
+            (self.forgotten(), "its membership was lost with every disk"),
         ];
         for (nodes, cause) in causes {
             for node in nodes {
@@ -44,6 +47,24 @@ impl Run<'_> {
         }
         let largest = parts.into_iter().max_by_key(BTreeSet::len).unwrap_or_default();
         sound.into_iter().filter(|node| !largest.contains(node)).collect()
+    }
+
+    /// The nodes that are no members any more, in a fleet whose every host has lost its disk.
+    fn forgotten(&self) -> Vec<usize> {
+        let is_member = |node: usize| {
+            let reader = self.world.node(node).reader()?;
+            let charter = Charter::load(reader.store(), &reader.space(self.founding.space).ok()?).ok()?;
+            Some(charter.is_member(self.world.node(node).key))
+        };
+        self.sound()
+            .into_iter()
+            .filter(|node| self.may_forget_members() && is_member(*node) == Some(false))
+            .collect()
+    }
+
+    pub(super) fn may_forget_members(&self) -> bool {
+        (0..self.plans.len()).all(|node| self.loses_disk(node))
+            && self.exceptions.has(Exception::EveryCopyLost)
     }
 
     /// The nodes that warn of a baseline which their peers ignore, in a space without keepers.

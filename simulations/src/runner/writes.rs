@@ -92,7 +92,8 @@ impl Run<'_> {
         let harmed = self.is_harmed(node)
             || self.harm.last(node).is_some_and(|until| until >= asked_at)
             || (matches!(reply, Err(Refusal::Edit(_)))
-                && self.shows_bare_document(node, write.document as usize));
+                && self.shows_bare_document(node, write.document as usize))
+            || (matches!(reply, Err(Refusal::NotAllowed { .. })) && self.may_forget_members());
         self.count_check(13);
         // Exclude a write whose node was impaired while it was pending.
         let fair = fair && !harmed;

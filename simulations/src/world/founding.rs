@@ -268,7 +268,11 @@ impl Founding {
             };
         }
         let shared = &mut spaces[SHARED];
-        shared.rows.put(Table::Meta, META_KEY.to_vec(), codec::encode(&counters));
+        shared.rows.put(
+            Table::Meta,
+            META_KEY.to_vec(),
+            codec::encode(&starling_crdt::internal::StoredMeta::new(counters, 0)),
+        );
         let founding =
             Self { space: shared.id, identities, rows: shared.rows.clone(), ticket: shared.ticket.clone() };
         Ok((founding, spaces))

@@ -18,6 +18,8 @@ const HEALTHY_LOSS_PPM_MAX: u32 = 100_000;
 const BURST_FRAME: Time = 20 * MILLISECOND;
 /// Retransmissions of a frame before its connection breaks. With doubling timeouts they take 25 s.
 const RESENDS_MAX: u32 = 7;
+/// On a slow link they take longer, and the connection breaks before a timeout exceeds this.
+const RESEND_MAX: Time = 30 * SECOND;
 /// Retransmission times of an unanswered dial, from its start. TCP (RFC 6298) and QUIC (RFC 9002) both wait about a
 /// second and then double the wait.
 pub(crate) const DIAL_RETRANSMITS: [Time; 3] = [SECOND, 3 * SECOND, 7 * SECOND];
@@ -168,7 +170,10 @@ impl Link {
             if !self.loses(way, draws, &mut fare) {
                 break;
             }
-            if (carriage == Carriage::Once && !self.is_healthy()) || attempt == RESENDS_MAX {
+            if (carriage == Carriage::Once && !self.is_healthy())
+                || attempt == RESENDS_MAX
+                || resend > RESEND_MAX
+            {
                 return fare;
             }
             way.burst_left = u64::from(way.burst_left).saturating_sub(resend / BURST_FRAME) as u32;

@@ -238,7 +238,7 @@ fn drop_history(
             }
             match old.deleted || if_empty == IfEmpty::Replace {
                 true => amend_record(space, step, name, &old, None),
-                false => writer.remove_record(step, name)?,
+                false => writer.put_record(step, name, None)?,
             }
         }
         (None, _) if frontier.is_empty() => {}

@@ -323,7 +323,7 @@ impl OverdueIndex {
         Ok(())
     }
 
-    /// Removes the edits that were saved before their document's erasure.
+    /// Removes the edits that were saved before their document's erasure, or that an erasure lists.
     pub(super) fn erase(
         &mut self,
         step: &mut Step<'_>,
@@ -333,9 +333,13 @@ impl OverdueIndex {
         own_keys: &BTreeSet<AuthorKey>,
     ) -> Result<(), StoreError> {
         for name in self.names() {
-            if let Some(erasure) = erasures.last(&name).filter(|erasure| released.contains(erasure)) {
-                self.discard(step, index, &name, own_keys, |edit| edit.erasure != Some(erasure))?;
-            }
+            let Some(last) = erasures.last(&name) else { continue };
+            let is_earlier = |edit: &OverdueRecord| released.contains(&last) && edit.erasure != Some(last);
+            // A concurrent erasure may have arrived first, and saved the changes that this one lists.
+            let is_listed = |edit: &OverdueRecord| {
+                edit.edit.is_some() && edit.id.seq <= erasures.listed(&name, edit.id.actor)
+            };
+            self.discard(step, index, &name, own_keys, |edit| is_earlier(edit) || is_listed(edit))?;
         }
         Ok(())
     }

@@ -80,11 +80,17 @@ impl Run<'_> {
                     && self.exceptions.has(Exception::HiddenRewrite);
                 shown.or(before).is_none()
                     || is_hidden
+                    || self.is_erased_by_force(document)
                     || shown.into_iter().chain(before).any(|view| retention::may_vanish(archive, view))
             }
         };
         let failure = (!is_explained).then(|| "told its watchers of a deletion that nobody made".to_owned());
         self.judge(NO_FALSE_DELETION, node, document, failure);
+    }
+
+    fn is_erased_by_force(&self, document: usize) -> bool {
+        self.retention.archives[document].erasures.iter().any(|erasure| erasure.view.is_empty())
+            && self.exceptions.has(Exception::ForcedErasure)
     }
 
     /// Counts a check, and records its failure if there is one.
@@ -140,11 +146,15 @@ impl Run<'_> {
             return;
         };
         let archive = &self.retention.archives[document];
-        let last = archive.changes[expiry]
-            .dependencies
-            .iter()
-            .filter_map(|below| archive.changes[*below].shown.get(&keeper))
-            .max();
+        // The keeper may have made other changes in the same step, to prepare the deletion.
+        let is_prepared = |change: &&Change| {
+            change.author == keeper && change.born == archive.changes[expiry].born && !change.is_write
+        };
+        let past = archive.past([expiry]).into_iter().map(|below| &archive.changes[below]);
+        let prepared = past.filter(is_prepared).chain([&archive.changes[expiry]]);
+        let below = prepared.flat_map(|change| &change.dependencies).map(|below| &archive.changes[*below]);
+        let last =
+            below.filter(|change| !is_prepared(change)).filter_map(|change| change.shown.get(&keeper)).max();
         // The keeper's clock may run fast.
         let due = last.map_or(0, |last| last + age.0 - age.0 / 10);
         let is_reached = |other: usize| {
@@ -211,7 +221,8 @@ impl Run<'_> {
             self.scenario.workload.retries > 0.0 && (0..self.plans.len()).any(|node| self.loses_disk(node));
         let is_lost =
             archive.changes.iter().all(|change| !change.held.keys().any(|holder| self.is_honest(*holder)));
-        if may_repeat || (is_lost && self.exceptions.has(Exception::EveryCopyLost)) {
+        let is_erased = value.is_none() && self.is_erased_by_force(document);
+        if may_repeat || is_erased || (is_lost && self.exceptions.has(Exception::EveryCopyLost)) {
             return;
         }
         let sets = Vec::from_iter(effects.iter().copied().filter(is_set));
@@ -262,7 +273,17 @@ impl Run<'_> {
             .filter(|node| self.warns(**node, document))
             .flat_map(|node| self.listed(*node, document));
         let listed = listed.collect();
-        let held = archive.select(|change| nodes.iter().any(|node| change.held.contains_key(node)));
+        let mut held = archive.select(|change| nodes.iter().any(|node| change.held.contains_key(node)));
+        if self.exceptions.has(Exception::EveryCopyLost) {
+            // A backup may still hold the history that a lost rewrite stood for, which its erasure then removes.
+            let rewritten = archive.effects(&archive.select(|change| change.is_rewrite) - &held);
+            held.retain(|number| !rewritten.contains(number) || archive.changes[*number].held.len() > 1);
+        }
+        // A repeated erasure also drops what the first one left to an operator.
+        let repeated = archive.erasures.iter().skip(1).rfind(|erasure| erasure.view.is_empty());
+        if let Some(forced) = repeated.filter(|_| self.is_erased_by_force(document)) {
+            held.retain(|number| archive.changes[*number].born > forced.at);
+        }
         let view = archive.views.get(&node).cloned().unwrap_or_default();
         let lost = retention::lost(archive, &held, &view, &listed);
         if nodes.first() == Some(&node) {

@@ -97,7 +97,16 @@ impl Run<'_> {
 
     fn note_incident(&mut self, node: usize, kind: &IncidentKind) {
         match kind {
-            IncidentKind::WithdrawnPrune(keeper) => _ = self.retention.withdrawn.insert(*keeper),
+            IncidentKind::WithdrawnPrune(keeper) => {
+                self.retention.withdrawn.insert(*keeper);
+                if self.is_honest(node) && self.is_orderly_handover() {
+                    self.find(Finding::at(
+                        UNNOTICED,
+                        node,
+                        "withdrew a prune, although its keeper was in touch when it was replaced",
+                    ));
+                }
+            }
             IncidentKind::RefusedPrune(_, name) => self
                 .find(Finding::at(UNNOTICED, node, "refused an honest baseline").in_document(name.as_str())),
             _ => {}
