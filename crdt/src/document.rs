@@ -52,7 +52,7 @@ mod patch;
 mod plain;
 mod pointer;
 mod read;
-mod record;
+pub(crate) mod record;
 mod saved;
 mod snapshot;
 mod stale;

@@ -6,6 +6,7 @@ pub use crate::document::check::{Fields, RULES_DOCUMENT, Validator};
 pub use crate::document::edit::check_edit;
 pub use crate::document::json::count::count_values;
 pub use crate::document::memory::edit_bytes;
+pub use crate::document::record::list_around_unnamed_record;
 pub use crate::exchange::versions::DocumentSet;
 pub use crate::identity::tables::accepts_with_new_table;
 pub use crate::locks::{lock, unpoisoned};
@@ -16,6 +17,7 @@ pub use crate::replica::interface::event::WriteDetails;
 pub use crate::replica::interface::freshness::{CopyState, FreshnessReport, Ready, WaitReason};
 pub use crate::replica::interface::part::Part;
 pub use crate::replica::interface::selection::{Selected, Selection};
+pub use crate::store::corrections::StoredMeta;
 pub use crate::store::retention::{DECISIONS_SUFFIX, replaced_base_hash};
 pub use crate::view::peek::{is_linear, peek_short};
 pub use crate::view::preview::{Preview, preview_readmission};
@@ -135,4 +137,29 @@ pub fn changed_lines(old: &[&str], new: &[&str]) -> Vec<[std::ops::Range<usize>;
 /// Makes a simulated keeper prune without asking the others, as releases before 0.6.0 do.
 pub fn prune_without_other_keepers<S: crate::store::Store>(replica: &mut crate::replica::Replica<S>) {
     replica.prune_without_other_keepers();
+}
+
+/// Returns true if an older release may have shown a document's current version with another value.
+///
+/// # Errors
+/// [`ReadFault`](crate::view::ReadFault).
+pub fn may_have_had_other_value(
+    reader: &crate::view::Reader,
+    space: crate::id::SpaceId,
+    name: &crate::id::DocumentName,
+) -> Result<bool, crate::view::ReadFault> {
+    let record = reader.document(space, name)?;
+    Ok(crate::store::corrections::may_have_differed(reader.store(), reader.space(space)?.index, &record)?)
+}
+
+/// Builds a document from a snapshot of its changes, as a node does for a long history.
+#[must_use]
+pub fn through_snapshot(changes: &[&[u8]]) -> Option<crate::document::Document> {
+    let chunks =
+        changes.iter().map(|bytes| Some((crate::chunk::ChangeChunk::parse(bytes).ok()?, bytes.to_vec())));
+    let mut compactor = crate::document::Compactor::new();
+    for (chunk, bytes) in chunks.collect::<Option<Vec<_>>>()? {
+        compactor.add(chunk, bytes).ok()?;
+    }
+    crate::document::Document::restore(&compactor.snapshot(0, std::iter::empty())?)
 }

@@ -11,6 +11,7 @@ mod memory;
 pub(crate) mod cache;
 pub(crate) mod catalog;
 pub mod contract;
+pub(crate) mod corrections;
 pub(crate) mod retention;
 pub mod tables;
 mod timeline;

@@ -2,8 +2,8 @@
 
 Usage: baselines.py OLD_BINARY NEW_BINARY
 
-OLD_BINARY is 0.5.0 or later. Each release is the keeper once. Both must show the same values and conflicts before
-and after its prune.
+OLD_BINARY is 0.5.0 or later. Each release is the keeper once. Neither may show other values or conflicts after its
+prune than before.
 """
 
 import json
@@ -40,19 +40,35 @@ STORIES = {
     "record": ([RECORD, put({"l": []})], [UNDO], [RECORD]),
     "deleted": ([put({"a": 1}), ["rm"]], [UNDO], [["set", "/b", "2"]]),
 }
+# Releases before 0.8.0 show or list something else for these. Each has the value that later ones show.
+CORRECTED = {
+    "passed": ([put({"a": 0})], [put({"a": 1}), put({"a": 2})], [put({"a": 1})], {"a": 2}),
+    "created": ([], [put({"a": 1, "b": 1}), ["set", "/b", "3"], ["rm"]], [put({"b": 2})], {"b": 2}),
+    "again": ([put({"a": 0})], [["set", "/b", "1"], ["rm"]], [["rm"], put({"c": 1})], {"c": 1}),
+    "counted": ([], [["inc", "/n", "5"], ["rm"]], [["inc", "/n", "2"]], {"n": {"$counter": 2}}),
+}
+Shown = dict[str, tuple[Any, list[str]]]
 
 
-def shown(node: Node) -> tuple[Any, list[tuple[str, str]]]:
-    conflicts = map(json.loads, node.run("--output=json", "conflicts").splitlines())
-    return node.query("export"), [(conflict["doc"], conflict["pointer"]) for conflict in conflicts]
+def shown(node: Node) -> Shown:
+    """Each document's value, and the pointers of its conflicts."""
+    conflicts = [json.loads(line) for line in node.run("--output=json", "conflicts").splitlines()]
+    return {
+        doc: (value, [conflict["pointer"] for conflict in conflicts if conflict["doc"] == doc])
+        for doc, value in node.query("export").items()
+    }
 
 
-def write_stories(keeper: Node, member: Node) -> None:
+def agreed(documents: Shown) -> Shown:
+    return {doc: found for doc, found in documents.items() if doc.split("/")[0] in STORIES}
+
+
+def write_stories(keeper: Node, member: Node, group: str) -> None:
     """Writes each story twice, so that each node takes each side."""
     later = []
-    for story, (before, *sides) in STORIES.items():
+    for story, (before, *sides) in (STORIES | {name: story[:3] for name, story in CORRECTED.items()}).items():
         for nodes in (keeper, member), (member, keeper):
-            doc = f"{story}/{nodes[0].name}"
+            doc = f"{story}/{group}/{nodes[0].name}"
             heads = [keeper.query(verb, doc, *args)["heads"] for verb, *args in before]
             for node, commands in zip(nodes, sides, strict=True):
                 for verb, *args in commands:
@@ -65,7 +81,7 @@ def write_stories(keeper: Node, member: Node) -> None:
     keeper.run("wait", "--nodes=2", f"--timeout={TIMEOUT_SECONDS - 10}s")
 
 
-def check(keepers_binary: str, members_binary: str) -> None:
+def check(keepers_binary: str, members_binary: str, is_keeper_new: bool) -> None:
     with tempfile.TemporaryDirectory() as root, ExitStack() as stack:
 
         def start(binary: str, name: str) -> Node:
@@ -85,18 +101,29 @@ def check(keepers_binary: str, members_binary: str) -> None:
             return bool(status.get("last_prune")) and not status["busy"]
 
         until("heartbeats arrive", knows_releases, TIMEOUT_SECONDS)
-        write_stories(keeper, member)
-        before = shown(keeper)
-        assert len(before[0]) == 2 * len(STORIES) and before[1], before
-        assert shown(member) == before, (shown(member), before)
+        new = keeper if is_keeper_new else member
+        write_stories(keeper, member, "merged")
+        # A write of the new release records its corrections in the history.
+        write_stories(keeper, member, "written")
+        for doc in shown(new):
+            if doc.split("/")[0] in CORRECTED and "/written/" in doc:
+                new.run("set", doc, "/later", "1", "--confirm=1")
+        before = shown(keeper), shown(member)
+        assert len(agreed(before[0])) == 4 * len(STORIES) and any(listed for _, listed in before[0].values()), before
+        assert agreed(before[0]) == agreed(before[1]), before
+        for doc, (value, _) in shown(new).items():
+            story, group, _ = doc.split("/")
+            if story in CORRECTED:
+                assert value == CORRECTED[story][3] | ({"later": 1} if group == "written" else {}), (doc, value)
         keeper.run("space", "retention", "5s", "--yes")
         until("the member installs the baseline", has_installed, TIMEOUT_SECONDS)
-        assert shown(keeper) == shown(member) == before, (shown(member), before)
+        after = shown(keeper), shown(member)
+        assert after == before, (after, before)
         print(f"ok: {member.run('--version')} accepts a baseline of {keeper.run('--version')}")
 
 
 if __name__ == "__main__":
     if len(sys.argv) != 3:
         sys.exit(__doc__)
-    check(sys.argv[1], sys.argv[2])
-    check(sys.argv[2], sys.argv[1])
+    check(sys.argv[1], sys.argv[2], is_keeper_new=False)
+    check(sys.argv[2], sys.argv[1], is_keeper_new=True)

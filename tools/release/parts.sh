@@ -15,7 +15,7 @@ releases=(
 )
 # In the order in which they run.
 parts=(upgrade semver rustdoc lint install library deploy systemd arm macos proxies clients recipes console lab idle
-    confirmations drill search planted torture)
+    confirmations drill search merges planted torture)
 # These run only by name, or with `all`.
 long_parts=(confirmations torture)
 
@@ -339,6 +339,11 @@ check_search() {
     simulations/search.sh --seeds 4000 --from $(((16#$(git rev-parse --short=8 HEAD) << 16) + 400)) --out "$cache/search"
 }
 
+# Every combination of short edit sequences, of which the tests take a sample.
+check_merges() {
+    STARLING_TEST_EXHAUSTIVE=1 cargo test --locked --workspace --test crdt merging::sequences
+}
+
 # The simulator finds each defect that a special build injects into the core.
 check_planted() {
     simulations/planted.sh
@@ -350,6 +355,6 @@ check_torture() {
     STARLING_TEST_CRASH_ROUNDS=500 STARLING_TEST_MUTATIONS=10000 STARLING_TEST_FUZZ=15000 \
         STARLING_TEST_READ_ERRORS=1000000 STARLING_TEST_EXHAUSTIVE=1 MERGE_SEEDS=200 PROPTEST_CASES=768 \
         cargo test --locked --workspace --config 'profile.dev.package."*".debug-assertions=true' \
-        -- --skip fails_only_the_reads_that --skip a_long_text_is_applied
+        -- --skip fails_only_the_reads_that --skip a_long_text_is_applied --skip merging::sequences
     SMOKE_RUNS=440 simulations/smoke.sh
 }

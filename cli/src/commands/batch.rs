@@ -99,6 +99,7 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
     let mut session = Session::open_to_write(global, &args.message)?;
     if args.wins {
         session.client = session.client.with_winning_set();
+        tally.wins = Some(write::Wins::default());
     } else if args.always {
         session.client = session.client.with_always_set();
     }
@@ -128,6 +129,9 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
     before.note_if_unchanged(&session, &space, tally.written).await;
     if tally.has_written_rules {
         write::review_rules(&session, &space).await;
+    }
+    if let Some(wins) = tally.wins.take().filter(|_| tally.written > 0) {
+        wins.review(&session, &space).await;
     }
     let printed = std::mem::take(&mut tally.printed);
     let own_writes = std::mem::take(&mut tally.own_writes);
@@ -261,9 +265,11 @@ impl Target<'_> {
         let (sent, mut unanswered) = mpsc::channel(LINES_UNANSWERED_MAX);
         let mut wrong = Vec::new();
         let mut large = None;
+        let mut wins = tally.wins.take();
         let send = async {
             let mut next = Some((first.origin, first.read.line));
             while let Some((origin, line)) = next.take() {
+                wins.iter_mut().for_each(|wins| wins.add_line(&line));
                 // Results arrive in the order of the lines, so the reader below pairs each with the next queued origin.
                 // A failed send means that the request has ended.
                 let line = (sent.send(origin).await.is_ok(), sender.send(&line).await.is_ok());
@@ -301,6 +307,7 @@ impl Target<'_> {
         };
         // If reading fails, nothing drains the in-flight queue, so sending must stop too.
         let outcome = tokio::try_join!(send, read);
+        tally.wins = wins;
         for (origin, why) in &wrong {
             tally.wrong(origin, why, out);
         }
@@ -337,6 +344,7 @@ impl Target<'_> {
                 }
             }
         }
+        tally.wins.iter_mut().for_each(|wins| batch.iter().for_each(|line| wins.add_line(line)));
         let mut results = self.session.client.whole_batch(self.space, name.as_ref(), &batch).await?;
         for origin in &origins {
             tally.result(origin, &results.next().await?.ok_or_else(|| self.broke_off(origin))?, out);
@@ -364,6 +372,7 @@ const COMPLAINTS_MAX: usize = 50;
 #[derive(Default)]
 struct Tally {
     has_written_rules: bool,
+    wins: Option<write::Wins>,
     /// The writes that `--confirm` waits for.
     own_writes: write::OwnWrites,
     unit: Unit,

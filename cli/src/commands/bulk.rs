@@ -116,6 +116,13 @@ impl Report {
                     _ => format!("{doc}: left {pointer} alone, because a later change touched it"),
                 });
             }
+            for pointer in &item.ended_conflicts {
+                let place =
+                    if pointer.is_empty() { "over its deletion".to_owned() } else { format!("at {pointer}") };
+                self.remark(&format!(
+                    "note: {doc}: the undo ends the conflict {place}, and drops its hidden values"
+                ));
+            }
             warnings(item).iter().for_each(|warning| self.remark(warning));
         }
         let Self { unit, is_preview, printed, .. } = self;

@@ -40,12 +40,12 @@ pub(crate) struct SetArgs {
 pub(crate) async fn run(global: &Global, args: SetArgs, out: &mut Output) -> Outcome {
     let usage = suggest("set").operand(&args.doc).operand(&args.pointer);
     let value = input::value(&args.json, usage)?;
-    let operation = Operation::Set { pointer: args.pointer, value };
     let mut write = Write::open(global, &args.doc, args.write).await?;
     if args.wins {
         write.session.client = write.session.client.with_winning_set();
+        write.wins.get_or_insert_default().add(&args.doc, &args.pointer);
     } else if args.always {
         write.session.client = write.session.client.with_always_set();
     }
-    write.operate(&operation, out).await
+    write.operate(&Operation::Set { pointer: args.pointer, value }, out).await
 }

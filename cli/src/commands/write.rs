@@ -3,6 +3,7 @@
 mod confirm;
 mod delivery;
 mod own_writes;
+mod wins;
 
 use std::io;
 
@@ -18,6 +19,7 @@ pub(crate) use self::confirm::{
 };
 pub(crate) use self::delivery::Delivery;
 pub(crate) use self::own_writes::OwnWrites;
+pub(crate) use self::wins::Wins;
 use crate::args::{Global, WriteArgs};
 use crate::commands::similar;
 use crate::connect::Session;
@@ -34,6 +36,7 @@ pub(crate) struct Write {
     pub(crate) space: String,
     pub(crate) doc: String,
     pub(crate) options: WriteOptions,
+    pub(crate) wins: Option<Wins>,
     args: WriteArgs,
 }
 
@@ -70,7 +73,7 @@ impl Write {
             confirm: args.confirm.count(),
             ..WriteOptions::default()
         };
-        Ok(Self { session, space, doc: doc.to_owned(), options, args })
+        Ok(Self { session, space, doc: doc.to_owned(), options, wins: None, args })
     }
 
     /// Applies one operation, and ends the write.
@@ -118,7 +121,10 @@ impl Write {
 
     /// Prints the new heads, with a status on a terminal. Fails if the requested confirmation was not reached.
     pub(crate) async fn end(self, kind: Kind, mut response: WriteResponse, out: &mut Output) -> Outcome {
-        let Self { session, space, doc, args, .. } = self;
+        let Self { session, space, doc, args, wins, .. } = self;
+        if let Some(wins) = wins {
+            wins.review(&session, &space).await;
+        }
         let written = &mut response.written;
         if !written.changed
             && kind != Kind::Deletion

@@ -6,6 +6,7 @@ mod commit;
 mod cost;
 mod made;
 mod patch;
+mod repair;
 mod resolve;
 mod script;
 mod steps;
@@ -175,7 +176,7 @@ pub struct LocalChange {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Edited {
     /// The new changes, in causal order. Empty if nothing changed. Otherwise there is one change, preceded by merge
-    /// changes if the document had too many heads, by the carrier of a deletion's [`super::Annotation`], and by the change
+    /// changes if the document had too many heads, by changes that keep a deleted document's values out of this one, by the carrier of a deletion's [`super::Annotation`], and by the change
     /// that clears a deleted document for an increment.
     pub changes: Vec<LocalChange>,
     /// True if an increment created its counter.
@@ -381,18 +382,24 @@ impl Document {
             clears: deletion.clears(edit, is_deleted, || self.automerge.length(automerge::ROOT)),
         };
         let mut changes = Vec::new();
-        if self.index.heads_count() > MERGED_HEADS_MAX {
-            // Do a dry run first, so that an edit that fails or changes nothing writes no merge changes.
+        let repairs = self.plan_repair()?;
+        if self.index.heads_count() > MERGED_HEADS_MAX || !repairs.is_empty() {
+            // Do a dry run first, so that an edit that fails or changes nothing writes no other changes.
             if self.attempt(commit, edit, start, Finish::Rollback)?.is_none() {
                 return Ok(Edited::default());
             }
             changes = self.merge_heads(commit, edit)?;
+            match self.write_repair(commit, repairs, &mut changes) {
+                // A full document can still be deleted.
+                Err(EditError::Exhausted) if matches!(edit, Edit::Remove) => {}
+                written => written.inspect_err(|_| self.roll_back(&hashes(&changes)))?,
+            }
         }
         // A deletion has a fixed message, so metadata such as the user's message goes into a *carrier*: an empty change
         // directly before it.
         if matches!(edit, Edit::Remove) && !is_deleted {
             let carrier = carrier(commit, &self.index, self.capacity);
-            changes.extend(carrier.and_then(|carrier| self.add_empty(&carrier).ok()));
+            changes.extend(carrier.and_then(|carrier| self.add_built(&carrier).ok()));
         }
         if is_deleted && let Some(clear) = self.clearing_before(edit) {
             let removed = self.attempt(commit, &clear, Start { script: None, ..start }, Finish::Commit);
@@ -418,7 +425,7 @@ impl Document {
     /// Adds a change without operations on top of all heads.
     pub(crate) fn commit_empty(&mut self, commit: Commit<'_>) -> Result<LocalChange, EditError> {
         let commit = checked(commit, &Edit::Remove)?;
-        self.add_empty(&build_change(Vec::new(), commit, self.index.heads(), &self.index))
+        self.add_built(&build_change(Vec::new(), commit, self.index.heads(), &self.index))
     }
 
     /// The edit that must empty a deleted document in a change of its own, because `edit` counts at one of its old

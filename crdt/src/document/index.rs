@@ -292,6 +292,10 @@ impl Index {
         self.heads.keys().copied().collect()
     }
 
+    pub(super) fn head_changes(&self) -> impl Iterator<Item = ChangeRef> {
+        self.heads.values().copied()
+    }
+
     pub(super) fn heads_count(&self) -> usize {
         self.heads.len()
     }

@@ -13,12 +13,14 @@
 //! ```
 //!
 //! `place` merges the values of one field or element. `replay` finds the copies in a list or text, and `layout` maps
-//! the visible positions to automerge's. `disputes` finds the lines and elements on which writers disagree.
+//! the visible positions to automerge's. `disputes` finds the lines and elements on which writers disagree. `dead` keeps
+//! the values of a deleted document out of a new one.
 //!
 //! A *place* is a map field, or an element of a list or text. A change *has seen* itself and its ancestors. A `Scope`
 //! is the history visible to one read or edit. Every result is a function of the set of changes. See
 //! `docs/internals/decisions/0060-merge-rules.md` for the design.
 
+mod dead;
 mod disputes;
 mod layout;
 mod place;
@@ -53,6 +55,8 @@ pub(super) struct Scope<'a> {
     pub(super) is_deleted: bool,
     /// The clock of `heads`. Changes that it does not cover are ignored.
     limit: Option<Clock>,
+    /// `None` if dead operations count like the others.
+    dead: Option<dead::Dead>,
     clocks: RefCell<BTreeMap<ChangeRef, Rc<Clock>>>,
     layouts: RefCell<BTreeMap<Vec<ObjId>, Rc<Layout>>>,
 }
@@ -60,6 +64,17 @@ pub(super) struct Scope<'a> {
 impl<'a> Scope<'a> {
     /// Creates a scope for the heads `at`, which must be known, or else for the current version.
     pub(super) fn new(index: &'a Index, at: Option<&[ChangeHash]>) -> Self {
+        let scope = Self::with_dead(index, at);
+        let heads = match at {
+            Some(heads @ [_, _, ..]) => Vec::from_iter(heads.iter().filter_map(|hash| index.node_of(hash))),
+            None if index.heads_count() > 1 => index.head_changes().collect(),
+            _ => Vec::new(),
+        };
+        Self { dead: Some(dead::Dead::at(&scope, &heads)), ..scope }
+    }
+
+    /// Like [`Self::new`], without the rule of `dead`. A snapshot keeps the same under every release that reads it.
+    pub(super) fn with_dead(index: &'a Index, at: Option<&[ChangeHash]>) -> Self {
         // After a restore from a snapshot, automerge holds a shortened history, in which changes have other hashes.
         let alias =
             |hash| index.base().map_or(Some(bridge::automerge_hash(hash)), |base| base.aliases.of(hash));
@@ -68,6 +83,7 @@ impl<'a> Scope<'a> {
             heads: at.map(|heads| heads.iter().filter_map(alias).collect()),
             is_deleted: at.map_or_else(|| index.is_deleted(), |heads| index.all_deletions(heads)),
             limit: at.map(|heads| index.clock(heads.iter().filter_map(|hash| index.node_of(hash)))),
+            dead: None,
             clocks: RefCell::default(),
             layouts: RefCell::default(),
         }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use super::digest;
 use super::json::Json;
+use super::pointer::{Pointer, list_position};
 use crate::planted::is_planted;
 
 /// Fields that identify a record on their own. The first one present decides.
@@ -50,6 +51,38 @@ pub(super) fn find(list: &[Json], value: &Json) -> Option<usize> {
 /// A digest of the fields that name a record.
 pub(super) fn name(value: &Json) -> Option<u64> {
     identities(value)[0]
+}
+
+/// The outermost list around `pointer`, if a put that changes only the value there may replace a record on the way to it.
+#[must_use]
+pub fn list_around_unnamed_record(document: &Json, pointer: &Pointer) -> Option<Pointer> {
+    let mut value = document;
+    let mut at = Pointer::root();
+    let mut outermost = None;
+    let mut steps = pointer.steps().iter();
+    while let Some(step) = steps.next() {
+        value = match value {
+            Json::Map(fields) => fields.get(step)?,
+            Json::List(items) => {
+                let list = outermost.get_or_insert_with(|| at.clone());
+                let record = items.get(list_position(step)?)?;
+                let mut others = record.clone();
+                if let (Json::Map(fields), [field]) = (&mut others, steps.as_slice()) {
+                    fields.remove(field);
+                }
+                let is_named = |wanted: u64| {
+                    Vec::from_iter(items.iter().filter(|item| name(item) == Some(wanted))) == [record]
+                };
+                if !name(&others).is_some_and(is_named) {
+                    return Some(list.clone());
+                }
+                record
+            }
+            _ => return None,
+        };
+        at = at.child(step);
+    }
+    None
 }
 
 /// Returns true if `new` is a revision of `old`, at the same list position: both are counters, or both are texts whose
@@ -99,6 +132,19 @@ fn identities(value: &Json) -> [Option<u64>; 2] {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_field_is_safe_from_a_put_only_below_records_with_names_of_their_own() {
+        let document = r#"{"0":{"a":1},"l":[{"id":1,"a":1,"m":[{"a":1}]},{"a":1},{"name":"x"},{"name":"x"},[{"id":2}]]}"#;
+        let list =
+            |at: &str| list_around_unnamed_record(&Json::parse(document).unwrap(), &at.parse().unwrap());
+        for safe in ["/0/a", "/l", "/l/0/a", "/l/0/m", "/l/9/a"] {
+            assert_eq!(list(safe), None, "{safe}");
+        }
+        for at in ["/l/0/id", "/l/0/m/0/a", "/l/1/a", "/l/2/a", "/l/4/0/a"] {
+            assert_eq!(list(at), "/l".parse().ok(), "{at}");
+        }
+    }
 
     #[test]
     fn records_are_the_same_only_on_evidence() {

@@ -40,7 +40,7 @@ pub(super) use restore::Aliases;
 
 /// Versions of the merge rules, in the upper half, and of the validation rules. A snapshot keeps only what its own merge
 /// rules need, so one from another version is rebuilt. So is a stored value.
-pub(crate) const SNAPSHOT_RULES: u32 = 4 << 16 | RULES;
+pub(crate) const SNAPSHOT_RULES: u32 = 5 << 16 | RULES;
 /// Estimated stored size in bytes of a change and of an operation, excluding names and values.
 const CHANGE_BYTES: usize = 64;
 const OP_BYTES: usize = 4;

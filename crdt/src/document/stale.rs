@@ -36,9 +36,9 @@ impl CleanMerge {
         !self.has_conflicts && matches!(&self.put, Edit::Put { value, .. } if value == body)
     }
 
-    /// Makes the merge change for the change `put`. Returns `None` if the document is full or has too many heads.
+    /// Makes the merge change for the change `put`. Returns `None` if the document is full, has too many heads or needs a repair.
     pub(crate) fn merge_change(&mut self, put: ChangeHash, commit: Commit<'_>) -> Option<LocalChange> {
-        if self.merged.index.heads_count() > MERGED_HEADS_MAX {
+        if self.merged.index.heads_count() > MERGED_HEADS_MAX || self.merged.has_deleted_branch() {
             return None;
         }
         let mut message = format!("{MERGE_TAG}{:.MERGE_TAG_DIGITS$}", put.to_string());

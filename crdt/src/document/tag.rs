@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::ops::RangeInclusive;
 
 use super::{Annotation, DELETION_MESSAGE, Edit, annotation};
 use crate::chunk::{NUMBERED_DELETION, Serial};
@@ -126,6 +127,13 @@ impl ShortId {
         Self { counter, actor: u32::from_be_bytes([a, b, c, d]) }
     }
 
+    /// The counter, and the actors that the ID can name.
+    pub(super) fn parts(self) -> (u64, RangeInclusive<Actor>) {
+        let actor =
+            |rest| Actor(std::array::from_fn(|at| self.actor.to_be_bytes().get(at).copied().unwrap_or(rest)));
+        (self.counter, actor(0)..=actor(u8::MAX))
+    }
+
     fn parse(text: &str) -> Option<Self> {
         let (counter, actor) = text.split_once('@')?;
         Some(Self { counter: counter.parse().ok()?, actor: u32::from_str_radix(actor, 16).ok()? })
@@ -147,6 +155,19 @@ pub(super) enum Settlement {
 }
 
 impl Settlement {
+    /// The settlements that mark an operation as dead (see `merge::dead`). No other change has both for one operation.
+    pub(super) fn mark(id: ShortId) -> [Self; 2] {
+        [Self::Sequence(id), Self::Discard(id)]
+    }
+
+    /// The operations that a change's settlements mark as dead.
+    pub(super) fn marked(all: &BTreeSet<Self>) -> impl Iterator<Item = ShortId> {
+        all.iter().filter_map(|settlement| match settlement {
+            Self::Sequence(id) if all.contains(&Self::Discard(*id)) => Some(*id),
+            _ => None,
+        })
+    }
+
     fn parse(word: &str) -> Option<Self> {
         match word.split_at_checked(1)? {
             ("k", "") => Some(Self::Document),
@@ -173,7 +194,7 @@ pub(super) struct Tag {
     /// True if the change rewrites whole lines of a text, so that rival lines are hidden (see `merge::disputes`).
     pub(super) whole_lines: bool,
     pub(super) mark: Option<Mark>,
-    /// Written by the change's annotation. See `merge::priorities`.
+    /// Written by the change's annotation, or by a `resolve` that keeps a winner. See `merge::priorities`.
     pub(super) priority: Option<u64>,
     pub(super) settlements: BTreeSet<Settlement>,
 }
@@ -212,6 +233,7 @@ impl Tag {
         let annotated = annotation::with_intent(user_message, self.intent.word());
         let is_needless = annotated.is_none()
             && self.settlements.is_empty()
+            && self.priority.is_none()
             && (user_message.is_some() || self.intent == Intent::Explicit);
         let mut message = annotated.unwrap_or_else(|| {
             user_message.map_or_else(String::new, |user_message| format!("{user_message}\n"))
@@ -223,6 +245,7 @@ impl Tag {
         let marks = self.whole_lines.then_some(WHOLE_LINES).into_iter().chain(self.mark.map(Mark::word));
         for word in marks
             .map(|word| format!(" {word}"))
+            .chain(self.priority.map(|priority| format!(" w{priority}")))
             .chain(self.settlements.iter().map(|settlement| format!(" {settlement}")))
         {
             if message.len() + word.len() <= CHANGE_MESSAGE_BYTES_MAX {

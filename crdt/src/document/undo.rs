@@ -22,7 +22,7 @@ use super::index::{ChangeRef, Effect};
 use super::merge::Scope;
 use super::saved::{SavedEdit, value_digest};
 use super::tag::Intent;
-use super::{Document, Edit, EditError, Json, PastChange, Pointer, ReadError};
+use super::{Conflict, Document, Edit, EditError, Json, PastChange, Pointer, ReadError};
 use crate::id::ChangeHash;
 pub use kept::KeptValue;
 use planner::{Planner, Reversed};
@@ -150,6 +150,8 @@ pub struct Undo {
     pub error: Option<EditError>,
     /// The values that stay, because concurrent changes wrote them too.
     pub kept: Vec<KeptValue>,
+    /// The conflicts that the undo ends, as any write to their places does. Their other values are no longer listed.
+    pub ended_conflicts: Vec<Pointer>,
     /// True if the undo is to be written even if the value stays the same, because later undos depend on its record.
     pub needs_record: bool,
 }
@@ -179,6 +181,7 @@ impl Document {
             is_partial: false,
             error: None,
             kept: Vec::new(),
+            ended_conflicts: Vec::new(),
             needs_record: false,
         };
         let rivals = Rivals::new(&self.index);
@@ -209,6 +212,7 @@ impl Document {
             reversed.push((seqs, run));
         }
         undo.value = planner.copy.existing_value(None)?;
+        undo.ended_conflicts = self.conflicts_ended_in(&planner.copy)?;
         let has_rivals = reversed.iter().any(|(_, run)| run.record.is_some());
         undo.annotation.record_skipped(&undo.skipped);
         if !undo.is_partial {
@@ -223,6 +227,23 @@ impl Document {
         let inverse = Inverse { edits, value: undo.value.as_ref().map(value_digest) };
         undo.annotation.inverse = Some(Arc::new(inverse));
         Ok(undo)
+    }
+
+    /// The conflicts of which a later version lists no hidden value. Their pointers may have moved there.
+    fn conflicts_ended_in(&self, later: &Self) -> Result<Vec<Pointer>, ReadError> {
+        let mut open = if self.index.has_races() { self.conflicts()? } else { Vec::new() };
+        if !open.is_empty() {
+            let hidden = |conflict: &Conflict| {
+                Vec::from_iter(conflict.values.iter().skip(1).map(|it| (it.change, it.op)))
+            };
+            let left = later.conflicts()?;
+            let listed = BTreeSet::from_iter(left.iter().flat_map(hidden));
+            open.retain(|conflict| {
+                left.iter().all(|other| other.pointer != conflict.pointer)
+                    && !hidden(conflict).iter().any(|value| listed.contains(value))
+            });
+        }
+        Ok(open.into_iter().map(|conflict| conflict.pointer).collect())
     }
 
     /// Adds the change that an increment made first, to create a deleted document again. A hash selects only the second.

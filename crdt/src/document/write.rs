@@ -211,6 +211,12 @@ impl<'d> Writer<'_, 'd> {
             }
             (Json::Map(members), _, Some(Node::Map(maps))) => self.change_map(None, &maps, members),
             _ if self.always => self.replace(slot, wanted),
+            (Json::List(_) | Json::Text(_), read, present)
+                if current.is_some_and(|entry| self.is_winner(entry))
+                    && self.is_unchanged(base, current)? =>
+            {
+                self.replace_if_changed(slot, (read, present), current, wanted)
+            }
             (Json::List(items), Some(Node::List(read)), Some(Node::List(list)))
                 if self.can_apply_diff(&read, &list)? =>
             {
@@ -241,6 +247,11 @@ impl<'d> Writer<'_, 'd> {
             }
             (wanted, read, present) => self.replace_if_changed(slot, (read, present), current, wanted),
         }
+    }
+
+    /// Returns true if `set --wins` wrote this value. An edit inside it would keep its priority.
+    pub(super) fn is_winner(&self, entry: &Entry) -> bool {
+        self.scope.op(&entry.id).is_some_and(|op| self.scope.priority(op) > 0)
     }
 
     /// Writes `wanted` whole, unless the client left the value unchanged or the slot already holds only that value.

@@ -45,6 +45,8 @@ pub(crate) enum Cache {
     Totals = 4,
     Run = 5,
     DotSegment = 6,
+    /// A version that [an older release may have shown with another value](super::corrections).
+    Corrected = 7,
 }
 
 /// Start of the keys of a space.

@@ -4,7 +4,7 @@
 use minicbor::{Decode, Encode};
 
 use super::{BuiltView, Effort, Size, peek_linear};
-use crate::document::{Json, SNAPSHOT_RULES};
+use crate::document::{Document, Json, SNAPSHOT_RULES};
 use crate::history::Source;
 use crate::id::{ChangeHash, DocumentName};
 use crate::limits::{CHECK_BYTES_MAX, CHECK_OPS_MAX};
@@ -74,11 +74,7 @@ impl ValueRow {
         if let Some(value) = peek_linear(source, record) {
             return Some(Self::new(record, &value, false, now));
         }
-        let is_large = record.bytes > Some(CHECK_BYTES_MAX) || operations(source).ok()? > CHECK_OPS_MAX;
-        if is_large && !source.has_snapshot().ok()? {
-            return None;
-        }
-        Self::build(source, record, if is_large { Effort::Brief } else { Effort::Full }, now)
+        inspect(source, record, |document| Self::of(document, record, now))
     }
 
     /// Returns true if the document has a current row that differs from what a build gives.
@@ -89,21 +85,12 @@ impl ValueRow {
         record: &DocumentRecord,
     ) -> bool {
         Self::current(store, space, name, record).is_some_and(|row| {
-            Self::build(Source { store, space, name }, record, Effort::Full, row.written_at) != Some(row)
+            let read = |document: &Document| Self::of(document, record, row.written_at);
+            build(Source { store, space, name }, record, Effort::Full, read) != Some(row)
         })
     }
 
-    fn build(source: Source<'_>, record: &DocumentRecord, effort: Effort, now: WallTime) -> Option<Self> {
-        let mut view = BuiltView::empty();
-        let poison = if (Size { changes: record.changes, bytes: record.bytes.unwrap_or(0) }).is_long() {
-            view.refresh_recent(source, effort).ok()??.poison
-        } else {
-            view.refresh(source.store, source.space, source.name).ok()?
-        };
-        let document = view.document();
-        if !poison.is_empty() || document.heads() != record.heads {
-            return None;
-        }
+    fn of(document: &Document, record: &DocumentRecord, now: WallTime) -> Option<Self> {
         Some(Self::new(record, &document.read(None, None).ok()?, !document.conflicts().ok()?.is_empty(), now))
     }
 
@@ -111,6 +98,36 @@ impl ValueRow {
         let text = Some(value.to_text()).filter(|text| text.len() <= TEXT_BYTES_MAX);
         Self { heads: record.heads.clone(), rules: SNAPSHOT_RULES, written_at, has_conflicts, text }
     }
+}
+
+/// Builds a document for `read`. `None` if it has changed, has a fault or is too large to build.
+pub(crate) fn inspect<T>(
+    source: Source<'_>,
+    record: &DocumentRecord,
+    read: impl FnOnce(&Document) -> Option<T>,
+) -> Option<T> {
+    let is_large = record.bytes > Some(CHECK_BYTES_MAX) || operations(source).ok()? > CHECK_OPS_MAX;
+    if is_large && !source.has_snapshot().ok()? {
+        return None;
+    }
+    build(source, record, if is_large { Effort::Brief } else { Effort::Full }, read)
+}
+
+fn build<T>(
+    source: Source<'_>,
+    record: &DocumentRecord,
+    effort: Effort,
+    read: impl FnOnce(&Document) -> Option<T>,
+) -> Option<T> {
+    let mut view = BuiltView::empty();
+    let poison = if (Size { changes: record.changes, bytes: record.bytes.unwrap_or(0) }).is_long() {
+        view.refresh_recent(source, effort).ok()??.poison
+    } else {
+        view.refresh(source.store, source.space, source.name).ok()?
+    };
+    Some(view.document())
+        .filter(|document| poison.is_empty() && document.heads() == record.heads)
+        .and_then(read)
 }
 
 /// Estimates a history's operations from the counters of its last changes. A few bytes can encode millions.

@@ -3,6 +3,7 @@
 mod always;
 mod cases;
 mod command_pairs;
+mod corrections;
 mod delivery;
 mod fleet;
 mod line_pairs;
@@ -14,6 +15,7 @@ mod paths;
 mod random;
 mod returning;
 mod saves;
+mod sequences;
 mod stale;
 mod tokens;
 mod undo;

@@ -137,6 +137,9 @@ pub struct DocumentDiff {
     /// The undone values that stay, because a concurrent change wrote them too.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub kept: Vec<KeptValue>,
+    /// Pointers to the conflicts that an undo ends. Their hidden values are no longer listed.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub ended_conflicts: Vec<String>,
     /// Up to ten changes that a revert takes back although another member made them, or they are concurrent with the
     /// restored version.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]

@@ -46,11 +46,13 @@ pub(super) async fn read(
     {
         return Ok(json(StatusCode::OK, value.to_text()));
     }
+    // The same heads may have had another value under an older release.
+    let is_corrected = || service.may_have_had_other_value(&space, &name);
     let is_whole = query.at.is_none() && query.pointer.is_none();
     if is_whole {
         // The heads are known without building the document, and there is no version or pointer that could be missing.
         let heads = service.heads(&space, &name)?;
-        if let Some(answer) = evaluate_preconditions(&parts, &heads)? {
+        if let Some(answer) = evaluate_preconditions(&parts, &heads, is_corrected)? {
             return Ok(answer);
         }
     }
@@ -64,7 +66,7 @@ pub(super) async fn read(
         return Ok((kind, heads_headers(&found.heads), found.bytes).into_response());
     }
     let found = service.get_text(&space, &name, selection).await?;
-    if let Some(answer) = evaluate_preconditions(&parts, &found.heads)? {
+    if let Some(answer) = evaluate_preconditions(&parts, &found.heads, is_corrected)? {
         return Ok(answer);
     }
     let mut response = json(StatusCode::OK, Bytes::from_owner(Arc::<[u8]>::from(found.text)));
@@ -73,7 +75,11 @@ pub(super) async fn read(
 }
 
 /// Evaluates If-Match and If-None-Match (RFC 9110, section 13.2). Returns the 304 response if it replaces the value.
-fn evaluate_preconditions(parts: &Parts, heads: &[ChangeHash]) -> Result<Option<Response>, ServiceError> {
+fn evaluate_preconditions(
+    parts: &Parts,
+    heads: &[ChangeHash],
+    is_corrected: impl FnOnce() -> bool,
+) -> Result<Option<Response>, ServiceError> {
     let tag = EntityTag::of(heads);
     if !input::if_match_passes(parts, tag)? {
         return Err(refused(
@@ -81,7 +87,7 @@ fn evaluate_preconditions(parts: &Parts, heads: &[ChangeHash]) -> Result<Option<
             "the document has none of the entity tags in If-Match",
         ));
     }
-    let is_known = input::if_none_match_matches(parts, tag)?;
+    let is_known = input::if_none_match_matches(parts, tag)? && !is_corrected();
     Ok(is_known.then(|| (StatusCode::NOT_MODIFIED, heads_headers(heads)).into_response()))
 }
 

@@ -138,6 +138,7 @@ impl Inspector<'_> {
                     kept.unit,
                 ));
             }
+            target.remarks.ended_conflicts = undo.ended_conflicts.iter().map(ToString::to_string).collect();
             target.needs_record = undo.needs_record;
             let wanted = undo.value;
             let annotation = undo.annotation;

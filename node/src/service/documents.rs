@@ -82,6 +82,12 @@ impl Service {
         read::heads(node.reader(), space, &name).map_err(|error| join.explain(error))
     }
 
+    /// Returns true if an older release may have shown a document's current version with another value.
+    pub(crate) fn may_have_had_other_value(&self, space: &str, name: &str) -> bool {
+        let Ok((node, space, name)) = self.authorize_document(Role::Reader, space, name) else { return true };
+        starling_crdt::internal::may_have_had_other_value(node.reader(), space, &name).unwrap_or(true)
+    }
+
     /// A document with its history, in automerge's file format.
     pub async fn automerge_file(&self, space: &str, name: &str) -> Result<AutomergeFile, ServiceError> {
         let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;

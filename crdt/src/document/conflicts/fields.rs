@@ -43,6 +43,7 @@ impl Scope<'_> {
                 && !self.has_seen(*change, self.change(value))
                 && !index.is_deletion(*change)
                 && !index.creates(*change)
+                && !self.has_marked(*change, places)
                 && !self
                     .removal_settlements(places, *change)
                     .any(|discard| self.is_settled(discard, &[*change]))
@@ -120,6 +121,7 @@ impl<R: ReadDoc> View<'_, R> {
             return Ok(Vec::new());
         }
         let live = self.live_members(maps)?.into_values().flatten().filter_map(|(_, id)| scope.op(&id));
+        let live = live.filter(|op| !scope.is_dead(*op));
         let mut found = Vec::new();
         for change in scope.key_changes(&objects, live) {
             let fields = self.within(&scope.after(scope.change(change.removal))).members(maps)?;

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use automerge::ReadDoc;
 
 use super::ConflictCollector;
-use crate::document::index::{ChangeRef, Effect, OpRef, Place};
+use crate::document::index::{ChangeRef, Effect, Kind, OpRef, Place};
 use crate::document::json::Json;
 use crate::document::read::{Crashed, Entry, Node, Values, View};
 use crate::document::tag::Settlement;
@@ -69,9 +69,12 @@ impl<R: ReadDoc> View<'_, R> {
                 continue;
             }
             let mut changes: Vec<ChangeRef> = scope.last_edits(value).collect();
-            // Both sides wrote the same value, and one then removed it. The other side's write may have been meant to
-            // come after the removal, so report the write itself, unless it was part of creating the parent.
-            if changes.is_empty() && merged.entry.is_none() && !scope.is_initial(value) {
+            // Both sides wrote the same value, and one then removed it or set its field again. The other side's write may
+            // have been meant to come after that, so report the write itself, unless it was part of creating the parent.
+            let is_set_again = live.is_some()
+                && index.object(index.op(value).object).kind == Kind::Map
+                && !index.may_be_repeat(scope.change(value));
+            if changes.is_empty() && (merged.entry.is_none() || is_set_again) && !scope.is_initial(value) {
                 changes.push(scope.change(value));
             }
             let is_unresolved = |change: &ChangeRef| !self.is_edit_resolved(places, value, *change);

@@ -245,14 +245,14 @@ impl Document {
                 author: None,
             };
             let merge =
-                self.add_empty(&Change::from(expanded)).inspect_err(|_| self.roll_back(&hashes(&merges)))?;
+                self.add_built(&Change::from(expanded)).inspect_err(|_| self.roll_back(&hashes(&merges)))?;
             merges.push(merge);
         }
         Ok(merges)
     }
 
-    /// Adds a local change without operations.
-    pub(super) fn add_empty(&mut self, change: &Change) -> Result<LocalChange, EditError> {
+    /// Adds a local change that was built without a transaction.
+    pub(super) fn add_built(&mut self, change: &Change) -> Result<LocalChange, EditError> {
         let bytes = change.raw_bytes().to_vec();
         match self.apply(&[&bytes]).first().map(|poison| poison.reason) {
             None => {

@@ -10,7 +10,8 @@
 //! | The document was deleted concurrently with an edit (root only) | `Settlement::Document`, which keeps it |
 //! | A removed or replaced value has concurrent edits, which are *lost* | `Settlement::Discard` for each such value |
 //! | The visible value hides concurrent values, or a concurrent removal of its field | The value is written again |
-//! | The same, and a value of `set --wins` is kept | `Settlement::Discard` for each rival, so that it keeps its priority |
+//! | The same, and a value of `set --wins` is kept | It is written again with its priority |
+//! | The same, for a map or list with such a value inside | That value is written again, and the rivals are marked as dead |
 //! | Concurrent edits of a list or text clash | `Settlement::Sequence`, or a rewrite if the work limit was hit |
 //! | None, but every read of a text replays an earlier merge | The text is written anew |
 //! | The same for a list, with no conflict or value of `set --wins` below it | The list is written anew |
@@ -20,7 +21,7 @@ use super::{Cost, EditError};
 use crate::document::conflicts::{DeletionConflict, has_conflict, hidden};
 use crate::document::json::Json;
 use crate::document::pointer::{Pointer, list_position};
-use crate::document::read::Node;
+use crate::document::read::{Entry, Node};
 use crate::document::tag::{Mark, Settlement};
 use crate::document::write::{Slot, Writer};
 
@@ -101,10 +102,13 @@ pub(super) fn write(
             if is_partial || !is_kept || !view.has_winning_value(entry)? {
                 return Ok(writer.replace(&slot, value.unwrap_or(&shown))?);
             }
+            if rewrite_winner(writer, &slot, entry)? {
+                return Ok(());
+            }
             let rivals = entry.rivals.iter().flat_map(|(rival, id)| rival.objects().iter().chain([id]));
-            rivals
-                .filter_map(|id| scope.op(id))
-                .for_each(|op| writer.settle(Settlement::Discard(scope.short_id(op))));
+            let marks =
+                rivals.filter_map(|id| scope.op(id)).flat_map(|op| Settlement::mark(scope.short_id(op)));
+            marks.for_each(|settlement| writer.settle(settlement));
             let removals = removals.iter().flat_map(|removal| scope.removal_settlements(&places, *removal));
             removals.for_each(|discard| writer.settle(discard));
         }
@@ -122,4 +126,45 @@ pub(super) fn write(
         None if entry.is_none() && lost.is_empty() => Err(missing()),
         None => Ok(()),
     }
+}
+
+/// Writes a winning value again with its priority, so that a concurrent write cannot replace it unnoticed. Returns true
+/// if that is the whole entry. Of a map it writes one field, because the others may have other priorities.
+///
+/// Recursion is bounded by the document depth limit.
+fn rewrite_winner(writer: &mut Writer<'_, '_>, slot: &Slot, entry: &Entry) -> Result<bool, EditError> {
+    let view = writer.view();
+    let children = match &entry.node {
+        Node::Map(maps) => {
+            let field = |(key, child)| (Slot::Member { maps: maps.clone(), key }, child);
+            view.members(maps)?.into_iter().map(field).collect()
+        }
+        Node::List(lists) if !writer.is_winner(entry) => {
+            let element = |(position, child)| (Slot::Element { lists: lists.clone(), position }, child);
+            view.elements(lists)?.into_iter().enumerate().map(element).collect()
+        }
+        Node::List(_) | Node::Text(_) | Node::Scalar(_) => Vec::new(),
+    };
+    if children.is_empty() {
+        let value = view.json(&entry.node)?;
+        let priority = writer.scope.op(&entry.id).map(|op| writer.scope.priority(op));
+        writer.tag.priority = priority.filter(|priority| *priority > 0);
+        writer.replace(slot, &value)?;
+        return Ok(true);
+    }
+    // A write would end the conflicts inside a value.
+    let mut best = None;
+    for (slot, child) in children {
+        let wins = view.has_winning_value(&child)?;
+        if (wins || best.is_none()) && !has_conflict(&view, &child)? {
+            best = Some((slot, child));
+            if wins {
+                break;
+            }
+        }
+    }
+    if let Some((slot, child)) = best {
+        rewrite_winner(writer, &slot, &child)?;
+    }
+    Ok(false)
 }

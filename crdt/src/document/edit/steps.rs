@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use automerge::transaction::Transactable;
+
 use super::{Edit, EditError, patch, resolve};
 use crate::document::json::Json;
 use crate::document::pointer::{Pointer, list_position};
@@ -18,13 +20,15 @@ pub(super) fn write(writer: &mut Writer<'_, '_>, edit: &Edit) -> Result<bool, Ed
             Ok(false)
         }
         Edit::Put { .. } => Err(EditError::RootNotObject),
-        Edit::Set { pointer, value } => set(writer, pointer, value).map(|()| false),
+        Edit::Set { pointer, value } => ending_wins(writer, pointer, |writer| set(writer, pointer, value)),
         Edit::Unset { pointer } => unset(writer, pointer).map(|()| false),
         Edit::Insert { pointer, value } => insert(writer, pointer, value).map(|()| false),
         Edit::Splice { pointer, at, delete, insert } => {
             splice(writer, pointer, *at..at.saturating_add(*delete), insert).map(|()| false)
         }
-        Edit::Merge { pointer, patch } => merge_patch(writer, pointer, patch).map(|()| false),
+        Edit::Merge { pointer, patch } => {
+            ending_wins(writer, pointer, |writer| merge_patch(writer, pointer, patch))
+        }
         Edit::Patch(patch) => patch::write(writer, patch).map(|()| false),
         Edit::Increment { pointer, by } => increment(writer, pointer, *by),
         Edit::Resolve { pointer, value } => resolve::write(writer, pointer, value.as_ref()).map(|()| false),
@@ -33,6 +37,39 @@ pub(super) fn write(writer: &mut Writer<'_, '_>, edit: &Edit) -> Result<bool, Ed
         // The caller has already cleared the root if necessary.
         Edit::Remove => Ok(false),
     }
+}
+
+/// Makes a declarative write. If it changes a list that `set --wins` wrote, that is then replaced by an ordinary one.
+fn ending_wins(
+    writer: &mut Writer<'_, '_>,
+    pointer: &Pointer,
+    write: impl FnOnce(&mut Writer<'_, '_>) -> Result<(), EditError>,
+) -> Result<bool, EditError> {
+    let list = match pointer.split_last() {
+        Some((parent, step)) if step != "-" && !writer.wins => winning_list(writer, &parent)?,
+        _ => None,
+    };
+    let before = writer.tx.pending_ops();
+    write(writer)?;
+    if let Some((slot, list)) = list.filter(|_| writer.tx.pending_ops() > before) {
+        let value = writer.view().json(&list)?;
+        writer.replace(&slot, &value)?;
+    }
+    Ok(false)
+}
+
+/// The outermost list at or above `pointer` that `set --wins` wrote.
+fn winning_list(writer: &Writer<'_, '_>, pointer: &Pointer) -> Result<Option<(Slot, Node)>, EditError> {
+    let view = writer.view();
+    let mut node = view.root().node;
+    for step in pointer.steps() {
+        let Some(entry) = view.child(&node, step)? else { break };
+        if let (Node::Map(maps), Node::List(_), true) = (node, &entry.node, writer.is_winner(&entry)) {
+            return Ok(Some((Slot::Member { maps, key: step.clone() }, entry.node)));
+        }
+        node = entry.node;
+    }
+    Ok(None)
 }
 
 pub(super) fn set(writer: &mut Writer<'_, '_>, pointer: &Pointer, value: &Json) -> Result<(), EditError> {

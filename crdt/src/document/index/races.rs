@@ -47,6 +47,8 @@ pub(super) struct Races {
     raced: BTreeSet<(Place, OpRef)>,
     /// Conflict resolutions, each with the change whose tag carries it.
     settlements: BTreeSet<(Settlement, ChangeRef)>,
+    /// The operations on fields that are marked as dead, each with the change that marks it.
+    marks: BTreeSet<(Place, OpRef, ChangeRef)>,
     /// Each actor's last deletion of the document.
     deletions: BTreeMap<ActorRef, ChangeRef>,
     /// Each actor's last change with each origin.
@@ -64,6 +66,7 @@ impl Races {
             + 3 * self.edits.len()
             + self.removals.len()
             + self.settlements.len()
+            + self.marks.len()
             + self.origins.len())
             * ENTRY_BYTES
     }
@@ -80,6 +83,7 @@ impl Index {
             self.races.deletions.insert(actor, change);
         }
         self.races.settlements.extend(settlements.iter().map(|settlement| (*settlement, change)));
+        self.record_marks(change, clock, settlements);
         let is_repeat = self.record_origin(change, clock);
         let mut last_object = NONE;
         for op in first..self.next_op() {
@@ -109,6 +113,29 @@ impl Index {
                 self.races.raced.insert((self.place(value), value));
             }
         }
+    }
+
+    fn record_marks(&mut self, change: ChangeRef, clock: &Clock, settlements: &BTreeSet<Settlement>) {
+        for id in Settlement::marked(settlements) {
+            let (counter, actors) = id.parts();
+            let named = self
+                .actors
+                .range(actors)
+                .filter_map(|(_, actor)| self.find(*actor, u32::try_from(counter).ok()?));
+            let is_field = |op: &OpRef| self.object(self.op(*op).object).kind == Kind::Map;
+            let seen = named.filter(is_field).filter(|op| self.covers(clock, self.op(*op).change));
+            let marks = Vec::from_iter(seen.map(|op| (self.place(op), op, change)));
+            self.races.marks.extend(marks);
+        }
+    }
+
+    pub(in crate::document) fn has_marks(&self) -> bool {
+        !self.races.marks.is_empty()
+    }
+
+    /// The operations at a place that are marked as dead, each with the change that marks it.
+    pub(in crate::document) fn marks_at(&self, place: Place) -> impl Iterator<Item = (OpRef, ChangeRef)> {
+        self.races.marks.range((place, 0, 0)..=(place, NONE, NONE)).map(|(_, op, change)| (*op, *change))
     }
 
     /// Returns true if a concurrent change has the same edit ID.
@@ -303,5 +330,17 @@ impl Index {
     /// Each actor's last deletion of the document.
     pub(in crate::document) fn deletions(&self) -> impl Iterator<Item = ChangeRef> {
         self.races.deletions.values().copied()
+    }
+
+    /// Each actor's last deletion in a version.
+    pub(in crate::document) fn deletions_where(
+        &self,
+        includes: impl Fn(ChangeRef) -> bool,
+    ) -> impl Iterator<Item = ChangeRef> {
+        self.races.deletions.iter().filter_map(move |(actor, last)| {
+            let changes = &self.actor_changes[*actor as usize].1;
+            let included = &changes[..changes.partition_point(|change| change <= last && includes(*change))];
+            included.iter().copied().rfind(|change| self.is_deletion(*change))
+        })
     }
 }

@@ -4,8 +4,9 @@
 //! *Copies* are equal values that were written concurrently and are shown once. A field has one place in each copy of
 //! its parent, hence `places`.
 //!
-//! `merge` takes the live values through five steps:
+//! `merge` takes the live values through six steps:
 //!
+//! - Hide the values of a deleted document (see `dead`).
 //! - Hide *superseded* values, of which a copy was overwritten or removed. If A sets 2 and then 3 while B sets 2,
 //!   automerge holds both 3 and B's 2, but only 3 is shown.
 //! - Hide values that a `resolve` discarded, unless that would hide them all.
@@ -52,7 +53,11 @@ pub(in crate::document) struct Superseded {
 impl Scope<'_> {
     /// Merges the live values of `places`, given with automerge's winner first.
     pub(in crate::document) fn merge(&self, places: &[Place], mut values: Vec<(Node, ObjId)>) -> Merged {
-        let has_yielded = self.yield_restored(places, &mut values);
+        let live = values.len();
+        if self.may_have_dead() {
+            values.retain(|(_, id)| self.op(id).is_none_or(|op| !self.is_dead(op)));
+        }
+        let has_yielded = (values.len() < live) | self.yield_restored(places, &mut values);
         // Fast path: automerge's result is final for a single value at an uncontested place, unless the value is a
         // tagged counter that must be recomputed.
         let is_simple = |(node, id): &(Node, ObjId)| {
@@ -107,7 +112,7 @@ impl Scope<'_> {
                 ops.push(key);
             }
         }
-        ops.retain(|op| self.includes(self.change(*op)));
+        ops.retain(|op| self.includes(self.change(*op)) && !self.is_dead(*op));
         ops.sort_by_cached_key(|op| self.index.id(*op));
         ops
     }
@@ -178,7 +183,7 @@ impl Scope<'_> {
     }
 
     /// Returns true if a `resolve` that had seen the value and all its edits discarded it.
-    fn is_discarded(&self, value: OpRef) -> bool {
+    pub(super) fn is_discarded(&self, value: OpRef) -> bool {
         let changes: Vec<_> = self.last_edits(value).chain([self.change(value)]).collect();
         self.is_settled(Settlement::Discard(self.short_id(value)), &changes)
     }

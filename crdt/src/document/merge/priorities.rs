@@ -45,6 +45,14 @@ impl<R: ReadDoc> View<'_, R> {
 }
 
 impl Document {
+    /// Returns true if a release with other merge rules may show another value.
+    pub(crate) fn depends_on_merge_rules(&self) -> bool {
+        let index = &self.index;
+        let has_deletion =
+            index.heads_count() > 1 && index.head_changes().any(|head| index.is_deletion(head));
+        has_deletion || index.has_races() || index.has_marks()
+    }
+
     /// Returns true if this change was written to beat concurrent ordinary writes.
     pub fn is_winning_write(&self, change: &ChangeHash) -> bool {
         self.index.node_of(change).is_some_and(|change| self.index.node(change).priority > Some(0))

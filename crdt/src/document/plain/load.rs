@@ -20,7 +20,7 @@ impl PlainDocument {
 
     /// As [`Self::take`], but leaves `document` unchanged.
     pub(crate) fn copy_of(document: &Document) -> Option<Self> {
-        if document.index.names() > FIELDS_MAX {
+        if document.index.names() > FIELDS_MAX || document.has_deleted_branch() {
             return None;
         }
         let mut fields_left = FIELDS_MAX;

@@ -46,7 +46,7 @@ pub(super) fn snapshot(
     pruned: &Pruned,
     actions: impl Fn(ChangeRef) -> Option<Vec<KeptAction>>,
 ) -> Option<Snapshot> {
-    let scope = Scope::new(index, None);
+    let scope = Scope::with_dead(index, None);
     let mut kept = needed_changes(&scope, horizon, pruned);
     let retired = keep_tips(index, horizon, &mut kept);
     let extraction = Extraction {

@@ -83,7 +83,7 @@ struct Pruner<'a> {
 
 /// Decides which operations to keep. `predecessor_pairs` holds the sorted (operation, predecessor) pairs.
 pub(super) fn prune(index: &Index, horizon: &Clock, predecessor_pairs: &[(OpRef, OpRef)]) -> Pruned {
-    let scope = Scope::new(index, None);
+    let scope = Scope::with_dead(index, None);
     let is_counter_increment =
         |op, value| index.op(op).effect == Effect::Increment && index.op(value).effect == Effect::Counter;
     let mut removals: Vec<_> = predecessor_pairs

@@ -225,6 +225,26 @@ fn steps(places: &'static str) -> impl Strategy<Value = Vec<Step>> {
     proptest::collection::vec(step, 1..60)
 }
 
+/// Steps in which the nodes often delete the document and create it again, with few fields and values.
+fn deletions() -> impl Strategy<Value = Vec<Step>> {
+    let node = || 0_usize..3;
+    let edit = prop_oneof![
+        4 => Just(Edit::Remove),
+        5 => ("/[ab]", "[12]|\\{\\}|\\[1\\]").prop_map(|(pointer, value)| set(&pointer, &value)),
+        1 => "/a/[ab0]".prop_map(|pointer| set(&pointer, "3")),
+        1 => r#"\{("a":[12])?\}"#.prop_map(|value| set("", &value)),
+        2 => "/[an]".prop_map(|pointer| Edit::Increment { pointer: at(&pointer), by: 1 }),
+        1 => "/[abn]".prop_map(|pointer| Edit::Unset { pointer: at(&pointer) }),
+    ];
+    let step = prop_oneof![
+        12 => (node(), edit).prop_map(|(node, edit)| Step::Edit(1 << node, edit)),
+        3 => (node(), node()).prop_map(|(to, from)| Step::Receive { to, from }),
+        1 => node().prop_map(Step::Restart),
+        3 => (node(), 0_usize..2).prop_map(|(node, recent)| Step::Trim { node, recent }),
+    ];
+    proptest::collection::vec(step, 1..24)
+}
+
 const ANYWHERE: &str = "/(a|b|m|n|m/a|m/n|l|l/0|l/1|l/-|l/0/a|t)";
 
 fn sync_all(pairs: &mut [Pair]) {
@@ -240,6 +260,7 @@ fn run(creators: usize, steps: &[Step]) -> Vec<Pair> {
     let start = [Step::Edit(creators, set("", START)), Step::SyncAll];
     for step in start.iter().chain(steps).chain(&[
         Step::SyncAll,
+        Step::Trim { node: 1, recent: 0 },
         Step::Edit(1, set("/z", "1")),
         Step::Trim { node: 0, recent: 0 },
     ]) {
@@ -272,6 +293,18 @@ proptest! {
         steps in prop_oneof![steps(ANYWHERE), steps("/n"), steps("/m(/a|/a|/a/a)?"), steps("/l/(0|1|-|0/a)"), steps("/(t|l|l/0)")],
     ) {
         run(creators, &steps);
+    }
+
+    #[test]
+    fn documents_that_are_deleted_and_created_again_equal_those_of_the_whole_history(
+        creators in proptest::sample::select(&[0, 0, 1][..]),
+        steps in deletions(),
+    ) {
+        let mut pairs = run(creators, &steps);
+        // The write at the end has changed only its own field.
+        let Json::Map(mut fields) = pairs[0].whole.read(None, None).expect("a value") else { unreachable!() };
+        fields.remove("z");
+        assert_eq!(Ok(Json::Map(fields)), pairs.swap_remove(1).whole.read(None, None));
     }
 
     #[test]

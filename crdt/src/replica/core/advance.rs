@@ -14,6 +14,7 @@ use crate::replica::interface::options::Options;
 use crate::replica::state::step::Step;
 use crate::replica::sync::server;
 use crate::store::catalog::Catalog;
+use crate::store::corrections::StoredMeta;
 use crate::store::tables::{META_KEY, MetaRecord};
 use crate::store::{Store, StoreError, Table, WriteBatch};
 use crate::time::{Moment, Now};
@@ -162,6 +163,7 @@ impl<S: Store> Replica<S> {
         if !transaction.is_empty() {
             let checked = self.core.documents.validation_queue().checked(commit);
             let meta = MetaRecord { commit, arrival: self.core.arrival, checked };
+            let meta = StoredMeta::new(meta, self.core.documents.values().corrections.unexamined());
             transaction.put(Table::Meta, META_KEY.to_vec(), &meta);
             self.core.timeline.save(commit, &mut transaction);
         }

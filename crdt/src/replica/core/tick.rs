@@ -7,6 +7,7 @@
 use super::{Core, SyncParts};
 use crate::replica::authority::{forks, review};
 use crate::replica::freshness;
+use crate::replica::interface::effect::Note;
 use crate::replica::retention;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
@@ -63,6 +64,13 @@ impl Core {
         });
         self.validation_tick(step);
         step.attempt(|step| self.documents.values().tick(step, &self.spaces, &mut self.loads));
+        for correction in self.documents.values().corrections.take() {
+            let Ok(mut writer) = self.document_writer(correction.space) else { continue };
+            if let Err(error) = correction.report(&mut writer, step) {
+                self.documents.values().corrections.skip();
+                step.note(Note::StoreFault { error });
+            }
+        }
         self.peers.persist(step, &mut self.spaces);
         // Documents loaded in this step count as used, so none that it still needs is evicted.
         self.documents.drop_idle(now);

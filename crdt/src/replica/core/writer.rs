@@ -13,6 +13,7 @@ use crate::replica::retention::prepare_write;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::{Step, Touch};
 use crate::store::StoreError;
+use crate::store::tables::DocumentRecord;
 use crate::view::DocumentKey;
 
 const SPACE_IS_HELD: &str = "the space was held when the writer was created, and no write removes a space";
@@ -157,8 +158,13 @@ impl DocumentWriter for SpaceWriter<'_> {
         self.core.write_record(step, self.id, name, touch)
     }
 
-    fn remove_record(&mut self, step: &mut Step<'_>, name: &DocumentName) -> Result<(), Refusal> {
-        self.core.put_record(step, self.id, name, None)
+    fn put_record(
+        &mut self,
+        step: &mut Step<'_>,
+        name: &DocumentName,
+        record: Option<DocumentRecord>,
+    ) -> Result<(), Refusal> {
+        self.core.put_record(step, self.id, name, record)
     }
 
     fn write(

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use self::validation_queue::ValidationQueue;
 use super::values::ValueWriter;
+use super::values::corrections::Corrections;
 use crate::admission::{Orphan, Orphans, Waiting};
 use crate::delta::VerifiedDelta;
 use crate::history::{DocumentHistory, Pending};
@@ -19,6 +20,7 @@ use crate::id::{ChangeHash, DocumentName, SpaceId, StatementId};
 use crate::limits::{
     DOCUMENTS_BYTES_MAX, DOCUMENTS_SPARED_BYTES, HISTORIES_BYTES_MAX, HISTORIES_SPARED_BYTES,
 };
+use crate::store::corrections::unexamined;
 use crate::store::tables::{MetaRecord, SpaceIndex};
 use crate::store::{StoreError, StoreRead};
 use crate::time::Moment;
@@ -99,7 +101,9 @@ impl Documents {
             values,
             drop_idle_at: _,
         } = self;
+        let corrections = Corrections::new(unexamined(store)?);
         validation_queue.reload(store, spaces.clone(), meta, now)?;
+        values.corrections = corrections;
         values.reload(now, spaces, meta.commit);
         histories.clear();
         views.clear();

@@ -4,12 +4,14 @@
 //! again leaves its range, so one that changes constantly costs nothing. Every start schedules all commits, which fills
 //! the rows that an older release, a restore or a repair left out.
 
+pub(super) mod corrections;
 pub(super) mod job;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
+use self::corrections::{Correction, Corrections};
 use self::job::ValueJob;
 use super::cache::scan::changed_between;
 use super::loads::queue::Loads;
@@ -56,6 +58,7 @@ pub(crate) struct ValueWriter {
     retry_delay: Duration,
     /// Requests for compaction, which are answered when the pass ends.
     waiting: Vec<(RequestTicket, Compacted)>,
+    pub(crate) corrections: Corrections,
 }
 
 impl ValueWriter {
@@ -104,6 +107,7 @@ impl ValueWriter {
         // The backoff ends once the pass over all commits, which a failed commit schedules, has succeeded.
         if self.scheduled.values().chain(self.due.values()).all(|commits| commits.start > 0) {
             self.retry_delay = QUIET;
+            self.corrections.end(step);
         }
     }
 
@@ -142,7 +146,7 @@ impl ValueWriter {
         if !loads.is_enabled() && !step.touched.is_empty() {
             return Ok(());
         }
-        let Some((space, names)) = self.next_page(step)? else {
+        let Some((space, names)) = self.next_page(step).inspect_err(|_| self.corrections.skip())? else {
             self.end_pass(step);
             self.paused_until.take_if(|_| self.due.is_empty());
             return Ok(());
@@ -150,7 +154,8 @@ impl ValueWriter {
         let refresh_until =
             reset_at.max(WallTime(step.now.wall.0.saturating_sub(REFRESH_AFTER.as_millis() as i64)));
         self.job_started = Some(now);
-        if let Some(job) = loads.start_values(ValueJob::new(space, names, refresh_until, step.now.wall)) {
+        let job = ValueJob::new(space, names, refresh_until, step.now.wall, self.corrections.unexamined());
+        if let Some(job) = loads.start_values(job) {
             let finished = job.run(&step.transaction);
             self.finish(step, spaces, finished);
         }
@@ -180,10 +185,13 @@ impl ValueWriter {
         let took =
             self.job_started.take().filter(|_| self.waiting.is_empty()).map(|started| now.since(started));
         self.paused_until = Some(now + (took.unwrap_or_default() * PAUSE_FACTOR).clamp(PAUSE_MIN, QUIET));
-        if spaces.by_index(job.space).is_none() {
-            return;
-        }
+        let Some(space) = spaces.by_index(job.space).map(|space| space.id) else { return };
         job.store(step);
+        self.corrections.add(job.corrected.drain(..).map(|(name, record)| Correction {
+            space,
+            name,
+            record,
+        }));
         job.postponed.iter().for_each(|commit| self.schedule(now, REFRESH_AFTER, job.space, *commit));
         self.page = (!job.names.is_empty()).then_some((job.space, job.names));
     }

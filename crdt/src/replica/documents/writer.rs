@@ -28,6 +28,7 @@ use crate::replica::retention::job::Job;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::{Step, Touch};
 use crate::store::StoreError;
+use crate::store::tables::DocumentRecord;
 
 /// Loads, flushes and writes the documents of one space.
 pub(crate) trait DocumentWriter {
@@ -103,8 +104,13 @@ pub(crate) trait DocumentWriter {
     fn write_record(&mut self, step: &mut Step<'_>, name: &DocumentName, touch: Touch)
     -> Result<(), Refusal>;
 
-    /// Removes the record of a document that has no change left, and notifies watchers.
-    fn remove_record(&mut self, step: &mut Step<'_>, name: &DocumentName) -> Result<(), Refusal>;
+    /// Replaces a document's record with one of this commit, or removes it, and notifies watchers.
+    fn put_record(
+        &mut self,
+        step: &mut Step<'_>,
+        name: &DocumentName,
+        record: Option<DocumentRecord>,
+    ) -> Result<(), Refusal>;
 
     // Writing
 

@@ -225,14 +225,29 @@ fn undoing_any_two_concurrent_writes_in_turn_restores_the_old_value() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
+/// The sum of the increments of the first counter that stay in effect after two commands.
+fn kept_increments([bad, reaction]: [&str; 2]) -> i64 {
+    let amount = |text: &str| text.strip_prefix("inc /v ").map(|by| by.parse::<i64>().unwrap());
+    match (amount(bad), reaction) {
+        (Some(_), "undo" | "revert") | (None, _) => 0,
+        (Some(first), _) => first + amount(reaction).unwrap_or(0),
+    }
+}
+
 #[test]
 fn a_winning_set_beats_any_two_commands_whatever_the_clocks() {
-    for (kind, winner) in types().iter().zip([0, 1].into_iter().cycle()) {
+    let values = [
+        ("/v/a ", "77"),
+        ("/v ", "#77"),
+        ("/v ", "[77]"),
+        ("/v ", r#"[{"id":77}]"#),
+        ("/v ", r#"{"$text":"n 77\n"}"#),
+    ];
+    for ((kind, (at, value)), winner) in types().iter().zip(values).zip([0, 1].into_iter().cycle()) {
         let mut fleet = Fleet::new(2);
         fleet.mesh.clock_offsets_ms.insert(winner, -3_600_000);
-        let good = kind.reactions.last().unwrap();
-        // A map is written field by field, and loses to its own removal.
-        let (at, set) = if good.contains(r#"{"a""#) { ("/v/a", "set /v/a 1") } else { ("/v", good.as_str()) };
+        // No other command writes these values. A map is written field by field, and loses to its own removal.
+        let (at, set) = (at.trim_end(), counters(&format!("set {at}{value}")));
         let rivals =
             kind.bad.iter().flat_map(|bad| kind.reactions.iter().map(move |reaction| [bad, reaction]));
         let cases = Vec::from_iter(rivals.enumerate().map(|(number, pair)| {
@@ -242,7 +257,6 @@ fn a_winning_set_beats_any_two_commands_whatever_the_clocks() {
         fleet.split();
         let read =
             |fleet: &Fleet, name: &str| fleet.document(winner, name).read(Some(&pointer(at)), None).ok();
-        let wanted = read(&fleet, "d0");
         for (start, name, [bad, reaction]) in &cases {
             fleet.run(winner, name, &format!("{set} --wins"));
             let change = fleet.run(1 - winner, name, bad);
@@ -254,8 +268,11 @@ fn a_winning_set_beats_any_two_commands_whatever_the_clocks() {
             let lost_parent = at != "/v"
                 && pair.iter().any(|text| ANY_BAD_WRITE.contains(&text.as_str()))
                 && !fleet.listed(name).is_empty();
-            let is_incremented = pair.iter().any(|text| text.starts_with("inc /v"));
-            assert!(read(&fleet, name) == wanted || lost_parent || is_incremented, "{pair:?} give {shown}");
+            let wanted = match json(&counters(value)) {
+                Json::Counter(start) => Json::Counter(start + kept_increments(pair.map(String::as_str))),
+                other => other,
+            };
+            assert!(read(&fleet, name) == Some(wanted) || lost_parent, "{pair:?} give {shown}");
         }
         assert_survives_prune(&mut fleet);
     }

@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use starling_crdt::charter::Role;
+use starling_crdt::document::Json;
 use starling_crdt::feature::VERSION;
 use starling_crdt::replica::{LocalRequest, Nodes, RefusalCause, Reply};
 use starling_crdt::view::ChangeFilter;
 use starling_testkit::mesh::Mesh;
 
-use super::annotated;
 use super::fleet::Fleet;
 use super::undo::{assert_survives_prune, counters};
+use super::{annotated, json, pointer};
 
 /// The first value of `/v`, the commands of one side, the later ones of the other, the merged value and the conflicts.
 const RACES: &str = r#"
@@ -78,7 +79,7 @@ fn winners_hold_through_a_prune_a_restart_and_a_resolve() {
 }
 
 #[test]
-fn a_resolved_winner_beats_a_third_side_but_not_a_write_that_has_seen_it() {
+fn a_resolved_winner_beats_every_write_that_has_not_seen_the_resolve() {
     let mut fleet = Fleet::new(3);
     let names = ["kept", "replaced"];
     names.iter().for_each(|name| run_all(&mut fleet, 0, name, "set /v #10"));
@@ -96,7 +97,8 @@ fn a_resolved_winner_beats_a_third_side_but_not_a_write_that_has_seen_it() {
     run_all(&mut fleet, 0, "replaced", "resolve /v");
     run_all(&mut fleet, 1, "replaced", "set /v #2");
     fleet.heal();
-    assert_eq!(names.map(|name| fleet.shown(name)), [r#"{"v":#1}"#, r#"{"v":#2}"#].map(counters));
+    assert_eq!(names.map(|name| fleet.shown(name)), [r#"{"v":#1}"#, r#"{"v":#0}"#].map(counters));
+    assert_eq!(fleet.listed("replaced"), ["/v"]);
 }
 
 #[test]
@@ -228,6 +230,139 @@ fn an_undo_keeps_a_record_that_was_edited_below_a_new_one() {
         fleet.run(0, "d", r#"put {"l":[{"alert":"cpu","for":1},{"alert":"disk","for":9}]}"#).to_string(),
     ];
     fleet.run(0, "d", r#"put {"l":[{"alert":"cpu","for":2},{"alert":"disk","for":9}]}"#);
-    assert!(!fleet.undo(0, "d", &filter, "u000000000000").is_empty(), "the later edit is in the way");
-    assert_eq!(fleet.shown("d").matches("disk").count(), 1, "{}", fleet.shown("d"));
+    // The record that nobody touched since stays too, so naming only the edited one is not enough.
+    assert!(fleet.undo(0, "d", &filter, "u000000000000").contains(&"/l".to_owned()));
+    assert_eq!(fleet.shown("d"), r#"{"l":[{"alert":"cpu","for":2},{"alert":"disk","for":9}]}"#);
+}
+
+#[test]
+fn an_undo_of_any_short_list_restores_it_or_names_what_it_leaves() {
+    let shapes = [r#"{"id":N,"v":V}"#, r#"{"alert":"aN","for":V}"#, r#""N-V""#];
+    // Each element is its name and its version.
+    let lists = ["", "10", "11", "10 20", "20 10", "11 20", "20 11", "20 30", "30 11 20"];
+    let mut fleet = Fleet::new(1);
+    let mut number = 0;
+    for (shape, before, after) in
+        shapes.iter().flat_map(|shape| lists.iter().flat_map(move |a| lists.map(|b| (shape, *a, b))))
+    {
+        let render = |list: &str| {
+            let element = |code: &str| shape.replace('N', &code[..1]).replace('V', &code[1..]);
+            Vec::from_iter(list.split_whitespace().map(element))
+        };
+        for edited in (0..render(after).len()).filter(|_| before != after) {
+            number += 1;
+            let name = format!("d{number}");
+            let put = |list: &[String]| format!(r#"put {{"l":[{}]}}"#, list.join(","));
+            fleet.run(0, &name, &put(&render(before)));
+            let mut filter = ChangeFilter::default();
+            filter.hashes = vec![fleet.run(0, &name, &put(&render(after))).to_string()];
+            let mut later = render(after);
+            later[edited] = render(&format!("{}9", &after[3 * edited..][..1])).remove(0);
+            fleet.run(0, &name, &put(&later));
+            let left = fleet.undo(0, &name, &filter, "u000000000000");
+            let Some(Json::List(shown)) = fleet.document(0, &name).read(Some(&pointer("/l")), None).ok()
+            else {
+                panic!("no list")
+            };
+            let is_named = |at: usize| {
+                left.iter().any(|place| place == "/l" || place.split('/').nth(2) == Some(&at.to_string()))
+            };
+            for (at, element) in shown.iter().enumerate() {
+                let is_wanted =
+                    render(before).iter().chain([&later[edited]]).any(|text| json(text) == *element);
+                assert!(
+                    is_wanted || is_named(at),
+                    "{before} to {after}, {edited} edited: {shown:?} and {left:?}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn an_undo_names_the_conflict_that_it_ends() {
+    let mut fleet = Fleet::new(3);
+    fleet.run(0, "d", r#"put {"v":10,"w":10}"#);
+    fleet.split();
+    let mut filter = ChangeFilter::default();
+    filter.hashes = vec![fleet.run(0, "d", "set /v 0 --wins").to_string()];
+    run_all(&mut fleet, 1, "d", "set /v 50; set /w 1");
+    run_all(&mut fleet, 2, "d", "set /v 70; set /w 2");
+    fleet.heal();
+    let node = &fleet.mesh.nodes[0];
+    let mut witness = node.reader.witness(fleet.space).unwrap();
+    let selected =
+        node.reader.undoable(fleet.space, &"d".parse().unwrap(), (&filter, node.key), &mut witness);
+    let undo = fleet.document(0, "d").undo(&selected.unwrap().unwrap(), None).unwrap();
+    assert_eq!(undo.ended_conflicts, [pointer("/v")]);
+}
+
+/// A kind of value: the first, the winner's and the loser's. The winning write is at `/v`.
+const KINDS: [[&str; 3]; 5] = [
+    ["10", "0", "50"],
+    ["#10", "#0", "#50"],
+    ["[1]", "[]", "[5]"],
+    [r#"{"$text":"a"}"#, r#"{"$text":"off"}"#, r#"{"$text":"on"}"#],
+    ["10", r#"{"a":0}"#, "50"],
+];
+
+#[test]
+fn a_resolve_that_keeps_a_winner_neither_vanishes_nor_returns_the_loser() {
+    for ([first, winner, loser], side) in KINDS.into_iter().flat_map(|kind| [(kind, 0), (kind, 1)]) {
+        let mut fleet = Fleet::new(3);
+        let names = ["both", "removed"];
+        names.iter().for_each(|name| run_all(&mut fleet, 0, name, &format!("set /v {first}")));
+        fleet.split();
+        for name in names {
+            run_all(&mut fleet, 2, name, &format!("set /v {winner} --wins"));
+        }
+        fleet.mesh.cut.remove(&(0, 2));
+        names.iter().for_each(|name| run_all(&mut fleet, 1, name, &format!("set /v {loser} --always")));
+        fleet.mesh.connect(0, 2);
+        fleet.split();
+        fleet.mesh.cut.remove(&(0, 1));
+        fleet.mesh.connect(0, 1);
+        fleet.split();
+        run_all(&mut fleet, side, "both", "resolve /v");
+        run_all(&mut fleet, 1 - side, "both", &format!("resolve /v {loser}"));
+        run_all(&mut fleet, side, "removed", "resolve /v");
+        run_all(&mut fleet, 2, "removed", "rm /v");
+        fleet.heal();
+        let [winner, loser] = [winner, loser].map(|value| counters(&format!(r#"{{"v":{value}}}"#)));
+        let both = fleet.shown("both");
+        assert!(both == winner || (winner.contains(r#"{"a""#) && both == loser), "{both}");
+        assert_eq!(fleet.listed("both"), ["/v"], "{winner}");
+        assert_ne!(fleet.shown("removed"), loser);
+        assert_survives_prune(&mut fleet);
+    }
+}
+
+#[test]
+fn an_ordinary_write_does_not_inherit_a_win() {
+    let text = |value: &str| format!(r#"{{"$text":"{value}"}}"#);
+    let mut fleet = Fleet::new(2);
+    let cases = [
+        ("[]".to_owned(), "set /v [1]".to_owned()),
+        ("[]".to_owned(), r#"put {"v":[1]}"#.to_owned()),
+        ("[0]".to_owned(), "set /v/0 1".to_owned()),
+        (r#"[{"id":1}]"#.to_owned(), "set /v/0/on true".to_owned()),
+        (text("off"), format!("set /v {}", text("on"))),
+    ];
+    let cases = Vec::from_iter(
+        (0..).map(|number| format!("d{number}")).zip(cases.iter().flat_map(|case| [(case, 0), (case, 1)])),
+    );
+    cases.iter().for_each(|(name, _)| run_all(&mut fleet, 0, name, "set /v 1"));
+    fleet.split();
+    for (name, ((off, on), side)) in &cases {
+        run_all(&mut fleet, *side, name, &format!("set /v {off} --wins"));
+        run_all(&mut fleet, 1 - side, name, &format!("set /v {off} --wins; {on}"));
+    }
+    fleet.heal();
+    for (name, ((off, on), _)) in &cases {
+        assert_eq!(
+            (fleet.shown(name), fleet.listed(name)),
+            (format!(r#"{{"v":{off}}}"#), vec!["/v".to_owned()]),
+            "{on}"
+        );
+    }
 }

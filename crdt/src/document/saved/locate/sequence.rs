@@ -293,10 +293,13 @@ impl<'a> Locator<'a> {
             placed.has_missing
                 && (!hunk.removed.iter().all(Span::is_exact) || self.may_have_moved(elements, lost)?)
         };
-        if clashes {
+        let applies = !hunk.inserts() || (!clashes && placed.changed.is_empty());
+        // A hunk is skipped whole, so it may leave more alone than the changed elements.
+        let skips_others = !placed.removed.is_empty() || hunk.items().len() > placed.changed.len();
+        if clashes || (is_undo && !applies && skips_others) {
             self.clash(pointer);
         }
-        Ok(!hunk.inserts() || (!clashes && placed.changed.is_empty()))
+        Ok(applies)
     }
 
     /// Returns true if the hunk would remove a declared line's newline, but leave what a later write put in that line.

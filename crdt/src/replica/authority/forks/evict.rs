@@ -71,7 +71,7 @@ pub(super) fn evict(
     writer.space().mark_for_review(step, document);
     if tips.is_empty() {
         step.touched.remove(&(id, document.clone()));
-        return writer.remove_record(step, document);
+        return writer.put_record(step, document, None);
     }
     step.touch(id, document, touch);
     Ok(())

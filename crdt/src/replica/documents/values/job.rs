@@ -10,7 +10,7 @@ use crate::store::retention::BlobId;
 use crate::store::tables::{DocumentRecord, SpaceIndex};
 use crate::store::{Row, StoreRead, Table};
 use crate::time::WallTime;
-use crate::view::value_row::ValueRow;
+use crate::view::value_row::{ValueRow, inspect};
 
 /// A job ends once the histories that it has replayed and their rows have this size.
 const BYTES_MAX: u64 = 512 * 1024;
@@ -34,6 +34,9 @@ pub(crate) struct ValueJob {
     /// The commits of the documents with such a row.
     pub(super) postponed: Vec<u64>,
     rows: Vec<(DocumentName, Version, Row)>,
+    /// Documents up to this commit are examined for [corrections](super::corrections).
+    unexamined: u64,
+    pub(super) corrected: Vec<(DocumentName, DocumentRecord)>,
 }
 
 impl std::fmt::Debug for ValueJob {
@@ -48,8 +51,18 @@ impl ValueJob {
         names: VecDeque<DocumentName>,
         refresh_until: WallTime,
         now: WallTime,
+        unexamined: u64,
     ) -> Self {
-        Self { space, names, refresh_until, now, postponed: Vec::new(), rows: Vec::new() }
+        Self {
+            space,
+            names,
+            refresh_until,
+            now,
+            postponed: Vec::new(),
+            rows: Vec::new(),
+            unexamined,
+            corrected: Vec::new(),
+        }
     }
 
     /// Skips the documents that cannot be read. Reads and `verify` report those.
@@ -62,6 +75,13 @@ impl ValueJob {
             let Some((record, base)) = version(source) else { continue };
             if record.deleted || (ValueRow::is_tiny(&record) && base.is_empty()) {
                 continue;
+            }
+            if record.commit <= self.unexamined && !source.frontier().is_ok_and(|tips| tips.len() < 2) {
+                bytes += record.bytes.unwrap_or(BYTES_MAX);
+                let build = || inspect(source, &record, |document| Some(document.depends_on_merge_rules()));
+                if !matches!(catch_unwind(AssertUnwindSafe(build)), Ok(Some(false))) {
+                    self.corrected.push((name.clone(), record.clone()));
+                }
             }
             match ValueRow::stored(source) {
                 Some(row) if row.heads == record.heads => {}
