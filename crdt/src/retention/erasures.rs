@@ -99,9 +99,13 @@ impl Erasures {
         self.all.get(*self.documents.get(&item.document())?).map(|(id, _)| *id)
     }
 
-    /// The height of the baseline that the issuer of the document's last erasure had installed.
-    pub(super) fn height(&self, name: &DocumentName) -> u64 {
-        self.find(name).map_or(0, |(_, height)| height)
+    /// The height of the baseline that an issuer had installed: that of the document's first pending erasure, or else of
+    /// its last. A later issuer may have installed a baseline whose base the first erasure had made void.
+    pub(super) fn height(&self, name: &DocumentName, pending: &BTreeSet<StatementId>) -> u64 {
+        let start = ItemKey::range_of(name).0;
+        let entries = self.items.range((start, 0)..).take_while(|((item, _), _)| item.document() == start.document());
+        let erasures = entries.map(|((_, at), _)| self.all[*at]).filter(|(id, _)| pending.contains(id));
+        erasures.chain(self.find(name)).map(|(_, height)| height).min().unwrap_or(0)
     }
 
     fn find(&self, name: &DocumentName) -> Option<(StatementId, u64)> {

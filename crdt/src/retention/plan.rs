@@ -240,7 +240,7 @@ impl Rules {
         let mut prune = self.prune(source, (old.as_ref(), frontier), &prefix, Rest::Nothing)?;
         if let Some(unseen) = old.filter(|old| self.escapes_erasure(old)) {
             prune.overdue.extend(overdue::of_erased_base(&unseen, self.time, &self.erasures));
-        } else if self.height > self.erasures.height(source.name) {
+        } else if self.height > self.erasures.height(source.name, &self.pending) {
             // The same holds for the changes of a base that this node has not installed, because the erasure made it void.
             let erased = self.erasures.erased_changes(source, &prune.frontier)?;
             let unseen = prefix
@@ -257,7 +257,7 @@ impl Rules {
     fn escapes_erasure(&self, base: &Base) -> bool {
         let is_unlisted = |id: &ChangeId| id.seq > self.erasures.listed(&base.name, id.actor);
         // The erasure omits the actors that the issuer's base had forgotten, which an older base still has.
-        let is_older = (self.ordered_from..=self.erasures.height(&base.name)).contains(&base.height);
+        let is_older = (self.ordered_from..=self.erasures.height(&base.name, &self.pending)).contains(&base.height);
         !is_older && base.heads.iter().any(is_unlisted)
     }
 

@@ -92,7 +92,9 @@ impl Run<'_> {
 
     /// Checks that a wiped host has the fleet's earlier writes, if one of its seeds has survived.
     fn check_caught_up(&mut self, node: usize, act: &str) {
-        let Some(wiped) = self.freshness.wiped.remove(&node).filter(|wiped| !wiped.seeds.is_empty()) else {
+        let wiped = self.freshness.wiped.remove(&node);
+        // A seed that has been revoked is of no use.
+        let Some(wiped) = wiped.filter(|wiped| wiped.seeds.iter().any(|seed| self.is_honest(*seed))) else {
             return;
         };
         self.inspect_store(node, None);
