@@ -103,7 +103,8 @@ impl Erasures {
     /// its last. A later issuer may have installed a baseline whose base the first erasure had made void.
     pub(super) fn height(&self, name: &DocumentName, pending: &BTreeSet<StatementId>) -> u64 {
         let start = ItemKey::range_of(name).0;
-        let entries = self.items.range((start, 0)..).take_while(|((item, _), _)| item.document() == start.document());
+        let entries =
+            self.items.range((start, 0)..).take_while(|((item, _), _)| item.document() == start.document());
         let erasures = entries.map(|((_, at), _)| self.all[*at]).filter(|(id, _)| pending.contains(id));
         erasures.chain(self.find(name)).map(|(_, height)| height).min().unwrap_or(0)
     }

@@ -257,7 +257,8 @@ impl Rules {
     fn escapes_erasure(&self, base: &Base) -> bool {
         let is_unlisted = |id: &ChangeId| id.seq > self.erasures.listed(&base.name, id.actor);
         // The erasure omits the actors that the issuer's base had forgotten, which an older base still has.
-        let is_older = (self.ordered_from..=self.erasures.height(&base.name, &self.pending)).contains(&base.height);
+        let is_older =
+            (self.ordered_from..=self.erasures.height(&base.name, &self.pending)).contains(&base.height);
         !is_older && base.heads.iter().any(is_unlisted)
     }
 

@@ -23,13 +23,11 @@ pub(crate) enum Exception {
     ErasedOverdue,
     /// An erasure does not end, and so leaves values in the store, if its writer has lost its disk.
     LostWriter,
-    /// After a write-off or a change of keepers, an edit can be overdue within the grace period.
-    UnawaitedMember,
     /// A member that was written off is shown as left until its next heartbeat.
     WrittenOff,
     /// Every copy of a document, an erasure, a baseline or a membership was lost with a disk.
     EveryCopyLost,
-    /// A revocation has hidden an erasure's new value, and the revoking node's copy has not arrived yet.
+    /// A revocation has hidden an erasure's new value, and the revoking node's copy has not arrived or is gone.
     HiddenRewrite,
     /// An operator has discarded or dismissed the listed changes.
     GivenUp,

@@ -80,9 +80,10 @@ impl Run<'_> {
     }
 
     /// Returns true if every node has lost its disk since a revocation, and so perhaps the baseline that it refers to.
-    fn has_lost_baseline_of_revocation(&self, nodes: &[usize]) -> bool {
+    fn has_lost_baseline_of_revocation(&self) -> bool {
         let mut revocations = self.extensions.revoke.iter();
-        revocations.any(|revoke| nodes.iter().all(|node| self.has_lost_disk_since(*node, revoke.at.0)))
+        revocations
+            .any(|revoke| self.has_lost_disk_since(revoke.by.candidates(self.scenario)[0], revoke.at.0))
     }
 
     /// The time of the last fault, erasure or command.
@@ -126,9 +127,7 @@ impl Run<'_> {
             return Some("the only keeper was revoked, or a keeper is down or hostile");
         } else if nodes.iter().any(|node| !self.awaited_writers(*node, space).is_empty()) {
             return Some("an erasure has not ended");
-        } else if self.exceptions.has(Exception::EveryCopyLost)
-            && self.has_lost_baseline_of_revocation(&nodes)
-        {
+        } else if self.exceptions.has(Exception::EveryCopyLost) && self.has_lost_baseline_of_revocation() {
             return Some("a revocation waits for a baseline that was lost with a disk");
         } else if status
             .keepers

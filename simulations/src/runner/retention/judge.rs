@@ -24,7 +24,6 @@ use crate::properties::retention::{
 use crate::report::figures;
 use crate::runner::run::Run;
 use crate::runner::workload::PlannedEdit;
-use crate::scenario::extensions::CommandKind;
 use crate::world::disk::rows_of;
 use crate::world::queue::{SECOND, Time};
 
@@ -221,7 +220,11 @@ impl Run<'_> {
             self.scenario.workload.retries > 0.0 && (0..self.plans.len()).any(|node| self.loses_disk(node));
         let is_lost =
             archive.changes.iter().all(|change| !change.held.keys().any(|holder| self.is_honest(*holder)));
-        let is_erased = value.is_none() && self.is_erased_by_force(document);
+        // The revoking node has no value to write either, if another erasure or a prune has taken its own.
+        let is_hidden = archive.hides_rewrite(node)
+            && (archive.erasures.len() > 1 || !archive.replaced.is_empty())
+            && self.exceptions.has(Exception::HiddenRewrite);
+        let is_erased = value.is_none() && (is_hidden || self.is_erased_by_force(document));
         if may_repeat || is_erased || (is_lost && self.exceptions.has(Exception::EveryCopyLost)) {
             return;
         }
@@ -351,14 +354,8 @@ impl Run<'_> {
             .filter(|fault| ["wipe", "restore", "bit-rot", "clone"].contains(&fault.kind.name()));
         let destructive = destructive.flat_map(|fault| &fault.spans).map(|span| span.from_us);
         let revocations = self.extensions.revoke.iter().map(|revoke| revoke.at.0);
-        // Keepers wait for no member that is written off, and a former keeper's prune can be withdrawn.
-        let commands = self.extensions.commands.iter().filter(|command| {
-            matches!(command.kind, CommandKind::WriteOff { .. } | CommandKind::SetKeepers { .. })
-                && self.exceptions.has(Exception::UnawaitedMember)
-        });
         destructive
             .chain(revocations)
-            .chain(commands.map(|command| command.at.0))
             .chain(long)
             .chain((grace <= RECONNECT).then_some(0))
             .min()
