@@ -17,6 +17,7 @@ mod escape;
 mod failure;
 mod heads;
 mod help;
+mod hold;
 mod import;
 mod init;
 mod output;

@@ -17,8 +17,10 @@ mod operations;
 mod reader;
 mod rows;
 mod serial;
+mod share;
 
 pub(crate) use serial::Serial;
+pub(crate) use share::Share;
 
 use sha2::{Digest, Sha256};
 

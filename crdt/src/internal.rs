@@ -18,6 +18,7 @@ pub use crate::replica::interface::freshness::{CopyState, FreshnessReport, Ready
 pub use crate::replica::interface::part::Part;
 pub use crate::replica::interface::selection::{Selected, Selection};
 pub use crate::store::corrections::StoredMeta;
+pub use crate::store::incomplete::{Incomplete, Received};
 pub use crate::store::retention::{DECISIONS_SUFFIX, replaced_base_hash};
 pub use crate::view::peek::{is_linear, peek_short};
 pub use crate::view::preview::{Preview, preview_readmission};

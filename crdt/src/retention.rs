@@ -27,7 +27,7 @@ mod walk;
 
 pub(crate) use baseline::{BLOB_BYTES_MAX, Baseline, Blobs, Header, Manifest};
 pub(crate) use check::{Check, Checked};
-pub(crate) use erasures::{Coverage, Erasures, check_rewrite, original_entry};
+pub(crate) use erasures::{Coverage, Erasures, check_rewrite, lists_unknown_change, original_entry};
 pub(crate) use garbage::Garbage;
 pub(crate) use ledger::Ledger;
 pub(crate) use overdue::of_missed;

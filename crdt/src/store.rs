@@ -12,6 +12,7 @@ pub(crate) mod cache;
 pub(crate) mod catalog;
 pub mod contract;
 pub(crate) mod corrections;
+pub(crate) mod incomplete;
 pub(crate) mod retention;
 pub mod tables;
 mod timeline;

@@ -142,7 +142,7 @@ impl<'a> Inspector<'a> {
 
     /// Calls `with_document` on the built document, and records changes that could not be built. The outer error is a
     /// failure to load the document; the inner result is the callback's.
-    fn with_document<T>(
+    pub(crate) fn with_document<T>(
         &mut self,
         name: &DocumentName,
         with_document: impl Fn(&Document, &DocumentRecord) -> Inspected<T>,

@@ -120,7 +120,7 @@ impl Report {
                 let place =
                     if pointer.is_empty() { "over its deletion".to_owned() } else { format!("at {pointer}") };
                 self.remark(&format!(
-                    "note: {doc}: the undo ends the conflict {place}, and drops its hidden values"
+                    "note: {doc}: the undo ends the conflict {place}; `starling history` still has its other values"
                 ));
             }
             warnings(item).iter().for_each(|warning| self.remark(warning));

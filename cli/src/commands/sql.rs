@@ -5,6 +5,7 @@
 mod copy;
 mod database;
 mod index;
+mod integrity;
 mod lock;
 
 use std::path::Path;
@@ -19,6 +20,7 @@ use super::export::csv;
 use crate::args::Global;
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
+use crate::hold::HoldArg;
 use crate::output::{Output, note};
 use crate::signals::Signals;
 use copy::Copy;
@@ -52,6 +54,8 @@ pub(crate) struct SqlArgs {
     /// The format of the answer (default: a table, or JSON with `--output json`).
     #[arg(long, value_enum, value_name = "FORMAT")]
     format: Option<Format>,
+    #[command(flatten)]
+    hold: HoldArg,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -68,7 +72,8 @@ pub(crate) async fn run(global: &Global, args: SqlArgs, out: &mut Output) -> Out
     prepare(&empty, &args.query)?;
 
     let session = Session::open(global)?;
-    let selection = Selection { prefix: args.prefix, filter: args.filter, entries: args.entries };
+    let selection =
+        Selection { prefix: args.prefix, filter: args.filter, entries: args.entries, hold: args.hold };
     // A temporary database has no earlier rows to adopt (`false`), and the copy stops once it has caught up (`true`).
     let mut copy = Copy::open(&session, "sql", selection, Database::temporary()?, false).await?;
     copy.run(true).await?;

@@ -1,6 +1,6 @@
 //! `starling sync`: keeps files equal to the documents and entries under a prefix.
 //!
-//! A `Subscription` delivers the node's complete state, then `Synced`, then each change. A `Mirror` keeps the values in
+//! A `Subscription` delivers the node's complete state, then `Synced`, then each change. A `Mirror` keeps its last state in
 //! memory, and a pass writes them to the files and runs the command. In a failover, the watch has reconnected to
 //! another node, which may be behind. The mirror then holds back that node's older versions, and reviews them
 //! periodically until the node has caught up or a time limit passes.
@@ -8,8 +8,10 @@
 mod access;
 mod files;
 mod mirror;
+mod stamps;
 mod template;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::process::Stdio;
@@ -30,12 +32,14 @@ use crate::args::{Global, duration};
 use crate::backoff::{Backoff, past_proxy, random};
 use crate::connect::{Session, remote_environment};
 use crate::failure::{Failure, Outcome};
+use crate::hold::{HoldArg, PartialStates};
 use crate::output::note;
 use crate::signals::Signals;
 use access::Access;
 use files::{Existing, Files};
 pub(super) use files::{already_running, unusable};
 use mirror::{Layout, Mirror};
+use stamps::Stamps;
 use template::Template;
 
 /// Changes that never pause are written after this long, or after four times `--settle` if that is longer.
@@ -44,6 +48,8 @@ const DELAY_MAX: Duration = Duration::from_secs(5);
 const SETTLE_MAX: Duration = Duration::from_secs(60 * 60);
 /// A wait for the complete state is reported after this long.
 const WAIT_SILENT_MAX: Duration = Duration::from_secs(3);
+/// Interval between checks that no other program has removed or changed a file.
+const REPAIR_PERIOD: Duration = Duration::from_secs(20);
 /// Backoff after a file or the command fails.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
@@ -109,6 +115,8 @@ pub(crate) struct SyncArgs {
     /// Write once nothing has changed for this long.
     #[arg(long, value_name = "TIME", default_value = "500ms", value_parser = duration)]
     settle: Duration,
+    #[command(flatten)]
+    hold: HoldArg,
     /// Exit after the first pass, with 1 if a file or the command failed.
     #[arg(long)]
     once: bool,
@@ -125,7 +133,7 @@ pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
         let to = sql::SyncTo { path: &args.to, indexes: args.index, once: args.once, adopt: args.adopt };
         return sql::sync(
             global,
-            sql::Selection { prefix: args.prefix, filter: args.filter, entries: false },
+            sql::Selection { prefix: args.prefix, filter: args.filter, entries: false, hold: args.hold },
             to,
         )
         .await;
@@ -149,6 +157,7 @@ pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
     query.filter.clone_from(&args.filter);
     query.initial = true;
     query.entries = !args.bundle;
+    let partial_states = args.hold.apply(&mut query, "sync", args.once);
     let other_store = OtherStore::StartOver;
     let feed = Feed {
         client: &session.client,
@@ -206,6 +215,8 @@ pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
         once: args.once,
         values_min: args.min,
         tries: 0,
+        partial_states,
+        stamps: Stamps::default(),
     };
 
     let mut signals = Signals::listen().map_err(|error| Failure::failed("cannot start").caused_by(&error))?;
@@ -229,6 +240,8 @@ struct Job<'a> {
     values_min: usize,
     /// Runs of the command since it last succeeded.
     tries: u32,
+    partial_states: PartialStates,
+    stamps: Stamps,
 }
 
 impl Job<'_> {
@@ -241,6 +254,9 @@ impl Job<'_> {
         let mut due = None;
         let mut first_change = None;
         let mut report_at = Some(Instant::now() + WAIT_SILENT_MAX);
+        // The latest change to each name since the node's last state.
+        let mut incoming = BTreeMap::new();
+        let mut repair_at = Instant::now() + REPAIR_PERIOD;
         while !*stop.borrow() {
             if due.take_if(|due| *due <= Instant::now()).is_some() && self.may_write() {
                 first_change = None;
@@ -263,8 +279,14 @@ impl Job<'_> {
             let review_at = self.mirror.failover.review_at().filter(|_| is_synced);
             tokio::select! {
                 Some(delivery) = deliveries.recv() => match delivery {
-                    Delivery::Change(change) => {
-                        if self.mirror.take(change) && is_synced {
+                    Delivery::Change(change) => drop(incoming.insert(change.name.clone(), change)),
+                    Delivery::State(state) => {
+                        self.partial_states.report(state.partial)?;
+                        let mut is_new = false;
+                        for change in std::mem::take(&mut incoming).into_values() {
+                            is_new |= self.mirror.take(change);
+                        }
+                        if is_new && is_synced {
                             let now = Instant::now();
                             let latest = *first_change.get_or_insert(now) + DELAY_MAX.max(self.settle * 4);
                             due = Some(latest.min(now + self.settle));
@@ -281,6 +303,7 @@ impl Job<'_> {
                         report_at = None;
                     }
                     Delivery::Reset { node } => {
+                        incoming.clear();
                         self.mirror.begin_state(node);
                         is_synced = false;
                         due = None;
@@ -295,6 +318,12 @@ impl Job<'_> {
                     if has_released || !self.mirror.failover.is_active() {
                         due = Some(Instant::now());
                     }
+                }
+                () = until(Some(repair_at)) => {
+                    if is_synced && due.is_none() && !self.stamps.changed(&self.mirror.files).is_empty() {
+                        due = Some(Instant::now());
+                    }
+                    repair_at = Instant::now() + REPAIR_PERIOD;
                 }
                 () = until(report_at), if report_at.is_some() => {
                     note("sync: waiting for the complete state; if this lasts, check `starling status`");
@@ -340,7 +369,9 @@ impl Job<'_> {
                 }
             }
         });
+        self.mirror.repair(self.stamps.changed(&self.mirror.files));
         let written = self.mirror.write(&self.session.client, &self.space, check).await;
+        self.stamps = Stamps::of(&self.mirror.files);
         // One file that cannot be written must not keep the others from taking effect, unless they are a bundle.
         if !self.mirror.files.is_command_due() || (self.mirror.files.is_bundle && written.is_err()) {
             return written;
@@ -351,7 +382,9 @@ impl Job<'_> {
                 ("STARLING_SPACE", Some(self.space.clone())),
                 ("STARLING_TRY", Some(self.tries.to_string())),
             ];
-            match hook.run(Input { variables, stdin: String::new() }, stop.clone()).await {
+            let ending = hook.run(Input { variables, stdin: String::new() }, stop.clone()).await;
+            self.stamps = Stamps::of(&self.mirror.files);
+            match ending {
                 Ending::Succeeded => self.tries = 0,
                 ending => {
                     let failure = Failure::new(Exit::Failed, "command-failed", ending.to_string())

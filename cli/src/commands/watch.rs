@@ -188,7 +188,7 @@ async fn print_all(
                 Some(Delivery::Change(event)) => print(&event, names, out)?,
                 Some(Delivery::Synced(position)) => print_marker(&position, out)?,
                 Some(Delivery::Reached(position)) => if let Some(place) = &mut place { place.keep(position) },
-                Some(Delivery::Reset { .. } | Delivery::Link(_)) | None => {}
+                Some(Delivery::State(_) | Delivery::Reset { .. } | Delivery::Link(_)) | None => {}
             },
             refused = &mut follow => return Ok(refused.map(|()| Exit::Done)?),
             () = until(save_due), if save_due.is_some() => {

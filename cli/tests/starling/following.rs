@@ -4,5 +4,6 @@ mod failover;
 mod hooks;
 mod prometheus_targets;
 mod sql;
+mod states;
 mod sync;
 mod watch;

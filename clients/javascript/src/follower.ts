@@ -11,7 +11,8 @@ import { FIRST_CONNECT_MAX_MS, nextConnectMaxMs, SILENCE_MAX_MS } from "./platfo
 import type { Request, Transport } from "./transport.js";
 
 /** Parameters of a watch that older nodes refuse. */
-const NEWER_PARAMETERS = ["replaces", "waiting"];
+const NEWER_PARAMETERS = ["replaces", "waiting", "hold"];
+const HOLD_DEFAULT_MS = 10_000;
 
 type Values = Map<string, JsonObject>;
 
@@ -20,6 +21,8 @@ export interface FollowOptions {
   where?: string;
   /** Start with what the node has, even if it is still waiting for its peers. */
   local?: boolean;
+  /** How long to wait for the rest of another node's transaction, before a part is shown. The default is 10,000. */
+  holdMs?: number;
   /**
    * Receives the changes after the first state. A promise that it returns is not awaited, and its errors are only logged.
    * Each changed document costs one request for `conflict`.
@@ -47,6 +50,8 @@ export class Follower {
   #failure?: Error;
   /** True while the connection's events are applied as they arrive. */
   #isLive = false;
+  /** True while the node holds the next state back for the rest of a transaction. */
+  #isHeld = false;
   /** By the wall clock, which also runs while the host is suspended. */
   #heardAt = 0;
   /** The number of `catchUp` calls, and how many of them preceded the last connection that went live. */
@@ -64,10 +69,10 @@ export class Follower {
 
   /** Returns a follower once it has its first state. */
   static async start(transport: Transport, path: string, prefix: string, options: FollowOptions): Promise<Follower> {
-    const { where, local, onChange, ...rest } = options;
+    const { where, local, holdMs, onChange, ...rest } = options;
     // This is no error, because a program may share one object of options with `list`.
     for (const name of Object.keys(rest)) console.warn(`follow ignores the unknown option "${name}": see FollowOptions`);
-    const follower = new Follower(transport, path, prefix, { where, local, onChange });
+    const follower = new Follower(transport, path, prefix, { where, local, holdMs, onChange });
     void follower.#run();
     try {
       await follower.#wait(() => follower.#copy.version > 0);
@@ -81,6 +86,11 @@ export class Follower {
   /** True while the follower has caught up with its node and is connected to it. */
   get isCurrent(): boolean {
     return !this.reason;
+  }
+
+  /** False while the values may have only a part of a transaction, because the rest took longer than `holdMs`. */
+  get isWhole(): boolean {
+    return this.#copy.isWhole;
   }
 
   /** Why the follower is not current: `Waiting`, or the last error. Undefined if it is current. */
@@ -137,14 +147,21 @@ export class Follower {
   }
 
   async #wait(isDone: () => boolean): Promise<void> {
+    const hasEnded = () => isDone() || this.#failure !== undefined || this.#closed.signal.aborted;
+    await this.#until(hasEnded, this.#transport.retryMs);
+    // The node ends a hold by itself.
+    await this.#until(() => hasEnded() || !this.#isHeld, (this.#options.holdMs ?? HOLD_DEFAULT_MS) + SILENCE_MAX_MS);
+    if (this.#failure) throw this.#failure;
+    if (!isDone()) throw this.#transport.unavailable(this.reason ?? new StarlingError("the follower has not caught up"));
+  }
+
+  async #until(holds: () => boolean, timeoutMs: number): Promise<void> {
     const ended = new AbortController();
-    const timeout = sleep(this.#transport.retryMs, ended.signal);
-    while (!isDone() && !this.#failure && !this.#closed.signal.aborted) {
+    const timeout = sleep(timeoutMs, ended.signal);
+    while (!holds()) {
       if (await Promise.race([this.#woken(), timeout])) break;
     }
     ended.abort();
-    if (this.#failure) throw this.#failure;
-    if (!isDone()) throw this.#transport.unavailable(this.reason ?? new StarlingError("the follower has not caught up"));
   }
 
   async #run(): Promise<void> {
@@ -155,12 +172,18 @@ export class Follower {
       const wasLive = this.#isLive;
       this.#isLive = false;
       if (wasLive) failures = 0;
+      else this.#endHold();
       connectMaxMs = wasLive ? FIRST_CONNECT_MAX_MS : nextConnectMaxMs(connectMaxMs, error);
       if (!error || signal.aborted || (wasLive && this.#catchUpsAsked > this.#catchUpsDone)) continue;
       if (this.#dropUnknownParameter(error)) continue;
       if (!this.#recover(error)) return;
       await sleep(pauseMs(failures++), signal);
     }
+  }
+
+  #endHold(): void {
+    this.#isHeld = false;
+    this.#wake();
   }
 
   #dropUnknownParameter(error: Error): boolean {
@@ -195,8 +218,9 @@ export class Follower {
   /** Returns if the next connection is due at once. */
   async #watch(connectMaxMs: number): Promise<void> {
     const { position } = this.#copy;
-    const { where } = this.#options;
+    const { where, holdMs = HOLD_DEFAULT_MS } = this.#options;
     const query: Request["query"] = { prefix: this.#prefix, where, initial: true, entries: true, replaces: this.#replaces, waiting: true };
+    query.hold = `${Math.round(holdMs)}ms`;
     for (const name of this.#unknownParameters) delete query[name];
     const headers = position ? { "Last-Event-ID": position } : undefined;
     const catchUps = this.#catchUpsAsked;
@@ -211,25 +235,37 @@ export class Follower {
     let { position } = this.#copy;
     // An unfinished state may add to the one that is held, but never replace it.
     const takesUnfinished = this.#options.local && (position !== undefined || this.#copy.values.size === 0);
+    // With a node that sends no states, each commit and each entry counts as one.
+    const hasStates = !this.#unknownParameters.includes("hold");
+    let isState = false;
+    let isWhole = true;
     for await (const { event = "message", data = "", id } of stream) {
       this.#heardAt = Date.now();
       position = id ?? position;
       if (event === "message" && data) {
-        await this.#stage(JSON.parse(data) as WatchEvent);
+        const change = JSON.parse(data) as WatchEvent;
+        await this.#stage(change);
+        isState = !hasStates && (id !== undefined || "ttl_ms" in change);
+      } else if (event === "holding") {
+        this.#isHeld = true;
       } else if (event === "waiting") {
         const { spaces = [], entries = false } = JSON.parse(data) as Partial<Waiting>;
         this.#reason = new Waiting(spaces, entries);
         this.#transport.onRetry(this.#reason);
-      } else if (event === "synced") {
-        this.#copy.stageRemovalOfUnconfirmed();
+        if (!takesUnfinished) this.#endHold();
+      } else if (event === "state" || event === "synced") {
+        isState = true;
+        isWhole = !(JSON.parse(data) as { partial?: boolean }).partial;
+        if (event === "synced") this.#copy.stageRemovalOfUnconfirmed();
       }
       if (this.#closed.signal.aborted) return;
-      if (!(this.#isLive || event === "synced" || (event === "waiting" && takesUnfinished))) continue;
+      if (!((this.#isLive && isState) || event === "synced" || (event === "waiting" && takesUnfinished))) continue;
       const review = await this.#failover.review(this.#copy.takeStaged(), { node, isNewState: !this.#copy.position });
       for (const [name, update] of review.released) this.#copy.stage(name, update);
       this.#failover.accept(review);
       if (event === "synced") this.#reason = this.#replaces = undefined;
-      const applied = this.#copy.publish(position);
+      const applied = this.#copy.publish(position, isWhole);
+      this.#isHeld = false;
       this.#catchUpsDone = catchUps;
       this.#isLive = true;
       this.#wake();
@@ -242,17 +278,18 @@ export class Follower {
   async #stage(event: WatchEvent): Promise<void> {
     const path = event.space_name ? `/v1/spaces/${event.space}` : this.#path;
     const document = encodeURIComponent(event.name);
-    const value = event.deleted ? undefined : (event.value ?? (await this.#fetch(`${path}/docs/${document}`)));
+    const value = event.deleted ? undefined : (event.value ?? (await this.#fetch(`${path}/docs/${document}`, event.heads.join())));
     const version = event.heads.length > 0 ? { spacePath: path, document: event.name, heads: event.heads } : undefined;
     const live = value && version && { heads: event.heads.join(), conflictsPath: `${path}/conflicts/${document}` };
     this.#copy.stage(this.#copy.nameOf(event), { value, version, ...live });
   }
 
-  /** Reads a value that is too large for an event. */
-  async #fetch(path: string): Promise<JsonObject | undefined> {
+  /** Reads a value that is too large for an event: at the event's heads, or else the current one. */
+  async #fetch(path: string, heads?: string): Promise<JsonObject | undefined> {
     try {
-      return (await this.#transport.attempt<JsonObject>({ method: "GET", path })).body;
+      return (await this.#transport.attempt<JsonObject>({ method: "GET", path, query: { at: heads || undefined } })).body;
     } catch (error) {
+      if (heads && error instanceof Refused && !this.#transport.isTransient(error)) return this.#fetch(path);
       if (error instanceof Refused && (error.code === "unknown-document" || error.code === "unknown-space")) return undefined;
       throw error;
     }

@@ -40,6 +40,7 @@ export class LocalCopy {
   position?: string;
   /** Counts the changes of the values. It is 0 until the first state. */
   version = 0;
+  isWhole = true;
   readonly #heads = new Map<string, string>();
   readonly #entries = new Set<string>();
   readonly #staged = new Map<string, Update>();
@@ -79,10 +80,10 @@ export class LocalCopy {
   }
 
   /** Applies the staged updates. Returns those with a new value or new heads, but none for the first state. */
-  publish(position: string | undefined): Applied[] {
+  publish(position: string | undefined, isWhole = true): Applied[] {
     const applied: Applied[] = [];
     const isFirst = this.version === 0;
-    let differs = isFirst;
+    let differs = isFirst || isWhole !== this.isWhole;
     for (const [name, update] of this.#staged) {
       const previous = this.values.get(name);
       const isNew = !areEqual(previous, update.value);
@@ -92,6 +93,7 @@ export class LocalCopy {
     }
     this.#staged.clear();
     this.position = position;
+    this.isWhole = isWhole;
     if (differs) this.version++;
     return applied;
   }

@@ -252,6 +252,7 @@ export class SpaceClient {
 
   /**
    * Loads the documents and entries under a prefix into a local copy that stays current until the follower is closed.
+   * It shows only states of its node, with whole transactions; see `holdMs` and `isWhole`.
    *
    * With a pattern of spaces, each name starts with its space, as in `site-1/flags/a`, and a second space of that name adds `@` and
    * the start of its ID. The documents of a space that the node leaves are kept.

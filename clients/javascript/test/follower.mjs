@@ -151,6 +151,30 @@ describe("a follower", { concurrency: true, timeout: 300_000 }, () => {
     assert.equal(logged.mock.calls[0].arguments[0], "onChange failed:");
   });
 
+  it("shows only whole transactions", async (test) => {
+    const { space } = await shop(test);
+    const totals = new Set();
+    const follower = await follow(test, space, { onChange: () => totals.add(Object.values(values(follower)).reduce((sum, { n }) => sum + n, 0)) });
+    for (let n = 1; n <= 50; n++) await space.transact([["a", n], ["b", -n]].map(([doc, n]) => ({ op: "put", doc, value: { n } })));
+    await until("it has the last", () => follower.get("b")?.n === -50 && totals.size > 0);
+    assert.deepEqual([...totals], [0]);
+  });
+
+  it("outlasts its retry time in a hold, and then marks the state", async (test) => {
+    const { node, space } = await shop(test);
+    // The first part uses up the quota, which keeps the second out.
+    const [other, address] = await start(test, "--space-quota=64KiB");
+    other.run("join", "--wait", node.run("invite"));
+    await space.transact(["a", "b"].map((doc) => ({ op: "put", doc, value: { text: "x".repeat(70_000) } })));
+    await until("a part arrives", () => other.run("ls"));
+    const follower = await follow(test, new Space(address, "shop", { ...QUIET, retryMs: 5000 }), { holdMs: 10_000, local: true });
+    assert.deepEqual([follower.snapshot().size, follower.isWhole], [1, false]);
+    await other.kill();
+    await other.start();
+    await until("the rest arrives", () => follower.isWhole);
+    assert.equal(follower.snapshot().size, 2);
+  });
+
   it("warns of a misspelt option", async (test) => {
     const { space } = await shop(test);
     const warned = test.mock.method(console, "warn", () => {});

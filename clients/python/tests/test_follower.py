@@ -33,6 +33,33 @@ class Followers(NodeTest):
             until("the parent follows", lambda: follower.get("d") == {"n": {"$counter": 2}}, TIMEOUT)
             self.assertEqual(self.space.get("live").value, {})
 
+    def test_a_follower_shows_only_whole_transactions(self) -> None:
+        totals: list[int] = []
+
+        def add_total(_: object) -> None:
+            totals.append(sum(value["n"] for value in follower.snapshot().values()))
+
+        with self.space.follow(on_change=add_total) as follower:
+            for n in range(1, 51):
+                self.space.transact([{"op": "put", "doc": doc, "value": {"n": by}} for doc, by in [("a", n), ("b", -n)]])
+            until("it has the last", lambda: follower.get("b") == {"n": -50} and totals, TIMEOUT)
+        self.assertEqual(set(totals), {0})
+
+    def test_a_hold_outlasts_the_retry_time_and_then_marks_the_state(self) -> None:
+        # The first part uses up the quota, which keeps the second out.
+        other = self.start("two", "--space-quota=64KiB")
+        other.run("join", "--wait", self.node.run("invite"))
+        self.space.transact([{"op": "put", "doc": doc, "value": {"text": "x" * 70_000}} for doc in ["a", "b"]])
+        until("a part arrives", lambda: other.run("ls"), TIMEOUT)
+        space = Space(f"unix:{other.directory}/api.sock", "shop", retry_s=3)
+        with space.follow(hold_s=8, local=True) as follower:
+            self.assertEqual((len(follower.snapshot()), follower.is_whole), (1, False))
+            other.stop()
+            other.flags = other.flags[:-1]
+            other.start()
+            until("the rest arrives", lambda: follower.is_whole, TIMEOUT)
+            self.assertEqual(len(follower.snapshot()), 2)
+
     def test_a_follower_outlasts_the_errors_of_a_proxy(self) -> None:
         proxy = Proxy(self.node, self.stack)
         self.space.put("old", {})

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use super::check::{Check, Validator};
 use super::undo::Inverse;
 use super::{Edit, Json, Pointer};
-use crate::chunk::{ChangeChunk, Serial};
+use crate::chunk::{ChangeChunk, Serial, Share};
 use crate::id::Actor;
 use crate::time::WallTime;
 
@@ -54,6 +54,8 @@ pub struct Annotation {
     declarative: bool,
     /// True for a put whose author needs a base for its next one. The change does not record this.
     pub(crate) wants_base: bool,
+    /// For a part of a transaction. It is never read back, so that an edit which is written again has none.
+    share: Option<Share>,
     pub(crate) undone: Vec<SeqRange>,
     /// A pointer that encloses the places which the undo left alone.
     pub(crate) skipped: Option<String>,
@@ -170,6 +172,10 @@ impl Annotation {
     pub(crate) fn with_priority_at(&self, now: WallTime) -> Self {
         let priority = if self.wins() { now.0.max(1).unsigned_abs() } else { 0 };
         Self { priority: Some(priority), ..self.clone() }
+    }
+
+    pub(crate) fn with_share(&self, share: Share) -> Self {
+        Self { share: Some(share), ..self.clone() }
     }
 
     /// Makes `edit`, if it is a splice or a JSON Patch, count once beside an equal concurrent one.
@@ -295,6 +301,7 @@ impl Annotation {
         text.extend(self.always.then_some(" a"));
         text.extend(self.priority.map(|priority| format!(" w{priority}")));
         text.extend(self.declarative.then_some(" p"));
+        text.extend(self.share.map(|share| format!(" {share}")));
         text.extend(self.unit.iter().map(|unit| format!(" {unit}")));
         text.extend(self.token.iter().map(|token| format!(" t{token}")));
         text.extend(self.skipped.iter().map(|pointer| format!(" s{pointer}")));

@@ -19,7 +19,7 @@ use super::pointer::Pointer;
 use super::read::ReadError;
 use super::write::{LastPut, WriteError};
 use super::{DELETION_MESSAGE, Document, MergeRules, is_deletion};
-use crate::chunk::ChangeChunk;
+use crate::chunk::{ChangeChunk, Share};
 use crate::id::{Actor, ChangeHash};
 use crate::limits::{
     CHANGE_DEPENDENCIES_MAX, CHANGE_MESSAGE_BYTES_MAX, CHANGE_TIME_SECONDS_MAX, COUNTER_START_MAX,
@@ -402,6 +402,9 @@ impl Document {
             changes.extend(carrier.and_then(|carrier| self.add_built(&carrier).ok()));
         }
         if is_deleted && let Some(clear) = self.clearing_before(edit) {
+            // Two changes with one share would cancel each other.
+            let message = commit.message.and_then(Share::remove_from);
+            let commit = Commit { message: message.as_deref().or(commit.message), ..commit };
             let removed = self.attempt(commit, &clear, Start { script: None, ..start }, Finish::Commit);
             let removed = removed.inspect_err(|_| self.roll_back(&hashes(&changes)))?;
             changes.extend(removed.and_then(|outcome| outcome.change));

@@ -170,7 +170,8 @@ impl Core {
                 space.routes = old.routes;
                 space.views.reload();
                 space.join_refused = old.join_refused;
-                space.freshness = old.freshness.reloaded(meta.commit);
+                space.freshness =
+                    old.freshness.reloaded(meta.commit, std::mem::take(&mut space.freshness.sums));
                 space.all_spaces = old.all_spaces;
                 space.members_changed(now);
             }

@@ -19,6 +19,7 @@ mod guard;
 mod join;
 pub(crate) mod kept_out;
 mod state;
+pub(crate) mod sums;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,6 +27,7 @@ use std::time::Duration;
 use self::check::Situation;
 use self::guard::Guard;
 use self::state::Event;
+use self::sums::Sums;
 use super::interface::event::Action;
 use super::interface::freshness::{CopyState, FreshnessReport, WaitReason};
 use super::interface::recovery::AwaitedSync;
@@ -40,7 +42,9 @@ use crate::address::Address;
 use crate::charter::{Charter, InviteState};
 use crate::history::ItemKey;
 use crate::id::{AuthorKey, SpaceId};
-use crate::presence::Presence;
+use crate::presence::{Presence, State};
+use crate::retention::lists_unknown_change;
+use crate::store::tables::SpaceIndex;
 use crate::time::{Moment, Now};
 
 pub(crate) use self::claim::{Claim, Claimed};
@@ -86,13 +90,14 @@ pub(crate) struct Freshness {
     /// The first step of this run in which the node awaited no sync.
     synced_at: Option<Moment>,
     pub(crate) guard: Guard,
+    pub(crate) sums: Sums,
 }
 
 impl Freshness {
     /// A copy is current unless the shell says otherwise.
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(space: SpaceIndex) -> Self {
         let copy = FreshnessReport { state: CopyState::Current, ..FreshnessReport::default() };
-        Self { copy, reported: Some(copy), ..Self::default() }
+        Self { copy, reported: Some(copy), sums: Sums::new(space), ..Self::default() }
     }
 
     /// Takes the stored state, or that of a join. What this run has learnt is newer, and stays.
@@ -214,11 +219,12 @@ impl Freshness {
     }
 
     pub(crate) fn wakeup(&self) -> Option<Moment> {
-        self.guard.wakeup().into_iter().chain(self.search_wakeup).min()
+        self.guard.wakeup().into_iter().chain(self.search_wakeup).chain(self.sums.wakeup()).min()
     }
 
     /// The state after a failed step, which took its report and its fetched changes with it. `commit` is the store's last.
-    pub(crate) fn reloaded(mut self, commit: u64) -> Self {
+    pub(crate) fn reloaded(mut self, commit: u64, sums: Sums) -> Self {
+        self.sums = sums;
         if let Some((_, before)) =
             self.previous.take().filter(|(lost, _)| *lost > commit && self.is_current())
         {
@@ -322,6 +328,9 @@ impl Space {
         } else if is_blocked {
             self.retention.on_unstored(step, peer, unfetched.into_iter().map(|(item, _)| item));
         } else {
+            if unfetched.is_empty() {
+                freshness.sums.on_synced(step, answer.began);
+            }
             freshness.apply(Event::Synced {
                 theirs: theirs.claim,
                 is_seed: freshness.seeds.reached.contains(&peer),
@@ -416,7 +425,18 @@ pub(super) fn tick(
         space.retention.resume_readmission(&space.presence);
         if space.freshness.copy.is_joining {
             space.continue_join(now, own, anti_entropy.peers());
+            if space.retention.has_dropped_history() {
+                space.freshness.sums.forget(step);
+            }
+            if !space.freshness.copy.is_joining {
+                space.freshness.sums.on_synced(step, now);
+            }
         }
+        let Space { freshness, retention, charter, items, presence, .. } = space;
+        let pending = retention.pending_erasures().collect();
+        freshness.sums.on_erasures(step, pending, |erasure| lists_unknown_change(charter, items, erasure));
+        let is_away = |key| presence.member(key).is_some_and(|member| member.state != State::Alive);
+        freshness.sums.tick(step, |key| is_away(key) && presence.write_off(key).is_none());
         if space.freshness.guard.is_checking() {
             let situation = space.situation(step.now, own, anti_entropy.peers(), &seeds);
             let asked = space.freshness.guard.checks().flat_map(|check| check.ask(now, &situation));

@@ -326,7 +326,12 @@ impl Retention {
         self.installed.as_ref().map_or(0, |header| header.height)
     }
 
-    fn pending_erasures(&self) -> impl Iterator<Item = StatementId> {
+    /// Returns true if the space has had a prune or an erasure.
+    pub(crate) fn has_dropped_history(&self) -> bool {
+        self.installed.is_some() || self.terms.erasures.ids().next().is_some()
+    }
+
+    pub(crate) fn pending_erasures(&self) -> impl Iterator<Item = StatementId> {
         self.pending.iter().copied()
     }
 

@@ -19,6 +19,18 @@ use crate::time::WallTime;
 /// The sequence number of an entry that names a change by its hash.
 const BY_HASH: u64 = u64::MAX;
 
+/// Returns true if an erasure lists a change that is not among `items`.
+pub(crate) fn lists_unknown_change(
+    charter: &Charter,
+    items: &crate::history::Items,
+    erasure: StatementId,
+) -> bool {
+    let mut entries = charter.erasures().filter(|(id, ..)| *id == erasure).flat_map(|(.., entries)| entries);
+    entries.any(|entry| {
+        entry.seq != BY_HASH && items.item(entry.item).is_none_or(|held| held.tip.seq < entry.seq)
+    })
+}
+
 fn hash_as_actor(change: ChangeHash) -> Actor {
     Actor(std::array::from_fn(|at| change.0[at]))
 }

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use super::overdue::{self, Recorder};
 use super::prefix::Prefix;
 use super::{Baseline, Erasures};
-use crate::document::{Base, Document, Json};
+use crate::document::{Base, Document, Json, repeated_by};
 use crate::history::{Frontier, Outline, Source, Stream};
 use crate::id::{Actor, AuthorKey, DocumentName};
 use crate::id::{ChangeHash, StatementId};
@@ -115,13 +115,6 @@ impl Rules {
         let mut frontier = source.frontier()?;
         let erasure = self.erasures.last(name);
         let is_void = outline.as_ref().is_some_and(|base| base.erasure != erasure);
-        if listed.is_none()
-            && erasure.is_some_and(|id| self.pending.contains(&id))
-            && (is_void || self.erasures.lists_any(name, &frontier) || is_planted("skip-pruned-deletion"))
-        {
-            // The erasure drops this history once the present value has arrived. It leaves a later history alone.
-            return Ok(None);
-        }
         // `verify --repair` of release 0.2.0 removes a base's actors from the frontier. Installation restores them.
         let damaged = outline.as_ref().filter(|base| !base.is_in(&frontier));
         for (actor, tip) in damaged.iter().flat_map(|base| base.tips()) {
@@ -174,7 +167,20 @@ impl Rules {
         if prune.base.is_some() || prefix.is_empty() || prefix.is_deleted() {
             return Ok(());
         }
-        let shown = source.shown(&prune.frontier)?;
+        // Other nodes may still list the original of a re-issue, which inside a new value would no longer count once.
+        let mut repeats = BTreeSet::new();
+        let mut stream = Stream::new(source, &prefix.tips, &prune.frontier)?;
+        while let Some(group) = stream.next_group()? {
+            for chunk in group.into_iter().map(|change| change.chunk) {
+                if repeated_by(&chunk).next().is_some()
+                    || chunk.dependencies.iter().any(|hash| repeats.contains(hash))
+                {
+                    repeats.insert(chunk.hash);
+                }
+            }
+        }
+        let shown =
+            source.shorten(source.shown(&prune.frontier)?, |chunk| Ok(!repeats.contains(&chunk.hash)))?;
         let document = BuiltView::version(source, shown.clone())?.ok_or_else(|| source.damaged_base())?;
         let Some(value) = document.existing_value(None).map_err(|_| source.damaged_base())? else {
             return Ok(());

@@ -47,6 +47,9 @@ pub(crate) enum Cache {
     DotSegment = 6,
     /// A version that [an older release may have shown with another value](super::corrections).
     Corrected = 7,
+    /// A space's [incomplete transactions](super::incomplete), and the XOR of the shares of one actor.
+    Incomplete = 8,
+    Sum = 9,
 }
 
 /// Start of the keys of a space.

@@ -47,5 +47,6 @@ mod sites;
 mod stored_bytes;
 mod value_rows;
 mod verify;
+mod whole_transactions;
 mod witness;
 mod writes;

@@ -2,7 +2,7 @@
 //!
 //! *Markers* are the named events `position`, which opens the stream, and `synced`, which says that it has caught up.
 
-use std::ops::Deref;
+use std::{ops::Deref, time::Duration};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -26,6 +26,18 @@ pub const PRESENT_EVENT: &str = "present";
 
 /// Name of the event that says why `synced` is held back, in a watch with `waiting`.
 pub const WAITING_EVENT: &str = "waiting";
+
+/// Name of the event that says that the changes so far form a state of the node, in a watch with `hold`.
+pub const STATE_EVENT: &str = "state";
+
+/// Name of the event that says that the next state waits for the rest of a transaction, in a watch with `hold`.
+pub const HOLDING_EVENT: &str = "holding";
+
+/// Time for which followers wait for the rest of a transaction, by default.
+pub const HOLD_DEFAULT: Duration = Duration::from_secs(10);
+
+/// The longest such time.
+pub const HOLD_MAX: Duration = Duration::from_secs(600);
 
 /// Query of `GET /v1/spaces/{space}/watch`. It extends [`WatchQuery`].
 ///
@@ -63,6 +75,35 @@ pub struct FeedQuery {
     /// If `synced` is held back, send an event named `waiting` after the local state, and whenever the reasons change.
     #[serde(default)]
     pub waiting: bool,
+    /// Send an event named `state` whenever the changes so far form a state of the node, and wait up to this long for the
+    /// rest of another node's transaction, such as `10s`. Implies `markers`.
+    pub hold: Option<String>,
+}
+
+impl FeedQuery {
+    /// Sets [`Self::hold`].
+    pub fn set_hold(&mut self, time: Duration) {
+        self.hold = Some(format!("{}ms", time.as_millis()));
+    }
+}
+
+/// The changes that a watch has delivered form a state of its node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct State {
+    /// The position to resume from.
+    pub position: Position,
+    /// True if it may have only a part of another node's transaction.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub partial: bool,
+}
+
+impl State {
+    /// Creates one from its fields.
+    #[must_use]
+    pub const fn new(position: Position, partial: bool) -> Self {
+        Self { position, partial }
+    }
 }
 
 /// The reasons why a watch has not caught up, although it has sent all that the node holds.
@@ -129,4 +170,8 @@ pub enum Update {
     Present(Change),
     /// The marker is held back. Only a watch with [`FeedQuery::waiting`] gets this.
     Waiting(Waiting),
+    /// Only a watch with [`FeedQuery::hold`] gets this. A node before 0.8.0 has no states, so each commit counts as one.
+    State(State),
+    /// The next state waits for the rest of a transaction.
+    Holding,
 }

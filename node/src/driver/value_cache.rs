@@ -47,8 +47,32 @@ impl ValueCache {
     }
 
     pub(crate) fn get(&self, space: SpaceId, name: &DocumentName, heads: &[ChangeHash]) -> Option<Rendered> {
-        let key = key(space, name);
+        self.get_at(key(space, name), heads)
+    }
+
+    fn get_at(&self, key: [u8; 32], heads: &[ChangeHash]) -> Option<Rendered> {
         self.lock().values.get(&key).filter(|cached| cached.heads == heads).cloned()
+    }
+
+    /// Like [`Self::get`], and also finds the version of [`Self::fill_earlier`].
+    pub(crate) fn get_any(
+        &self,
+        space: SpaceId,
+        name: &DocumentName,
+        heads: &[ChangeHash],
+    ) -> Option<Rendered> {
+        let key = key(space, name);
+        self.get_at(key, heads).or_else(|| self.get_at(earlier(key), heads))
+    }
+
+    /// Like [`Self::fill`], for a version that is no longer current. Each document has room for one.
+    pub(crate) fn fill_earlier<E>(
+        &self,
+        space: SpaceId,
+        name: &DocumentName,
+        render: impl FnOnce() -> Result<Rendered, E>,
+    ) -> Result<Rendered, E> {
+        self.fill_at(earlier(key(space, name)), render)
     }
 
     /// Runs `render` and caches its result, unless the cache was cleared meanwhile.
@@ -58,11 +82,15 @@ impl ValueCache {
         name: &DocumentName,
         render: impl FnOnce() -> Result<Rendered, E>,
     ) -> Result<Rendered, E> {
+        self.fill_at(key(space, name), render)
+    }
+
+    fn fill_at<E>(&self, key: [u8; 32], render: impl FnOnce() -> Result<Rendered, E>) -> Result<Rendered, E> {
         let generation = self.lock().generation;
         let rendered = render()?;
         let mut state = self.lock();
         if state.generation == generation {
-            state.insert(key(space, name), rendered.clone());
+            state.insert(key, rendered.clone());
         }
         Ok(rendered)
     }
@@ -99,6 +127,10 @@ impl State {
     fn remove(&mut self, key: [u8; 32]) {
         self.bytes -= self.values.remove(&key).map_or(0, |removed| removed.bytes());
     }
+}
+
+fn earlier(key: [u8; 32]) -> [u8; 32] {
+    key.map(|byte| !byte)
 }
 
 fn key(space: SpaceId, name: &DocumentName) -> [u8; 32] {

@@ -2,7 +2,8 @@
 //!
 //! Changes are unnamed events. Two named events, the *markers*, carry a position: `position` opens the stream, and
 //! `synced` says that the watcher has caught up. A `present` event lists an expiring entry that was live at the start,
-//! and `waiting` says why `synced` is delayed.
+//! and `waiting` says why `synced` is delayed. With `hold`, `state` says that the changes so far form a state of the node, and
+//! `holding` that the next one waits.
 
 use std::{convert::Infallible, task::Poll};
 
@@ -16,7 +17,8 @@ use starling_api::{
     Code,
     document::POSITION_HEADER,
     feed::{
-        Change, FeedQuery, NODE_HEADER, POSITION_EVENT, PRESENT_EVENT, SYNCED_EVENT, Update, WAITING_EVENT,
+        Change, FeedQuery, HOLDING_EVENT, NODE_HEADER, POSITION_EVENT, PRESENT_EVENT, STATE_EVENT,
+        SYNCED_EVENT, Update, WAITING_EVENT,
     },
 };
 use starling_crdt::id::Position;
@@ -44,7 +46,7 @@ pub(super) async fn watch(
     query.since = header_text(&parts, &LAST_EVENT_ID)?.or(query.since);
     let feed = service.follow_text(&space, &query)?;
     let positions = feed.positions;
-    let markers = query.markers || query.initial || query.entries;
+    let markers = query.markers || query.initial || query.entries || query.hold.is_some();
     let began = positions.text(feed.began);
     let headers = [
         (header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream")),
@@ -53,7 +55,8 @@ pub(super) async fn watch(
         (HeaderName::from_static(NODE_HEADER), header_value(&feed.node.to_string())?),
         UNBUFFERED,
     ];
-    let start = if markers { marker(POSITION_EVENT, &began) } else { beginning(&began) };
+    let start = if markers { marker(POSITION_EVENT, &began, false) } else { beginning(&began) };
+    let mut is_partial = false;
     let events = feed.updates.filter_map(move |Step { update, id, text }| {
         ready(match update {
             Update::Change(change) => {
@@ -72,7 +75,14 @@ pub(super) async fn watch(
             Update::Waiting(waiting) => {
                 Some((event(Some(format!("event: {WAITING_EVENT}\n")), &waiting), None))
             }
-            _ => id.filter(|_| markers).map(|id| (marker(SYNCED_EVENT, &positions.text(id)), Some(id))),
+            Update::Holding => Some((format!("event: {HOLDING_EVENT}\ndata: {{}}\n\n").into(), None)),
+            Update::State(state) => {
+                is_partial = state.partial;
+                Some((marker(STATE_EVENT, &state.position.0, is_partial), id))
+            }
+            _ => id
+                .filter(|_| markers)
+                .map(|id| (marker(SYNCED_EVENT, &positions.text(id), is_partial), Some(id))),
         })
     });
     let events = stream::iter([(start, None)]).chain(chunks(events));
@@ -128,8 +138,9 @@ fn with_comments(
 
 /// Encodes a named event that carries a position. It has data because some clients ignore the ID of an event without
 /// any.
-fn marker(name: &str, position: &str) -> Bytes {
-    format!("event: {name}\nid: {position}\ndata: {{\"position\":\"{position}\"}}\n\n").into()
+fn marker(name: &str, position: &str, is_partial: bool) -> Bytes {
+    let partial = if is_partial { r#","partial":true"# } else { "" };
+    format!("event: {name}\nid: {position}\ndata: {{\"position\":\"{position}\"{partial}}}\n\n").into()
 }
 
 /// Encodes a change, after the line with its ID or name.

@@ -13,19 +13,22 @@ mod positions;
 mod prefetch;
 mod selection;
 mod spaces;
+mod states;
 
 use std::{
     borrow::Cow,
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
 };
 
+use futures::FutureExt as _;
 use starling_api::{Code, Problem};
 use starling_crdt::{
     id::{Position, SpaceId},
+    internal::Incomplete,
     replica::DocumentChange,
     store::Timeline,
     view::Reader,
@@ -84,6 +87,12 @@ pub struct Watch {
     current: Option<CurrentState>,
     /// True if past changes remain to be read from the store.
     behind: bool,
+    /// True if its feed announces states.
+    has_states: bool,
+    /// For such a watch, the spaces' incomplete transactions as of `reached`, if they were read with the last page.
+    incomplete: Option<BTreeMap<SpaceId, Incomplete>>,
+    /// True while the events so far are no state, so that their position must not be announced.
+    is_holding: bool,
     _slot: Permits,
     _counted: WatcherGuard,
 }
@@ -148,6 +157,9 @@ impl Service {
             is_from_start: began.commit == 0,
             current: None,
             behind,
+            has_states: false,
+            incomplete: None,
+            is_holding: false,
             _slot: slot,
             _counted: node.host.metrics.watcher(),
         })
@@ -180,17 +192,44 @@ impl Watch {
                 self.read_past().await.inspect_err(log_end).ok()?;
                 continue;
             }
-            self.idle_at.store(self.reached, Ordering::Relaxed);
-            match self.live.recv().await {
-                // An empty list of changes signals a failed commit, whose changes may be in the store anyway.
-                Ok(step) if step.is_empty() => self.behind = true,
-                Ok(step) => self.take(step.iter().map(Cow::Borrowed)),
-                // The watcher fell behind the in-memory buffer; continue from the store.
-                Err(RecvError::Lagged(_)) => {
-                    self.node.handle.metrics().watch_behind();
-                    self.behind = true;
+            if !self.is_holding {
+                self.idle_at.store(self.reached, Ordering::Relaxed);
+            }
+            let received = self.live.recv().await;
+            self.take_live(received)?;
+        }
+    }
+
+    /// Returns `None` if the node has stopped.
+    fn take_live(&mut self, received: Result<Arc<Vec<DocumentChange>>, RecvError>) -> Option<()> {
+        self.incomplete = None;
+        match received {
+            // An empty list of changes signals a failed commit, whose changes may be in the store anyway.
+            Ok(step) if step.is_empty() => self.behind = true,
+            Ok(step) => self.take(step.iter().map(Cow::Borrowed)),
+            // The watcher fell behind the in-memory buffer; continue from the store.
+            Err(RecvError::Lagged(_)) => {
+                self.node.handle.metrics().watch_behind();
+                self.behind = true;
+            }
+            Err(RecvError::Closed) => return None,
+        }
+        Some(())
+    }
+
+    /// Queues the live commits that are waiting too, and keeps only each document's last event.
+    fn skip_ahead(&mut self) {
+        while !self.behind
+            && self.ready.len() < PAGE_CHANGES
+            && let Some(received) = self.live.recv().now_or_never()
+            && self.take_live(received).is_some()
+        {}
+        if self.ready.len() > 1 {
+            let mut seen = BTreeSet::new();
+            for event in std::mem::take(&mut self.ready).into_iter().rev() {
+                if seen.insert((event.change.space, event.change.document.clone())) {
+                    self.ready.push_front(event);
                 }
-                Err(RecvError::Closed) => return None,
             }
         }
     }
@@ -208,20 +247,27 @@ impl Watch {
         let current = self.current.as_mut().filter(|_| since < self.opened).map(std::mem::take);
         let prefix = self.prefix.clone();
         let opened = self.opened;
+        let has_states = self.has_states;
         let read = move |reader: &Reader| -> Result<_, ServiceError> {
             if let Some(mut current) = current {
                 return Ok((current.page(reader, &spaces.list()?, &prefix, (since, opened))?, Some(current)));
             }
             // This reader serves one page of the change feed, so it needs no document cache.
             let reader = Reader::new(reader.store().snapshot()?, 0);
-            if let Followed::One(space) = spaces {
-                return Ok((spaces::read_one(&reader, space, since, needed_from)?, None));
+            let all = spaces.list()?;
+            let mut page = if let Followed::One(space) = spaces {
+                spaces::read_one(&reader, space, since, needed_from)?
+            } else {
+                let start =
+                    |space: &SpaceId| (*space, known.get(space).map_or(since, |known| since.max(*known)));
+                spaces::read_merged(&reader, all.iter().map(start).collect(), needed_from)?
+            };
+            if has_states && !page.more {
+                page.reached = read::position(&reader)?.commit;
+                let row = |space| Ok((space, states::read_incomplete(&reader, space)?));
+                page.incomplete = Some(all.into_iter().map(row).collect::<Result<_, ServiceError>>()?);
             }
-            let start = |space| (space, known.get(&space).map_or(since, |known| since.max(*known)));
-            Ok((
-                spaces::read_merged(&reader, spaces.list()?.into_iter().map(start).collect(), needed_from)?,
-                None,
-            ))
+            Ok((page, None))
         };
         let page;
         (page, self.current) = self.node.run_blocking(read).await??;
@@ -242,6 +288,7 @@ impl Watch {
         self.behind = page.more;
         self.reached = page.reached;
         self.empty_until = page.empty_until;
+        self.incomplete = page.incomplete;
         Ok(())
     }
 

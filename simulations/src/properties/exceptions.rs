@@ -23,6 +23,8 @@ pub(crate) enum Exception {
     ErasedOverdue,
     /// An erasure does not end, and so leaves values in the store, if its writer has lost its disk.
     LostWriter,
+    /// After a change of keepers during a partition, an edit can be overdue within the grace period.
+    WithdrawnPrune,
     /// A member that was written off is shown as left until its next heartbeat.
     WrittenOff,
     /// Every copy of a document, an erasure, a baseline or a membership was lost with a disk.

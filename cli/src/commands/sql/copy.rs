@@ -10,9 +10,9 @@
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use starling_api::feed::{Change, FeedQuery};
+use starling_api::feed::{Change, FeedQuery, State};
 use starling_api::internal::failover::{Failover, absence};
-use starling_api::internal::follow::{DELIVERIES_MAX, Delivery, Feed, OtherStore, may_pass};
+use starling_api::internal::follow::{DELIVERIES_MAX, Delivery, Feed, OtherStore, may_pass, read_version};
 use starling_api::listing::ListingQuery;
 use starling_api::{ClientError, Code};
 use tokio::sync::mpsc;
@@ -23,10 +23,11 @@ use crate::commands::counted;
 use crate::commands::watch::{subscribe, until};
 use crate::connect::Session;
 use crate::failure::Failure;
+use crate::hold::HoldArg;
 use crate::output::note;
 use crate::plain::make_plain;
 
-/// Age at which a transaction is committed, once it holds only whole commits of the node.
+/// Age at which a transaction is committed, once it holds a state of the node.
 const COMMIT_AGE: Duration = Duration::from_millis(20);
 /// The same while a new state is collected, which nobody reads yet.
 const LOAD_COMMIT_AGE: Duration = Duration::from_millis(500);
@@ -42,6 +43,7 @@ pub(crate) struct Selection {
     pub(crate) prefix: String,
     pub(crate) filter: Option<String>,
     pub(crate) entries: bool,
+    pub(crate) hold: HoldArg,
 }
 
 pub(super) struct Copy<'a> {
@@ -53,7 +55,7 @@ pub(super) struct Copy<'a> {
     /// `None` for a pattern.
     space_name: Option<String>,
     pub(super) database: Database,
-    /// The position of the rows in the open transaction. `None` in the middle of one of the node's commits.
+    /// The position of the rows in the open transaction. `None` between two of the node's states.
     reached: Option<String>,
     commit_at: Option<Instant>,
     truncate_at: Option<Instant>,
@@ -105,6 +107,7 @@ impl<'a> Copy<'a> {
         // This keeps a new node that has not synced with any member from replacing the rows with its empty state.
         query.replaces = self.database.complete_at()?;
         query.entries = self.selection.entries;
+        let mut partial_states = self.selection.hold.apply(&mut query, self.command, once);
         let session = self.session;
         let command = self.command;
         let space = self.space.clone();
@@ -137,6 +140,9 @@ impl<'a> Copy<'a> {
                     if let Delivery::Synced(_) | Delivery::Reset { .. } = delivery {
                         is_synced = matches!(delivery, Delivery::Synced(_));
                         spaces_at = self.space_name.is_none().then(|| Instant::now() + SPACES_PERIOD);
+                    }
+                    if let Delivery::State(state) = &delivery {
+                        partial_states.report(state.partial)?;
                     }
                     self.take(delivery).await?;
                 }
@@ -219,8 +225,11 @@ impl<'a> Copy<'a> {
     }
 
     async fn take(&mut self, delivery: Delivery) -> Result<(), Failure> {
-        if !matches!(delivery, Delivery::Link(_)) {
-            self.begin().await?;
+        // Nobody reads the rows that are being loaded, so those can be committed between states too.
+        match delivery {
+            Delivery::Link(_) => return Ok(()),
+            Delivery::Reached(_) if !self.database.is_loading() => return Ok(()),
+            _ => self.begin().await?,
         }
         match delivery {
             Delivery::Link(_) => {}
@@ -231,7 +240,7 @@ impl<'a> Copy<'a> {
                 let key = (self.database.label(&change.space, space_name)?, change.name.clone());
                 self.admit(key, change).await?;
             }
-            Delivery::Reached(position) => {
+            Delivery::Reached(position) | Delivery::State(State { position, .. }) => {
                 self.reached = Some(position.0);
                 if self.commit_at.is_some_and(|at| at <= Instant::now()) {
                     self.commit()?;
@@ -253,7 +262,7 @@ impl<'a> Copy<'a> {
                 }
             }
             Delivery::Reset { node } => {
-                // The rows so far may be a part of one of the node's commits.
+                // The rows so far may be no state of the node.
                 self.database.connection.execute_batch("ROLLBACK")?;
                 self.begin().await?;
                 self.database.begin_load()?;
@@ -285,8 +294,10 @@ impl<'a> Copy<'a> {
             Some(value) => Some((event.heads, value)),
             // The value was too large for its event.
             None => {
-                match self.retry(async || self.session.client.document(&event.space, &event.name).await).await
-                {
+                let read = async || {
+                    read_version(&self.session.client, &event.space, &event.name, &event.heads).await
+                };
+                match self.retry(read).await {
                     Err(error)
                         if error.problem().is_some_and(|problem| {
                             matches!(problem.code, Code::UnknownDocument | Code::UnknownSpace)

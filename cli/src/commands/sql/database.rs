@@ -113,8 +113,10 @@ impl Database {
         database.connection.execute_batch(settings).map_err(|error| unusable(error.to_string()))?;
         // A user who cannot create the files `-wal` and `-shm` can read only while they exist.
         database.connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
-        if !was_closed {
-            database.check_integrity(path)?;
+        if !was_closed && let Some(why) = super::integrity::find_damage(&database.connection) {
+            return Err(Failure::failed(format!("{} is damaged", path.display())).because(why).next(
+                "remove it with its -wal and -shm files, restore any backup only then, and start again",
+            ));
         }
         if has_table("starling_sync")? {
             database.committed = database.complete_at()?;
@@ -135,17 +137,6 @@ impl Database {
             lock,
             is_trusted: false,
             committed: None,
-        }
-    }
-
-    fn check_integrity(&self, path: &Path) -> Result<(), Failure> {
-        let result =
-            self.connection.query_row("PRAGMA integrity_check(1)", [], |row| row.get::<_, String>(0));
-        match result.unwrap_or_else(|error| error.to_string()) {
-            fine if fine == "ok" => Ok(()),
-            why => Err(Failure::failed(format!("{} is damaged", path.display())).because(why).next(
-                "remove it with its -wal and -shm files, restore any backup only then, and start again",
-            )),
         }
     }
 

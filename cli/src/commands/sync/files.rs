@@ -209,7 +209,11 @@ impl Files {
     }
 
     pub(super) fn would_change(&self, wanted: &Wanted) -> bool {
-        wanted.keys().any(|path| self.must_change(path, wanted).unwrap_or(true))
+        wanted.keys().any(|path| self.differs(path, wanted))
+    }
+
+    pub(super) fn differs(&self, path: &str, wanted: &Wanted) -> bool {
+        self.must_change(path, wanted).unwrap_or(true)
     }
 
     pub(super) fn check_obstacles(&self, wanted: &Wanted) -> Result<(), Failure> {

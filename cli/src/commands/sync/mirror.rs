@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use starling_api::feed::Change;
 use starling_api::internal::failover::{Failover, absence};
+use starling_api::internal::follow::read_version;
 use starling_api::internal::versions::Versions;
 use starling_api::{Client, Code};
 
@@ -25,6 +26,9 @@ use crate::bundle::{Bundle, Content};
 use crate::commands::export::files::components;
 use crate::failure::Failure;
 use crate::output::note;
+
+/// Most repaired files that one pass names.
+const REPAIRS_NAMED_MAX: usize = 20;
 
 pub(super) enum Layout {
     /// One JSON file for each name.
@@ -44,6 +48,8 @@ pub(super) struct Mirror {
     values: BTreeMap<String, Option<Value>>,
     /// The names whose files may be out of date.
     dirty: BTreeSet<String>,
+    /// The paths of the files that another program has touched.
+    touched: BTreeSet<String>,
     /// True until the files of an earlier state have been removed.
     has_leftovers: bool,
     /// The heads of each document and recent deletion. Unlike `values`, they are saved for the next run.
@@ -65,6 +71,7 @@ impl Mirror {
             folder,
             values: BTreeMap::new(),
             dirty: BTreeSet::new(),
+            touched: BTreeSet::new(),
             has_leftovers: true,
             unconfirmed: BTreeSet::new(),
         }
@@ -125,6 +132,14 @@ impl Mirror {
         is_new
     }
 
+    /// Makes the next pass compare these files with their values.
+    pub(super) fn repair(&mut self, paths: BTreeSet<String>) {
+        if !paths.is_empty() {
+            self.dirty.extend(self.values.keys().filter(|name| paths.contains(&path_of(name))).cloned());
+            self.touched.extend(paths);
+        }
+    }
+
     pub(super) fn len(&self) -> usize {
         self.values.len()
     }
@@ -154,6 +169,13 @@ impl Mirror {
             Layout::Directory if check.is_some() && fetched.is_err() => return fetched,
             Layout::Directory => (self.wanted(&self.dirty), fetched),
         };
+        let mut damaged = std::mem::take(&mut self.touched);
+        damaged.retain(|path| {
+            wanted.get(path).is_some_and(Option::is_some) && self.files.differs(path, &wanted)
+        });
+        for path in damaged.iter().take(REPAIRS_NAMED_MAX) {
+            note(&format!("sync: repairing {path}, which another program has removed or changed"));
+        }
         if let Some(check) = check.filter(|_| self.files.would_change(&wanted)) {
             let (directory, name) = match &self.layout {
                 Layout::File(name, _) => (stage(&wanted, Some(self.files.directory()))?, Some(name)),
@@ -191,7 +213,7 @@ impl Mirror {
             wanted.extend(self.files.made().map(|path| (path.clone(), None)));
         }
         for name in names {
-            let path = components(name, "json").join("/");
+            let path = path_of(name);
             match self.values.get(name) {
                 Some(Some(value)) => {
                     let is_private = Bundle::of_document(value)
@@ -210,7 +232,8 @@ impl Mirror {
         let mut outcome = Ok(());
         for name in &self.dirty {
             let Some(value @ None) = self.values.get_mut(name) else { continue };
-            match client.document(space, &format!("{}{name}", self.folder)).await {
+            let heads = self.versions.documents.get(name).map(|(heads, _)| heads.clone()).unwrap_or_default();
+            match read_version(client, space, &format!("{}{name}", self.folder), &heads).await {
                 Ok(document) => *value = Some(document.value),
                 Err(error)
                     if error.problem().is_some_and(|problem| problem.code == Code::UnknownDocument) =>
@@ -222,6 +245,10 @@ impl Mirror {
         }
         outcome
     }
+}
+
+fn path_of(name: &str) -> String {
+    components(name, "json").join("/")
 }
 
 /// Writes files to a temporary directory that only this user can read. It also gets links to the other contents of

@@ -140,7 +140,7 @@ impl Work<'_> {
                     self.queue.push(marker(space.clone(), position));
                 }
             }
-            Some(Delivery::Reset { .. } | Delivery::Link(_)) | None => {}
+            Some(Delivery::State(_) | Delivery::Reset { .. } | Delivery::Link(_)) | None => {}
         }
         self.keep();
     }

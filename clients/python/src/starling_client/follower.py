@@ -21,7 +21,8 @@ from .local_copy import Applied, LocalCopy, Update, Value, Version
 from .transport import FIRST_CONNECT_MAX_S, SILENCE_MAX_S, Request, Transport, connect, next_connect_max_s
 
 # Parameters of a watch that older nodes refuse.
-NEWER_PARAMETERS = ("replaces", "waiting")
+NEWER_PARAMETERS = ("replaces", "waiting", "hold")
+HOLD_DEFAULT_S = 10
 
 log = logging.getLogger(__package__)
 
@@ -36,6 +37,7 @@ class FollowOptions:
     where: str | None
     local: bool
     on_change: Callable[[list[Change]], object] | None
+    hold_s: float = HOLD_DEFAULT_S
 
 
 class Follower:
@@ -61,6 +63,8 @@ class Follower:
         self._is_closed = False
         # True while the connection's events are applied as they arrive.
         self._is_live = False
+        # True while the node holds the next state back for the rest of a transaction.
+        self._is_held = False
         # By the wall clock, which also runs while the host is suspended.
         self._heard_at = 0.0
         # The number of `catch_up` calls, and how many of them preceded the last connection that went live.
@@ -78,6 +82,11 @@ class Follower:
     def is_current(self) -> bool:
         """True while the follower has caught up with its node and is connected to it."""
         return self.reason is None
+
+    @property
+    def is_whole(self) -> bool:
+        """False while the values may have only a part of a transaction, because the rest took longer than `hold_s`."""
+        return self._copy.is_whole
 
     @property
     def reason(self) -> Exception | None:
@@ -140,7 +149,12 @@ class Follower:
         self.close()
 
     def _wait(self, is_done: Callable[[], bool]) -> None:
-        self._changed.wait_for(lambda: is_done() or self._failure or self._is_closed, self._transport.retry_s)
+        def has_ended() -> bool:
+            return is_done() or bool(self._failure) or self._is_closed
+
+        self._changed.wait_for(has_ended, self._transport.retry_s)
+        # The node ends a hold by itself.
+        self._changed.wait_for(lambda: has_ended() or not self._is_held, self._options.hold_s + SILENCE_MAX_S)
         self._raise_failure()
         if not is_done():
             raise self._transport.unavailable(self.reason or "the follower has not caught up") from self.reason
@@ -179,6 +193,8 @@ class Follower:
             except Exception as error:
                 with self._changed:
                     was_live, self._is_live = self._is_live, False
+                    if not was_live:
+                        self._end_hold()
                     if self._is_closed or (was_live and self._catch_ups_asked > self._catch_ups_done):
                         continue
                 if was_live:
@@ -186,6 +202,11 @@ class Follower:
                 connect_max_s = FIRST_CONNECT_MAX_S if was_live else next_connect_max_s(connect_max_s, error)
                 if not self._drop_unknown_parameter(error):
                     self._recover(error, next(backoff))
+
+    def _end_hold(self) -> None:
+        with self._changed:
+            self._is_held = False
+            self._changed.notify_all()
 
     def _drop_unknown_parameter(self, error: Exception) -> bool:
         detail = error.detail if isinstance(error, Refused) and error.code == "bad-request" else ""
@@ -222,7 +243,7 @@ class Follower:
     def _watch(self, connect_max_s: float) -> None:
         """Returns if the next connection is due at once."""
         query = {"prefix": self._options.prefix, "where": self._options.where, "initial": True, "entries": True}
-        newer = {"replaces": self._replaces, "waiting": True}
+        newer = {"replaces": self._replaces, "waiting": True, "hold": f"{round(self._options.hold_s * 1000)}ms"}
         query.update({name: value for name, value in newer.items() if name not in self._unknown_parameters})
         headers = {"Last-Event-ID": self._copy.position} if self._copy.position else {}
         with closing(self._transport.connection()) as connection:
@@ -240,15 +261,26 @@ class Follower:
         position = self._copy.position
         # An unfinished state may add to the one that is held, but never replace it.
         takes_unfinished = self._options.local and bool(position or not self._copy.values)
+        # With a node that sends no states, each commit and each entry counts as one.
+        has_states = "hold" not in self._unknown_parameters
+        is_state, is_whole = False, True
         for event in stream:
             self._heard_at = time.time()
             kind, position = event.get("event", "message"), event.get("id", position)
             if kind == "message" and event.get("data"):
-                self._stage(json.loads(event["data"]))
+                change = json.loads(event["data"])
+                self._stage(change)
+                is_state = not has_states and ("id" in event or "ttl_ms" in change)
+            elif kind in ("state", "synced"):
+                is_state, is_whole = True, not json.loads(event["data"]).get("partial")
+            elif kind == "holding":
+                self._is_held = True
             elif kind == "waiting":
                 self._reason = Waiting.from_event(json.loads(event["data"]))
                 log.warning("%s: %s", self._transport.node, self._reason)
-            if not (self._is_live or kind == "synced" or (kind == "waiting" and takes_unfinished)):
+                if not takes_unfinished:
+                    self._end_hold()
+            if not ((self._is_live and is_state) or kind == "synced" or (kind == "waiting" and takes_unfinished)):
                 continue
             if kind == "synced":
                 self._copy.stage_removal_of_unconfirmed()
@@ -259,7 +291,8 @@ class Follower:
                 for name, update in review.released.items():
                     self._copy.stage(name, update)
                 self._failover.accept(review)
-                applied = self._copy.publish(position)
+                applied = self._copy.publish(position, is_whole=is_whole)
+                self._is_held = False
                 if kind == "synced":
                     self._reason = self._replaces = None
                 self._catch_ups_done = catch_ups
@@ -275,17 +308,19 @@ class Follower:
         document = quote(event["name"], safe="")
         value = None if event.get("deleted") else event.get("value")
         if value is None and not event.get("deleted"):
-            value = self._fetch(f"{path}/docs/{document}")
+            value = self._fetch(f"{path}/docs/{document}", ",".join(event["heads"]))
         heads = ",".join(event["heads"]) if value is not None else ""
         version = Version(path, event["name"], tuple(event["heads"])) if event["heads"] else None
         update = Update(value, heads, f"{path}/conflicts/{document}" if heads else None, version)
         self._copy.stage(self._copy.name_of(event), update)
 
-    def _fetch(self, path: str) -> Any:
-        """Reads a value that is too large for an event."""
+    def _fetch(self, path: str, heads: str | None) -> Any:
+        """Reads a value that is too large for an event: at the event's heads, or else the current one."""
         try:
-            return self._transport.attempt(Request("GET", path))[0]
+            return self._transport.attempt(Request("GET", path, {"at": heads or None}))[0]
         except Refused as error:
+            if heads and not self._transport.is_transient(error):
+                return self._fetch(path, None)
             if error.code in ("unknown-document", "unknown-space"):
                 return None
             raise

@@ -43,6 +43,7 @@ class LocalCopy:
         self.position: str | None = None
         # Counts the changes of `values`. It is 0 until the first state.
         self.version = 0
+        self.is_whole = True
         self._heads: dict[str, str] = {}
         self._entries: set[str] = set()
         self._staged: dict[str, Update] = {}
@@ -78,9 +79,9 @@ class LocalCopy:
         self._staged.update(dict.fromkeys(self._unconfirmed, Update(None)))
         self._unconfirmed = set()
 
-    def publish(self, position: str | None) -> list[Applied]:
+    def publish(self, position: str | None, *, is_whole: bool = True) -> list[Applied]:
         """Applies the staged updates. Returns those with a new value or new heads, but none for the first state."""
-        applied, is_first, differs = [], not self.version, False
+        applied, is_first, differs = [], not self.version, is_whole != self.is_whole
         for name, update in self._staged.items():
             previous = self.values.get(name)
             if not is_first:
@@ -89,7 +90,7 @@ class LocalCopy:
                 if is_new or (previous is not None and update.heads != self._heads.get(name, "")):
                     applied.append(Applied(name, update, previous))
             self._store(name, update)
-        self._staged, self.position = {}, position
+        self._staged, self.position, self.is_whole = {}, position, is_whole
         self.version += is_first or differs
         return applied
 

@@ -16,7 +16,7 @@ from .confirmation import Confirmation, OwnWrites
 from .conflicts import Conflict, parse_conflict
 from .encoding import as_object
 from .errors import Refused
-from .follower import Follower, FollowOptions
+from .follower import HOLD_DEFAULT_S, Follower, FollowOptions
 from .registration import registered
 from .replication import Freshness, is_ready, read_freshness
 from .transaction import Transaction, parse_transaction
@@ -279,8 +279,12 @@ class Space:
         where: str | None = None,
         local: bool = False,
         on_change: Callable[[builtins.list[Change]], object] | None = None,
+        hold_s: float = HOLD_DEFAULT_S,
     ) -> Follower:
         """Loads the documents and entries under a prefix into a local copy that stays current until it is closed.
+
+        It shows only states of its node, with whole transactions. It waits up to `hold_s` for the rest of another node's
+        transaction, and then shows the part with `is_whole` false.
 
         With `local`, it returns what the node has even if the node is still waiting for its peers. `on_change` receives
         the changes after that first state, on the follower's thread. Its exceptions are only logged, and each changed
@@ -292,7 +296,7 @@ class Space:
         Once it has its first state, the follower reconnects after any error from a proxy. Until then, a 4xx other than
         408 and 429 is final.
         """
-        return Follower(self._transport, self._path, FollowOptions(prefix, where, local, on_change))
+        return Follower(self._transport, self._path, FollowOptions(prefix, where, local, on_change, hold_s))
 
     def _items(self, kind: str, query: Mapping[str, object]) -> Iterator[dict[str, Any]]:
         for page in self._pages(kind, query):

@@ -10,13 +10,15 @@ use automerge::legacy::{Key, ObjectId, Op, OpType};
 use super::{Commit, Edit, EditError, LocalChange, build_change, op_id};
 use crate::chunk::Serial;
 use crate::document::Document;
-use crate::document::annotation::PENDING_INTENT;
+use crate::document::annotation::Annotation;
 use crate::document::index::ROOT;
 use crate::document::merge::Scope;
 use crate::document::tag::{Intent, Settlement, Tag};
 
 /// Most marks in one change, so that their settlements fit in its message.
 const MARKS_MAX: usize = 24;
+
+const MESSAGE: &str = "drop the values of a deleted document";
 
 /// The contents of one such change.
 #[derive(Default)]
@@ -68,17 +70,20 @@ impl Document {
         })?)
     }
 
-    /// Adds the planned changes to `changes`. They have no annotation, because they are no part of what the user wrote.
+    /// Adds the planned changes to `changes`. They lack the write's annotation, because they are no part of what the user wrote.
     pub(super) fn write_repair(
         &mut self,
         commit: Commit<'_>,
         repairs: Vec<Repair>,
         changes: &mut Vec<LocalChange>,
     ) -> Result<(), EditError> {
-        let serial = Serial::of(commit.message).map(|serial| format!("{PENDING_INTENT} {serial}"));
+        let annotation = Annotation::default().with_message(MESSAGE).unwrap_or_default();
+        let pending = Serial::of(commit.message)
+            .map(|serial| annotation.numbered_message(serial))
+            .or_else(|| annotation.commit_message());
         for Repair { settlements, removals } in repairs {
             let tag = Tag { intent: Intent::Set, settlements, ..Tag::default() };
-            let message = tag.message(serial.as_deref(), &Edit::Revert { to: Vec::new() });
+            let message = tag.message(pending.as_deref(), &Edit::Revert { to: Vec::new() });
             let commit = Commit { message: message.as_deref(), ..commit };
             changes.push(self.add_built(&build_change(removals, commit, self.heads(), &self.index))?);
         }

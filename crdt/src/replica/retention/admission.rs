@@ -44,8 +44,13 @@ impl Retention {
         incarnation: &VerifiedIncarnation,
     ) -> bool {
         self.terms.erasures.last(name).is_some_and(|erasure| {
+            // Nodes may have taken the new value of a concurrent erasure, before that was cancelled.
+            let is_concurrent = |id: &_| charter.past_of(&[erasure]).is_some_and(|cites| !cites(*id));
+            let cancelled = || self.terms.cancelled.last(name).filter(is_concurrent);
             !is_planted("admit-erased-changes")
-                && charter.past_of(incarnation.tips()).is_none_or(|cites| !cites(erasure))
+                && charter
+                    .past_of(incarnation.tips())
+                    .is_none_or(|cites| !cites(erasure) && !cancelled().is_some_and(cites))
         })
     }
 

@@ -10,9 +10,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::erase::unapplied_erasure;
 use crate::document::Annotation;
 use crate::history::{Frontier, Source};
 use crate::id::{Actor, DocumentName};
+use crate::planted::is_planted;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::effect::Refusal;
@@ -139,6 +141,9 @@ fn rewrite(
     // An actor's next change must depend on its last one.
     space.own.take_if(|own| old.get(&own.incarnation.actor()) != new.get(&own.incarnation.actor()));
     space.retention.overdue.add(step, index, name, &prune.overdue);
+    if new.iter().any(|(actor, tip)| old.get(actor).is_none_or(|held| held.seq < tip.seq)) {
+        space.freshness.sums.forget(step);
+    }
     Ok(new)
 }
 
@@ -174,6 +179,15 @@ pub(super) fn install_document(
 ) -> Result<(), Refusal> {
     writer.flush(step, name)?;
     let space = writer.space_mut();
+    let is_erasing =
+        || space.retention.terms.erasures.last(name).is_some_and(|id| rules.pending.contains(&id));
+    if !rules.baseline.manifest.contains_key(name)
+        && (unapplied_erasure(space, &step.transaction, name)?.is_some()
+            || (is_planted("skip-pruned-deletion") && is_erasing()))
+    {
+        // The erasure drops this history once the present value has arrived. It leaves a later history alone.
+        return Ok(());
+    }
     let source = Source { store: &step.transaction, space: space.index, name };
     let plan = match plan {
         Some(plan) if plan.is_current(source, rules)? => Some(plan),

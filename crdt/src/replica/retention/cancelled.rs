@@ -72,11 +72,11 @@ fn is_rewriter(
     let Some(incarnation) = writer.incarnation(step, actor)? else { return Ok(false) };
     let Some(cites) = space.charter.past_of(incarnation.tips()) else { return Ok(false) };
     let standing = space.retention.terms.erasures.last(name);
-    let follows_standing =
-        |id| standing.is_none_or(|last| space.charter.past_of(&[id]).is_some_and(|it| it(last)));
+    let is_repeated =
+        |id| standing.is_some_and(|last| space.charter.past_of(&[last]).is_some_and(|cites| cites(id)));
     let mut cancelled = space.charter.cancelled_erasures();
     Ok(cancelled
-        .any(|(id, erasure, _)| erasure.writer == incarnation.author() && cites(id) && follows_standing(id)))
+        .any(|(id, erasure, _)| erasure.writer == incarnation.author() && cites(id) && !is_repeated(id)))
 }
 
 /// Makes a shown rewrite overdue, with the edits that build on it, if the document shows another history too. Their

@@ -248,7 +248,7 @@ pub(crate) fn erasures_without_values(
 }
 
 /// The pending erasure of a document that still has history from before it.
-fn unapplied_erasure(
+pub(super) fn unapplied_erasure(
     space: &Space,
     store: &dyn StoreRead,
     name: &DocumentName,

@@ -31,6 +31,8 @@ use crate::time::Moment;
 
 /// Bounds on the delay before another session, while receipts wait for a complete one.
 const RETRY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(60));
+/// Baselines that still differ at a retry with this delay are not about to be replaced.
+const BLOCKED_AFTER: Duration = Duration::from_secs(4);
 
 /// Time after which items that did not fit the baseline are fetched again.
 const UNSTORED_TIME: Duration = Duration::from_secs(10 * 60);
@@ -221,6 +223,7 @@ impl Retention {
         // The value may be in a baseline that needs a merge, and a keeper signs none during an erasure.
         let is_blocked = self.differing_baselines(peer).is_some();
         let Some(link) = self.links.get_mut(&peer) else { return };
+        let is_blocked = is_blocked && link.retry_delay >= BLOCKED_AFTER;
         let is_early = |receipt: &Signed<Receipt>| match receipt.erased.as_slice() {
             _ if is_planted("accept-receipt-early") => false,
             erased if erased.iter().any(|id| charter.statement(*id).is_none()) => has_unfetched,

@@ -33,6 +33,7 @@ use crate::replica::authority::review::state::Review;
 use crate::replica::documents::spare_actors::SpareActors;
 use crate::replica::freshness::Freshness;
 use crate::replica::freshness::kept_out::KeptOut;
+use crate::replica::freshness::sums::Sums;
 use crate::replica::interface::retention::Usage;
 use crate::replica::members::earlier_charters::EarlierCharters;
 use crate::replica::members::leaves::LeafNeighbours;
@@ -196,7 +197,7 @@ impl Space {
             forks: Forks::default(),
             ephemeral: EphemeralSecrets::default(),
             all_spaces: AllSpaces::default(),
-            freshness: Freshness::new(),
+            freshness: Freshness::new(index),
             kept_out: KeptOut::default(),
             retention: Retention::default(),
             usage: Usage::default(),
@@ -237,6 +238,7 @@ impl Space {
         space.key.load(store, space.index, &space.charter)?;
         space.load_items(store)?;
         space.kept_out = KeptOut::load(store, space.index)?;
+        space.freshness.sums = Sums::load(store, space.index)?;
 
         walk_prefix(store, Table::Documents, &space.index.all(), |key, value| {
             // A corrupt record is reported and does not affect other documents. It is derived from history, and the

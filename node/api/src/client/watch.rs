@@ -15,7 +15,10 @@ use super::{Client, connection::Connection, error::ClientError};
 use crate::{
     Position,
     document::{POSITION_HEADER, WatchEvent},
-    feed::{Change, FeedQuery, NODE_HEADER, PRESENT_EVENT, SYNCED_EVENT, Update, WAITING_EVENT},
+    feed::{
+        Change, FeedQuery, HOLDING_EVENT, NODE_HEADER, PRESENT_EVENT, STATE_EVENT, SYNCED_EVENT, State,
+        Update, WAITING_EVENT,
+    },
     route,
 };
 use entries::SeenEntries;
@@ -54,6 +57,8 @@ pub struct Watch<'client> {
     /// The position of a `synced` event that has arrived but is not delivered yet. The expiry of entries that the node
     /// did not resend is reported first.
     synced: Option<Position>,
+    /// The state that the last change has completed, on a node that sends none.
+    state: Option<State>,
 }
 
 /// One connection of a watch. Dropping it ends the watch on the node.
@@ -61,6 +66,8 @@ struct Open {
     body: Incoming,
     parser: EventParser,
     opened_at: Instant,
+    /// True if states were asked for, and the node is too old for them.
+    lacks_states: bool,
     _connection: Connection,
 }
 
@@ -81,6 +88,7 @@ impl<'client> Watch<'client> {
             unstable_pause: Duration::ZERO,
             entries: SeenEntries::default(),
             synced: None,
+            state: None,
         };
         watch.open = Some(watch.connect().await?);
         Ok(watch)
@@ -142,6 +150,9 @@ impl<'client> Watch<'client> {
     /// As [`Watch::next`].
     pub async fn next_update(&mut self) -> Result<Update, ClientError> {
         loop {
+            if let Some(state) = self.state.take() {
+                return Ok(Update::State(state));
+            }
             if let Some(expired) = self.synced.as_ref().and_then(|at| self.entries.pop_expired(at)) {
                 return Ok(Update::Change(expired));
             }
@@ -153,14 +164,25 @@ impl<'client> Watch<'client> {
                 continue;
             };
             if let Some(event) = open.parser.next() {
-                if event.name == WAITING_EVENT {
-                    let waiting = serde_json::from_str(&event.data);
-                    return waiting
-                        .map(Update::Waiting)
-                        .map_err(|error| self.not_understood(&error.to_string()));
-                }
+                let completes = open.lacks_states && event.id.is_some();
+                let lacks_states = open.lacks_states;
+                let update = match event.name.as_str() {
+                    WAITING_EVENT => Some(serde_json::from_str(&event.data).map(Update::Waiting)),
+                    STATE_EVENT => Some(serde_json::from_str(&event.data).map(Update::State)),
+                    HOLDING_EVENT => Some(Ok(Update::Holding)),
+                    _ => None,
+                };
                 if let Some(change) = self.take(event)? {
+                    let is_state = completes || (lacks_states && change.ttl_ms.is_some());
+                    self.state = self
+                        .position
+                        .clone()
+                        .filter(|_| is_state)
+                        .map(|position| State::new(position, false));
                     return Ok(Update::Change(change));
+                }
+                if let Some(update) = update {
+                    return update.map_err(|error| self.not_understood(&error.to_string()));
                 }
                 continue;
             }
@@ -223,7 +245,7 @@ impl<'client> Watch<'client> {
 
     async fn connect(&mut self) -> Result<Open, ClientError> {
         let query = &self.query;
-        let path = |entries: bool, present: bool, replaces: bool, waiting: bool| {
+        let path = |entries: bool, present: bool, replaces: bool, waiting: bool, hold: bool| {
             let parameters = [
                 ("prefix", query.prefix.as_deref()),
                 ("since", query.since.as_deref()),
@@ -235,6 +257,7 @@ impl<'client> Watch<'client> {
                 ("present", present.then_some("true")),
                 ("replaces", query.replaces.as_deref().filter(|_| replaces)),
                 ("waiting", waiting.then_some("true")),
+                ("hold", query.hold.as_deref().filter(|_| hold)),
             ];
             route::with_query(&route::watch(&self.space), &parameters)
         };
@@ -244,8 +267,9 @@ impl<'client> Watch<'client> {
         let mut present = query.entries && is_from_now;
         let mut replaces = true;
         let mut waiting = query.waiting;
+        let mut hold = true;
         let (response, connection) = loop {
-            match self.client.open_watch(&path(entries, present, replaces, waiting), last).await {
+            match self.client.open_watch(&path(entries, present, replaces, waiting, hold), last).await {
                 // A 0.1 node has no entries, and a 0.2 node does not list the present ones.
                 Err(error) if entries && error.is_unknown_parameter("entries") => {
                     entries = false;
@@ -254,6 +278,7 @@ impl<'client> Watch<'client> {
                 Err(error) if present && error.is_unknown_parameter("present") => present = false,
                 Err(error) if replaces && error.is_unknown_parameter("replaces") => replaces = false,
                 Err(error) if waiting && error.is_unknown_parameter("waiting") => waiting = false,
+                Err(error) if hold && error.is_unknown_parameter("hold") => hold = false,
                 opened => break opened?,
             }
         };
@@ -267,6 +292,7 @@ impl<'client> Watch<'client> {
             body: response.into_body(),
             parser: EventParser::default(),
             opened_at: Instant::now(),
+            lacks_states: !hold,
             _connection: connection,
         })
     }

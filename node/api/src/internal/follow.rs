@@ -6,9 +6,10 @@
 //! A position has the form `STORE-COMMIT`, and is valid only in that store. A watch may begin with an initial state:
 //! all current documents, followed by the marker `Synced`.
 
-use crate::client::{Client, ClientError, Watch};
-use crate::feed::{Change, FeedQuery, Update};
-use crate::{Code, Position};
+use crate::client::{Client, ClientError, Read, ReadOptions, Watch};
+use crate::document::Document;
+use crate::feed::{Change, FeedQuery, State, Update};
+use crate::{Code, Heads, Position};
 use tokio::sync::{mpsc::Sender, watch};
 
 use super::backoff::{RECONNECT, random};
@@ -28,6 +29,8 @@ pub enum Delivery {
     Synced(Position),
     /// All changes up to this position have been sent.
     Reached(Position),
+    /// The changes so far form a state of the node. Only a query with `hold` gets this, also before each `Synced`.
+    State(State),
     /// A new initial state follows from this node, and replaces everything sent so far. See [`OtherStore::StartOver`].
     Reset { node: Option<String> },
     /// The state of the connection has changed.
@@ -172,6 +175,7 @@ impl<'client> Subscription<'client> {
         let mut has_marker = false;
         let mut marker_due = self.feed.query.initial;
         let mut has_data = false;
+        let mut is_partial = false;
         let mut deliveries =
             Vec::from_iter(self.has_started_over.then(|| Delivery::Reset { node: self.node() }));
         deliveries.extend(self.watch.position().cloned().map(Delivery::Reached));
@@ -194,7 +198,17 @@ impl<'client> Subscription<'client> {
                 }
             };
             has_marker |= matches!(update, Ok(Update::Synced(_) | Update::Waiting(_)));
+            // The marker follows the expiry of the entries that were not sent again.
+            if let Some(Update::Synced(position)) =
+                update.as_ref().ok().filter(|_| self.feed.query.hold.is_some())
+            {
+                deliveries.push(Delivery::State(State::new(position.clone(), is_partial)));
+            }
             match update {
+                Ok(Update::State(state)) => {
+                    is_partial = state.partial;
+                    deliveries.push(Delivery::State(state));
+                }
                 Ok(Update::Synced(position)) if marker_due => {
                     marker_due = false;
                     deliveries.extend([Delivery::Synced(position.clone()), Delivery::Reached(position)]);
@@ -275,6 +289,28 @@ impl<'client> Subscription<'client> {
         }
         self.watch.seek(self.feed.first_position().await?);
         self.watch.reconnect().await
+    }
+}
+
+/// Reads a value that was too large for its event: at the event's heads, or else the current one.
+pub async fn read_version(
+    client: &Client,
+    space: &str,
+    name: &str,
+    heads: &Heads,
+) -> Result<Document, ClientError> {
+    let current = client.document(space, name).await;
+    if heads.hashes().is_empty() || current.as_ref().map_or_else(may_pass, |current| current.heads == *heads)
+    {
+        return current;
+    }
+    match client
+        .read(space, name, &ReadOptions { at: Some(heads.to_string()), ..ReadOptions::default() })
+        .await
+    {
+        Ok(Read::Found(document)) => Ok(document),
+        Err(error) if may_pass(&error) => Err(error),
+        _ => current,
     }
 }
 

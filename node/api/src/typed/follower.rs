@@ -104,6 +104,13 @@ impl<T: DeserializeOwned> Follower<T> {
         SpaceError::FollowerStopped(self.state.borrow().stopped_by.clone())
     }
 
+    /// Returns false while the values may have only a part of another node's transaction, because the rest has taken
+    /// longer than the [hold time](SpaceClient::with_hold).
+    #[must_use]
+    pub fn is_whole(&self) -> bool {
+        !self.state.borrow().is_partial
+    }
+
     /// Returns true while the follower is connected and has caught up with its node. That node may itself be cut off.
     #[must_use]
     pub fn is_current(&self) -> bool {

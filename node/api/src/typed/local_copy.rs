@@ -1,6 +1,6 @@
 //! The task behind a follower: applies the deliveries of a reconnecting watch to the values that the follower shows.
 //!
-//! An initial state, and the changes that were missed during an outage, are shown in one step once they are complete.
+//! Changes are shown only once they form a state of the node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -11,11 +11,12 @@ use serde_json::Value;
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep_until;
 
+use super::space::unless_absent;
 use super::{SpaceClient, SpaceError};
 use crate::ClientError;
 use crate::feed::{Change, FeedQuery};
 use crate::internal::failover::{Failover, absence};
-use crate::internal::follow::{DELIVERIES_MAX, Delivery, Feed, Link, OtherStore};
+use crate::internal::follow::{DELIVERIES_MAX, Delivery, Feed, Link, OtherStore, read_version};
 use crate::internal::versions::Versions;
 
 /// Checks that the value of a named document fits the follower's type.
@@ -52,6 +53,7 @@ pub(super) struct State {
     pub(super) errors: BTreeMap<String, Arc<SpaceError>>,
     pub(super) has_initial_state: bool,
     pub(super) is_current: bool,
+    pub(super) is_partial: bool,
     pub(super) stopped_by: Option<Arc<ClientError>>,
 }
 
@@ -91,17 +93,15 @@ pub(super) async fn run(space: SpaceClient, task: Task, state: watch::Sender<Sta
 }
 
 async fn follow(space: &SpaceClient, task: &Task, state: &watch::Sender<State>) -> Result<(), ClientError> {
+    let mut query =
+        FeedQuery { prefix: Some(task.prefix.clone()), initial: true, entries: true, ..FeedQuery::default() };
+    query.set_hold(space.hold);
     let feed = Feed {
         client: space.client(),
         command: "follow",
         log: |_| {},
         space: space.space().to_owned(),
-        query: FeedQuery {
-            prefix: Some(task.prefix.clone()),
-            initial: true,
-            entries: true,
-            ..FeedQuery::default()
-        },
+        query,
         other_store: OtherStore::StartOver,
     };
     let subscription = space.retry(|| feed.clone().open()).await?;
@@ -111,7 +111,9 @@ async fn follow(space: &SpaceClient, task: &Task, state: &watch::Sender<State>) 
         state,
         failover: Failover::new(subscription.node(), None, feed.log),
         versions: Versions::default(),
+        incoming: BTreeMap::new(),
         staged: BTreeMap::new(),
+        is_partial: false,
         unconfirmed: BTreeSet::new(),
         has_caught_up: false,
         is_node_waiting: false,
@@ -129,8 +131,11 @@ struct LocalCopy<'a> {
     failover: Failover<String>,
     /// The versions of the values that are shown.
     versions: Versions,
-    /// The latest change to each document that is not shown yet.
+    /// The latest change to each document since the node's last state.
+    incoming: BTreeMap<String, Change>,
+    /// The changes up to that state that are not shown yet.
     staged: BTreeMap<String, Change>,
+    is_partial: bool,
     /// The names that are gone unless the initial state sends them again.
     unconfirmed: BTreeSet<String>,
     has_caught_up: bool,
@@ -159,7 +164,11 @@ impl LocalCopy<'_> {
 
     async fn receive(&mut self, delivery: Delivery) {
         match delivery {
-            Delivery::Change(change) => self.stage(change),
+            Delivery::Change(change) => drop(self.incoming.insert(change.name.clone(), change)),
+            Delivery::State(state) => {
+                take(&mut self.incoming).into_values().for_each(|change| self.stage(change));
+                self.is_partial = state.partial;
+            }
             Delivery::Synced(_) => self.finish_state().await,
             Delivery::Reset { node } => self.begin_state(node).await,
             Delivery::Link(Link::Disconnected) => self.pause().await,
@@ -198,6 +207,7 @@ impl LocalCopy<'_> {
 
     async fn begin_state(&mut self, node: Option<String>) {
         self.pause().await;
+        self.incoming.clear();
         self.staged.clear();
         self.failover.begin_state(node);
         let state = self.state.borrow();
@@ -230,7 +240,8 @@ impl LocalCopy<'_> {
             updates.push((name, self.new_value(change).await));
         }
         self.state.send_if_modified(|state| {
-            let mut has_changed = !state.has_initial_state;
+            let mut has_changed = !state.has_initial_state || state.is_partial != self.is_partial;
+            state.is_partial = self.is_partial;
             for (name, new) in updates {
                 has_changed |= state.apply(name, new);
             }
@@ -258,7 +269,9 @@ impl LocalCopy<'_> {
             // The value was too large for its event.
             None => {
                 self.mark_behind();
-                self.space.read(&event.name).await?.map(|document| document.value)
+                let read =
+                    || read_version(self.space.client(), self.space.space(), &event.name, &event.heads);
+                unless_absent(self.space.retry(read).await)?.map(|document| document.value)
             }
         };
         value.map(|value| (self.task.check)(&event.name, &value).map(|()| value)).transpose()

@@ -13,6 +13,7 @@ use super::values::decode;
 use super::{Follower, SharedClient, SpaceError, Transaction, WriteRequest, confirm};
 use crate::client::Confirm;
 use crate::document::{Confirmed, Document, Written};
+use crate::feed::{HOLD_DEFAULT, HOLD_MAX};
 use crate::listing::ListingQuery;
 use crate::member::Nodes;
 use crate::{Client, ClientError, Code};
@@ -49,6 +50,7 @@ pub struct SpaceClient {
     pub(super) shared: Arc<SharedClient>,
     space: String,
     pub(super) retry_timeout: Duration,
+    pub(super) hold: Duration,
 }
 
 impl SpaceClient {
@@ -59,13 +61,20 @@ impl SpaceClient {
     }
 
     pub(super) fn sharing(shared: Arc<SharedClient>, space: String) -> Self {
-        Self { shared, space, retry_timeout: RETRY_TIMEOUT_DEFAULT }
+        Self { shared, space, retry_timeout: RETRY_TIMEOUT_DEFAULT, hold: HOLD_DEFAULT }
     }
 
     /// Sets how long a call retries. The default is 60 s, and zero makes one attempt.
     #[must_use]
     pub fn with_retry_timeout(self, retry_timeout: Duration) -> Self {
         Self { retry_timeout, ..self }
+    }
+
+    /// Sets how long a follower waits for the rest of another node's transaction, before it shows a part. The default is
+    /// 10 s, and the most is 10 minutes.
+    #[must_use]
+    pub fn with_hold(self, hold: Duration) -> Self {
+        Self { hold: hold.min(HOLD_MAX), ..self }
     }
 
     /// Prepares one write with your own request ID. After an uncertain outcome, repeat it on the same node within 24
@@ -215,8 +224,9 @@ impl SpaceClient {
     ) -> Result<Follower<T>, SpaceError> {
         // This refuses a pattern of spaces, in which the names of documents would collide.
         self.retry(|| self.client().space(&self.space)).await?;
-        Follower::start(self.clone(), prefix.to_owned(), start, self.retry_timeout.max(RETRY_TIMEOUT_DEFAULT))
-            .await
+        // The least timeout has room for the default hold.
+        let timeout = self.retry_timeout.max(RETRY_TIMEOUT_DEFAULT + self.hold.saturating_sub(HOLD_DEFAULT));
+        Follower::start(self.clone(), prefix.to_owned(), start, timeout).await
     }
 
     pub(super) async fn read(&self, name: &str) -> Result<Option<Document>, ClientError> {

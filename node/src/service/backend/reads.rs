@@ -51,6 +51,40 @@ impl Backend {
         .await
     }
 
+    /// A recent version of a document as JSON text; `None` if it cannot be read any more.
+    pub(in crate::service) async fn recent_text(
+        &self,
+        space: SpaceId,
+        name: DocumentName,
+        heads: Vec<ChangeHash>,
+    ) -> Option<Rendered> {
+        if let Some(cached) = self.handle.values().get_any(space, &name, &heads) {
+            return Some(cached);
+        }
+        let node = self.clone();
+        let target = (space, Some(name.clone()));
+        let read = move |inspector: &mut Inspector<'_>| {
+            let cache = node.handle.values();
+            let is_current =
+                || read::heads(node.reader(), space, &name).is_ok_and(|current| current == heads);
+            let known = cache.get_any(space, &name, &heads).or_else(|| {
+                is_current()
+                    .then(|| read::current_text(inspector, cache, read::Access::Single, &name).ok())?
+            });
+            let render = || {
+                let value = inspector.with_document(&name, |document, _| {
+                    Ok(document.existing_value(Some(&heads)).ok().flatten())
+                });
+                let value = value.ok().and_then(Result::ok).flatten().ok_or(())?;
+                Ok::<_, ()>(Rendered { text: value.to_text().into(), heads: heads.clone() })
+            };
+            Ok(known
+                .filter(|known| known.heads == heads)
+                .or_else(|| cache.fill_earlier(space, &name, render).ok()))
+        };
+        self.inspect(target, BTreeMap::new(), read).await.ok()?
+    }
+
     fn cached_text(&self, space: SpaceId, name: &DocumentName) -> Option<Rendered> {
         self.handle.values().get(space, name, &read::heads(self.reader(), space, name).ok()?)
     }

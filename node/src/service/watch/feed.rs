@@ -4,7 +4,7 @@
 //! and changes, and an interrupted start resumes like any watch.
 //!
 //! The *marker* is the `synced` event, sent once when the watcher has caught up. The order is: past document changes,
-//! expiring entries, the marker, then live changes.
+//! expiring entries, the marker, then live changes. With `hold`, the feed also announces [states](super::states).
 
 use std::{
     collections::VecDeque,
@@ -21,7 +21,7 @@ use futures::{
 };
 use starling_api::{
     Code,
-    feed::{Change, FeedQuery, Update, Waiting},
+    feed::{Change, FeedQuery, State, Update, Waiting},
 };
 use starling_crdt::{
     id::{Position, SpaceId},
@@ -38,6 +38,7 @@ use super::{
     prefetch::Prefetch,
     selection::{Earlier, Selection},
     spaces::Followed,
+    states::{States, Verdict},
 };
 use crate::service::{Service, ServiceError, read::parse_value, report};
 
@@ -105,6 +106,8 @@ impl Service {
         let (since, state) = query.since.as_deref().map(Positions::parse).transpose()?.unzip();
         let mut state = state.flatten();
         let mut watch = self.watch(space, query.prefix.as_deref(), state.or(since))?;
+        let states = query.hold.as_deref().map(States::new).transpose()?;
+        watch.has_states = states.is_some();
         let mut began = since.unwrap_or(watch.began);
         let position = watch.began;
         let is_fresh = query.initial && since.is_none();
@@ -146,6 +149,7 @@ impl Service {
         let node = watch.node.key();
         let source = Source {
             watch,
+            states,
             entries,
             must_scan: selection.is_some() && !is_fresh,
             selection,
@@ -198,6 +202,7 @@ impl Watch {
 
 struct Source {
     watch: Watch,
+    states: Option<States>,
     entries: Option<EntryWatch>,
     /// The value filter. It remembers the names that match, so that it can report those that stop matching.
     selection: Option<Selection>,
@@ -289,7 +294,26 @@ impl Source {
             }
             self.earlier = Earlier::Known;
             if let Some(change) = self.next_entry().await? {
+                self.states.iter_mut().for_each(|states| states.on_event(None));
                 return Ok(Some(Update::Change(change).into()));
+            }
+            let verdict = self.states.as_mut().map(|states| states.decide(&mut self.watch)).transpose()?;
+            self.watch.is_holding = matches!(verdict, Some(Verdict::Hold { .. }));
+            match verdict {
+                Some(Verdict::Behind) => {
+                    self.watch.behind = true;
+                    continue;
+                }
+                Some(Verdict::State { is_partial }) => {
+                    let state = State::new(report::position(self.position), is_partial);
+                    return Ok(Some(Step {
+                        update: Update::State(state),
+                        id: Some(self.position),
+                        text: None,
+                    }));
+                }
+                Some(Verdict::Hold { has_begun: true }) => return Ok(Some(Update::Holding.into())),
+                Some(Verdict::Hold { .. } | Verdict::Unchanged) | None => {}
             }
             // Nothing is ready to send. Advance the marker, or wait and check it again.
             let mut reports = self.watch.node.handle.recovery().all_freshness().subscribe();
@@ -299,6 +323,7 @@ impl Source {
                 _ => None,
             };
             match self.marker {
+                _ if self.watch.is_holding => {}
                 Marker::AwaitingFirstSync { .. } if awaited.is_none() => {
                     // Read the store again: the last changes of the first sync may not have reached this watch yet.
                     self.marker = Marker::AwaitingEntries;
@@ -322,11 +347,16 @@ impl Source {
                 Marker::Sent => {}
             }
             let entries = self.entries.as_mut();
+            let period = self.states.as_ref().and_then(States::period);
             tokio::select! {
-                event = self.watch.next_change() => match event {
-                    Some(event) => self.watch.ready.push_front(event),
-                    None => return Ok(None),
-                },
+                event = self.watch.next_change() => {
+                    let Some(event) = event else { return Ok(None) };
+                    self.watch.ready.push_front(event);
+                    if self.states.is_some() {
+                        self.watch.skip_ahead();
+                    }
+                }
+                () = async { tokio::time::sleep(period.unwrap_or_default()).await }, if period.is_some() => {}
                 Some(()) = async { entries?.changed().await } => {}
                 Ok(()) = reports.changed(), if awaited.is_some() => {}
                 () = tokio::time::sleep(ADMISSION_WAIT_MAX.saturating_sub(self.began_at.elapsed())), if awaited.is_some() && !is_long => {}
@@ -377,7 +407,7 @@ impl Source {
 
     /// Queues the events that a document's change releases.
     async fn document(&mut self, Event { change: stored, completes }: Event) -> Result<(), ServiceError> {
-        let position = stored.position;
+        let DocumentChange { position, space, .. } = stored;
         if position.commit > self.position.commit {
             self.position = position;
         }
@@ -396,6 +426,7 @@ impl Source {
         let is_state = self.positions.state.is_some_and(|state| position.commit <= state.commit);
         let earlier = if is_state { Earlier::Absent } else { self.earlier };
         if let Some(mut change) = self.select(change, earlier).await? {
+            self.states.iter_mut().for_each(|states| states.on_event(Some(space)));
             change.value = None;
             text.take_if(|text| !self.values || change.deleted || text.len() > VALUE_BYTES_MAX);
             // Resuming after this commit would skip the rest of it, so its other events carry the commit before.
@@ -403,7 +434,9 @@ impl Source {
             self.held = Some((change, text));
         }
         if completes {
-            self.release(position, Some(position));
+            // A watcher of states resumes after one, or inside the first.
+            let is_inside = self.positions.state.is_some_and(|state| position.commit < state.commit);
+            self.release(position, Some(position).filter(|_| self.states.is_none() || is_inside));
         }
         Ok(())
     }
@@ -415,14 +448,22 @@ impl Source {
         }
     }
 
-    /// Reads the document's latest value, and gives its event the matching heads.
+    /// Reads the document's latest value, and gives its event the matching heads. The events that lead up to a state get
+    /// the value at their own heads.
     async fn read_value(
         &mut self,
         stored: DocumentChange,
         change: &mut Change,
     ) -> Result<Option<Arc<str>>, ServiceError> {
         let name = stored.document;
-        let read = match self.prefetch.take(stored.space, &name) {
+        let mut prefetched = self.prefetch.take(stored.space, &name);
+        let is_exact = self.states.is_some() && !self.watch.behind;
+        if is_exact && prefetched.as_ref().is_none_or(|value| value.heads != stored.heads) {
+            prefetched = self.watch.node.recent_text(stored.space, name.clone(), stored.heads).await;
+            // The next page then has the document's later change, and ends in a state.
+            self.watch.behind = prefetched.is_none();
+        }
+        let read = match prefetched {
             Some(value) => Ok(value),
             None => self.watch.node.current_text(stored.space, name).await,
         };

@@ -8,6 +8,7 @@ use std::{
 use starling_api::fleet;
 use starling_crdt::{
     id::{DocumentName, SpaceId},
+    internal::Incomplete,
     store::tables::DocumentRecord,
     view::{ReadFault, Reader},
 };
@@ -73,6 +74,8 @@ pub(super) struct Page {
     pub(super) more: bool,
     /// For each space, the commit up to which it is known to have no further change. The next page need not look there.
     pub(super) empty_until: BTreeMap<SpaceId, u64>,
+    /// The incomplete transactions as of `reached`, if they were asked for and this is the last page.
+    pub(super) incomplete: Option<BTreeMap<SpaceId, Incomplete>>,
 }
 
 /// Reads a page of one space from a snapshot. Pruned deletions matter only after `needed_from`.
@@ -85,7 +88,7 @@ pub(super) fn read_one(
     check_feed(reader, space, needed_from)?;
     let page = reader.changed_since(space, since, PAGE_CHANGES)?;
     let changes = page.documents.into_iter().map(|(name, record)| (space, name, record)).collect();
-    Ok(Page { changes, reached: page.reached, more: page.more, empty_until: BTreeMap::new() })
+    Ok(Page { changes, reached: page.reached, more: page.more, ..Page::default() })
 }
 
 /// Like [`read_one`] for several spaces, each from its own commit. It reads one commit ahead in each.

@@ -1,10 +1,15 @@
 //! The transactions of a drill: transfers between two counters, under a rule, while their node is killed.
+//! A follower on another host reads them.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use starling_api::client::WriteOptions;
 use starling_api::document::BatchLine;
+use starling_api::feed::{FeedQuery, HOLD_DEFAULT, Update};
 use starling_api::{Client, ClientError};
+use tokio::task::spawn_local;
 
 use super::Halt;
 use super::agreement::Agreement;
@@ -14,7 +19,7 @@ use super::site::Site;
 use crate::processes::SPACE;
 use crate::processes::fleet::Outage;
 use crate::properties::Finding;
-use crate::properties::recovery::KEPT;
+use crate::properties::recovery::{FOLLOWED, KEPT};
 
 const ACCOUNTS: [&str; 2] = ["transfer/to", "transfer/from"];
 const RULES: &str = r#"{"transfer/": "@.n > -1000000"}"#;
@@ -31,8 +36,13 @@ pub(super) async fn run(site: &mut Site<'_>, agreement: &Agreement) -> Result<()
     if !site.offers(host, &["batch"], "--atomic").await? {
         return Ok(());
     }
+    let has_states = site.offers(host, &["sql"], "--hold").await?;
     site.run_in(host, SHARED, &["put", ".starling-rules", RULES]).await?;
     let client = site.fleet.client(host);
+    let reader = hosts.iter().copied().find(|other| *other != host && !site.is_old(*other));
+    let reader = reader
+        .filter(|_| has_states)
+        .map(|reader| (reader, spawn_local(wrong_total(site.fleet.client(reader)))));
     let stored = Cell::new(0);
     let transfers = async {
         while transfer(&client, stored.get(), 1).await.is_ok() {
@@ -72,7 +82,42 @@ pub(super) async fn run(site: &mut Site<'_>, agreement: &Agreement) -> Result<()
             })
             .await?;
     }
+    if let Some((host, task)) = reader {
+        task.abort();
+        let words = |total| {
+            format!("showed a follower transfers with a total of {total}, and did not mark them as partial")
+        };
+        agreement.check(
+            FOLLOWED,
+            task.await.ok().flatten().map(|total| Finding::at(FOLLOWED, host, words(total))),
+        );
+    }
     Ok(())
+}
+
+/// Follows the accounts until a state that is not marked as partial has a total other than zero.
+async fn wrong_total(client: Rc<Client>) -> Option<i64> {
+    let mut query = FeedQuery::default();
+    query.prefix = Some("transfer/".to_owned());
+    query.initial = true;
+    query.set_hold(HOLD_DEFAULT);
+    let mut watch = client.follow(SPACE, query).await.ok()?;
+    let mut accounts = BTreeMap::new();
+    loop {
+        match watch.next_update().await.ok()? {
+            Update::Change(change) => {
+                accounts.insert(
+                    change.name.clone(),
+                    change.value.and_then(|value| value["n"]["$counter"].as_i64()),
+                );
+            }
+            Update::State(state) => match accounts.values().flatten().sum() {
+                total if total != 0 && !state.partial => return Some(total),
+                _ => {}
+            },
+            _ => {}
+        }
+    }
 }
 
 async fn transfer(client: &Client, number: i64, amount: i64) -> Result<(), ClientError> {

@@ -79,7 +79,7 @@ impl Run<'_> {
             && self.awaited_writers(node, self.founding.space).iter().any(|writer| self.is_lost(*writer))
     }
 
-    /// Returns true if every node has lost its disk since a revocation, and so perhaps the baseline that it refers to.
+    /// Returns true if a revoking node has lost its disk since, and so perhaps the baseline that it refers to.
     fn has_lost_baseline_of_revocation(&self) -> bool {
         let mut revocations = self.extensions.revoke.iter();
         revocations

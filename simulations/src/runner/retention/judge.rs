@@ -24,6 +24,7 @@ use crate::properties::retention::{
 use crate::report::figures;
 use crate::runner::run::Run;
 use crate::runner::workload::PlannedEdit;
+use crate::scenario::extensions::CommandKind;
 use crate::world::disk::rows_of;
 use crate::world::queue::{SECOND, Time};
 
@@ -354,7 +355,13 @@ impl Run<'_> {
             .filter(|fault| ["wipe", "restore", "bit-rot", "clone"].contains(&fault.kind.name()));
         let destructive = destructive.flat_map(|fault| &fault.spans).map(|span| span.from_us);
         let revocations = self.extensions.revoke.iter().map(|revoke| revoke.at.0);
+        // A former keeper's prune can be withdrawn.
+        let commands = self.extensions.commands.iter().filter(|command| {
+            matches!(command.kind, CommandKind::SetKeepers { .. })
+                && self.exceptions.has(Exception::WithdrawnPrune)
+        });
         destructive
+            .chain(commands.map(|command| command.at.0))
             .chain(revocations)
             .chain(long)
             .chain((grace <= RECONNECT).then_some(0))

@@ -10,6 +10,7 @@ use super::NOT_ALLOWED;
 use crate::admission::Waiting;
 use crate::budget::Offence;
 use crate::charter::MissingTips;
+use crate::chunk::Share;
 use crate::delta::VerifiedDelta;
 use crate::history::{ItemKey, Misfit};
 use crate::id::{Actor, AuthorKey, ChangeHash, SpaceId};
@@ -151,6 +152,11 @@ impl Core {
             step.source_peers.insert(from);
             self.store_admitted(step, space, &delta, writer.unstored, last_seq, last_hash, &out_of_view);
             step.count(Counted::Admitted, admitted.len() as u64);
+            let seqs = last_seq + 1 - admitted.len() as u64..=last_seq;
+            let shares = Share::sum(delta.chunks().iter().filter(|chunk| seqs.contains(&chunk.seq)));
+            if let Some(space) = self.spaces.get_mut(&space).filter(|_| shares != 0) {
+                space.freshness.sums.add(step, (actor, delta.author()), &document, shares);
+            }
             self.spaces
                 .entry(space)
                 .and_modify(|space| space.presence.on_delivered(delta.author(), from, admitted.len() as u64));

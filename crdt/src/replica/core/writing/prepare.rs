@@ -1,7 +1,12 @@
 //! The second phase of a write: makes its change in the view and validates it, so that it can still be taken back.
 
+use std::num::NonZeroU32;
+
+use rand_chacha::rand_core::Rng as _;
+
 use super::priority;
 use super::transaction::{Failure, Prepared, Validation, only_tests};
+use crate::chunk::Share;
 use crate::document::Annotation;
 use crate::id::{DocumentName, SpaceId};
 use crate::replica::core::Core;
@@ -24,7 +29,7 @@ impl Core {
         Ok(())
     }
 
-    /// Prepares all writes under one actor, or none.
+    /// Prepares all writes under one actor, or none. If several change their documents, each gets a [`Share`].
     pub(super) fn prepare_all(
         &mut self,
         step: &mut Step<'_>,
@@ -33,13 +38,30 @@ impl Core {
     ) -> Result<Vec<Prepared>, Failure> {
         let mut all: Vec<Prepared> = Vec::new();
         let writes = parts.iter().map(|part| &part.outline);
+        let exists = |core: &mut Self, write: &Write| {
+            core.loaded_history(write.space, &write.document)
+                .is_ok_and(|it| !it.view_heads().is_empty() && !it.deleted())
+        };
+        // The part whose share brings the sum to zero.
+        let mut last =
+            writes.clone().rposition(|write| !only_tests(write) || !exists(self, write)).unwrap_or(0);
+        let mut sum = 0;
         while let Some(part) = parts.get(all.len()) {
             let write = &part.outline;
+            let share = if all.len() < last {
+                self.rng.next_u32().max(1)
+            } else if all.len() == last {
+                sum
+            } else {
+                0
+            };
+            let shared = NonZeroU32::new(share).map(|share| annotation.with_share(Share(share)));
             let outcome = part
                 .unpack()
                 .map_err(Failure::from)
-                .and_then(|whole| self.prepare(step, &whole, annotation))
+                .and_then(|whole| self.prepare(step, &whole, shared.as_ref().unwrap_or(annotation)))
                 .map_err(Failure::at(all.len()))
+                .inspect(|prepared| sum ^= prepared.shares())
                 .map(|prepared| all.push(prepared));
             self.make_room(step, write, parts);
             // A build that quarantines local changes retires the actor. Each change is quarantined once, so this ends.
@@ -49,8 +71,16 @@ impl Core {
                     self.discard(step, write, &prepared);
                 }
                 outcome?;
+                sum = 0;
                 for (index, write) in writes.clone().enumerate() {
                     self.check_condition(write, annotation).map_err(Failure::at(index))?;
+                }
+            } else if all.len() > last && sum != 0 {
+                // That part has changed nothing, so the last one with a share is made again in its place.
+                last = all.iter().rposition(|prepared| prepared.shares() != 0).unwrap_or(0);
+                for (write, prepared) in writes.clone().skip(last).zip(all.drain(last..)).rev() {
+                    sum ^= prepared.shares();
+                    self.discard(step, write, &prepared);
                 }
             }
         }

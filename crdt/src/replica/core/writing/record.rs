@@ -69,7 +69,9 @@ impl Core {
         let touch = Touch { author: self.identity.key(), time: WallTime(chunk.time.saturating_mul(1_000)) };
         step.touch(space, document, touch);
         let key = (space, document.clone());
-        if step.unsigned.get(&key).is_some_and(|batch| !batch.fits(actor, change.bytes.len())) {
+        // A carrier starts a new delta, so that its deletion arrives with it.
+        let is_carrier = Annotation::is_carrier(chunk);
+        if step.unsigned.get(&key).is_some_and(|batch| is_carrier || !batch.fits(actor, change.bytes.len())) {
             self.sign_pending(step, space, document)?;
         }
         step.unsigned.entry(key).or_insert_with(|| UnsignedChanges::new(actor)).push(change);

@@ -2,6 +2,7 @@
 //! stored together or not at all.
 
 use super::stale_base::Made;
+use crate::chunk::Share;
 use crate::document::check::{Fields, Validator};
 use crate::document::{Annotation, Edit, Json, LocalChange, PatchStep};
 use crate::id::Actor;
@@ -41,6 +42,12 @@ impl Prepared {
     pub(super) fn is_change(&self) -> bool {
         let (Made::Regular(_, edited, _) | Made::Concurrent(_, edited, _)) = &self.made;
         !edited.changes.is_empty()
+    }
+
+    /// The XOR of the shares of its changes.
+    pub(super) fn shares(&self) -> u32 {
+        let (Made::Regular(_, edited, _) | Made::Concurrent(_, edited, _)) = &self.made;
+        Share::sum(edited.changes.iter().map(|change| &change.chunk))
     }
 
     /// The changes that the view does not contain.
