@@ -182,7 +182,8 @@ impl Run<'_> {
         let stems_from_initial = archive.effects(view.iter().copied()).contains(&0);
         let has_lost_disk = (0..self.plans.len()).any(|node| self.loses_disk(node));
         !stems_from_initial
-            && ((has_lost_disk && self.exceptions.has(Exception::BareDocument))
+            && (self.may_lack_value(document)
+                || (has_lost_disk && self.exceptions.has(Exception::BareDocument))
                 || (archive.hides_rewrite(node) && self.exceptions.has(Exception::HiddenRewrite)))
     }
 

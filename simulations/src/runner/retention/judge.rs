@@ -80,12 +80,22 @@ impl Run<'_> {
                     && self.exceptions.has(Exception::HiddenRewrite);
                 shown.or(before).is_none()
                     || is_hidden
-                    || self.is_erased_by_force(document)
+                    || self.may_lack_value(document)
                     || shown.into_iter().chain(before).any(|view| retention::may_vanish(archive, view))
             }
         };
         let failure = (!is_explained).then(|| "told its watchers of a deletion that nobody made".to_owned());
         self.judge(NO_FALSE_DELETION, node, document, failure);
+    }
+
+    /// Returns true if an erasure may have left a document without a value, until an operator readmits one.
+    pub(super) fn may_lack_value(&self, document: usize) -> bool {
+        let archive = &self.retention.archives[document];
+        // The revoking node has no value to write either, if another erasure or a prune has taken its own.
+        let is_hidden = archive.erasures.iter().any(|erasure| !self.is_honest(erasure.issuer))
+            && (archive.erasures.len() > 1 || !archive.replaced.is_empty())
+            && self.exceptions.has(Exception::HiddenRewrite);
+        is_hidden || self.is_erased_by_force(document)
     }
 
     fn is_erased_by_force(&self, document: usize) -> bool {
@@ -221,11 +231,7 @@ impl Run<'_> {
             self.scenario.workload.retries > 0.0 && (0..self.plans.len()).any(|node| self.loses_disk(node));
         let is_lost =
             archive.changes.iter().all(|change| !change.held.keys().any(|holder| self.is_honest(*holder)));
-        // The revoking node has no value to write either, if another erasure or a prune has taken its own.
-        let is_hidden = archive.hides_rewrite(node)
-            && (archive.erasures.len() > 1 || !archive.replaced.is_empty())
-            && self.exceptions.has(Exception::HiddenRewrite);
-        let is_erased = value.is_none() && (is_hidden || self.is_erased_by_force(document));
+        let is_erased = value.is_none() && self.may_lack_value(document);
         if may_repeat || is_erased || (is_lost && self.exceptions.has(Exception::EveryCopyLost)) {
             return;
         }
