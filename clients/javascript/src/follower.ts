@@ -3,10 +3,10 @@
 import { pauseMs, sleep } from "./backoff.js";
 import { type Change, describeChanges } from "./changes.js";
 import { connectionLost, Refused, StarlingError, Waiting } from "./errors.js";
-import { events, type Fields } from "./events.js";
+import { type ChangeData, events, type Fields, readOmittedValue } from "./events.js";
 import { Failover } from "./failover.js";
 import type { JsonObject } from "./json.js";
-import { type Applied, LocalCopy, type WatchEvent } from "./local-copy.js";
+import { type Applied, LocalCopy } from "./local-copy.js";
 import { FIRST_CONNECT_MAX_MS, nextConnectMaxMs, SILENCE_MAX_MS } from "./platform.js";
 import type { Request, Transport } from "./transport.js";
 
@@ -200,19 +200,13 @@ export class Follower {
     if (error instanceof Refused && error.code === "position-of-another-store") {
       this.#replaces = this.#copy.values.size > 0 ? this.#copy.position : undefined;
       this.#copy.position = undefined;
-    } else if (!this.#mayPass(error)) {
+    } else if (!this.#transport.mayPass(error, { hasBegun: this.#copy.version > 0 })) {
       this.#failure = error;
       this.#wake();
       return false;
     }
     this.#transport.onRetry(error);
     return true;
-  }
-
-  /** A proxy can answer anything while its backend restarts. Before the first state, its 404 more likely means a wrong URL. */
-  #mayPass(error: Error): boolean {
-    if (this.#transport.isTransient(error)) return true;
-    return error instanceof Refused && (error.status >= 500 || error.status === 429 || (!error.code && this.#copy.version > 0));
   }
 
   /** Returns if the next connection is due at once. */
@@ -243,7 +237,7 @@ export class Follower {
       this.#heardAt = Date.now();
       position = id ?? position;
       if (event === "message" && data) {
-        const change = JSON.parse(data) as WatchEvent;
+        const change = JSON.parse(data) as ChangeData;
         await this.#stage(change);
         isState = !hasStates && (id !== undefined || "ttl_ms" in change);
       } else if (event === "holding") {
@@ -275,24 +269,14 @@ export class Follower {
     throw connectionLost("the node ended the watch");
   }
 
-  async #stage(event: WatchEvent): Promise<void> {
+  async #stage(event: ChangeData): Promise<void> {
     const path = event.space_name ? `/v1/spaces/${event.space}` : this.#path;
     const document = encodeURIComponent(event.name);
-    const value = event.deleted ? undefined : (event.value ?? (await this.#fetch(`${path}/docs/${document}`, event.heads.join())));
+    const route = `${path}/docs/${document}`;
+    const value = event.deleted ? undefined : (event.value ?? (await readOmittedValue(this.#transport, route, event.heads.join())));
     const version = event.heads.length > 0 ? { spacePath: path, document: event.name, heads: event.heads } : undefined;
     const live = value && version && { heads: event.heads.join(), conflictsPath: `${path}/conflicts/${document}` };
     this.#copy.stage(this.#copy.nameOf(event), { value, version, ...live });
-  }
-
-  /** Reads a value that is too large for an event: at the event's heads, or else the current one. */
-  async #fetch(path: string, heads?: string): Promise<JsonObject | undefined> {
-    try {
-      return (await this.#transport.attempt<JsonObject>({ method: "GET", path, query: { at: heads || undefined } })).body;
-    } catch (error) {
-      if (heads && error instanceof Refused && !this.#transport.isTransient(error)) return this.#fetch(path);
-      if (error instanceof Refused && (error.code === "unknown-document" || error.code === "unknown-space")) return undefined;
-      throw error;
-    }
   }
 
   async #report(applied: Applied[]): Promise<void> {

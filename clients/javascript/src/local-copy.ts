@@ -1,15 +1,7 @@
 // A follower's values, and the updates that it holds back until they form a whole state. It does no I/O.
 
+import type { ChangeData } from "./events.js";
 import { areEqual, type JsonObject } from "./json.js";
-
-export interface WatchEvent {
-  space: string;
-  space_name?: string;
-  name: string;
-  heads: string[];
-  value?: JsonObject;
-  deleted?: boolean;
-}
 
 /** A version of a document, or its deletion. */
 export interface Version {
@@ -56,7 +48,7 @@ export class LocalCopy {
   }
 
   /** Returns the document's name, after that of its space if the watch has a pattern. */
-  nameOf({ space, space_name: label, name }: WatchEvent): string {
+  nameOf({ space, space_name: label, name }: ChangeData): string {
     if (label && !this.#labels.has(space)) {
       // The names of spaces are not unique.
       this.#labels.set(space, [...this.#labels.values()].includes(label) ? `${label}@${space.slice(0, 8)}` : label);

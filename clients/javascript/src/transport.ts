@@ -158,6 +158,13 @@ export class Transport {
     return isTransient(error) || (typeof this.#token === "function" && error instanceof Refused && error.status === 401);
   }
 
+  /** Returns true if a watch should reconnect after this error. */
+  mayPass(error: Error, { hasBegun }: { hasBegun: boolean }): boolean {
+    if (this.isTransient(error)) return true;
+    // A proxy can answer anything while its backend restarts. Before the watch has begun, its 404 more likely means a wrong URL.
+    return error instanceof Refused && (error.status >= 500 || error.status === 429 || (!error.code && hasBegun));
+  }
+
   unavailable(why: Error, requestId?: string): Unavailable {
     const message = `${this.#node} is unavailable after ${this.retryMs / 1000} s: ${describe(why)}; check it with \`starling status\``;
     return new Unavailable(message, why, requestId);

@@ -15,7 +15,7 @@ from urllib.parse import quote
 from .backoff import pauses
 from .changes import Change, describe
 from .errors import Refused, StarlingError, Waiting
-from .events import events
+from .events import events, read_omitted_value
 from .failover import Failover
 from .local_copy import Applied, LocalCopy, Update, Value, Version
 from .transport import FIRST_CONNECT_MAX_S, SILENCE_MAX_S, Request, Transport, connect, next_connect_max_s
@@ -222,7 +222,7 @@ class Follower:
             if isinstance(error, Refused) and error.code == "position-of-another-store":
                 self._replaces = self._copy.position if self._copy.values else None
                 self._copy.position = None
-            elif not self._may_pass(error):
+            elif not self._transport.may_pass(error, has_begun=self._copy.version > 0):
                 self._failure = error
                 _open.discard(self)
                 self._changed.notify_all()
@@ -230,15 +230,6 @@ class Follower:
         log.warning("%s: %s; reconnecting", self._transport.node, error)
         with self._changed:
             self._changed.wait_for(lambda: self._is_closed, pause_s)
-
-    def _may_pass(self, error: Exception) -> bool:
-        if self._transport.is_transient(error):
-            return True
-        if not isinstance(error, Refused):
-            return False
-        # A proxy can answer anything while its backend restarts. Before the first state, its 404 more likely means a
-        # wrong URL.
-        return error.status >= 500 or error.status == 429 or (error.code is None and self._copy.version > 0)
 
     def _watch(self, connect_max_s: float) -> None:
         """Returns if the next connection is due at once."""
@@ -308,22 +299,11 @@ class Follower:
         document = quote(event["name"], safe="")
         value = None if event.get("deleted") else event.get("value")
         if value is None and not event.get("deleted"):
-            value = self._fetch(f"{path}/docs/{document}", ",".join(event["heads"]))
+            value = read_omitted_value(self._transport, f"{path}/docs/{document}", ",".join(event["heads"]))
         heads = ",".join(event["heads"]) if value is not None else ""
         version = Version(path, event["name"], tuple(event["heads"])) if event["heads"] else None
         update = Update(value, heads, f"{path}/conflicts/{document}" if heads else None, version)
         self._copy.stage(self._copy.name_of(event), update)
-
-    def _fetch(self, path: str, heads: str | None) -> Any:
-        """Reads a value that is too large for an event: at the event's heads, or else the current one."""
-        try:
-            return self._transport.attempt(Request("GET", path, {"at": heads or None}))[0]
-        except Refused as error:
-            if heads and not self._transport.is_transient(error):
-                return self._fetch(path, None)
-            if error.code in ("unknown-document", "unknown-space"):
-                return None
-            raise
 
     def _report(self, applied: list[Applied]) -> None:
         if self._options.on_change and applied:

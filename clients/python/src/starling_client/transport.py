@@ -170,6 +170,16 @@ class Transport:
         """A refused token is worth a retry if a function can supply another."""
         return is_transient(error) or (callable(self._token) and isinstance(error, Refused) and error.status == 401)
 
+    def may_pass(self, error: Exception, *, has_begun: bool) -> bool:
+        """Returns true if a watch should reconnect after this error."""
+        if self.is_transient(error):
+            return True
+        if not isinstance(error, Refused):
+            return False
+        # A proxy can answer anything while its backend restarts. Before the watch has begun, its 404 more likely means
+        # a wrong URL.
+        return error.status >= 500 or error.status == 429 or (error.code is None and has_begun)
+
     def unavailable(self, why: object, request_id: str | None = None) -> Unavailable:
         message = f"{self.node} is unavailable after {self.retry_s:g} s: {why}; check it with `starling status`"
         return Unavailable(message, request_id)
