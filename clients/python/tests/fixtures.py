@@ -50,6 +50,8 @@ class Proxy(ThreadingTCPServer):
         super().__init__(("127.0.0.1", 0), Relay)
         self.node = node
         self.status: int | None = None
+        # Sees a client's bytes before the node does. An `OSError` drops the connection.
+        self.on_send: Callable[[bytes], None] = lambda _: None
         self.url = f"http://127.0.0.1:{self.server_address[1]}"
         stack.enter_context(self)
         Thread(target=self.serve_forever, args=[0.01]).start()
@@ -69,4 +71,6 @@ class Relay(StreamRequestHandler):
             node.connect(f"{self.server.node.directory}/api.sock")
             other = {node: self.connection, self.connection: node}
             while data := (source := select.select([*other], [], [])[0][0]).recv(65536):
+                if source is self.connection:
+                    self.server.on_send(data)
                 other[source].sendall(data)

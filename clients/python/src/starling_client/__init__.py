@@ -9,6 +9,7 @@ from .lab import Lab, LabCopy, LabLink, LabNode, LabStatus
 from .replication import Confirmation, Freshness
 from .space import CommitOptions, Document, Item, Space, WriteOptions, Written
 from .transaction import Transaction, TransactionResult
+from .watch import Watch, WatchEvent
 
 __all__ = [
     "BatchResult",
@@ -33,6 +34,8 @@ __all__ = [
     "TransactionResult",
     "Unavailable",
     "Waiting",
+    "Watch",
+    "WatchEvent",
     "WriteOptions",
     "Written",
 ]

@@ -21,6 +21,7 @@ from .registration import registered
 from .replication import Freshness, is_ready, read_freshness
 from .transaction import Transaction, parse_transaction
 from .transport import Request, Token, Transport
+from .watch import Watch, WatchOptions
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -92,7 +93,7 @@ class Space:
 
     A proxy's 502, 503 and 504 are retried too. One attempt fails after 45 s of silence, whatever `retry_s` is. Bytes,
     awaitables and NaN in a value raise an error before anything is sent. If `name` is a pattern such as `site-*`, only
-    `follow` works.
+    `follow` and `watch` work.
     """
 
     def __init__(
@@ -297,6 +298,17 @@ class Space:
         408 and 429 is final.
         """
         return Follower(self._transport, self._path, FollowOptions(prefix, where, local, on_change, hold_s))
+
+    def watch(self, prefix: str = "", since: str | None = None, initial: bool = False) -> Watch:
+        """Yields the changes of the documents under a prefix, to `for` or `async for`. Use it in a `with` block.
+
+        It starts after the position `since`. Without one, it starts with the existing documents if `initial` is set,
+        and otherwise at the first read, which returns `synced`. A slow or resumed watch gets only each document's
+        latest version.
+
+        A read raises `Unavailable` if the first connection takes over `retry_s`. Later outages have no limit.
+        """
+        return Watch(self._transport, self._path, WatchOptions(prefix, since, initial))
 
     def _items(self, kind: str, query: Mapping[str, object]) -> Iterator[dict[str, Any]]:
         for page in self._pages(kind, query):
