@@ -28,7 +28,7 @@ check_javascript() {
     npm install --loglevel=error --no-audit --no-fund --prefix "$scratch" "$scratch"/starling-client-*.tgz
     npm exec --no --workspace clients/javascript -- tsc --noEmit --strict --target es2022 --module nodenext --skipLibCheck \
         "$scratch/clients/javascript/test/types.mts"
-    for name in client connecting queues writes transactions confirmations follower lab; do
+    for name in client connecting queues writes transactions confirmations follower watch lab; do
         node "$scratch/clients/javascript/test/$name.mjs" "$TEST_BINARY"
     done
 }

@@ -12,3 +12,4 @@ export type { Freshness } from "./replication.js";
 export type { CommitOptions, Document, Item, ListOptions, WriteOptions, Written } from "./space.js";
 export type { Transaction, TransactionLine, TransactionResult } from "./transaction.js";
 export type { Options } from "./transport.js";
+export type { WatchEvent, WatchOptions } from "./watch.js";

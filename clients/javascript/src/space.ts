@@ -12,6 +12,7 @@ import { register, type Registration } from "./registration.js";
 import { type Freshness, isReady, readFreshness } from "./replication.js";
 import { parseTransaction, type Transaction, type TransactionLine, type TransactionResponse } from "./transaction.js";
 import type { Request, Transport } from "./transport.js";
+import { Watch, type WatchEvent, type WatchOptions } from "./watch.js";
 
 export interface Document {
   value: JsonObject;
@@ -84,7 +85,7 @@ interface Page<T> {
 }
 
 /**
- * The calls of a `Space`, which are the same on every platform. If its name is a pattern such as `site-*`, only `follow` works.
+ * The calls of a `Space`, which are the same on every platform. If its name is a pattern such as `site-*`, only `follow` and `watch` work.
  * Promises, raw bytes, NaN, invalid dates, iterators, `Map` and `Set` in a value throw before anything is written.
  *
  * Writes to one document take effect in the order of the calls. Later ones do not wait for a write with `confirm`.
@@ -261,6 +262,16 @@ export class SpaceClient {
    */
   async follow(prefix = "", options: FollowOptions = {}): Promise<Follower> {
     return Follower.start(this.#transport, this.#path, prefix, options);
+  }
+
+  /**
+   * Yields the changes of the documents under a prefix, until the loop ends or `signal` is aborted.
+   *
+   * Without `since` or `initial`, it starts at the first read, which returns `synced`. A slow or resumed watch gets only each document's
+   * latest version. A read throws `Unavailable` if the first connection takes over `retryMs`; later outages have no limit.
+   */
+  watch(prefix = "", options: WatchOptions = {}): AsyncGenerator<WatchEvent, void> {
+    return new Watch(this.#transport, this.#path, prefix, options).events();
   }
 
   /** The text of a version, or an empty object if the node refuses to show it. The write then reports any fault in the heads. */

@@ -20,7 +20,7 @@ export interface Options {
    * One attempt fails after 45 s of silence, whatever this is.
    */
   retryMs?: number;
-  /** Receives the errors of followers and registrations that are retried in the background, and `Waiting`. Default: the console. */
+  /** Receives the errors of followers, watches and registrations that are retried in the background, and `Waiting`. Default: the console. */
   onRetry?: (error: Error) => void;
 }
 

@@ -33,10 +33,12 @@ export async function follow(test, space, options) {
   return follower;
 }
 
-/** Relays requests to a node. While its `status` is set, it answers new ones with that error. */
+/** Relays requests to a node. While its `status` is set, it answers new ones with that error. `open` counts those in progress. */
 export async function startProxy(test, node) {
   const server = http.createServer((request, response) => {
     if (proxy.status) return response.writeHead(proxy.status).end("<html>");
+    proxy.open++;
+    response.on("close", () => proxy.open--);
     const { method, url: path, headers } = request;
     const relay = (answer) => pipeline(answer, response.writeHead(answer.statusCode, answer.headers), () => {});
     const upstream = http.request({ socketPath: `${proxy.node.directory}/api.sock`, method, path, headers }, relay);
@@ -44,7 +46,7 @@ export async function startProxy(test, node) {
   });
   await once(server.listen(0, "127.0.0.1"), "listening");
   test.after(() => server.close());
-  const proxy = { url: `http://127.0.0.1:${server.address().port}`, node, status: undefined };
+  const proxy = { url: `http://127.0.0.1:${server.address().port}`, node, status: undefined, open: 0 };
   return proxy;
 }
 

@@ -23,3 +23,11 @@ export async function write(space: Space, service: Service, object: JsonObject, 
   // @ts-expect-error JSON has no bytes.
   await space.put("d", { key: new Uint8Array(1) });
 }
+
+export async function read(space: Space, signal: AbortSignal): Promise<void> {
+  for await (const event of space.watch("records/", { initial: true, signal })) {
+    if (event.kind === "changed") await space.put(event.name, event.value, { ifHeads: event.heads });
+    // @ts-expect-error A deletion has no value.
+    if (event.kind === "deleted") await space.put(event.name, event.value);
+  }
+}
