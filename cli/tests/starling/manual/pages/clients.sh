@@ -3,7 +3,7 @@
 # needs: curl python3
 fleet app east-1 west-1
 export PYTHONPATH=$REPOSITORY/clients/python/src PYTHONDONTWRITEBYTECODE=1
-for program in edit.py follow.py sell.py; do
+for program in edit.py follow.py changes.py sell.py; do
     block "# $program" | sed "s|/var/lib/starling|$STARLING_DATA_DIR|" >"$program"
 done
 
