@@ -92,14 +92,17 @@ class PythonCollector(NodeTest):
 
     def test_a_record_that_is_edited_meanwhile_is_read_again(self) -> None:
         self.sites[0].put("records/a", {"n": 1})
-        edits = [{"n": 2}]
+        left_at_deletions: list[int] = []
 
         def edit_once() -> None:
-            if edits:
-                self.sites[0].put("records/a", edits.pop())
+            left_at_deletions.append(self.left())
+            if len(left_at_deletions) == 1:
+                self.sites[0].put("records/a", {"n": 2})
 
         self.collect(edit_once)
         self.await_collection()
+        # The rows alone prove too little: a watch may see the edit just before a deletion without a condition.
+        self.assertEqual(left_at_deletions, [1, 1])
         self.assertEqual(self.rows(), [("records/a", {"n": 1}), ("records/a", {"n": 2})])
 
     def test_a_value_that_events_omit_is_collected(self) -> None:
