@@ -17,7 +17,7 @@ pub use crate::replica::interface::event::WriteDetails;
 pub use crate::replica::interface::freshness::{CopyState, FreshnessReport, Ready, WaitReason};
 pub use crate::replica::interface::part::Part;
 pub use crate::replica::interface::selection::{Selected, Selection};
-pub use crate::store::corrections::StoredMeta;
+pub use crate::view::corrections::StoredMeta;
 pub use crate::store::incomplete::{Incomplete, Received};
 pub use crate::store::retention::{DECISIONS_SUFFIX, replaced_base_hash};
 pub use crate::view::peek::{is_linear, peek_short};
@@ -150,7 +150,7 @@ pub fn may_have_had_other_value(
     name: &crate::id::DocumentName,
 ) -> Result<bool, crate::view::ReadFault> {
     let record = reader.document(space, name)?;
-    Ok(crate::store::corrections::may_have_differed(reader.store(), reader.space(space)?.index, &record)?)
+    Ok(crate::view::corrections::may_have_differed(reader.store(), reader.space(space)?.index, &record)?)
 }
 
 /// Builds a document from a snapshot of its changes, as a node does for a long history.

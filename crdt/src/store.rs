@@ -11,7 +11,6 @@ mod memory;
 pub(crate) mod cache;
 pub(crate) mod catalog;
 pub mod contract;
-pub(crate) mod corrections;
 pub(crate) mod incomplete;
 pub(crate) mod retention;
 pub mod tables;

@@ -15,6 +15,7 @@
 mod base;
 mod built;
 mod cache;
+pub(crate) mod corrections;
 mod hidden;
 mod kept_out;
 mod large;

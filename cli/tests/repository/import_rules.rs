@@ -162,6 +162,7 @@ const CLI_ON_DOCUMENT_RULES: &[&str] = &[
     "cli/src/commands/doctor/files.rs",
     "cli/src/commands/doctor/targets.rs",
     "cli/src/commands/export/portable.rs",
+    "cli/src/commands/write/wins.rs",
     "cli/src/commands/offline.rs",
     "cli/src/commands/offline/",
     "cli/src/import/",

@@ -45,7 +45,7 @@ pub(crate) enum Cache {
     Totals = 4,
     Run = 5,
     DotSegment = 6,
-    /// A version that [an older release may have shown with another value](super::corrections).
+    /// A version that an older release may have shown with another value.
     Corrected = 7,
     /// A space's [incomplete transactions](super::incomplete), and the XOR of the shares of one actor.
     Incomplete = 8,

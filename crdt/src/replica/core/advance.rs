@@ -14,7 +14,7 @@ use crate::replica::interface::options::Options;
 use crate::replica::state::step::Step;
 use crate::replica::sync::server;
 use crate::store::catalog::Catalog;
-use crate::store::corrections::StoredMeta;
+use crate::view::corrections::StoredMeta;
 use crate::store::tables::{META_KEY, MetaRecord};
 use crate::store::{Store, StoreError, Table, WriteBatch};
 use crate::time::{Moment, Now};

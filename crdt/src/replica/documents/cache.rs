@@ -20,7 +20,7 @@ use crate::id::{ChangeHash, DocumentName, SpaceId, StatementId};
 use crate::limits::{
     DOCUMENTS_BYTES_MAX, DOCUMENTS_SPARED_BYTES, HISTORIES_BYTES_MAX, HISTORIES_SPARED_BYTES,
 };
-use crate::store::corrections::unexamined;
+use crate::view::corrections::unexamined;
 use crate::store::tables::{MetaRecord, SpaceIndex};
 use crate::store::{StoreError, StoreRead};
 use crate::time::Moment;

@@ -8,13 +8,13 @@ use crate::id::{DocumentName, SpaceId};
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::effect::store_error;
 use crate::replica::state::step::Step;
-use crate::store::corrections::mark;
+use crate::view::corrections::mark;
 use crate::store::tables::{DocumentRecord, META_KEY, MetaRecord};
 use crate::store::{StoreError, Table};
 
 #[derive(Default)]
 pub(crate) struct Corrections {
-    /// As [`crate::store::corrections::unexamined`].
+    /// As [`crate::view::corrections::unexamined`].
     unexamined: u64,
     /// True if the pass has skipped documents, so that the next start must repeat it.
     has_skipped: bool,

@@ -6,9 +6,9 @@
 use minicbor::{Decode, Encode};
 use sha2::{Digest, Sha256};
 
-use super::cache::Cache;
-use super::tables::{DocumentRecord, META_KEY, MetaRecord, SpaceIndex, Transaction, record};
-use super::{StoreError, StoreRead, Table};
+use crate::store::cache::{self, Cache};
+use crate::store::tables::{DocumentRecord, META_KEY, MetaRecord, SpaceIndex, Transaction, record};
+use crate::store::{StoreError, StoreRead, Table};
 use crate::document::SNAPSHOT_RULES;
 use crate::id::ChangeHash;
 
@@ -52,7 +52,7 @@ fn key(space: SpaceIndex, heads: &[ChangeHash]) -> Vec<u8> {
 
 /// Records that the version with these heads may have had another value.
 pub(crate) fn mark(transaction: &mut Transaction<'_>, space: SpaceIndex, heads: &[ChangeHash]) {
-    let (key, value) = super::cache::seal(key(space, heads), &());
+    let (key, value) = cache::seal(key(space, heads), &());
     transaction.put_bytes(Table::Meta, key, value);
 }
 
