@@ -98,12 +98,17 @@ impl Replica {
         }
         let commit = Commit { actor: Actor([actor as u8 + 1; 16]), time_seconds: 0, message: None };
         let before = (self.document.heads(), self.document.read(None, None));
+        let has_deleted_head =
+            before.0.len() > 1 && before.0.iter().any(|head| self.document.is_deleted(Some(&[*head])));
         let deletion = if actor == 0 { Deletion::Clear } else { Deletion::Mark };
         match self.document.edit_with(commit, &edit, deletion) {
             Err(_) => prop_assert_eq!((self.document.heads(), self.document.read(None, None)), before),
             Ok(edited) => {
-                // An increment may first have to clear a deleted document.
-                prop_assert!(edited.changes.len() <= 1 + usize::from(edited.created));
+                // An increment may first have to clear a deleted document, and any write to drop the values of a deleted
+                // branch.
+                prop_assert!(
+                    edited.changes.len() <= 1 + usize::from(edited.created) + usize::from(has_deleted_head)
+                );
                 if let Some(last) = edited.changes.last() {
                     prop_assert_eq!(self.document.heads(), vec![last.chunk.hash]);
                 }

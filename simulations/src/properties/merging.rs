@@ -34,6 +34,8 @@ pub(crate) struct Outcome {
     pub(crate) is_concurrent: bool,
     /// The ranks whose second write no other one has seen, each with its node's clock before and after it.
     pub(crate) latest: Vec<(usize, [i64; 2])>,
+    /// The ranks whose second write was deleted with a document that the remaining writes have never seen.
+    pub(crate) deleted: Vec<usize>,
     /// Null for a deleted document.
     pub(crate) shown: Value,
     /// Each pointer with its values, the shown one first.
@@ -104,7 +106,10 @@ impl Race {
             Self::RemovedRecord => value["users"][0]["admin"] = json!(true),
             Self::Deletion if writers.contains(&0) && !outcome.is_concurrent => value = Value::Null,
             Self::Deletion | Self::DifferentFields => {
-                for rank in writers.iter().filter(|rank| self != Self::Deletion || **rank > 0) {
+                for rank in writers
+                    .iter()
+                    .filter(|rank| self != Self::Deletion || (**rank > 0 && !outcome.deleted.contains(rank)))
+                {
                     value["limits"][rank.to_string()] = json!(8);
                 }
                 conflict = (self == Self::Deletion).then_some(("", Value::Null));
@@ -167,6 +172,7 @@ mod tests {
                 writers: vec![0, 1],
                 latest: vec![(0, [8, 9]), (1, [5, 6]), (2, [3, 4])],
                 is_concurrent: true,
+                deleted: Vec::new(),
                 shown: Value::Null,
                 conflicts: Vec::new(),
             };

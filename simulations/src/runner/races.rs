@@ -181,7 +181,30 @@ fn outcome(
         latest: latest.map(|(write, _)| (write.rank, write.times)).collect(),
         writers: second().map(|(write, _)| write.rank).collect(),
         is_concurrent,
+        deleted: first
+            .filter(|_| race == Race::Deletion)
+            .map_or(Some(Vec::new()), |it| deleted(it, writes, causality))?,
         shown: plain(document.read(None, None).ok().filter(|_| !document.is_deleted(None)).as_ref()),
         conflicts: document.conflicts().unwrap_or_default().into_iter().map(listed).collect(),
     })
+}
+
+/// The ranks whose second write stays deleted, because every write that the deletion missed belongs to a new document.
+/// `None` if such a write may have gone to either a deleted or a remaining map.
+fn deleted(deletion: &Hash, writes: &[(RaceWrite, Hash)], causality: &Causality) -> Option<Vec<usize>> {
+    let is_in = |past: &Hash, of: &Hash| past == of || causality.rests_on(past, of);
+    let creations = |of: Hash| writes.iter().filter(move |(write, hash)| write.creates && is_in(hash, &of));
+    let (seen, missed): (Vec<_>, Vec<_>) = writes.iter().partition(|(_, hash)| is_in(hash, deletion));
+    let is_new = missed.iter().all(|(_, head)| creations(*head).any(|(_, hash)| !is_in(hash, deletion)));
+    let mut ranks = Vec::new();
+    for (write, hash) in seen.iter().filter(|(write, _)| is_new && !write.creates && write.rank > 0) {
+        let remains =
+            |(_, creation): &(RaceWrite, Hash)| missed.iter().any(|(_, head)| is_in(creation, head));
+        if !creations(*hash).any(remains) {
+            ranks.push(write.rank);
+        } else if !creations(*hash).all(remains) {
+            return None;
+        }
+    }
+    Some(ranks)
 }

@@ -54,7 +54,7 @@ impl Wins {
                     return note("further such warnings are not shown");
                 }
                 warned += 1;
-                let whole = suggest("set --wins").operand(doc).operand(&list.to_string());
+                let whole = suggest("set --wins").operand(doc).operand(list.to_string());
                 note(&format!(
                     "warning: {doc}: {pointer} loses to a concurrent put, because its record has no ID; give the record \
                      an \"id\" of its own, or set the whole list with `{whole} JSON`"

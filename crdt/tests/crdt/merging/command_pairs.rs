@@ -225,13 +225,12 @@ fn undoing_any_two_concurrent_writes_in_turn_restores_the_old_value() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// The sum of the increments of the first counter that stay in effect after two commands.
+/// The sum of the increments of two commands, unless the second takes back or overwrites the first.
 fn kept_increments([bad, reaction]: [&str; 2]) -> i64 {
-    let amount = |text: &str| text.strip_prefix("inc /v ").map(|by| by.parse::<i64>().unwrap());
-    match (amount(bad), reaction) {
-        (Some(_), "undo" | "revert") | (None, _) => 0,
-        (Some(first), _) => first + amount(reaction).unwrap_or(0),
-    }
+    let amount = |text: &str| text.strip_prefix("inc /v ").map_or(0, |by| by.parse::<i64>().unwrap());
+    let ends_first =
+        ["undo", "revert", "rm /v", "set /v ", "put "].iter().any(|start| reaction.starts_with(start));
+    amount(reaction) + if ends_first { 0 } else { amount(bad) }
 }
 
 #[test]
@@ -263,6 +262,7 @@ fn a_winning_set_beats_any_two_commands_whatever_the_clocks() {
             react(&mut fleet, 1 - winner, name, reaction, [*start, change]);
         }
         fleet.heal();
+        let mut wrong = Vec::new();
         for (_, name, pair) in &cases {
             let shown = fleet.shown(name);
             let lost_parent = at != "/v"
@@ -272,8 +272,12 @@ fn a_winning_set_beats_any_two_commands_whatever_the_clocks() {
                 Json::Counter(start) => Json::Counter(start + kept_increments(pair.map(String::as_str))),
                 other => other,
             };
-            assert!(read(&fleet, name) == Some(wanted) || lost_parent, "{pair:?} give {shown}");
+            wrong.extend(
+                (read(&fleet, name) != Some(wanted) && !lost_parent)
+                    .then(|| format!("{pair:?} give {shown}")),
+            );
         }
+        assert!(wrong.is_empty(), "{}", wrong.join("\n"));
         assert_survives_prune(&mut fleet);
     }
 }
