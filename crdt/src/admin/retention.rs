@@ -158,7 +158,7 @@ impl Planner<'_> {
             entries.extend(tips.iter().map(|(actor, tip)| Accepted::new(name, *actor, tip.seq, tip.hash)));
             entries.extend(tips.is_empty().then(|| entry_without_changes(name)));
             // A backup, or a member that is away, may still hold the originals of the edits that were written again.
-            entries.extend(self.repeated(name)?.into_iter().map(|change| original_entry(name, change)));
+            entries.extend(repeated(source, &tips)?.into_iter().map(|change| original_entry(name, change)));
         }
         // A document without rows may survive in overdue edits, and in the unused pages of a store file.
         let installed = self.installed()?;
@@ -182,17 +182,6 @@ impl Planner<'_> {
         plan.documents = names.len() as u64;
         names.extend(absent);
         Ok(Plan { drafts: drafts.finish(), erased: names, ..plan })
-    }
-
-    /// The changes that a document's shown changes wrote again, and their undos.
-    fn repeated(&self, name: &DocumentName) -> Result<Vec<ChangeHash>, StoreError> {
-        let source = Source { store: self.store, space: self.index, name };
-        let mut stream = Stream::new(source, &source.pruned()?, &source.shown_frontier()?)?;
-        let mut found = Vec::new();
-        while let Some(group) = stream.next_group()? {
-            found.extend(group.iter().flat_map(|change| repeated_by(&change.chunk)));
-        }
-        Ok(found)
     }
 
     /// The tips that an erasure lists for a document. Checks that `node` can write its value as one change.
@@ -219,6 +208,22 @@ impl Planner<'_> {
         }
         Ok(tips)
     }
+}
+
+/// The changes that a document's shown changes up to `tips` wrote again, and their undos. The edit of a later one is not
+/// in the new value, and must become overdue.
+fn repeated(source: Source<'_>, tips: &Frontier) -> Result<Vec<ChangeHash>, StoreError> {
+    let mut stream = Stream::new(source, &source.pruned()?, &source.shown_frontier()?)?;
+    let mut found = Vec::new();
+    while let Some(group) = stream.next_group()? {
+        let chunks = group.iter().map(|change| &change.chunk);
+        found.extend(
+            chunks
+                .filter(|it| tips.get(&it.actor).is_some_and(|tip| it.seq <= tip.seq))
+                .flat_map(repeated_by),
+        );
+    }
+    Ok(found)
 }
 
 /// An entry that names a document and matches none of its changes.

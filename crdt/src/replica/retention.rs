@@ -133,6 +133,8 @@ pub(crate) struct Retention {
     fetched: u64,
     /// The baseline that the installed one has replaced in this run.
     previous: Option<BaselineId>,
+    /// The last baseline of which no peer that offered it could send the missing blobs.
+    incomplete: Option<BaselineId>,
     /// Baselines that are concurrent with the installed one, and wait for a keeper to merge them.
     rivals: Vec<Candidate>,
     /// Baselines that this node will not install, newest first.

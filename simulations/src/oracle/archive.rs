@@ -73,11 +73,11 @@ pub(crate) struct Archive {
     pub(crate) views: BTreeMap<usize, Changes>,
     /// The heads of every base that a node has had.
     pub(crate) bases: BTreeSet<Changes>,
+    /// The heads of each node's current base.
+    pub(crate) current_bases: BTreeMap<usize, Changes>,
     /// The changes in bases that were listed as replaced, by the head that stands for them.
     pub(crate) replaced: BTreeMap<usize, Changes>,
     pub(crate) erasures: Vec<Erasure>,
-    /// The changes that a node lacked when it took an erasure over, until a node lists the document.
-    pub(crate) missed: Changes,
 }
 
 impl Archive {
@@ -123,15 +123,16 @@ impl Archive {
         let own =
             self.erasures.iter().rposition(|erasure| erasure.issuer == author && erasure.rewrite.is_none());
         let written = own.or(self.erasures.len().checked_sub(1)).filter(|_| is_rewrite);
-        let covered =
+        let mut covered =
             Changes::from_iter(self.erasures.iter().filter(|_| is_rewrite).flat_map(|it| it.view.clone()));
+        // A node that takes an erasure over cannot take apart its own base.
+        let base = self.current_bases.get(&author).filter(|_| is_rewrite);
+        covered.extend(self.past(base.into_iter().flatten().copied()));
         if let Some(erasure) = written.map(|at| &mut self.erasures[at]) {
             // The node that cancelled an erasure writes all that it shows.
             let is_cancelled = erasure.cancelled_on.contains(&author);
             let shown = self.views.get(&author).filter(|_| erasure.issuer != author).unwrap_or(&erasure.view);
             repeats.extend(shown.iter().filter(|it| is_cancelled || covered.contains(it)));
-            // A node that takes an erasure over keeps its own value, without the changes that it lacks.
-            self.missed.extend(erasure.view.difference(shown));
             if erasure.issuer == author {
                 erasure.rewrite = Some(self.changes.len());
             }

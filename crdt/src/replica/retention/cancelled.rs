@@ -1,11 +1,13 @@
 //! Undoes the effects of an erasure that a revocation of its issuer has cancelled.
 //!
 //! The erased history returns from the members that never applied the erasure. The erasure's new value, its *rewrite*,
-//! is a copy of that history, so a document that showed both would count its increments twice.
+//! is a copy of that history, so a document that showed both would count its increments twice. The same holds if
+//! the erasure stands, and the revoking node has written the value itself because it lacked the rewrite.
 
 use super::apply::{IfEmpty, apply_prune};
+use super::erase::writer_of;
 use super::{Context, Progress, Retention};
-use crate::charter::{StatementKind, VerifiedStatement};
+use crate::charter::{Charter, StatementKind, VerifiedStatement};
 use crate::document::Annotation;
 use crate::history::Source;
 use crate::id::{Actor, AuthorKey, DocumentName};
@@ -22,8 +24,10 @@ use crate::view::ERASED_MESSAGE;
 const OUTDATED_REVOCATION: &str = "changes at once: the member has just erased a document; revoke it again";
 
 impl Retention {
-    pub(crate) fn has_cancelled_erasure(&self, name: &DocumentName) -> bool {
-        self.terms.cancelled.last(name).is_some()
+    /// Returns true if a document may get a rewrite beside another copy of its history.
+    pub(crate) fn may_have_rival_rewrite(&self, charter: &Charter, name: &DocumentName) -> bool {
+        let writer = self.terms.erasures.last(name).and_then(|erasure| writer_of(charter, erasure));
+        self.terms.cancelled.last(name).is_some() || writer.is_some_and(|writer| !charter.is_member(writer))
     }
 
     /// Refuses a revocation that was planned before this node replaced a history with a rewrite by its member. It would
@@ -55,7 +59,8 @@ impl Retention {
     }
 }
 
-/// Returns true if an actor's first change to a document is the rewrite of a cancelled erasure.
+/// Returns true if an actor's first change to a document is the rewrite of a cancelled erasure, or of a revoked
+/// writer.
 fn is_rewriter(
     writer: &impl DocumentWriter,
     step: &Step<'_>,
@@ -74,9 +79,12 @@ fn is_rewriter(
     let standing = space.retention.terms.erasures.last(name);
     let is_repeated =
         |id| standing.is_some_and(|last| space.charter.past_of(&[last]).is_some_and(|cites| cites(id)));
+    let author = incarnation.author();
+    if standing.is_some_and(|last| cites(last) && writer_of(&space.charter, last) == Some(author)) {
+        return Ok(!space.charter.is_member(author));
+    }
     let mut cancelled = space.charter.cancelled_erasures();
-    Ok(cancelled
-        .any(|(id, erasure, _)| erasure.writer == incarnation.author() && cites(id) && !is_repeated(id)))
+    Ok(cancelled.any(|(id, erasure, _)| erasure.writer == author && cites(id) && !is_repeated(id)))
 }
 
 /// Makes a shown rewrite overdue, with the edits that build on it, if the document shows another history too. Their
@@ -88,7 +96,7 @@ pub(crate) fn drop_cancelled_rewrites(
     step: &mut Step<'_>,
     name: &DocumentName,
 ) -> Result<(), Refusal> {
-    if !writer.space().retention.has_cancelled_erasure(name) {
+    if !writer.space().retention.may_have_rival_rewrite(&writer.space().charter, name) {
         return Ok(());
     }
     writer.flush(step, name)?;

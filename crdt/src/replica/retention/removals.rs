@@ -20,7 +20,8 @@ use crate::time::Moment;
 
 /// The wait for a baseline that no connected peer offers. It may be lost, or the issuer may have invented it.
 const MISSING_WAIT: Duration = Duration::from_secs(3_600);
-/// The wait for a peer to offer another keeper's baseline, which the installed one may or may not include.
+/// The wait for a peer to offer another keeper's baseline, which the installed one may or may not include, or one that its
+/// keeper does not offer.
 const RIVAL_WAIT: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -93,6 +94,8 @@ impl Retention {
             .zip(self.ledger.as_ref())
             .map(|(header, ledger)| IssuerBaseline::new(header.author(), ledger.changes()));
         let is_caught_up = self.is_caught_up(charter);
+        let reached = self.links.keys().copied().filter(|peer| charter.is_member(*peer)).chain([own]);
+        let reached = Vec::from_iter(reached.map(|key| IssuerBaseline::new(key, 0).signer));
         let waiting = &mut self.delayed.waiting;
         let before = waiting.len();
         waiting.retain(|id, (needed, since)| {
@@ -100,6 +103,8 @@ impl Retention {
                 *since = now;
             }
             let wait = match held.filter(|held| held.changes >= needed.changes) {
+                // Its keeper has lost it, and applies the removal in full.
+                None if reached.contains(&needed.signer) => RIVAL_WAIT,
                 None => MISSING_WAIT,
                 Some(held) if held.signer != needed.signer => RIVAL_WAIT,
                 Some(_) => return false,

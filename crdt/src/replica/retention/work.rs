@@ -198,6 +198,9 @@ impl Retention {
             let offered = self.links.get_mut(&peer).and_then(|link| link.summary.as_mut());
             offered.into_iter().for_each(|summary| summary.offered.retain(|id| *id != header.id()));
             self.schedule.wake();
+            if !self.links.values().any(|link| link.offers(header.id())) {
+                self.incomplete = Some(header.id());
+            }
         }
         let before = missing.len();
         for (id, bytes) in blobs.into_iter().filter(|(id, _)| missing.remove(id)) {
@@ -285,7 +288,12 @@ impl Retention {
             .installed
             .as_ref()
             .filter(|_| !self.is_installed(header) && !self.is_withdrawn_by(charter, header));
+        // A cancelled erasure may have taken a base from every member. Only a keeper's next baseline replaces this one.
+        let is_given_up = self.incomplete == Some(header.id())
+            && self.keeper.is_some()
+            && header.context != self.terms.context;
         Opening {
+            given_up: is_given_up.then(|| self.terms.cancelled.clone()),
             header: header.clone(),
             installed: installed
                 .zip(self.ledger.clone())
@@ -312,6 +320,8 @@ struct Opening {
     erasures: Arc<crate::retention::Erasures>,
     /// The erasures that its signer had not seen. The bases of their documents are void.
     unseen: BTreeSet<StatementId>,
+    /// The cancelled erasures, if their documents do without the bases that are missing.
+    given_up: Option<Arc<crate::retention::Erasures>>,
     /// Set to resume an installation, which must not depend on a peer.
     skips_missing_bases: bool,
 }
@@ -340,6 +350,10 @@ impl Opening {
             return Ok(Output::Ignored);
         }
         manifest.retain(|name, _| self.erasures.last(name).is_none_or(|id| !self.unseen.contains(&id)));
+        if let Some(cancelled) = &self.given_up {
+            let is_missing = |id: &BlobId| matches!(id.read(store, index), Ok(None));
+            manifest.retain(|name, parts| cancelled.last(name).is_none() || !parts.iter().any(is_missing));
+        }
         let bases = missing(&mut manifest.values().flatten().copied())?;
         let baseline = Baseline { ledger: Arc::new(ledger), manifest: Arc::new(manifest) };
         Ok(match bases.is_empty() {

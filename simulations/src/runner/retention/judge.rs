@@ -95,7 +95,15 @@ impl Run<'_> {
         let is_hidden = archive.erasures.iter().any(|erasure| !self.is_honest(erasure.issuer))
             && (archive.erasures.len() > 1 || !archive.replaced.is_empty())
             && self.exceptions.has(Exception::HiddenRewrite);
-        is_hidden || self.is_erased_by_force(document)
+        // The erasure of a deleted document replaces a concurrent one's value with none, and lists that value.
+        let has_no_value = |erasure: &Erasure| Contents::of(&archive.twin(&erasure.view)).value.is_none();
+        let is_replaced = self.exceptions.has(Exception::RivalErasure)
+            && archive
+                .erasures
+                .iter()
+                .any(|one| one.rewrite.is_some_and(|it| archive.changes[it].listed.is_some()))
+            && archive.erasures.iter().any(has_no_value);
+        is_hidden || is_replaced || self.is_erased_by_force(document)
     }
 
     fn is_erased_by_force(&self, document: usize) -> bool {
@@ -407,7 +415,13 @@ impl Run<'_> {
         let Some(erasure) = archive.erasures.iter().rfind(is_standing) else { return };
         let kept = Contents::of(&archive.twin(&erasure.view));
         let rewritten = erasure.rewrite.map(|rewrite| Contents::of(&archive.twin(&[rewrite].into())));
-        let changed = rewritten.filter(|rewritten| rewritten.value != kept.value && kept.value.is_some());
+        // The issuer shows a change before it finds that its base rejects it. The erasure leaves that one overdue.
+        let is_valid =
+            |number: &usize| archive.past([*number]).iter().all(|it| archive.changes[*it].listed.is_none());
+        let valid =
+            || Contents::of(&archive.twin(&erasure.view.iter().copied().filter(is_valid).collect())).value;
+        let changed =
+            rewritten.filter(|it| it.value != kept.value && kept.value.is_some() && it.value != valid());
         let changed = changed.map(|now| format!("the erasure changed {} to {}", kept.text(), now.text()));
 
         let planned = self.writes.iter().filter(|write| write.document as usize == document);

@@ -209,6 +209,7 @@ impl Run<'_> {
         archive.views.insert(node, view);
         let expiry = (known..archive.changes.len()).find(|number| archive.changes[*number].is_expiry);
         let base = stored.base.as_ref().and_then(|heads| archive.numbers(heads));
+        archive.current_bases.insert(node, base.clone().unwrap_or_default());
         if base.is_some_and(|base| archive.bases.insert(base)) && self.is_honest(node) {
             self.check_twin(node, document);
         }
@@ -249,22 +250,12 @@ impl Run<'_> {
                     .or_default()
                     .extend(version.iter().flat_map(|view| view.difference(&listed)));
             }
-            // An erased change is listed only to stand for the value that its erasure left without a successor.
-            let number = archive.number(&kept.change);
-            let erasure =
-                number.and_then(|it| archive.erasures.iter().find(|erasure| erasure.view.contains(&it)));
-            archive
-                .missed
-                .extend(erasure.filter(|it| !it.cancelled_on.contains(&node)).iter().flat_map(|it| &it.view));
             for number in archive.named_by(&kept.change) {
                 let change = &mut archive.changes[number];
                 change.listed.get_or_insert(now);
                 change.is_late = self.oracle.hostile.contains(&change.author);
                 change.is_erased |= awaits_erasure && kept.code.as_deref() == Some(OVERDUE);
             }
-        }
-        for missed in std::mem::take(&mut archive.missed) {
-            archive.changes[missed].is_erased |= self.exceptions.has(Exception::TakenOver);
         }
     }
 

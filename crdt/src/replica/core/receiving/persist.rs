@@ -65,7 +65,7 @@ impl Core {
         if let Some(space) = self.spaces.get(&space_id)
             && (!is_within_cutoff
                 || !out_of_view.is_empty()
-                || space.retention.has_cancelled_erasure(&sent.document))
+                || space.retention.may_have_rival_rewrite(&space.charter, &sent.document))
         {
             space.mark_for_review(step, &sent.document);
         }
