@@ -26,7 +26,7 @@ pub(crate) async fn matching(global: &Global) -> Result<Option<Vec<SpaceLabel>>,
     };
     let mut spaces = match Target::find(global)? {
         Target::Running(session) => session.client.spaces().await?.items,
-        Target::Stopped(directory) => read::status(directory)?.spaces,
+        Target::Stopped(directory) => read::spaces(directory)?,
     };
     if spaces.iter().any(|space| space.name == pattern) {
         return Ok(None);

@@ -117,6 +117,8 @@ pub struct Plan {
     pub closed: Vec<StatementId>,
     /// The reusable invites that still work. A removed host may hold their secrets.
     pub left_open: Vec<StatementId>,
+    /// Those of them by which a removed host has joined.
+    pub kept_open: Vec<StatementId>,
     /// The revoked admins that are as senior as the issuer, and so can still revoke it in turn.
     pub equals: Vec<AuthorKey>,
     /// The members that stay although they may have joined after the rejected statement: this node does not know.
@@ -294,8 +296,11 @@ impl<'a> Planner<'a> {
         let is_equal =
             |key: &AuthorKey| *key != self.issuer && self.charter.are_equal_admins(self.issuer, *key);
         unordered.retain(|key| after.is_member(*key));
+        let left_open = Vec::from_iter(left_open.map(InviteState::statement));
+        let used = self.invites_used(removal);
         let mut plan = Plan {
-            left_open: left_open.map(InviteState::statement).collect(),
+            kept_open: left_open.iter().copied().filter(|id| used.contains(id)).collect(),
+            left_open,
             equals: removal.members.iter().copied().filter(is_equal).collect(),
             unordered,
             ..self.plan(&after, reduced.as_ref(), draft)?
@@ -389,9 +394,7 @@ impl<'a> Planner<'a> {
     /// Returns the named invites and, unless they are to be kept, those in scope that the members or their earlier keys
     /// joined by and whose secret still works.
     fn invites_to_close(&self, base: &Charter, removal: &Removal) -> BTreeSet<StatementId> {
-        let keys: BTreeSet<AuthorKey> =
-            removal.members.iter().flat_map(|key| self.charter.lineage(*key)).collect();
-        let invites = keys.iter().flat_map(|key| self.charter.invites_used_by(*key));
+        let invites = self.invites_used(removal).into_iter();
         let is_live =
             |state: &&InviteState| self.is_usable(state) || base.is_member(state.invite().invite_key);
         invites
@@ -401,6 +404,12 @@ impl<'a> Planner<'a> {
             .map(InviteState::statement)
             .chain(removal.invites.iter().copied())
             .collect()
+    }
+
+    /// The invites by which the members of a removal have joined, under any of their keys.
+    pub(super) fn invites_used(&self, removal: &Removal) -> BTreeSet<StatementId> {
+        let keys = removal.members.iter().flat_map(|key| self.charter.lineage(*key));
+        keys.flat_map(|key| Vec::from_iter(self.charter.invites_used_by(key))).collect()
     }
 
     /// Returns the charter without the statements that a removal rejects, starting with `from`. Also returns the keys

@@ -11,17 +11,20 @@ pub use crate::exchange::versions::DocumentSet;
 pub use crate::identity::tables::accepts_with_new_table;
 pub use crate::locks::{lock, unpoisoned};
 pub use crate::replica::freshness::SeedHost;
-pub use crate::replica::interface::check::{CONFIRMATION_AGE_MAX, CheckRequest, Need, Shortfall};
+pub use crate::replica::interface::check::{
+    ALONE_TIME, CATCH_UP_TIME_MAX, CONFIRMATION_AGE_MAX, CheckRequest, Need, Shortfall,
+};
 pub use crate::replica::interface::command::{OwnWrites, Subject, WaitRequest};
 pub use crate::replica::interface::event::WriteDetails;
 pub use crate::replica::interface::freshness::{CopyState, FreshnessReport, Ready, WaitReason};
 pub use crate::replica::interface::part::Part;
 pub use crate::replica::interface::selection::{Selected, Selection};
-pub use crate::view::corrections::StoredMeta;
 pub use crate::store::incomplete::{Incomplete, Received};
 pub use crate::store::retention::{DECISIONS_SUFFIX, replaced_base_hash};
+pub use crate::view::corrections::StoredMeta;
 pub use crate::view::peek::{is_linear, peek_short};
 pub use crate::view::preview::{Preview, preview_readmission};
+pub use crate::view::unconfirmed::{count_unconfirmed, last_commit_under};
 pub use crate::view::value_row::ValueRow;
 
 /// The choice of neighbours for each gossip message.
@@ -104,6 +107,28 @@ pub fn stored_names(
         Some((member.key, announced.or_else(|| Some(member.name?.as_str().to_owned()))?))
     });
     Ok(named.collect())
+}
+
+/// The last commit of the stopped node `own` that a lasting member is known to have held; 0 if there is none.
+///
+/// # Errors
+/// [`ReadFault`](crate::view::ReadFault).
+pub fn confirmed_commit(
+    reader: &crate::view::Reader,
+    space: crate::id::SpaceId,
+    own: crate::id::AuthorKey,
+) -> Result<u64, crate::view::ReadFault> {
+    Ok(crate::replica::confirmed_commit(reader.store(), &reader.space(space)?, own)?)
+}
+
+/// The last commit of a replica that a member is known to have held.
+#[must_use]
+pub fn held_commit<S: crate::store::Store>(
+    replica: &crate::replica::Replica<S>,
+    space: crate::id::SpaceId,
+    member: crate::id::AuthorKey,
+) -> Option<u64> {
+    replica.held_commit(space, member)
 }
 
 /// Counts the overdue edits of a space.

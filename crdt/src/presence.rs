@@ -23,6 +23,7 @@ mod beacon;
 mod deadlines;
 mod departure;
 mod health;
+mod held;
 mod introductions;
 mod lag;
 mod memory;
@@ -266,7 +267,8 @@ impl Presence {
     ) -> Option<StateChange> {
         self.connected.remove(&author);
         self.last_loss = Some(now);
-        let sighting = self.members.get(&author)?;
+        let sighting = self.members.get_mut(&author)?;
+        sighting.held.statements = None;
         if sighting.state != State::Alive {
             return None;
         }

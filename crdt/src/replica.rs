@@ -61,6 +61,7 @@ pub use interface::recovery::{Affected, AwaitedSync, Incident, IncidentKind, Rec
 pub use interface::retention::{ErasureStatus, Prune, RetentionStatus, Usage};
 pub use interface::status::*;
 pub use maintenance::purge::finish_leaving;
+pub(crate) use members::stored::confirmed_commit;
 pub(crate) use status::last_name;
 
 /// The state machine of one node, and its store.

@@ -42,6 +42,7 @@ pub use peek::peek;
 pub(crate) use peek::peek_linear;
 pub use reader::{ChangeFilter, ChangedPage, DocumentPage, ExportedHistory, LongDocument, ReadFault, Reader};
 
+pub(crate) use reader::unconfirmed;
 pub use snapshots::SnapshotOffer;
 pub use witness::{SignedChange, Witness};
 pub use writer::WriterView;

@@ -28,6 +28,20 @@ groups:
         annotations:
           summary: "Members of the fleet are unreachable"
           runbook: docs/operate/monitoring.md#starlingmembersaway
+      - alert: StarlingHostsStopped
+        expr: max by (job) (starling_hosts_stopped) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Hosts have shut down and not returned"
+          runbook: docs/operate/monitoring.md#starlinghostsstopped
+      - alert: StarlingHostSilent
+        expr: min by (job, host, key) (starling_host_silent_seconds) > 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.host }} has been silent for over an hour"
+          runbook: docs/operate/monitoring.md#starlinghostsilent
       - alert: StarlingReplicationLag
         expr: starling_replication_lag_changes > 0
         for: 10m

@@ -131,7 +131,7 @@ impl Http {
             handle,
             Host::new(
                 &self.config,
-                None,
+                &Default::default(),
                 crate::config::memory_budget::MemoryBudget::new(None, self.config.documents_memory),
                 crate::storage::sync_record::SyncRecord::default(),
                 metrics.clone(),

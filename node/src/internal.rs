@@ -16,3 +16,14 @@ pub fn read_bootstrap(path: &std::path::Path) -> Result<crate::bootstrap::Bootst
 pub fn last_name(directory: &std::path::Path) -> Option<String> {
     crate::storage::sync_record::last_name(directory)
 }
+
+/// Counts the unconfirmed documents of a space in the store of the stopped node `own`, if it can be read.
+#[must_use]
+pub fn unconfirmed(
+    reader: &starling_crdt::view::Reader,
+    space: starling_crdt::id::SpaceId,
+    own: starling_crdt::id::AuthorKey,
+) -> Option<starling_api::status::Unconfirmed> {
+    let commit = starling_crdt::internal::confirmed_commit(reader, space, own).ok()?;
+    crate::service::held::unconfirmed(reader, space, commit).ok()
+}

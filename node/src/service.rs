@@ -22,6 +22,7 @@ mod error;
 mod fleet;
 mod freshness;
 mod health;
+pub(crate) mod held;
 mod host;
 mod limits;
 mod maintenance;

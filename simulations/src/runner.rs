@@ -15,6 +15,7 @@ pub mod fleet;
 mod forks;
 mod freshness;
 mod harm;
+mod held;
 mod judge;
 mod missed;
 mod naming;

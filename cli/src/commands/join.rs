@@ -145,7 +145,7 @@ async fn follow_first_sync(
         if unfinished.total.is_none() && (joined.state == JoinState::Joining || full.status.peers == 0) {
             indicator.suspend(|| explain_failed_dials(&full, ticket, &mut explained));
         }
-        let line = format!("syncing: {}", describe_progress(unfinished));
+        let line = format!("syncing: {}{}", describe_progress(unfinished), awaited(&full, unfinished));
         if indicator.is_hidden() && began.elapsed() >= next_line {
             note(&line);
             next_line = began.elapsed() + LINE_INTERVAL;
@@ -153,6 +153,19 @@ async fn follow_first_sync(
         indicator.set_message(format!("{line};"));
         // The status of a hub with many spaces is costly.
         tokio::time::sleep(POLL_INTERVAL.max(asked.elapsed() * PAUSE_FACTOR)).await;
+    }
+}
+
+/// Says what a node that has all known changes still waits for.
+fn awaited(full: &FullStatus, progress: &SyncProgress) -> String {
+    let has_all = progress.total.is_some_and(|total| progress.changes >= total);
+    let freshness = full.freshness.iter().find(|freshness| freshness.space == progress.space);
+    match freshness.filter(|freshness| has_all && freshness.state == FreshnessState::Waiting) {
+        Some(freshness) => format!(
+            "; waiting for {} to confirm that these are all (warning `not-synced` in `starling status`)",
+            super::status::missing_answers(freshness).unwrap_or_else(|| "a current member".to_owned())
+        ),
+        None => String::new(),
     }
 }
 

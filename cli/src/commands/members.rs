@@ -3,6 +3,7 @@
 //! Two kinds of member in the state `left` are not expected back. One is gone if it has left the space, or was an
 //! ephemeral host that has ended. One is written off if an admin has declared it lost without revoking it.
 
+mod has;
 pub(super) mod health;
 pub(super) mod lag;
 pub(crate) mod overdue;
@@ -43,11 +44,20 @@ pub(crate) struct MembersArgs {
     /// Show every field, with keys, addresses and the reason for each state.
     #[arg(short, long)]
     verbose: bool,
+    /// Show who has this node's version of a document: `yes` if it answers now, `had it` on older evidence, or `unknown`.
+    #[arg(long, value_name = "DOC", conflicts_with = "has_prefix")]
+    has: Option<String>,
+    /// The same for all documents with this prefix, and their deletions.
+    #[arg(long, value_name = "PREFIX")]
+    has_prefix: Option<String>,
 }
 
 pub(crate) async fn run(global: &Global, args: MembersArgs, out: &mut Output) -> Outcome {
     let session = Session::open(global)?;
     let space = session.space().await?;
+    if args.has.is_some() || args.has_prefix.is_some() {
+        return has::run(&session.client, &space, &args, out).await;
+    }
     if out.is_terminal() && !out.is_json() {
         lag::measure(&session.client, &space, &session.client.full_expected_members(&space).await?.items)
             .await;
@@ -77,6 +87,19 @@ pub(crate) async fn run(global: &Global, args: MembersArgs, out: &mut Output) ->
     Ok(Exit::Done)
 }
 
+/// A member's state, for a terminal.
+fn state(FullMember { member, gone, .. }: &FullMember) -> String {
+    if *gone {
+        "gone".to_owned()
+    } else if health::is_written_off(member) {
+        "written off".to_owned()
+    } else if member.state == MemberState::Unknown && member.age_ms.is_some() {
+        "not followed".to_owned()
+    } else {
+        health::state(member.state, member.since_ms)
+    }
+}
+
 /// Prints the table for a terminal. `changes` is this node's count.
 fn print_summary(members: &[FullMember], changes: u64, out: &mut Output) -> io::Result<()> {
     let row = |full: &FullMember| {
@@ -87,15 +110,7 @@ fn print_summary(members: &[FullMember], changes: u64, out: &mut Output) -> io::
         vec![
             format!("{} {}", health::of(full).mark(), member.name),
             rights(full, out),
-            if full.gone {
-                "gone".to_owned()
-            } else if health::is_written_off(member) {
-                "written off".to_owned()
-            } else if member.state == MemberState::Unknown && is_heard {
-                "not followed".to_owned()
-            } else {
-                health::state(member.state, member.since_ms)
-            },
+            state(full),
             Vec::from_iter(sync.into_iter().chain(overdue)).join(", "),
             health::round_trip(member),
             member.version.clone().unwrap_or_default(),
@@ -111,25 +126,26 @@ fn print_summary(members: &[FullMember], changes: u64, out: &mut Output) -> io::
     out.rows_sparing(&["  name", "role", "state", "data", "ping", "version", "key"], rows, spare)
 }
 
+const ALL_COLUMNS: [&str; 14] = [
+    "name",
+    "role",
+    "state",
+    "since",
+    "in sync",
+    "documents",
+    "changes",
+    "behind",
+    "heard",
+    "round trip",
+    "clock",
+    "version",
+    "key",
+    "addresses",
+];
+
 pub(crate) fn print_all_columns(members: &[FullMember], out: &mut Output) -> io::Result<()> {
-    let header = [
-        "name",
-        "role",
-        "state",
-        "since",
-        "in sync",
-        "documents",
-        "changes",
-        "behind",
-        "heard",
-        "round trip",
-        "clock",
-        "version",
-        "key",
-        "addresses",
-    ];
     let rows: Vec<_> = members.iter().map(|member| row(member, out)).collect();
-    out.rows(&header, rows)
+    out.rows(&ALL_COLUMNS, rows)
 }
 
 /// Describes every right of a member, such as `admin of a/, writer of b/, c/`.

@@ -160,7 +160,7 @@ pub(crate) async fn remove(
         note("--away-for also closes the secrets of these hosts, unless you pass --keep-invite");
     }
     if request.dry_run && !args.dry_run && !change.statements.is_empty() {
-        lines(&change, out).iter().for_each(|line| note(line));
+        lines(&change, request.keep_invites, out).iter().for_each(|line| note(line));
         confirm("revoking", "nobody was revoked")?;
         if !request.keep_invites
             && !change.open_invites.is_empty()
@@ -186,7 +186,7 @@ pub(crate) async fn remove(
     if out.is_json() {
         out.json(&overdue.beside(&change))?;
     } else {
-        lines(&change, out).iter().try_for_each(|line| out.sentence(line))?;
+        lines(&change, request.keep_invites, out).iter().try_for_each(|line| out.sentence(line))?;
     }
     out.flush()?;
     if !change.members.is_empty() {
@@ -212,7 +212,7 @@ fn advise(has_revoked: bool) {
     }
 }
 
-fn lines(change: &CharterChange, out: &Output) -> Vec<String> {
+fn lines(change: &CharterChange, keeps_invites: bool, out: &Output) -> Vec<String> {
     let who = |member: &Holder| format!("{} ({})", member.name, out.id(&member.key));
     if change.statements.is_empty() {
         let revoked = change.members.iter().map(|member| format!("{} is already revoked", who(member)));
@@ -238,19 +238,27 @@ fn lines(change: &CharterChange, out: &Output) -> Vec<String> {
             out.id(id)
         ));
     }
-    if change.open_invites.len() > INVITES_NAMED_MAX {
-        lines.push(format!(
-            "{} other invites stay open, and `starling invite list` shows them; close any whose ticket or secret the host had",
-            change.open_invites.len()
-        ));
-    }
-    for id in change.open_invites.iter().filter(|_| change.open_invites.len() <= INVITES_NAMED_MAX) {
+    let named = match &change.kept_invites {
+        Some(own) if keeps_invites => own.as_slice(),
+        _ => &change.open_invites,
+    };
+    let named = if named.len() > INVITES_NAMED_MAX { &[] } else { named };
+    for id in named {
         lines.push(format!(
             "invite {0} stays open: anyone with its ticket can join under a new key; if it was stolen, run \
              `{1}`",
             out.id(id),
             suggest("invite close").operand(out.id(id))
         ));
+    }
+    match change.open_invites.len().saturating_sub(named.len()) {
+        0 => {}
+        1 => lines.push(
+            "1 other invite stays open, and `starling invite list` shows it; close it if the host had its ticket or secret".to_owned(),
+        ),
+        others => lines.push(format!(
+            "{others} other invites stay open, and `starling invite list` shows them; close any whose ticket or secret the host had"
+        )),
     }
     if !change.admitted.is_empty() {
         lines.push(format!("admitted by a revoked member, and staying: {}", names(&change.admitted)));

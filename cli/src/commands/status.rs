@@ -8,6 +8,7 @@
 
 mod check;
 mod screen;
+mod unconfirmed;
 
 use std::io;
 
@@ -149,6 +150,7 @@ fn print(full: &FullStatus, all: bool, out: &mut Output) -> io::Result<()> {
     } else {
         print_totals(full, out)?;
     }
+    unconfirmed::print_fields(&unconfirmed::without_member_in_sync(full), out)?;
     print_first_syncs(full, if all { usize::MAX } else { SPACES_LISTED_MAX }, out)?;
     print_freshness(full, all || status.spaces.len() <= listed_max, out)?;
     print_hosts(full, out)?;
@@ -208,7 +210,8 @@ fn print_stopped(status: &StoppedStatus, out: &mut Output) -> io::Result<()> {
         ("peer id", status.peer_id.clone()),
         ("store", Some(store(&status.store, out))),
     ])?;
-    print_spaces(&status.spaces, out)
+    print_spaces(&Vec::from_iter(status.spaces.iter().map(|it| it.space.clone())), out)?;
+    unconfirmed::print_fields(&status.spaces, out)
 }
 
 fn print_spaces(spaces: &[Space], out: &mut Output) -> io::Result<()> {
@@ -266,7 +269,7 @@ fn print_freshness(full: &FullStatus, all: bool, out: &mut Output) -> io::Result
 }
 
 /// Names the seeds, or else the members, for which a copy stays assumed.
-fn missing_answers(freshness: &SpaceFreshness) -> Option<String> {
+pub(super) fn missing_answers(freshness: &SpaceFreshness) -> Option<String> {
     match (&freshness.missing_seeds[..], &freshness.missing_members[..]) {
         ([], []) => None,
         ([], [member]) => Some(format!("{member} or its seeds")),
@@ -308,6 +311,7 @@ pub(super) fn describe_progress(progress: &SyncProgress) -> String {
     let percent = (u128::from(progress.changes) * 100).checked_div(total.into()).unwrap_or(100);
     let left = progress
         .left_ms
+        .filter(|_| progress.changes < total)
         .map(|ms| format!(", about {} left", age(ms.max(1).div_ceil(1_000).saturating_mul(1_000))));
     format!("{} of {} ({percent}%){}", progress.changes, counted(total, "change"), left.unwrap_or_default())
 }

@@ -1,10 +1,12 @@
 //! `starling wait`: waits until other nodes have this node's changes.
 
+mod group;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::time::{Duration, Instant};
 
-use clap::Args;
+use clap::{Args, builder::ArgPredicate};
 use futures::{StreamExt as _, stream};
 use starling_api::member::{FullWaited, Holder, Nodes, WAIT_TIME_MAX, Wait, WaitQuery};
 use starling_api::{ExitCode as Exit, NodeAddress};
@@ -37,8 +39,17 @@ pub(crate) struct WaitArgs {
     doc: Option<String>,
     /// Number of nodes, including this one (`--confirm N` on a write counts only other nodes). `all` means
     /// every member that is not away and has not left, and at least one other if the space has any.
-    #[arg(long, value_name = "N|all", default_value = "all")]
+    #[arg(
+        long,
+        value_name = "N|all",
+        default_value = "all",
+        default_value_if("members", ArgPredicate::IsPresent, "1")
+    )]
     nodes: Nodes,
+    /// Wait for every member whose name matches, such as 'north-*', even if it is absent. It replaces the default of
+    /// --nodes. Written-off members are skipped. Repeatable.
+    #[arg(long, value_name = "PATTERN")]
+    members: Vec<String>,
     /// How long to wait.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration)]
     timeout: Duration,
@@ -84,6 +95,9 @@ async fn wait(
     args: &WaitArgs,
     timeout: Duration,
 ) -> Result<FullWaited, Failure> {
+    if !args.members.is_empty() {
+        return group::wait(session, space, args, timeout).await;
+    }
     let (mut requests, timeout_ms) = divided(timeout, request_time_max(session));
     let wait = Wait { doc: args.doc.clone(), nodes: args.nodes, timeout_ms };
     loop {
@@ -102,6 +116,9 @@ async fn wait(
 fn report(answer: &FullWaited, args: &WaitArgs, out: &mut Output) -> Outcome {
     print(answer, out)?;
     let waited = &answer.waited;
+    if !args.members.is_empty() && answer.problem.is_none() {
+        return group::report(waited, args, out);
+    }
     if waited.satisfied {
         if out.is_terminal() && !out.is_json() && !waited.not_waited_for.is_empty() {
             out.sentence(&format!("away, not waited for: {}", few_names(&waited.not_waited_for)))?;
@@ -144,7 +161,7 @@ fn print(answer: &FullWaited, out: &mut Output) -> io::Result<()> {
         return out.json(answer);
     }
     let waited = &answer.waited;
-    if out.is_terminal() && answer.problem.is_some() {
+    if out.is_terminal() && (answer.problem.is_some() || waited.holders.is_empty()) {
         return Ok(());
     }
     if out.is_terminal() {

@@ -1,4 +1,4 @@
-// Every site of a hub on one page, worst first.
+// Every host and space of a hub, worst first.
 
 import { get } from "./api.js";
 import { age, count, h, link, pager, table } from "./dom.js";
@@ -35,17 +35,50 @@ const row = (site) => [
   size(site.bytes),
 ];
 
+const isExpected = (host) => host.silent_ms !== undefined;
+const isInTrouble = (host) => host.silent_ms > 0 || host.lag_ms > 0;
+const rank = (host) => [isInTrouble(host), isExpected(host), host.silent_ms ?? 0, host.lag_ms ?? 0].map(Number);
+
+function worstFirst(a, b) {
+  const [first, second] = [rank(a), rank(b)];
+  return second.map((value, at) => value - first[at]).find(Boolean) ?? a.name.localeCompare(b.name, "en", { numeric: true });
+}
+
+function hostState(host) {
+  if (host.written_off) return h("span", { class: "muted" }, "written off");
+  if (!isExpected(host)) return h("span", { class: "muted" }, host.state === "left" ? "left" : "not followed");
+  if (host.lag_ms > 0) return h("strong", { class: "suspect" }, "behind");
+  return h("strong", { class: host.state }, host.state === "left" ? "shut down" : host.state);
+}
+
+const hostRow = (host) => [
+  host.name,
+  hostState(host),
+  host.silent_ms > 0 ? `silent for ${age(host.silent_ms)}` : host.lag_ms > 0 && `behind for ${age(host.lag_ms)}`,
+  String(host.spaces),
+  h("code", { title: host.key }, host.key.slice(0, 8)),
+];
+
 export async function fleet({ route, signal }) {
   const { sites, hosts } = await get(["fleet"], {}, signal);
-  const troubled = sites.filter(({ state }) => state !== "ok" && state !== "empty").length;
+  // A node before 0.8.0 reports only each host's state.
+  if (!hosts.some((host) => isExpected(host) || host.written_off)) {
+    for (const host of hosts.filter(({ state }) => ["alive", "suspect", "away"].includes(state))) {
+      host.silent_ms = host.state === "alive" ? 0 : host.since_ms || 1;
+    }
+  }
+  const troubled = hosts.filter(isInTrouble).length;
+  const all = count(hosts.filter(isExpected).length, "host");
   const start = Number(route.after) || 0;
-  const hub = ({ name, state, since_ms: ms }) =>
-    h("p", {}, `Hub ${name}: `, h("strong", { class: state }, state), state !== "alive" && ms >= 0 && ` for ${age(ms)}`);
-  const all = count(sites.length, "site");
+  const page = (rows) => rows.slice(start, start + PAGE_ROWS);
+  const [hostRows, spaceRows] = [page(hosts.sort(worstFirst)).map(hostRow), page(sites).map(row)];
   return [
     h("h1", { class: troubled > 0 && "away" }, troubled ? `Trouble at ${troubled} of ${all}` : `${all}, none in trouble`),
-    hosts.filter((host) => host.hub).map(hub),
-    table(["Site", "State", "Last contact", "Lag", "Conflicts", "Store"], sites.slice(start, start + PAGE_ROWS).map(row)),
-    pager(route, start + PAGE_ROWS < sites.length && start + PAGE_ROWS),
+    hostRows.length > 0 && table(["Host", "State", "Contact", "Spaces", "Key"], hostRows),
+    spaceRows.length > 0 && [
+      h("h2", {}, "Spaces"),
+      table(["Space", "State", "Last contact", "Lag", "Conflicts", "Store"], spaceRows),
+    ],
+    pager(route, start + PAGE_ROWS < Math.max(sites.length, hosts.length) && start + PAGE_ROWS),
   ];
 }

@@ -2,6 +2,7 @@
 
 mod bootstrap;
 pub mod freshness;
+mod groups;
 pub mod leaving;
 mod replacing;
 mod revoking;

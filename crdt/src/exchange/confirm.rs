@@ -106,11 +106,23 @@ pub struct Ack {
     /// The member's own last prune, if it has lost the keeper's role and no admin has accepted that.
     #[n(6)]
     pub(crate) invalid_prune: Option<InvalidPrune>,
+    /// With an answer in a space with retention, the baseline that it has installed, or zeros. Absent before 0.8.
+    #[n(7)]
+    pub(crate) baseline: Option<super::retention::BaselineId>,
 }
 
 impl Ack {
     pub(crate) fn new(to: AuthorKey, request: [u8; 32], held: Vec<bool>, progress: Progress) -> Self {
-        Self { to, request, held, progress, answer: None, is_equal: None, invalid_prune: None }
+        Self {
+            to,
+            request,
+            held,
+            progress,
+            answer: None,
+            is_equal: None,
+            invalid_prune: None,
+            baseline: None,
+        }
     }
 }
 

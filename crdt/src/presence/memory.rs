@@ -91,6 +91,10 @@ impl Presence {
     /// a commit, so all records are marked to be stored again.
     pub fn resume(&mut self, before: Self) {
         let gone = std::mem::replace(self, before);
+        // The numbers of lost commits are used again.
+        for (author, seen) in &mut self.members {
+            seen.held = gone.members.get(author).map(|stored| stored.held).unwrap_or_default();
+        }
         self.dirty.extend(gone.dirty);
         let stored = self.members.iter().filter(|(_, seen)| seen.reason != Reason::NeverHeard);
         self.dirty.extend(stored.map(|(author, _)| *author));
@@ -130,7 +134,7 @@ fn record(now: Now, sighting: &mut super::Sighting) -> SightingRecord {
     }
 }
 
-fn wall_of(now: Now, age: std::time::Duration) -> WallTime {
+pub(super) fn wall_of(now: Now, age: std::time::Duration) -> WallTime {
     WallTime(now.wall.0.saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX)))
 }
 

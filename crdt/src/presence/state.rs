@@ -178,6 +178,7 @@ pub struct Sighting {
     /// Number of changes that the member has written or sent to this node since it last reported its progress.
     pub(crate) delivered: u64,
     pub(super) lag: super::lag::Lag,
+    pub(super) held: super::held::Held,
     /// Time since which confirmation requests have gone unanswered.
     pub(super) unanswered_since: Option<Moment>,
     /// Set if a neighbour relayed the last heartbeat after comparing membership views. If that heartbeat also arrives
@@ -211,6 +212,7 @@ impl Sighting {
             summary: None,
             delivered: 0,
             lag: Default::default(),
+            held: Default::default(),
             unanswered_since: None,
             second_hand: false,
             former_neighbour: false,
@@ -241,6 +243,10 @@ impl Sighting {
         if self.confirmed.is_none() && self.beacon.as_ref().is_none_or(|last| last.counter != beacon.counter)
         {
             self.delivered = 0;
+        }
+        // The member has lost commits.
+        if self.beacon.as_ref().is_some_and(|last| last.facts.commit > beacon.facts.commit) {
+            self.held = Default::default();
         }
         self.summary = Some(super::roster::summary(&beacon));
         // A heartbeat that a neighbour passes on may be older than the greeting.

@@ -15,6 +15,7 @@
 
 pub(crate) mod check;
 mod claim;
+pub(crate) mod fetching;
 mod guard;
 mod join;
 pub(crate) mod kept_out;
@@ -25,6 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use self::check::Situation;
+use self::fetching::Fetching;
 use self::guard::Guard;
 use self::state::Event;
 use self::sums::Sums;
@@ -58,6 +60,8 @@ pub(crate) struct Answer {
     pub(crate) began: Moment,
     /// Set if this node did not fetch every change, because its quota is used up or it withholds.
     pub(crate) is_partial: bool,
+    /// Set if the peer said that it is still [`fetching`].
+    pub(crate) is_fetching: bool,
     /// The items in which the peer was ahead; `None` if they were not compared.
     pub(crate) wanted: Option<Vec<(ItemKey, u64)>>,
     /// The age of the oldest change that the peer lacked; `None` if the session did not show it.
@@ -89,15 +93,22 @@ pub(crate) struct Freshness {
     greeted: Option<(Claimed, bool)>,
     /// The first step of this run in which the node awaited no sync.
     synced_at: Option<Moment>,
+    fetching: Fetching,
     pub(crate) guard: Guard,
     pub(crate) sums: Sums,
 }
 
 impl Freshness {
     /// A copy is current unless the shell says otherwise.
-    pub(crate) fn new(space: SpaceIndex) -> Self {
+    pub(crate) fn new(space: SpaceIndex, now: Moment) -> Self {
         let copy = FreshnessReport { state: CopyState::Current, ..FreshnessReport::default() };
-        Self { copy, reported: Some(copy), sums: Sums::new(space), ..Self::default() }
+        Self {
+            copy,
+            reported: Some(copy),
+            fetching: Fetching::new(now),
+            sums: Sums::new(space),
+            ..Self::default()
+        }
     }
 
     /// Takes the stored state, or that of a join. What this run has learnt is newer, and stays.
@@ -313,6 +324,9 @@ impl Space {
                 }
             });
         }
+        if !answer.is_partial && !self.leaves.contains(peer) {
+            self.freshness.fetching.on_synced(step.now.monotonic, peer);
+        }
         let Some(theirs) = answer.theirs else { return };
         // A member has accepted this node after all.
         self.join_refused.take_if(|_| self.ticket.is_none());
@@ -330,6 +344,9 @@ impl Space {
         } else {
             if unfetched.is_empty() {
                 freshness.sums.on_synced(step, answer.began);
+            }
+            if !has_unfetched && answer.is_current() {
+                freshness.sums.on_writer_synced(step, peer, answer.began);
             }
             freshness.apply(Event::Synced {
                 theirs: theirs.claim,
@@ -422,6 +439,7 @@ pub(super) fn tick(
         if !space.freshness.is_current() {
             space.freshness.review(&space.charter, &space.presence, own, seeds.clone());
         }
+        fetching::tick(now, space, anti_entropy.peers());
         space.retention.resume_readmission(&space.presence);
         if space.freshness.copy.is_joining {
             space.continue_join(now, own, anti_entropy.peers());
@@ -437,6 +455,11 @@ pub(super) fn tick(
         freshness.sums.on_erasures(step, pending, |erasure| lists_unknown_change(charter, items, erasure));
         let is_away = |key| presence.member(key).is_some_and(|member| member.state != State::Alive);
         freshness.sums.tick(step, |key| is_away(key) && presence.write_off(key).is_none());
+        freshness
+            .sums
+            .take_writers(now)
+            .into_iter()
+            .for_each(|writer| anti_entropy.request_session(now, writer));
         if space.freshness.guard.is_checking() {
             let situation = space.situation(step.now, own, anti_entropy.peers(), &seeds);
             let asked = space.freshness.guard.checks().flat_map(|check| check.ask(now, &situation));

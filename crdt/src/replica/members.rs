@@ -4,4 +4,5 @@ pub(super) mod earlier_charters;
 pub(super) mod heartbeats;
 pub(super) mod leaves;
 pub(super) mod peers;
+pub(super) mod stored;
 pub(super) mod views;

@@ -114,6 +114,12 @@ impl Reporter<'_> {
             lags: lags().map(|it| (it.member, it.lag)).collect(),
             keeping_up: lags().filter(|it| it.keeps_up).map(|it| it.member).collect(),
             ahead: lags().filter(|it| it.is_ahead).map(|it| it.member).collect(),
+            held: space
+                .presence
+                .members()
+                .filter_map(|(key, _)| Some((key, space.presence.held(now, key)?)))
+                .collect(),
+            confirmed_commit: space.presence.confirmed_commit(),
             incidents,
             dismissed_locally,
             withholds: space.freshness.withholds(),

@@ -50,6 +50,8 @@ pub(crate) enum Cache {
     /// A space's [incomplete transactions](super::incomplete), and the XOR of the shares of one actor.
     Incomplete = 8,
     Sum = 9,
+    /// The last commit that a member is known to have held, and the time of the evidence.
+    Held = 10,
 }
 
 /// Start of the keys of a space.

@@ -6,11 +6,11 @@
 use minicbor::{Decode, Encode};
 use sha2::{Digest, Sha256};
 
+use crate::document::SNAPSHOT_RULES;
+use crate::id::ChangeHash;
 use crate::store::cache::{self, Cache};
 use crate::store::tables::{DocumentRecord, META_KEY, MetaRecord, SpaceIndex, Transaction, record};
 use crate::store::{StoreError, StoreRead, Table};
-use crate::document::SNAPSHOT_RULES;
-use crate::id::ChangeHash;
 
 /// A [`MetaRecord`] with the keys that release 0.8.0 has added.
 #[derive(Clone, Copy, Debug, Default, Encode, Decode)]

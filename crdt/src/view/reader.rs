@@ -5,6 +5,7 @@
 
 mod long;
 mod selection;
+pub(crate) mod unconfirmed;
 mod versions;
 mod views;
 

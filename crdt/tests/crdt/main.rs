@@ -24,6 +24,7 @@ mod fork_recovery;
 mod freshness;
 mod fuzz;
 mod heal;
+mod held;
 mod hostile;
 mod leave;
 mod liars;

@@ -157,7 +157,7 @@ fn a_part_stays_marked_through_a_restart_and_for_as_long_as_its_writer_is_away()
 
 #[test]
 fn the_mark_ends_once_the_rest_is_known_to_be_lost() {
-    for is_revoked in [false, true] {
+    for is_distant in [false, true] {
         let (mut mesh, space) = fleet();
         mesh.put(WRITER, space, "stock", START);
         wait(&mut mesh, 1);
@@ -167,15 +167,22 @@ fn the_mark_ends_once_the_rest_is_known_to_be_lost() {
         mesh.deaf.clear();
         mesh.restore(WRITER, space, &backup);
         mesh.heal();
-        mesh.connect_all();
-        if is_revoked {
-            wait(&mut mesh, 15);
-            mesh.revoke(WRITER, space, 2).unwrap();
+        if is_distant {
+            mesh.partition(&[WRITER], &[READER]);
         }
-        wait(&mut mesh, 300);
-        assert!(is_partial(&mesh, space));
+        mesh.connect(WRITER, 2);
+        mesh.connect(READER, 2);
+        if is_distant {
+            wait(&mut mesh, 300);
+            assert!(is_partial(&mesh, space));
+        } else {
+            mesh.connect(WRITER, READER);
+        }
+        // The writer itself shows that soon.
+        wait(&mut mesh, if is_distant { 1_500 } else { 120 });
+        assert!(!is_partial(&mesh, space), "distant: {is_distant}");
         wait(&mut mesh, 1_500);
-        assert!(!is_partial(&mesh, space) && incomplete(&mesh, WRITER, space).actors.is_empty());
+        assert!(incomplete(&mesh, WRITER, space).actors.is_empty());
     }
 }
 

@@ -104,6 +104,9 @@ pub struct CharterChange {
     pub closed_invites: Vec<String>,
     /// Reusable invites that still work. A revoked host may hold their secrets.
     pub open_invites: Vec<String>,
+    /// Those of them by which a revoked host has joined, as with `keep_invites`. Absent if none is open, and before 0.8.0.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub kept_invites: Option<Vec<String>>,
     /// Remaining members that a revoked one granted, invited or approved.
     pub admitted: Vec<Holder>,
     /// Number of changes by the revoked keys that are kept.

@@ -86,13 +86,34 @@ pub struct Host {
     pub spaces: u64,
     /// True if it is a member of more than two, and of more than half of them.
     pub hub: bool,
+    /// Milliseconds since the last contact, or 0 if it is alive. Absent if it is written off, has left every space or
+    /// is not followed by this leaf, and before 0.8.0.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub silent_ms: Option<u64>,
+    /// True if it is written off in every space that it has not left.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub written_off: bool,
+    /// Milliseconds for which it and this node have not caught up with each other in a space, although they are
+    /// connected. Absent below two minutes.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub lag_ms: Option<u64>,
 }
 
 impl Host {
     /// A host that is in no space.
     #[must_use]
     pub fn new(name: String, key: String, state: MemberState) -> Self {
-        Self { name, key, state, since_ms: None, spaces: 0, hub: false }
+        Self {
+            name,
+            key,
+            state,
+            since_ms: None,
+            spaces: 0,
+            hub: false,
+            silent_ms: None,
+            written_off: false,
+            lag_ms: None,
+        }
     }
 }
 

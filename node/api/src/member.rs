@@ -178,6 +178,10 @@ pub struct FullMember {
     /// The verdict that follows from the other fields. Absent if they show too little, and before 0.7.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag: Option<Lag>,
+    /// With `has` or `has_prefix`: milliseconds since it last showed that it stores this node's current version.
+    /// Absent if that is unknown, which does not mean that it lacks it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held_ms: Option<u64>,
 }
 
 impl From<Member> for FullMember {
@@ -185,6 +189,7 @@ impl From<Member> for FullMember {
         Self {
             overdue: None,
             gone: false,
+            held_ms: None,
             lag: None,
             lag_ms: None,
             keeps_up: false,
@@ -202,6 +207,10 @@ impl From<Member> for FullMember {
 pub struct MemberQuery {
     /// Only the members that have left for good, or only the others. Default: both.
     pub gone: Option<bool>,
+    /// Set `held_ms` for the members that are known to have had this document. It asks no member; a wait does.
+    pub has: Option<String>,
+    /// The same for all documents with this prefix, and their deletions.
+    pub has_prefix: Option<String>,
 }
 
 /// Response of `GET /v1/spaces/{space}/members`.
@@ -211,6 +220,9 @@ pub struct MemberQuery {
 pub struct FullMemberList {
     /// In order of name, then key.
     pub items: Vec<FullMember>,
+    /// The query's `has` or `has_prefix`. Nodes before 0.8.0 ignore those, and omit this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub has: Option<String>,
 }
 
 /// A required number of nodes: a count, or `all`.
@@ -307,7 +319,8 @@ pub struct FullWait {
     pub equal: Option<DocumentSet>,
     /// Required number of nodes, including this one.
     pub nodes: Nodes,
-    /// Patterns of names, in which `*` stands for any text. Each must match another member that has confirmed.
+    /// Patterns of names, in which `*` stands for any text. Each must match another member that has confirmed. From
+    /// 0.8.0 on, a full key stands for that member.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub from: Vec<String>,
     /// Timeout. The node caps it at ten minutes.

@@ -3,7 +3,9 @@
 //! A member is *written off* when an operator declares it lost without revoking it. A *seed* is an address that a node
 //! dials to find peers.
 
-use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 
 use crate::{Position, fleet::Host, retention::Usage, space::Space};
 
@@ -189,6 +191,7 @@ pub struct DialFailure {
 /// Response of `GET /v1/status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Status"))]
+#[serde(remote = "Self")]
 #[non_exhaustive]
 pub struct FullStatus {
     /// The fields that every release has.
@@ -212,6 +215,73 @@ pub struct FullStatus {
     /// Outbound settings, traffic and failed dials; absent before 0.3.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<Network>,
+    /// By the ID of each space. In JSON, these are fields of the space.
+    #[serde(skip)]
+    pub unconfirmed: BTreeMap<String, Unconfirmed>,
+}
+
+/// The documents of a space that no other host is known to have. It is an upper bound, unless a host has lost data since.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Unconfirmed {
+    /// Documents with overdue edits, or whose last change or deletion no lasting member is known to have stored. Absent
+    /// before 0.8.0.
+    #[serde(rename = "unconfirmed_documents")]
+    pub documents: u64,
+    /// True if the count stopped at 10,000.
+    #[serde(rename = "unconfirmed_partial", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_partial: bool,
+}
+
+/// A space in a node's status.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct SpaceStatus {
+    /// The fields that every release has.
+    #[serde(flatten)]
+    pub space: Space,
+    /// Absent if the store cannot be read.
+    #[serde(flatten)]
+    pub unconfirmed: Option<Unconfirmed>,
+}
+
+impl SpaceStatus {
+    /// Adds the count to a space.
+    #[must_use]
+    pub fn new(space: Space, unconfirmed: Option<Unconfirmed>) -> Self {
+        Self { space, unconfirmed }
+    }
+}
+
+impl FullStatus {
+    /// The spaces with their counts.
+    #[must_use]
+    pub fn spaces(&self) -> Vec<SpaceStatus> {
+        let describe =
+            |space: &Space| SpaceStatus::new(space.clone(), self.unconfirmed.get(&space.id).copied());
+        self.status.spaces.iter().map(describe).collect()
+    }
+}
+
+// The released `Space` and `Status` can have no further fields, so these replace `spaces` in the derived form.
+impl Serialize for FullStatus {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut json = Self::serialize(self, serde_json::value::Serializer).map_err(ser::Error::custom)?;
+        json["spaces"] = serde_json::to_value(self.spaces()).map_err(ser::Error::custom)?;
+        json.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for FullStatus {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let json = serde_json::Value::deserialize(deserializer)?;
+        let status = Self::deserialize(&json).map_err(de::Error::custom)?;
+        let spaces = Vec::<SpaceStatus>::deserialize(&json["spaces"]).map_err(de::Error::custom)?;
+        let counts = spaces.into_iter().filter_map(|it| Some((it.space.id, it.unconfirmed?)));
+        Ok(Self { unconfirmed: counts.collect(), ..status })
+    }
 }
 
 impl From<Status> for FullStatus {
@@ -224,6 +294,7 @@ impl From<Status> for FullStatus {
             first_syncs: Vec::new(),
             freshness: Vec::new(),
             network: None,
+            unconfirmed: BTreeMap::new(),
         }
     }
 }
@@ -246,6 +317,7 @@ pub struct Status {
     #[serde(default)]
     pub advertise: Vec<String>,
     /// The spaces it holds.
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<SpaceStatus>"))]
     pub spaces: Vec<Space>,
     /// Peers connected now.
     pub peers: u64,

@@ -80,6 +80,8 @@ extras! {
     allow_origin: super::Origins = "STARLING_ALLOW_ORIGIN", "ORIGIN";
     /// Serve only /metrics, /healthz and /readyz on this address, without TLS or tokens, such as 0.0.0.0:4712.
     metrics_listen: SocketAddr = "STARLING_METRICS_LISTEN", "ADDR";
+    /// Add a metric for each other host, with its name, which anyone who can read the metrics then sees.
+    metrics_hosts: bool = "STARLING_METRICS_HOSTS", "BOOL";
     /// The most peer connections (default 1024). Other nodes may open three quarters of them, up to two each.
     max_connections: std::num::NonZeroU32 = "STARLING_MAX_CONNECTIONS", "N";
     /// The memory to stay within, such as 128MiB. It sizes the caches (default: the cgroup's limit or the host's memory).

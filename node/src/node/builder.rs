@@ -193,15 +193,8 @@ impl NodeBuilder {
         let replica = driver::start(replica, clock, inbox.clone(), outlet, metrics)
             .map_err(|source| StartError::System { what: "thread", source })?;
         let (stop_service, stopping) = shutdown::channel();
-        let host = Host::new(
-            config,
-            self.extras.declared_tokens.clone(),
-            memory,
-            sync_record,
-            handle.metrics().clone(),
-            clock,
-            stopping,
-        );
+        let host =
+            Host::new(config, &self.extras, memory, sync_record, handle.metrics().clone(), clock, stopping);
         let service = Service::new(handle.clone(), host);
         let node = Node {
             handle,

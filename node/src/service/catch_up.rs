@@ -9,16 +9,12 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use starling_api::{Code, Problem};
-use starling_crdt::internal::{CheckRequest, Need, Shortfall};
+use starling_crdt::internal::{ALONE_TIME, CATCH_UP_TIME_MAX, CheckRequest, Need, Shortfall};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{ServiceError, backend::Backend};
 
-/// Time without a member after which the check passes.
-const ALONE_TIME: Duration = Duration::from_secs(10);
-/// Time since the start after which it passes in any case.
-const TIME_MAX: Duration = Duration::from_secs(5 * 60);
 /// Time for which a probe waits for the result. Kubernetes allows it a second.
 const PROBE_TIME: Duration = Duration::from_millis(500);
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
@@ -48,7 +44,7 @@ impl CatchUp {
             self.probed.notified().await;
             catch_up(node, started).await;
         };
-        timeout_at(started + TIME_MAX, caught_up).await.ok();
+        timeout_at(started + CATCH_UP_TIME_MAX, caught_up).await.ok();
         self.has_passed.send_replace(true);
         pending().await
     }
@@ -60,7 +56,8 @@ async fn catch_up(node: &Backend, started: Instant) {
     loop {
         if let Ok(status) = node.status().await {
             // Without a peer, only a sole member passes, and a check would wait for nothing.
-            let request = || CheckRequest { is_instant: status.peers == 0, ..Need::Recent.into() };
+            let request =
+                || CheckRequest { is_instant: status.peers == 0, awaits_hubs: true, ..Need::Recent.into() };
             let open =
                 Vec::from_iter(status.spaces.iter().map(|space| space.id).filter(|id| !passed.contains(id)));
             let mut is_complete = !status.spaces.is_empty();
@@ -73,6 +70,7 @@ async fn catch_up(node: &Backend, started: Instant) {
                 match result {
                     Ok(Ok(())) => _ = passed.insert(space),
                     Ok(Err(Shortfall::Unanswered(_))) | Err(_) => is_owed = true,
+                    Ok(Err(Shortfall::KeptOut)) if status.peers > 0 => is_owed = true,
                     // Every connected member has answered, if there is one.
                     Ok(Err(_)) => {}
                 }

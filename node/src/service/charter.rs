@@ -405,6 +405,8 @@ fn describe(
     change.granted = roster.holders(plan.granted.iter().copied());
     change.closed_invites = plan.closed.iter().map(ToString::to_string).collect();
     change.open_invites = plan.left_open.iter().map(ToString::to_string).collect();
+    change.kept_invites =
+        (!plan.left_open.is_empty()).then(|| plan.kept_open.iter().map(ToString::to_string).collect());
     change.equals = roster.holders(plan.equals.iter().copied());
     change.unordered = roster.holders(plan.unordered.iter().copied());
     change.accepted_changes = plan.changes;

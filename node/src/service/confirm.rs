@@ -217,6 +217,9 @@ async fn matching_members(
     let others = members.iter().filter(|member| !member.this_node);
     let names = BTreeMap::from_iter(others.map(|other| (other.member.key, report::member(other).name)));
     let group = |pattern: &String| {
+        if let Some(key) = pattern.parse().ok().filter(|key| names.contains_key(key)) {
+            return Ok(BTreeSet::from([key]));
+        }
         let keys = BTreeSet::from_iter(
             names.iter().filter(|(_, name)| fleet::matches(pattern, name)).map(|(key, _)| *key),
         );
@@ -225,7 +228,9 @@ async fn matching_members(
         }
         Ok(keys)
     };
-    listed("from", patterns)?.map(group).collect()
+    // Behind a load balancer, a client may name the node that answers, which always counts.
+    let own = node.key().to_string();
+    listed("from", patterns)?.filter(|pattern| **pattern != own).map(group).collect()
 }
 
 /// Identifies the caller's writes, so that edits which were overdue before them do not fail the wait.

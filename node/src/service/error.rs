@@ -148,7 +148,10 @@ impl From<Refusal> for ServiceError {
             Refusal::SpaceFull { .. } => new(Code::SpaceFull).with_hint(
                 "restart this node with a larger --space-quota, or write on another node; reads still work",
             ),
-            Refusal::CharterFull => new(Code::LimitReached),
+            Refusal::CharterFull => new(Code::LimitReached).with_hint(
+                "each admin has its own reserve for revocations, so another admin may still revoke; for anything else, \
+                 move the documents to a new space with `starling export` and `starling import`",
+            ),
             Refusal::TooMany { .. } if cause == Some(RefusalCause::TooManySpaces) => Problem::new(
                 Code::LimitReached,
                 format!("this node has reached its limit of {SPACES_MAX} spaces"),

@@ -17,7 +17,7 @@ use starling_api::{
 use starling_crdt::internal::lock;
 use starling_crdt::{
     id::{AuthorKey, SpaceId},
-    presence::{State, own_beacon_period},
+    presence::{Reason, State, own_beacon_period},
     replica::MemberReport,
 };
 
@@ -76,21 +76,62 @@ impl Lags {
     }
 }
 
+/// The time since a member was last known to be up; `None` if this leaf does not follow it.
+fn silence(report: &MemberReport) -> Option<Duration> {
+    if report.state? == State::Alive {
+        return Some(Duration::ZERO);
+    }
+    let heard = report.last_word.as_ref().map(|word| word.age);
+    // A connection may have outlasted the last heartbeat. Other states can begin long after the last contact.
+    let was_connected = matches!(report.reason, Some(Reason::ConnectionLost | Reason::ReportedLost(_)));
+    let since = report.since.filter(|_| was_connected || heard.is_none());
+    Some(heard.into_iter().chain(since).min()?.max(Duration::from_millis(1)))
+}
+
+/// What a host's spaces show together.
+#[derive(Default)]
+struct Standing {
+    absences: usize,
+    silence: Option<Duration>,
+    lag: Option<Duration>,
+    is_written_off: bool,
+}
+
+impl Standing {
+    fn add(&mut self, space: &SpaceSnapshot, report: &MemberReport) {
+        let key = &report.member.key;
+        self.absences += usize::from(matches!(report.state, Some(State::Away | State::Left)));
+        self.lag = self.lag.max(space.lags.get(key).copied());
+        // Only a member that was written off has left without a reason.
+        if report.state == Some(State::Left) && report.reason.is_none() {
+            self.is_written_off = true;
+        } else if !space.recovery.report.left_space.contains(key) {
+            self.silence = self.silence.into_iter().chain(silence(report)).min();
+        }
+    }
+}
+
 /// The other members of these spaces, worst first.
 pub(super) fn hosts<'a>(spaces: impl Iterator<Item = &'a SpaceSnapshot> + Clone) -> Vec<Host> {
     let count = spaces.clone().count();
-    let mut absences = BTreeMap::<AuthorKey, usize>::new();
-    for report in spaces.clone().flat_map(|space| &space.members) {
-        *absences.entry(report.member.key).or_default() +=
-            usize::from(matches!(report.state, Some(State::Away | State::Left)));
+    let mut standings = BTreeMap::<AuthorKey, Standing>::new();
+    for space in spaces.clone() {
+        space
+            .members
+            .iter()
+            .for_each(|report| standings.entry(report.member.key).or_default().add(space, report));
     }
     let describe = |(report, memberships): (&MemberReport, usize)| {
         let member = report::member(report);
+        let standing = &standings[&report.member.key];
         // A restored hub is still a member of the spaces that it has lost.
-        let lost = absences.get(&report.member.key).filter(|_| member.state == MemberState::Alive);
+        let lost = if member.state == MemberState::Alive { standing.absences } else { 0 };
         let mut host = Host::new(member.name, member.key, member.state);
         host.since_ms = member.since_ms;
-        host.spaces = (memberships - lost.unwrap_or(&0)) as u64;
+        host.spaces = (memberships - lost) as u64;
+        host.silent_ms = standing.silence.map(report::millis);
+        host.written_off = standing.is_written_off && standing.silence.is_none();
+        host.lag_ms = standing.lag.filter(|lag| *lag >= FALLING_BEHIND_AFTER).map(report::millis);
         // A hub is a host that is in most spaces. Sites omit hubs, so that they show the state of their own hosts.
         host.hub = memberships > 2 && memberships * 2 > count;
         host

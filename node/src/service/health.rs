@@ -4,14 +4,14 @@ use starling_api::{
     space::Role,
     status::{FullStatus, GrowingDocument, Status, StoreStatus},
 };
-use starling_crdt::internal::Ready;
+use starling_crdt::{id::SpaceId, internal::Ready};
 
 use super::{
     Service, ServiceError,
     access::Target,
     census,
     charter::retention,
-    fleet,
+    fleet, held,
     limits::{STATUS_SHORT_TIME_MAX, STATUS_TIME_MAX},
     monitor, report,
 };
@@ -92,6 +92,16 @@ impl Service {
         let usage = |space: &SpaceSnapshot| retention::usage(space.report.id, &space.recovery.retention);
         answer.usage = node_snapshot.spaces.iter().map(usage).collect();
         answer.hosts = fleet::hosts(node_snapshot.spaces.iter());
+        let spaces = node_snapshot.spaces.iter();
+        let commits =
+            Vec::from_iter(spaces.map(|space| (space.report.id, space.recovery.report.confirmed_commit)));
+        // An unreadable row must not hide the node's status.
+        let counted = node.run_blocking(move |reader| {
+            let count =
+                |(id, commit)| Some((SpaceId::to_string(&id), held::unconfirmed(reader, id, commit).ok()?));
+            commits.into_iter().filter_map(count).collect()
+        });
+        answer.unconfirmed = counted.await?;
         Ok(answer)
     }
 
@@ -150,6 +160,7 @@ impl Service {
             let lags = node_snapshot.spaces.iter().flat_map(|space| space.recovery.report.lags.values());
             node.host.metrics.member_lag_time(lags.max().copied().unwrap_or_default());
             node.host.metrics.hosts(each_host(node_snapshot.spaces.iter()).into_iter().map(|(host, _)| host));
+            node.host.metrics.silent_hosts(&fleet::hosts(node_snapshot.spaces.iter()), node.host.names_hosts);
             node.host.metrics.retention(&Vec::from_iter(
                 node_snapshot.spaces.iter().map(|space| &space.recovery.retention),
             ));

@@ -8,8 +8,8 @@ use std::{
 use tokio::sync::watch;
 
 use super::token_store::TokenStore;
-use crate::config::Config;
 use crate::config::memory_budget::MemoryBudget;
+use crate::config::{Config, Extras};
 use crate::monitoring::logging::LogLevel;
 use crate::monitoring::metrics::Metrics;
 use crate::process::clock::Clock;
@@ -23,6 +23,8 @@ pub(crate) struct Host {
     pub(super) store_bytes_at_start: u64,
     pub(super) memory: MemoryBudget,
     pub(super) metrics: Metrics,
+    /// True if the metrics name the other hosts.
+    pub(super) names_hosts: bool,
     pub(super) clock: Clock,
     pub(super) stopping: Shutdown,
     pub(super) tokens: Arc<TokenStore>,
@@ -36,7 +38,7 @@ pub(crate) struct Host {
 impl Host {
     pub(crate) fn new(
         config: &Config,
-        declared_tokens: Option<PathBuf>,
+        extras: &Extras,
         memory: MemoryBudget,
         sync_record: SyncRecord,
         metrics: Metrics,
@@ -46,7 +48,8 @@ impl Host {
         Self {
             advertise: config.advertise.clone(),
             tokens: Arc::new(
-                TokenStore::open(&config.data_dir).with_declared(declared_tokens, stopping.clone()),
+                TokenStore::open(&config.data_dir)
+                    .with_declared(extras.declared_tokens.clone(), stopping.clone()),
             ),
             sync_record,
             bad_secrets: watch::Sender::default(),
@@ -55,6 +58,7 @@ impl Host {
             store_bytes_at_start: data_dir::store_bytes(&config.data_dir),
             memory,
             metrics,
+            names_hosts: extras.metrics_hosts == Some(true),
             clock,
             stopping,
             log_level: OnceLock::new(),
@@ -98,6 +102,7 @@ impl Host {
             store_bytes_at_start: 0,
             memory: MemoryBudget::new(None, crate::config::DOCUMENTS_MEMORY_DEFAULT),
             metrics: Metrics::new(),
+            names_hosts: false,
             clock: Clock::start(),
             stopping,
             log_level: OnceLock::new(),

@@ -123,6 +123,7 @@ impl Service {
         query: &MemberQuery,
     ) -> Result<FullMemberList, ServiceError> {
         let (node, space) = self.authorize_space(Role::Reader, space, Part::Summary)?;
+        let required = self.required_commit(space, query).await?;
         let mut reports = node.members(space).await?;
         let expected = BTreeSet::from_iter(reports.iter().map(|report| report.member.key));
         let mut members = node.describe_members(space, &reports);
@@ -141,8 +142,13 @@ impl Service {
             let mut item = report::full_member(member, report, &recovery);
             item.gone =
                 recovery.left_space.contains(&report.member.key) || !expected.contains(&report.member.key);
+            let own = report.this_node.then_some((u64::MAX, std::time::Duration::ZERO));
+            let held = own.or(recovery.held.get(&report.member.key).copied()).filter(|_| !item.gone);
+            let held = held.filter(|(commit, _)| required.is_some_and(|required| required <= *commit));
+            item.held_ms = held.map(|(_, age)| report::millis(age));
             list.items.push(item);
         }
+        list.has = query.has.clone().or(query.has_prefix.clone());
         list.items.retain(|item| query.gone.is_none_or(|gone| item.gone == gone));
         list.items.sort_by(|a, b| (&a.member.name, &a.member.key).cmp(&(&b.member.name, &b.member.key)));
         Ok(list)

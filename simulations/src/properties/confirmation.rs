@@ -28,6 +28,12 @@ pub(crate) fn check_holders(
     )
 }
 
+/// The finding for a node that says that a member has held `what`, although it lacks that.
+pub(crate) fn not_held(node: usize, member: usize, what: &str) -> Finding {
+    Finding::at(NUMBER, node, format!("{{other}} counts as having held {what}, which it does not have"))
+        .about(member)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

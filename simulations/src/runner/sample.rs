@@ -26,6 +26,7 @@ impl Run<'_> {
         self.progress();
         self.sides_agree();
         self.probe_members();
+        self.check_held();
         self.samples.lag.at_us.push(at_us);
         let mut missing_all = 0;
         let mut resources =

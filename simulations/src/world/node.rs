@@ -199,6 +199,11 @@ impl Node {
         self.process.as_ref().map(|process| process.replica.memory()).unwrap_or_default()
     }
 
+    /// The last commit that a member is known to have held.
+    pub(crate) fn held_commit(&self, space: starling_crdt::id::SpaceId, member: AuthorKey) -> Option<u64> {
+        starling_crdt::internal::held_commit(&self.process.as_ref()?.replica, space, member)
+    }
+
     /// The connected peers.
     pub fn connected(&self) -> impl Iterator<Item = AuthorKey> + '_ {
         self.process.iter().flat_map(|process| process.links.keys().copied())

@@ -13,7 +13,7 @@ use starling_api::charter::{LateChanges, LateQuery};
 use starling_api::document::Document;
 use starling_api::listing::{Item, ListingQuery};
 use starling_api::space::Space;
-use starling_api::status::StoreStatus;
+use starling_api::status::{SpaceStatus, StoreStatus};
 use starling_crdt::id::{AuthorKey, DocumentName, SpaceId};
 use starling_node::inspect::Inspector;
 use starling_node::node::bytes_on_disk;
@@ -39,9 +39,14 @@ pub(crate) struct StoppedStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) peer_id: Option<String>,
     /// The spaces in the store.
-    pub(crate) spaces: Vec<Space>,
+    pub(crate) spaces: Vec<SpaceStatus>,
     /// The store's size and position.
     pub(crate) store: StoreStatus,
+}
+
+/// Lists the spaces of a stopped node.
+pub(crate) fn spaces(directory: &Path) -> Result<Vec<Space>, Failure> {
+    open(directory)?.reports(id::known(directory)?)
 }
 
 /// Reads the status of a stopped node.
@@ -51,12 +56,19 @@ pub(crate) fn status(directory: &Path) -> Result<StoppedStatus, Failure> {
     let bytes = store_path(directory)
         .metadata()
         .map_err(|error| Failure::failed("cannot determine the store's size").caused_by(&error))?;
+    let with_count = |space: Space| {
+        let ids = space.id.parse().ok().zip(identity);
+        SpaceStatus::new(
+            space,
+            ids.and_then(|(id, own)| starling_node::internal::unconfirmed(&node.reader, id, own)),
+        )
+    };
     Ok(StoppedStatus {
         running: false,
         version: env!("CARGO_PKG_VERSION"),
         key: identity.map(|key| key.to_string()),
         peer_id: identity.map(|key| id::peer_id(&key)),
-        spaces: node.reports(identity)?,
+        spaces: node.reports(identity)?.into_iter().map(with_count).collect(),
         store: StoreStatus {
             bytes: bytes_on_disk(&bytes),
             room: None,

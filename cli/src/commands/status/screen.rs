@@ -8,10 +8,10 @@ use starling_api::fleet::Host;
 use starling_api::member::{FullMember, LagState, MemberState};
 use starling_api::past::ConflictsQuery;
 use starling_api::space::{JoinState, Space};
-use starling_api::status::{FreshnessState, FullStatus, Warning};
+use starling_api::status::{FreshnessState, FullStatus, SpaceStatus, Warning};
 use starling_api::{Client, ClientError, warning};
 
-use super::{SPACES_LISTED_MAX, describe_progress, needs_retention};
+use super::{SPACES_LISTED_MAX, describe_progress, needs_retention, unconfirmed};
 use crate::across::{self, SPACES_AT_ONCE_MAX};
 use crate::commands::members::{health, lag};
 use crate::commands::{about, counted, space};
@@ -36,6 +36,8 @@ struct Section {
     /// The space that a suggested command must name.
     selector: Option<String>,
     has_conflicts: bool,
+    /// The ID of the space, if a member has just shown that it is in sync.
+    delivered: Option<String>,
 }
 
 struct Row {
@@ -141,6 +143,10 @@ fn space_section(
         selector: (full.status.spaces.len() > 1)
             .then(|| if label == space.name { label.to_owned() } else { space.id.clone() }),
         has_conflicts,
+        delivered: members
+            .iter()
+            .any(|it| it.member.state == MemberState::Alive && health::is_in_sync(it) == Some(true))
+            .then(|| space.id.clone()),
     }
 }
 
@@ -242,6 +248,7 @@ async fn read_fleet(client: &Client, full: &FullStatus) -> Section {
         rows: hosts.into_iter().map(|host| host_row(host, spaces.len() as u64)).collect(),
         selector: Some("*".to_owned()),
         has_conflicts: conflicted > 0,
+        delivered: None,
     }
 }
 
@@ -283,6 +290,9 @@ fn print(full: &FullStatus, sections: &[Section], all: bool, out: &mut Output) -
         rows.sort_by_key(|row| if lists_all { Health::Good } else { row.health });
         print_rows(&rows, if all { usize::MAX } else { MEMBERS_LISTED_MAX }, out)?;
     }
+    let mut undelivered = unconfirmed::without_member_in_sync(full);
+    undelivered.retain(|it| sections.iter().all(|section| section.delivered.as_ref() != Some(&it.space.id)));
+    unconfirmed::print(&undelivered, out)?;
     warnings.into_iter().try_for_each(|warning| print_warning(warning, out))?;
     let Some(next) = next_step(full, sections) else { return Ok(()) };
     out.line("")?;
@@ -343,10 +353,10 @@ fn next_step(full: &FullStatus, sections: &[Section]) -> Option<String> {
 }
 
 /// The status of a node that does not run.
-pub(super) fn print_stopped(spaces: &[Space], version: &str, out: &mut Output) -> io::Result<()> {
+pub(super) fn print_stopped(spaces: &[SpaceStatus], version: &str, out: &mut Output) -> io::Result<()> {
     out.pieces(&[(Some(Colour::Red), "stopped"), (None, &format!(" · Starling {version}"))])?;
     out.line("")?;
-    for space in spaces.iter().take(SPACES_LISTED_MAX) {
+    for SpaceStatus { space, .. } in spaces.iter().take(SPACES_LISTED_MAX) {
         let role = space.role.map_or(space::state(space), |role| role.name());
         let facts = format!(
             "{} · {} · {role}",
@@ -356,8 +366,9 @@ pub(super) fn print_stopped(spaces: &[Space], version: &str, out: &mut Output) -
         out.prose((Some(Colour::Bold), &format!("{}   ", space.name)), (None, &facts))?;
     }
     match spaces.len().checked_sub(SPACES_LISTED_MAX + 1) {
-        Some(more) => out.line(&format!("and {} more; --all lists them", more + 1)),
-        None if spaces.is_empty() => out.line("not in any space"),
-        None => Ok(()),
+        Some(more) => out.line(&format!("and {} more; --all lists them", more + 1))?,
+        None if spaces.is_empty() => out.line("not in any space")?,
+        None => {}
     }
+    unconfirmed::print(spaces, out)
 }

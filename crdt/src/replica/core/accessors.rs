@@ -105,6 +105,10 @@ impl<S: Store> Replica<S> {
         names
     }
 
+    pub(crate) fn held_commit(&self, space: crate::id::SpaceId, member: AuthorKey) -> Option<u64> {
+        Some(self.core.spaces.get(&space)?.presence.held(self.core.now, member)?.0)
+    }
+
     /// This node's key.
     pub fn key(&self) -> AuthorKey {
         self.core.identity.key()

@@ -14,10 +14,10 @@ use crate::replica::interface::options::Options;
 use crate::replica::state::step::Step;
 use crate::replica::sync::server;
 use crate::store::catalog::Catalog;
-use crate::view::corrections::StoredMeta;
 use crate::store::tables::{META_KEY, MetaRecord};
 use crate::store::{Store, StoreError, Table, WriteBatch};
 use crate::time::{Moment, Now};
+use crate::view::corrections::StoredMeta;
 
 /// Minimum interval between probe commits after a store failure. Peers can trigger probes at any rate.
 pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(1);

@@ -20,10 +20,10 @@ use crate::id::{ChangeHash, DocumentName, SpaceId, StatementId};
 use crate::limits::{
     DOCUMENTS_BYTES_MAX, DOCUMENTS_SPARED_BYTES, HISTORIES_BYTES_MAX, HISTORIES_SPARED_BYTES,
 };
-use crate::view::corrections::unexamined;
 use crate::store::tables::{MetaRecord, SpaceIndex};
 use crate::store::{StoreError, StoreRead};
 use crate::time::Moment;
+use crate::view::corrections::unexamined;
 use crate::view::{Built, DocumentKey, LargeDocuments, ViewCache, WriterView};
 
 /// Interval between idle evictions; see `Documents::drop_idle`.

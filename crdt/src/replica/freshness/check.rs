@@ -75,7 +75,7 @@ impl Check {
         ahead: &BTreeSet<[u8; 8]>,
         is_blocked: bool,
     ) {
-        if answer.began >= self.began {
+        if answer.began >= self.began && !(answer.is_fetching && self.request.awaits_hubs) {
             self.unanswered.remove(&peer);
             self.answered.insert(peer);
             self.blocked.remove(&peer);

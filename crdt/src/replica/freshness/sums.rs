@@ -3,13 +3,15 @@
 //!
 //! A part may never arrive: it was pruned, erased or lost with a disk. The sum that remains is then *accepted*, and counts
 //! like zero. That happens at once while the node catches up with a prune or an erasure that it has missed. Otherwise the
-//! sum must be the same at two checks, with the writer in reach and a complete sync between them.
+//! sum must be the same before and after a complete sync with the writer. If the writer is no neighbour, it must be the
+//! same at two checks, with the writer in reach and a complete sync between them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use minicbor::{Decode, Encode};
 
+use crate::backoff::Backoff;
 use crate::id::{Actor, AuthorKey, DocumentName, StatementId};
 use crate::replica::state::step::Step;
 use crate::store::cache::{self, Cache};
@@ -23,6 +25,9 @@ const SUMS_MAX: usize = 1_024;
 /// Bounds on the interval between checks. It is short just after a catch-up, which may have ended inside a transaction.
 const CHECK_INTERVAL: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(600)];
 
+/// Interval between the syncs with the writers of incomplete transactions.
+const ASKING: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(600));
+
 #[derive(Encode, Decode)]
 struct Sum {
     #[n(0)]
@@ -34,6 +39,9 @@ struct Sum {
     /// Its value at the last check, if the writer was in reach then.
     #[cbor(skip)]
     checked: Option<u32>,
+    /// Its value when a sync with the writer was last requested, and that time.
+    #[cbor(skip)]
+    asked: Option<(u32, Moment)>,
 }
 
 /// It mirrors the stored rows.
@@ -49,6 +57,8 @@ pub(crate) struct Sums {
     erasures: BTreeSet<StatementId>,
     check_at: Option<Moment>,
     has_synced_since_check: bool,
+    /// The time of the next sync with the writers, and the number of earlier ones.
+    ask_at: Option<(Moment, u32)>,
 }
 
 impl Default for Sums {
@@ -68,6 +78,7 @@ impl Sums {
             erasures: BTreeSet::new(),
             check_at: None,
             has_synced_since_check: false,
+            ask_at: None,
         }
     }
 
@@ -96,7 +107,13 @@ impl Sums {
             self.sums.remove(&oldest);
             self.save(step, oldest, None);
         }
-        let sum = self.sums.entry(actor).or_insert(Sum { value: 0, accepted: 0, author, checked: None });
+        let sum = self.sums.entry(actor).or_insert(Sum {
+            value: 0,
+            accepted: 0,
+            author,
+            checked: None,
+            asked: None,
+        });
         sum.value ^= shares;
         if self.incomplete.is_forgetting {
             sum.accepted = sum.value;
@@ -184,8 +201,39 @@ impl Sums {
         }
     }
 
+    /// Records that this node has everything that `writer` had when a sync `began`. A writer has all parts or none.
+    pub(super) fn on_writer_synced(&mut self, step: &mut Step<'_>, writer: AuthorKey, began: Moment) {
+        for actor in Vec::from_iter(self.incomplete.actors.keys().copied()) {
+            let sum = self.sums.get(&actor).filter(|sum| sum.author == writer);
+            if sum.is_some_and(|sum| sum.asked.is_some_and(|(value, at)| value == sum.value && at <= began)) {
+                self.accept(step, actor);
+            }
+        }
+    }
+
+    /// Returns the writers to sync with now.
+    pub(super) fn take_writers(&mut self, now: Moment) -> BTreeSet<AuthorKey> {
+        if self.incomplete.actors.is_empty() {
+            self.ask_at = None;
+            return BTreeSet::new();
+        }
+        let (due, asked) = self.ask_at.get_or_insert((now + ASKING.delay(0), 0));
+        if now < *due {
+            return BTreeSet::new();
+        }
+        *asked += 1;
+        *due = now + ASKING.delay(*asked);
+        let incomplete = self.sums.iter_mut().filter(|(actor, _)| self.incomplete.actors.contains_key(actor));
+        let ask = |(_, sum): (_, &mut Sum)| {
+            // A sync that is under way still counts.
+            sum.asked = sum.asked.filter(|(value, _)| *value == sum.value).or(Some((sum.value, now)));
+            sum.author
+        };
+        incomplete.map(ask).collect()
+    }
+
     pub(super) fn wakeup(&self) -> Option<Moment> {
-        self.check_at
+        self.check_at.into_iter().chain(self.ask_at.map(|(due, _)| due)).min()
     }
 
     /// Runs the check if it is due. `is_away` is true of a writer that may still bring the missing parts.

@@ -8,6 +8,11 @@ use crate::id::AuthorKey;
 /// Age at which a confirmation no longer counts as recent.
 pub const CONFIRMATION_AGE_MAX: Duration = Duration::from_secs(60 * 60);
 
+/// Time without a member after which a node that has just started counts as caught up.
+pub const ALONE_TIME: Duration = Duration::from_secs(10);
+/// Time since the start after which it does in any case.
+pub const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(5 * 60);
+
 /// The evidence that a step needs. Each includes those before it. A sole member needs only the first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub enum Need {
@@ -41,6 +46,8 @@ pub struct CheckRequest {
     pub is_instant: bool,
     /// The step names keepers, which is a repair for differing baselines, so those do not fail the check.
     pub names_keepers: bool,
+    /// A hub's answer does not count while it is itself still fetching after a start.
+    pub awaits_hubs: bool,
 }
 
 impl From<Need> for CheckRequest {

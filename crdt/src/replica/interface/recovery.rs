@@ -69,6 +69,10 @@ pub struct Recovery {
     pub keeping_up: BTreeSet<AuthorKey>,
     /// The members with changes that the last sync or wait did not bring to this node.
     pub ahead: BTreeSet<AuthorKey>,
+    /// The last commit whose changes and statements each member is known to have held, with the age of the evidence.
+    pub held: std::collections::BTreeMap<AuthorKey, (u64, std::time::Duration)>,
+    /// The highest of those, among the members that are expected to keep their copy; 0 if there is none.
+    pub confirmed_commit: u64,
 }
 
 /// Hidden work or a reversed decision.

@@ -13,6 +13,7 @@ use crate::gossip::Frame;
 use crate::gossip::router::Routing;
 use crate::id::{AuthorKey, SpaceId};
 use crate::identity::Identity;
+use crate::planted::is_planted;
 use crate::presence::{Departure, Facts, Reason, StateChange, VerifiedBeacon};
 use crate::replica::interface::effect::{Counted, Effect};
 use crate::replica::interface::event::Action;
@@ -187,8 +188,17 @@ impl Membership<'_> {
         let heartbeat = beacon.clone();
         let changes = space.presence.on_beacon(now, self.rng, beacon);
         space.presence.on_clock(author, heartbeat.time, step.now.wall);
+        if is_planted("trust-any-heartbeat") {
+            space.presence.on_held(now, author, step.commit - 1);
+        }
+        if !statements_differ {
+            space.presence.on_statements_held(author, heartbeat.facts.statements);
+        }
         if !statements_differ && theirs == space.items.fingerprint() {
             space.presence.update_lag(author, |lag| lag.on_equal(now));
+            if !heartbeat.leaving && space.retention.has_same_baseline(author) {
+                space.presence.on_held(now, author, step.commit - 1);
+            }
         }
         self.member_changes(step, space_id, changes);
         let source = AddressSource::Beacon;

@@ -123,6 +123,17 @@ impl Retention {
         self.links.get(&peer).and_then(|link| link.installed) == self.installed.as_ref().map(Signed::id)
     }
 
+    /// Returns true if equal changes and statements give the same documents on a neighbour as here.
+    pub(crate) fn has_same_baseline(&self, peer: AuthorKey) -> bool {
+        !self.is_enabled() || (self.agrees_with(peer) && self.differing_baselines(peer).is_none())
+    }
+
+    /// Identifies the installed baseline to a distant member. `None` without retention, or during an installation.
+    pub(crate) fn settled_baseline(&self) -> Option<BaselineId> {
+        let installed = self.installed.as_ref().map_or(BlobId([0; 32]), Signed::id);
+        (self.is_enabled() && !self.awaits_installation()).then_some(installed)
+    }
+
     /// This node's and a peer's installed baselines, if each keeps its own after seeing the other's.
     pub(crate) fn differing_baselines(&self, peer: AuthorKey) -> Option<[Option<BaselineId>; 2]> {
         let theirs = self.links.get(&peer)?.summary.as_ref()?.offered.first().copied();

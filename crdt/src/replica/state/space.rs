@@ -37,6 +37,7 @@ use crate::replica::freshness::sums::Sums;
 use crate::replica::interface::retention::Usage;
 use crate::replica::members::earlier_charters::EarlierCharters;
 use crate::replica::members::leaves::LeafNeighbours;
+use crate::replica::members::stored;
 use crate::replica::members::views::schedule::ViewSchedule;
 use crate::replica::retention::{Retention, withdraw_dormant};
 use crate::replica::sync::routes::Routes;
@@ -197,7 +198,7 @@ impl Space {
             forks: Forks::default(),
             ephemeral: EphemeralSecrets::default(),
             all_spaces: AllSpaces::default(),
-            freshness: Freshness::new(index),
+            freshness: Freshness::new(index, now.monotonic),
             kept_out: KeptOut::default(),
             retention: Retention::default(),
             usage: Usage::default(),
@@ -286,21 +287,8 @@ impl Space {
             space.review.restart();
         }
         space.members_changed(now);
-        space.load_sightings(store, now)?;
+        stored::load(&mut space.presence, store, space.index, now)?;
         Ok(space)
-    }
-
-    /// Loads the stored member states. A corrupt row is skipped: `verify` reports it, and the member's next heartbeat
-    /// replaces it.
-    fn load_sightings(&mut self, store: &dyn StoreRead, now: Now) -> Result<(), StoreError> {
-        let all = self.index.all();
-        walk_prefix(store, Table::Sightings, &all, |key, value| {
-            let member = key.get(all.len()..).and_then(AuthorKey::from_slice);
-            if let Some((member, seen)) = member.zip(record(value, "sighting record").ok()) {
-                self.presence.remember(now, member, seen);
-            }
-            Ok(())
-        })
     }
 
     fn load_items(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {

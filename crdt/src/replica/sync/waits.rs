@@ -243,7 +243,10 @@ impl Waits {
                 && waiter.needs_target(space)
                 && !step.has_unsigned(space.id)
             {
-                waiter.begin(|| rng.next_u64(), &Target::new(step.now.monotonic, space, arrival));
+                waiter.begin(
+                    || rng.next_u64(),
+                    &Target::new(step.now.monotonic, space, arrival, step.commit - 1),
+                );
             }
         }
     }
@@ -319,7 +322,7 @@ impl Waits {
         let due = batches::next_requests(&self.waiters, sessions.peers()).filter(|(_, due)| *due <= now);
         for (peer, _) in Vec::from_iter(due) {
             if Slots::new(sessions.peers()).has_room(peer, Kind::Confirm)
-                && let Some((batch, request)) = Batch::next(now, &mut self.waiters, sessions.spaces(), peer)
+                && let Some((batch, request)) = Batch::next(step, &mut self.waiters, sessions.spaces(), peer)
             {
                 sessions.ask(step, peer, InFlight::Confirm(batch), &request);
             }

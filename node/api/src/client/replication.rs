@@ -32,6 +32,23 @@ impl Client {
         self.read_json(&route::with_query(&route::members(space), &[("gone", Some("false"))])).await
     }
 
+    /// The members that a query selects.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn query_members(
+        &self,
+        space: &str,
+        query: &crate::member::MemberQuery,
+    ) -> Result<FullMemberList, ClientError> {
+        let parameters = [
+            ("gone", query.gone.map(|gone| if gone { "true" } else { "false" })),
+            ("has", query.has.as_deref()),
+            ("has_prefix", query.has_prefix.as_deref()),
+        ];
+        self.read_json(&route::with_query(&route::members(space), &parameters)).await
+    }
+
     /// Waits until other nodes have this node's current data. An unsatisfied wait is not an error.
     ///
     /// # Errors

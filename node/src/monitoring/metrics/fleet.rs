@@ -2,9 +2,15 @@
 //!
 //! They are computed at each scrape from this node's view of each space.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::time::Duration;
 
+use prometheus_client::metrics::{family::Family, gauge::Gauge};
+use starling_api::{fleet::Host, member::MemberState};
 use starling_crdt::{
+    internal::lock,
     presence::State,
     replica::{LastWord, MemberReport, RetentionStatus},
 };
@@ -19,7 +25,42 @@ const STATES: [(&str, Option<State>); 5] = [
     ("unknown", None),
 ];
 
+/// Most hosts that get a series of their own.
+const NAMED_HOSTS_MAX: usize = 2_048;
+
+type HostLabels = [(&'static str, String); 2];
+
+pub(super) struct SilentHosts {
+    pub(super) stopped: Gauge,
+    pub(super) seconds: Family<HostLabels, Gauge>,
+    /// The series in `seconds`. Clearing them all would leave a concurrent scrape without any.
+    pub(super) series: Mutex<Vec<HostLabels>>,
+}
+
 impl Metrics {
+    /// Sets the number of stopped hosts and, if `has_names`, each host's time without contact.
+    pub(crate) fn silent_hosts(&self, hosts: &[Host], has_names: bool) {
+        let metrics = &self.0.silent_hosts;
+        let mut expected = Vec::from_iter(hosts.iter().filter_map(|host| Some((host.silent_ms?, host))));
+        let stopped = expected.iter().filter(|(_, host)| host.state == MemberState::Left);
+        metrics.stopped.set(gauge(stopped.count() as u64));
+        expected.sort_by_key(|(ms, _)| Reverse(*ms));
+        expected.truncate(if has_names { NAMED_HOSTS_MAX } else { 0 });
+        // Of two hosts with the same labels, the more silent one counts.
+        let current = BTreeMap::from_iter(expected.into_iter().rev().map(|(ms, host)| {
+            ([("host", host.name.clone()), ("key", format!("{:.8}", host.key))], ms.div_ceil(1_000))
+        }));
+        let mut series = lock(&metrics.series);
+        series
+            .iter()
+            .filter(|old| !current.contains_key(*old))
+            .for_each(|old| _ = metrics.seconds.remove(old));
+        current
+            .iter()
+            .for_each(|(labels, seconds)| _ = metrics.seconds.get_or_create(labels).set(gauge(*seconds)));
+        *series = current.into_keys().collect();
+    }
+
     /// Sets member counts and lag, given the other members of every space.
     pub(crate) fn members(&self, others: &[&MemberReport]) {
         for (label, state) in STATES {

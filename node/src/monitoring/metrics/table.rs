@@ -128,6 +128,12 @@ metric_table! {
     "starling_hosts" Gauge "hosts" ["state"]
         "Other hosts by their best state in any space, each counted once",
         "`away` is above 0: `starling status` names them";
+    "starling_hosts_stopped" Gauge "hosts" []
+        "Other hosts that shut down cleanly and are expected back",
+        "Above 0 for an hour: `starling status` names them";
+    "starling_host_silent_seconds" Gauge "seconds" ["host", "key"]
+        "With `metrics_hosts`, the time since the last contact with each expected host; 0 while it is alive. Only the 2,048 most silent",
+        "Above an hour on every hub";
     "starling_replication_lag_changes" Gauge "changes" []
         "Most changes by which this node trails the last heartbeat of a live member",
         "it stays above 0: run `starling compare`";

@@ -100,6 +100,7 @@ fn the_table_lists_exactly_the_registered_metrics() {
     metrics.warning("no-peers", 0);
     metrics.members(&[]);
     metrics.hosts([].into_iter());
+    metrics.silent_hosts(&[host("shop", 0)], true);
     metrics.retention(&[]);
     // The network (`network/counters.rs`) and libp2p register their own metrics.
     let own = table::FIGURES.iter().filter(|metric| metric.name.starts_with("starling_"));
@@ -115,4 +116,32 @@ fn the_document_is_made_from_the_table() {
         table::reference(),
         "regenerate it: cargo run -p starling-node --example metrics > docs/reference/metrics.md"
     );
+}
+
+fn host(name: &str, silent_ms: u64) -> starling_api::fleet::Host {
+    let mut host = starling_api::fleet::Host::new(
+        name.to_owned(),
+        "ab".repeat(32),
+        starling_api::member::MemberState::Left,
+    );
+    host.silent_ms = Some(silent_ms);
+    host
+}
+
+#[test]
+fn silent_hosts_are_named_on_request_escaped_capped_and_forgotten() {
+    let metrics = Metrics::new();
+    let series = || {
+        let text = metrics.render();
+        Vec::from_iter(
+            text.lines().filter(|line| line.starts_with("starling_host_silent")).map(str::to_owned),
+        )
+    };
+    metrics.silent_hosts(&[host("shop", 5_000)], false);
+    assert!(metrics.render().contains("starling_hosts_stopped 1\n") && series().is_empty());
+    metrics.silent_hosts(&Vec::from_iter((0..3_000).map(|at| host(&format!("shop-{at}"), at * 1_000))), true);
+    assert_eq!(series().len(), 2_048);
+    assert!(series().iter().any(|line| line.ends_with(" 2999")));
+    metrics.silent_hosts(&[host(r#"a"b\"#, 5_000)], true);
+    assert_eq!(series(), [r#"starling_host_silent_seconds{host="a\"b\\",key="abababab"} 5"#]);
 }

@@ -114,8 +114,10 @@ impl Core {
         Ok(())
     }
 
-    fn send_ack(&mut self, id: SpaceId, ack: Ack) {
-        if let Some(via) = self.spaces.get(&id).and_then(|space| space.routes.next_hop(ack.to)) {
+    fn send_ack(&mut self, id: SpaceId, mut ack: Ack) {
+        let Some(space) = self.spaces.get(&id) else { return };
+        ack.baseline = ack.answer.as_ref().and_then(|_| space.retention.settled_baseline());
+        if let Some(via) = space.routes.next_hop(ack.to) {
             self.notices.push_ack(via, id, Signed::sign(&self.identity, id, ack).into_envelope(), 0);
         }
     }

@@ -16,7 +16,7 @@ use crate::id::{AuthorKey, SpaceId};
 use crate::replica::core::Core;
 use crate::replica::core::governing::admission::WitnessFault;
 use crate::replica::core::governing::statements::LOG_FULL;
-use crate::replica::freshness::{Claim, Claimed};
+use crate::replica::freshness::{Claim, Claimed, fetching};
 use crate::replica::interface::cause::JOIN_OF_REVOKED_KEY;
 use crate::replica::interface::effect::{Counted, Effect, Note};
 use crate::replica::state::step::Step;
@@ -236,7 +236,11 @@ impl Core {
             self.record_greeting(step, *space, peer);
             self.membership().on_mark(*space, peer, greeting, &tagged);
             let theirs = Claimed::of(&tagged, greeting.tag);
-            if self.spaces.get_mut(space).is_some_and(|space| space.freshness.on_claim(peer, theirs)) {
+            let Some(state) = self.spaces.get_mut(space) else { continue };
+            if matches!(theirs.claim, Claim::Restored | Claim::Behind) {
+                state.presence.forget_held(peer);
+            }
+            if state.freshness.on_claim(peer, theirs) {
                 self.sessions().sync_soon(step.now.monotonic, peer);
                 // Two nodes that both wait would greet each other without a pause.
                 if theirs == Claim::Current.into() {
@@ -248,6 +252,10 @@ impl Core {
         let is_leaf = self.peers.policy().is_leaf();
         let spaces = common.iter().filter_map(|(space, theirs)| Some((self.spaces.get(space)?, theirs)));
         let mut greetings = greetings_for(own, peer, spaces.clone().map(|(space, _)| space), is_leaf);
+        greetings.extend(spaces.clone().filter_map(|(space, _)| {
+            let tag = greeting_tag(space.id, own, peer);
+            fetching::greeting(step.now.monotonic, space, self.anti_entropy.peers(), peer, tag)
+        }));
         let differing = spaces.filter(|(space, theirs)| {
             space.items.fingerprint() != theirs.items && space.charter.is_member(own) && space.serves(peer)
         });

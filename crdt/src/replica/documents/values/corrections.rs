@@ -8,9 +8,9 @@ use crate::id::{DocumentName, SpaceId};
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::effect::store_error;
 use crate::replica::state::step::Step;
-use crate::view::corrections::mark;
 use crate::store::tables::{DocumentRecord, META_KEY, MetaRecord};
 use crate::store::{StoreError, Table};
+use crate::view::corrections::mark;
 
 #[derive(Default)]
 pub(crate) struct Corrections {

@@ -6,6 +6,7 @@ use super::Peers;
 use crate::address::Address;
 use crate::id::AuthorKey;
 use crate::presence::Everybody;
+use crate::replica::members::stored::store_held;
 use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
 use crate::store::tables::{record, walk_prefix};
@@ -122,6 +123,7 @@ fn store_members(spaces: &mut Spaces, step: &mut Step<'_>, everybody: Everybody)
     }
     spaces.each_awake(|space| {
         for (member, seen) in space.presence.take_news(step.now, everybody) {
+            store_held(step, &space.presence, space.index, member);
             let key = space.index.sighting(member);
             match seen {
                 Some(seen) => step.transaction.put(Table::Sightings, key, &seen),

@@ -17,7 +17,7 @@ use crate::exchange::{Greeting, Reconciliation, greeting_tag};
 use crate::id::{AuthorKey, SpaceId};
 use crate::jitter::between;
 use crate::replica::freshness::check::CONNECT_TIME;
-use crate::replica::freshness::{Answer, Claim, Claimed};
+use crate::replica::freshness::{Answer, Claim, Claimed, fetching};
 use crate::replica::members::leaves;
 use crate::replica::state::space::Space;
 use crate::time::Moment;
@@ -149,8 +149,9 @@ impl Sessions<'_> {
             let wanted = (space.items.fingerprint() == greeting.items).then(Vec::new);
             let is_equal = wanted.is_some() && space.charter.fingerprint() == greeting.statements;
             let lag = is_equal.then_some(Duration::ZERO);
-            peer.covered
-                .insert(*id, Answer { theirs, began: peer.session_started_at, is_partial, wanted, lag });
+            let (began, is_fetching) =
+                (peer.session_started_at, fetching::is_fetching(greetings, greeting.tag));
+            peer.covered.insert(*id, Answer { theirs, began, is_partial, is_fetching, wanted, lag });
         }
     }
 

@@ -12,6 +12,7 @@ use crate::feature::Feature;
 use crate::gossip::ScreenedAnswer;
 use crate::id::{AuthorKey, SpaceId};
 use crate::replica::state::spaces::Spaces;
+use crate::replica::state::step::Step;
 use crate::replica::sync::sessions::{AntiEntropy, Connected};
 use crate::replica::sync::slots::{Kind, Slots};
 use crate::time::Moment;
@@ -25,6 +26,8 @@ pub(crate) struct Batch {
     space: SpaceId,
     /// The items fingerprint sent in the request.
     items: u64,
+    /// The last commit before it.
+    commit: u64,
     /// The ID of each part's evidence, with the positions of its flags in the response.
     parts: Vec<(u64, Range<usize>)>,
 }
@@ -46,11 +49,12 @@ pub(super) fn next_requests(
 impl Batch {
     /// Builds a peer's next request. It covers one space, and the longest overdue waits go first.
     pub(super) fn next(
-        now: Moment,
+        step: &Step<'_>,
         waiters: &mut [Waiter],
         spaces: &Spaces,
         peer: AuthorKey,
     ) -> Option<(Self, Request)> {
+        let (now, commit) = (step.now.monotonic, step.commit - 1);
         let due = due_parts(now, waiters, |_, part| part.request_due(peer));
         let space = due.first()?.target().space;
         let items = spaces.get(&space)?.items.fingerprint();
@@ -63,7 +67,10 @@ impl Batch {
             }
         }
         // The answer to the fingerprint shows whether the peer is in sync.
-        Some((Self { peer, space, items, parts }, Request::Confirm { space, documents, items: Some(items) }))
+        Some((
+            Self { peer, space, items, commit, parts },
+            Request::Confirm { space, documents, items: Some(items) },
+        ))
     }
 
     /// The evidence of the waits that still run, each with the positions of its flags.
@@ -100,6 +107,12 @@ impl Batch {
         let Some(space) = spaces.get_mut(&self.space) else { return false };
         if flags.first() == Some(&true) {
             space.note_fingerprint(now, peer, self.items);
+            // The answer says nothing of statements or baselines.
+            if space.presence.holds_statements(peer, space.charter.fingerprint())
+                && space.retention.has_same_baseline(peer)
+            {
+                space.presence.on_held(now, peer, self.commit);
+            }
         }
         // An older node's answer covers quarantined changes too.
         let counts = space.retention.has_baselines_of(peer)

@@ -335,6 +335,12 @@ impl Evidence {
             && (is_included || (is_equal && self.target.has_statements(space, answer.statements)))
         {
             self.holders.insert(member, now);
+            let retention = &space.retention;
+            if !retention.is_enabled()
+                || (ack.baseline.is_some() && ack.baseline == retention.settled_baseline())
+            {
+                space.presence.on_held(now, member, self.target.commit);
+            }
             // This node gets the member's own writes through its neighbours, whose lag covers them.
             space.presence.update_lag(member, |lag| {
                 lag.on_confirmed(now, self.target.at);

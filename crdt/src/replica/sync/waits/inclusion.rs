@@ -42,17 +42,20 @@ pub(super) struct Target {
     pub(super) at: Moment,
     /// The arrival number of the last stored delta.
     pub(super) arrival: u64,
+    /// The last commit, which has no more than this state.
+    pub(super) commit: u64,
     pub(super) items: u64,
     pub(super) statements: [u8; 8],
     pub(super) tips: Arc<[StatementId]>,
 }
 
 impl Target {
-    pub(super) fn new(at: Moment, space: &Space, arrival: u64) -> Self {
+    pub(super) fn new(at: Moment, space: &Space, arrival: u64, commit: u64) -> Self {
         Self {
             space: space.id,
             at,
             arrival,
+            commit,
             items: space.items.fingerprint(),
             statements: space.charter.fingerprint(),
             tips: space.charter.told_tips().into(),
@@ -405,6 +408,10 @@ impl Inclusion {
                 lag.on_fetched(now, self.began);
             }
         });
+        space.presence.on_statements_held(self.peer, self.target.statements);
+        if space.retention.has_same_baseline(self.peer) {
+            space.presence.on_held(now, self.peer, self.target.commit);
+        }
         if is_equal {
             space.note_fingerprint(now, self.peer, items);
         }

@@ -117,7 +117,8 @@ impl Questions {
         for ((id, ..), open) in self.open.iter_mut().filter(|(_, open)| open.stage == Stage::Queued) {
             let key = (*id, open.source);
             if let Some(space) = spaces.get(id).filter(|_| !self.checks.contains_key(&key)) {
-                let check = || Inclusion::new(now, open.source, Target::new(now, space, 0), Direction::Fetch);
+                let check =
+                    || Inclusion::new(now, open.source, Target::new(now, space, 0, 0), Direction::Fetch);
                 started.entry(key).or_insert_with(check);
                 open.stage = Stage::Checking;
             }

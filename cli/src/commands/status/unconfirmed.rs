@@ -1,0 +1,53 @@
+//! Tells whoever replaces a host that it may hold the only copy of some documents.
+
+use std::io;
+
+use starling_api::status::{FullStatus, SpaceStatus};
+
+use super::SPACES_LISTED_MAX;
+use crate::commands::counted;
+use crate::output::{Colour, Output};
+
+/// The shared spaces of a running node in which no member was in sync at its last report.
+pub(super) fn without_member_in_sync(full: &FullStatus) -> Vec<SpaceStatus> {
+    let is_in_sync = |id: &str| full.status.lag.iter().any(|lag| lag.space == id && lag.in_sync > 0);
+    let mut spaces = full.spaces();
+    spaces.retain(|it| it.space.members > 1 && !is_in_sync(&it.space.id));
+    spaces
+}
+
+/// The name of each space with such documents, and a sentence about them.
+fn lines(spaces: &[SpaceStatus]) -> Vec<(String, String)> {
+    let counts =
+        spaces.iter().filter_map(|it| Some((&it.space, it.unconfirmed.filter(|it| it.documents > 0)?)));
+    let mut lines = Vec::from_iter(counts.map(|(space, count)| {
+        let more = if count.is_partial { "over " } else { "" };
+        let verb = if count.documents == 1 { "has" } else { "have" };
+        let documents = counted(count.documents, "document");
+        (
+            space.name.clone(),
+            format!("{more}{documents} {verb} changes that no other host has confirmed; keep this disk"),
+        )
+    }));
+    if lines.len() > SPACES_LISTED_MAX {
+        let rest = lines.split_off(SPACES_LISTED_MAX - 1).len();
+        lines.push((format!("{rest} more spaces"), "likewise; `--output json` has their counts".to_owned()));
+    }
+    lines
+}
+
+pub(super) fn print_fields(spaces: &[SpaceStatus], out: &mut Output) -> io::Result<()> {
+    lines(spaces)
+        .into_iter()
+        .try_for_each(|(name, text)| out.fields([("at risk", Some(format!("{name}: {text}")))]))
+}
+
+pub(super) fn print(spaces: &[SpaceStatus], out: &mut Output) -> io::Result<()> {
+    for (at, (name, text)) in lines(spaces).into_iter().enumerate() {
+        if at == 0 {
+            out.line("")?;
+        }
+        out.prose((Some(Colour::Bold), &format!("{name}: ")), (Some(Colour::Yellow), &text))?;
+    }
+    Ok(())
+}
