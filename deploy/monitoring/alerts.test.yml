@@ -1,5 +1,5 @@
 # Run with: promtool test rules deploy/monitoring/alerts.test.yml
-# Every fault starts at minute 15 and ends at minute 30.
+# Most faults start at minute 15 and end at minute 30.
 rule_files: [alerts.yml]
 tests:
   - name: Down
@@ -182,6 +182,67 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 16m
         exp_samples: []
+  - name: HostsStopped fires once for two hubs
+    interval: 1m
+    input_series:
+      - series: 'starling_hosts_stopped{job="starling",instance="a"}'
+        values: 1+0x69 0+0x5
+      - series: 'starling_hosts_stopped{job="starling",instance="b"}'
+        values: 1+0x69 0+0x5
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 59m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 61m
+        exp_samples:
+          - {labels: '{alertname="StarlingHostsStopped"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 71m
+        exp_samples: []
+  - name: HostSilent fires once for two hubs, and names the host
+    interval: 1m
+    input_series:
+      - series: 'starling_host_silent_seconds{job="starling",instance="a",host="north-3",key="5f949c3f"}'
+        values: 0+60x69 0+0x5
+      - series: 'starling_host_silent_seconds{job="starling",instance="b",host="north-3",key="5f949c3f"}'
+        values: 0+60x69 0+0x5
+      - series: 'starling_host_silent_seconds{job="starling",instance="a",host="north-1",key="9e8739df"}'
+        values: 0+0x75
+    promql_expr_test:
+      - expr: count by (alertname, host) (ALERTS{alertstate="firing"})
+        eval_time: 65m
+        exp_samples: []
+      - expr: count by (alertname, host) (ALERTS{alertstate="firing"})
+        eval_time: 66m
+        exp_samples:
+          - {labels: '{alertname="StarlingHostSilent",host="north-3"}', value: 1}
+      - expr: count by (alertname, host) (ALERTS{alertstate="firing"})
+        eval_time: 71m
+        exp_samples: []
+  - name: HostSilent does not fire while one of two hubs hears the host
+    interval: 1m
+    input_series:
+      - series: 'starling_host_silent_seconds{job="starling",instance="a",host="north-3",key="5f949c3f"}'
+        values: 0+60x75
+      - series: 'starling_host_silent_seconds{job="starling",instance="b",host="north-3",key="5f949c3f"}'
+        values: 0+0x75
+    promql_expr_test:
+      - expr: count by (alertname, host) (ALERTS{alertstate="firing"})
+        eval_time: 70m
+        exp_samples: []
+  - name: HostSilent fires although another host of that name is up
+    interval: 1m
+    input_series:
+      - series: 'starling_host_silent_seconds{job="starling",instance="a",host="north-3",key="5f949c3f"}'
+        values: 0+60x75
+      - series: 'starling_host_silent_seconds{job="starling",instance="a",host="north-3",key="9e8739df"}'
+        values: 0+0x75
+    promql_expr_test:
+      - expr: count by (alertname, host) (ALERTS{alertstate="firing"})
+        eval_time: 70m
+        exp_samples:
+          - {labels: '{alertname="StarlingHostSilent",host="north-3"}', value: 1}
   - name: NotForgetting
     interval: 1m
     input_series:
