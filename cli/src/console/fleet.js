@@ -48,7 +48,8 @@ function hostState(host) {
   if (host.written_off) return h("span", { class: "muted" }, "written off");
   if (!isExpected(host)) return h("span", { class: "muted" }, host.state === "left" ? "left" : "not followed");
   if (host.lag_ms > 0) return h("strong", { class: "suspect" }, "behind");
-  return h("strong", { class: host.state }, host.state === "left" ? "shut down" : host.state);
+  if (host.state === "left") return h("strong", { class: "away" }, "shut down");
+  return h("strong", { class: host.state }, host.state);
 }
 
 const hostRow = (host) => [
@@ -74,10 +75,10 @@ export async function fleet({ route, signal }) {
   const [hostRows, spaceRows] = [page(hosts.sort(worstFirst)).map(hostRow), page(sites).map(row)];
   return [
     h("h1", { class: troubled > 0 && "away" }, troubled ? `Trouble at ${troubled} of ${all}` : `${all}, none in trouble`),
-    hostRows.length > 0 && table(["Host", "State", "Contact", "Spaces", "Key"], hostRows),
+    hostRows.length > 0 && table(["Host", "State", "Contact", "Spaces", "Key"], hostRows, "", "fleet hosts"),
     spaceRows.length > 0 && [
       h("h2", {}, "Spaces"),
-      table(["Space", "State", "Last contact", "Lag", "Conflicts", "Store"], spaceRows),
+      table(["Space", "State", "Last contact", "Lag", "Conflicts", "Store"], spaceRows, "", "fleet sites"),
     ],
     pager(route, start + PAGE_ROWS < Math.max(sites.length, hosts.length) && start + PAGE_ROWS),
   ];

@@ -182,7 +182,9 @@ await page.locator(".pictures").screenshot({ path: `${screenshots}/many-members-
 
 for (const name of ["shop-1", MARKUP.slice(0, 28)]) hub.run("space", "create", name);
 await follow("Fleet");
-await see("Trouble at 1 of 3 sites", "fleet");
-assert.match(await page.locator("main tbody tr").first().innerText(), /^shops\s+(suspect|away) \(0 of 4 alive\)/);
+await see("Trouble at 4 of 4 hosts", "fleet");
+assert.match(await page.locator(".hosts tbody tr").first().innerText(), /^(oslo|lima|delhi|perth)\s+(suspect|away)\s+silent for /);
+await fitsPhone("fleet");
+assert.match(await page.locator(".sites tbody tr").first().innerText(), /^shops\s+(suspect|away) \(0 of 4 alive\)/);
 await browser.close();
 process.exit();
