@@ -121,6 +121,7 @@ pages! {
     lab: "docs/simulate/lab.md",
     simulation: "docs/simulate/simulation.md",
     from_etcd: "docs/start/from-etcd.md",
+    many_sites: "docs/start/many-sites.md",
     tutorial: "docs/start/tutorial.md",
 }
 
