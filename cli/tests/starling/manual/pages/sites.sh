@@ -4,6 +4,12 @@
 default_host hub-2
 ln -s hub-2 "$ROOT/hosts/office"
 declare -gA hubs
+declare -gA sales=(
+    [shop-7]=sales/20270104T093012Z-5f3a9c1e07d33dc7
+    [shop-8]=sales/20270104T094140Z-b81e44d09a2c6f15
+    [shop-9]=sales/20270104T095503Z-2d7c90e6f1ab3848
+    [shop-70]=sales/20270105T081127Z-e4096b7a53c8d21f
+)
 
 rsync() {
     mkdir -p "$ROOT/hosts/${4%%:*}/secrets"
@@ -46,7 +52,7 @@ add_shop() { # SHOP
     rsync -a --chown=starling: "$1/" "$1:"
     boot "$1"
     await "on $1 --space prices compare hub-2"
-    on "$1" --space "$1" put sales/1 '{"cents": 700}'
+    on "$1" --space "$1" put "${sales[$1]}" '{"cents": 700}'
     shared "$1" "$1" hub-1 hub-2
 }
 #: before space init shop-7
@@ -62,7 +68,7 @@ done
 #: before systemctl start
 shared shop-7 hub-1 hub-2
 #: settles get tea
-#: before put sales/1
+#: before put sales/
 shared shop-7 shop-7 hub-1 hub-2
 #: settles 'shop-*' wait
 exits 4 on shop-7 --space prices set tea /cents 1
@@ -71,12 +77,13 @@ add_shop shop-9
 on shop-9 --space shop-9 put only-in-shop-9 '{}'
 await "((\$(on hub-1 --space 'shop-*' ls | wc -l) == 4))"
 #: before for s in
-[[ $(on hub-1 --space 'shop-*' ls sales/ --values) == "$(printf 'shop-%s\tsales/1\t{"cents":%s}\n' 7 350 8 700 9 700)" ]]
+[[ $(on hub-1 --space 'shop-*' ls sales/ --values) == "$(printf 'shop-%s\t%s\t{"cents":%s}\n' \
+    7 "${sales[shop-7]}" 350 8 "${sales[shop-8]}" 700 9 "${sales[shop-9]}" 700)" ]]
 grep -F '"space_name":"shop-8"' sales.ndjson
 await "((\$(starling --space '*' members | grep -c 'hub-1.*alive') == 12))"
 await "starling revoke $HUB_1 --all-spaces --keep-invite --dry-run --admin-key prices/admin.pem"
 lose hub-1
-on shop-9 --space shop-9 put sales/2 '{}' --confirm 1 --timeout 50s
+on shop-9 --space shop-9 put sales/20270104T101958Z-71c5f08d3e9ba264 '{}' --confirm 1 --timeout 50s
 await "starling status | grep 'hub-1: away.*in 12 spaces'"
 await "grep 'member is away' $ROOT/hub-2.log"
 (($(grep -c 'member is away' "$ROOT/hub-2.log") == 1))
@@ -88,9 +95,9 @@ await "starling --space '*' wait"
 #: before revoke shop-9
 await "((\$(on hub-1 --space 'shop-*' ls sales/ | wc -l) == 4))"
 lose shop-9
-await "starling --space shop-9 get sales/1"
+await "starling --space shop-9 get ${sales[shop-9]}"
 #: before --space shop-8 export
-on shop-9 --space shop-9 get sales/1
+on shop-9 --space shop-9 get "${sales[shop-9]}"
 await "((\$(starling --space '*' members | cut -f2 | grep -c shop-9) == 2))"
 exits 2 starling revoke shop-9 --all-spaces --admin-key prices/admin.pem --yes | grep '2 members'
 exits 2 starling --space 'shop-*' undo --author shop-9 --since 1h --yes | grep '2 members'
