@@ -83,7 +83,7 @@ async function navigate() {
   const { signal } = (viewing = new AbortController());
   const route = currentRoute();
   const tab = (view) => link(view[0].toUpperCase() + view.slice(1), { space: route.space, view }, view === route.view);
-  show(byId("tabs"), Object.keys(VIEWS).filter((view) => view !== "fleet" || spaces?.length > 1).map(tab));
+  show(byId("tabs"), Object.keys(VIEWS).map(tab));
   show(byId("spaces"), spaces?.toSorted(byName).map(({ id, name }) => h("option", { value: id }, name)));
   byId("spaces").value = route.space;
   search.hidden = route.view !== "documents" || Boolean(route.doc);

@@ -38,6 +38,12 @@ const pictures = (own, alive, lost) => [
   lost.length > 0 && group({ title: `Cut off or down: ${lost.length}`, kind: "away", others: lost }),
 ];
 
+/** Only a member that was written off or is gone has left without a reason. */
+function describeState({ state, reason, gone }) {
+  if (state !== "left" || gone) return state;
+  return reason ? "shut down" : "written off";
+}
+
 function describeLag({ state, lag }) {
   if (state === "self") return "";
   // What an absent member held says nothing about what it has written since.
@@ -61,7 +67,7 @@ export async function members({ space, read }) {
     : `${having("self", "alive").length} of ${count(items.length, "member")} reachable`;
   const rows = STATES.flatMap((state) => having(state)).map((member) => [
     member.name,
-    [h("strong", { class: member.state }, member.state), member.since_ms >= 0 && ` for ${age(member.since_ms)}`],
+    [h("strong", { class: member.state }, describeState(member)), member.since_ms >= 0 && ` for ${age(member.since_ms)}`],
     describeLag(member),
     member.age_ms >= 0 && `${age(member.age_ms)} ago`,
     member.connected ? "direct" : member.state === "alive" && "through others",

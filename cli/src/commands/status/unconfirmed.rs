@@ -2,15 +2,21 @@
 
 use std::io;
 
+use starling_api::member::MemberState;
 use starling_api::status::{FullStatus, SpaceStatus};
 
 use super::SPACES_LISTED_MAX;
 use crate::commands::counted;
 use crate::output::{Colour, Output};
 
-/// The shared spaces of a running node in which no member was in sync at its last report.
+/// The shared spaces of a running node in which no member was in sync at its last report. Under steady writes none is
+/// equal, so a live member counts unless it is known to be behind.
 pub(super) fn without_member_in_sync(full: &FullStatus) -> Vec<SpaceStatus> {
-    let is_in_sync = |id: &str| full.status.lag.iter().any(|lag| lag.space == id && lag.in_sync > 0);
+    let has_live_host = full.hosts.iter().any(|host| host.state == MemberState::Alive);
+    let is_in_sync = |id: &str| {
+        let mut lags = full.status.lag.iter().filter(|lag| lag.space == id);
+        lags.any(|lag| lag.in_sync > 0 || (has_live_host && lag.behind.is_none()))
+    };
     let mut spaces = full.spaces();
     spaces.retain(|it| it.space.members > 1 && !is_in_sync(&it.space.id));
     spaces
