@@ -41,7 +41,7 @@ STORIES = {
     "deleted": ([put({"a": 1}), ["rm"]], [UNDO], [["set", "/b", "2"]]),
 }
 # Releases before 0.8.0 show or list something else for these. Each has the value that later ones show.
-CORRECTED: dict[str, tuple[list[list[str]], list[list[str]], list[list[str]], dict[str, int]]] = {
+CORRECTED: dict[str, tuple[list[list[str]], list[list[str]], list[list[str]], dict[str, Any]]] = {
     "passed": ([put({"a": 0})], [put({"a": 1}), put({"a": 2})], [put({"a": 1})], {"a": 2}),
     "created": ([], [put({"a": 1, "b": 1}), ["set", "/b", "3"], ["rm"]], [put({"b": 2})], {"b": 2}),
     "again": ([put({"a": 0})], [["set", "/b", "1"], ["rm"]], [["rm"], put({"c": 1})], {"c": 1}),

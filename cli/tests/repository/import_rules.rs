@@ -175,7 +175,7 @@ const CONFINED: [Confined; 9] = [
     Confined {
         name: "prometheus_client",
         within: "",
-        places: &["node/src/monitoring/metrics.rs", "node/src/monitoring/metrics/collected.rs"],
+        places: &["node/src/monitoring/metrics.rs", "node/src/monitoring/metrics/"],
     },
     Confined { name: "starling_node", within: "cli/src/", places: CLI_ON_THE_CORE },
     Confined { name: "starling_crdt", within: "cli/src/", places: CLI_ON_DOCUMENT_RULES },

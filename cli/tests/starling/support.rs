@@ -212,7 +212,10 @@ impl Node {
 
     /// Starts a node and does not wait.
     pub fn spawn(directory: &Path, more: &[&str]) -> Self {
-        let mut command = starling(["up", "--no-mdns", "--profile", "local"]);
+        let mut command = starling(["up", "--no-mdns"]);
+        if !more.contains(&"--profile") {
+            command.args(["--profile", "local"]);
+        }
         if !more.contains(&"--listen") {
             command.args(["--listen", "/ip4/127.0.0.1/tcp/0"]);
         }

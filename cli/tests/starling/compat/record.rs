@@ -42,6 +42,7 @@ behind_proxy = true
 declared_tokens = "/etc/starling/app-tokens.json"
 allow_origin = ["https://app.example.org"]
 metrics_listen = "127.0.0.1:4712"
+metrics_hosts = true
 max_connections = 200
 drain_timeout = "3s"
 memory_limit = "512MiB"
