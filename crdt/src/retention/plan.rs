@@ -263,8 +263,8 @@ impl Rules {
     fn escapes_erasure(&self, base: &Base) -> bool {
         let is_unlisted = |id: &ChangeId| id.seq > self.erasures.listed(&base.name, id.actor);
         // The erasure omits the actors that the issuer's base had forgotten, which an older base still has.
-        let is_older =
-            (self.ordered_from..=self.erasures.height(&base.name, &self.pending)).contains(&base.height);
+        let heights = self.ordered_from..=self.erasures.height(&base.name, &self.pending);
+        let is_older = heights.contains(&base.height) && self.lists_all(&base.name, &base.heads);
         !is_older && base.heads.iter().any(is_unlisted)
     }
 

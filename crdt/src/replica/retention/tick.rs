@@ -295,8 +295,9 @@ impl Retention {
     ) -> crate::retention::Rules {
         let ledger_only =
             || Baseline { ledger: self.ledger.clone().unwrap_or_default(), ..Baseline::default() };
-        // Heights below `ordered_from` may be a rival's and cannot be compared. Until a rival is merged, that is all of
-        // them.
+        // Heights below `ordered_from` may be a rival's and cannot be compared. Until a rival is merged, or a former
+        // keeper's baseline is replaced, that is all of them.
+        let is_standing = self.installed.as_ref().is_none_or(|header| self.stands(context.charter, header));
         crate::retention::Rules {
             saves_revoked: baseline.is_none()
                 || context.review.findings.has_open_exclusion(&context.charter.dismissed(own)),
@@ -307,7 +308,7 @@ impl Retention {
             restored: BTreeSet::new(),
             height: self.height(),
             expiring_keepers: context.charter.expiring_keepers(),
-            ordered_from: match self.rivals.is_empty() {
+            ordered_from: match self.rivals.is_empty() && is_standing {
                 true => self.installed.as_ref().map_or(0, |header| header.last_merge),
                 false => u64::MAX,
             },
