@@ -23,7 +23,7 @@ use self::writes::Tallies;
 pub(crate) use self::writes::{OwnWrite, plan, write_deadline};
 use crate::record::coverage::Coverage;
 use crate::record::data::{
-    Checked, Conflict, Data, Failure, Final, FullRecord, Stale, Step, Timeline, cut, display,
+    Checked, Conflict, Data, Failure, Fates, Final, FullRecord, Stale, Step, Timeline, cut, display,
 };
 use crate::record::{RunRecord, Verdict, Violation};
 use crate::runner::expected::at_most;
@@ -122,7 +122,7 @@ impl Journal {
     pub(crate) fn allows(&mut self, write: &OwnWrite, value: Option<&Value>) -> bool {
         let operation = &write.operation;
         let Some(condition) = &operation.condition else { return true };
-        let name = operation.document.as_str();
+        let name = operation.document().as_str();
         let value = value.unwrap_or(&Value::Null);
         let result = Filter::parse(condition).and_then(|filter| filter.matches(name, value));
         let is_allowed = result.map_err(|problem| self.errors.insert(problem.detail)).unwrap_or(false);
@@ -138,20 +138,23 @@ impl Journal {
         self.tables.answered(write).counts.unchanged += 1;
     }
 
-    /// Records a write that changed its document, or put an entry.
-    pub(crate) fn made(&mut self, at: Time, write: &OwnWrite, heads: Vec<String>) {
+    /// Records a write that changed a document, or put an entry. `changed` has the heads by the index of the line.
+    pub(crate) fn made(&mut self, at: Time, write: &OwnWrite, changed: Vec<(usize, Vec<String>)>) {
         self.tables.answered(write).counts.made += 1;
-        // An entry has no history, so its writes are told apart by time. It is shown before the reply arrives.
-        let at_us = if heads.is_empty() { write.at } else { at };
-        let step = Step { at_us, node: write.node as u32, text: describe(&write.operation.line) };
-        if let Some((_, ttl)) = &write.operation.entry {
-            self.entries.expect(write.operation.document.as_str(), at..at + ttl.as_micros() as Time);
+        for (index, heads) in changed {
+            let line = &write.operation.lines[index];
+            // An entry has no history, so its writes are told apart by time. It is shown before the reply arrives.
+            let at_us = if heads.is_empty() { write.at } else { at };
+            let step = Step { at_us, node: write.node as u32, text: describe(&line.text) };
+            if let Some((_, ttl)) = &write.operation.entry {
+                self.entries.expect(line.document.as_str(), at..at + ttl.as_micros() as Time);
+            }
+            if write.operation.wins {
+                self.winning.extend(heads.iter().map(|head| (head.clone(), write.at)));
+            }
+            self.own_heads.extend(heads.iter().cloned());
+            self.written.entry(line.document.as_str().to_owned()).or_default().push((step, heads));
         }
-        if write.operation.wins {
-            self.winning.extend(heads.iter().map(|head| (head.clone(), write.at)));
-        }
-        self.own_heads.extend(heads.iter().cloned());
-        self.written.entry(write.operation.document.as_str().to_owned()).or_default().push((step, heads));
     }
 
     pub(crate) fn confirmed(&mut self, write: &OwnWrite) {
@@ -173,9 +176,12 @@ impl Journal {
         }
     }
 
-    pub(crate) fn refused(&mut self, write: &OwnWrite, why: &str) {
-        let name = write.operation.document.as_str();
-        let what = describe(&write.operation.line);
+    /// Records a refusal, with the index of the line that caused it.
+    pub(crate) fn refused(&mut self, write: &OwnWrite, index: Option<usize>, why: &str) {
+        let lines = &write.operation.lines;
+        let line = index.and_then(|index| lines.get(index)).unwrap_or(&lines[0]);
+        let name = line.document.as_str();
+        let what = describe(&line.text);
         let tally = self.tables.answered(write);
         tally.counts.refused += 1;
         let refusal = tally.first_refusal.get_or_insert_with(|| format!("{what} in {name}: {why}"));
@@ -187,6 +193,10 @@ impl Journal {
         let index = self.data.lost.partition_point(|other| other.at_us <= write.at_us);
         self.data.lost.insert(index, write);
         self.data.lost.truncate(LISTED_MAX);
+    }
+
+    pub(crate) fn account(&mut self, fates: Fates) {
+        self.data.fates = Some(fates);
     }
 
     fn advance(&mut self, at: Time) {
@@ -250,7 +260,8 @@ impl Journal {
         self.add_to_timeline(at, node, version);
     }
 
-    fn add_to_timeline(&mut self, at: Time, node: usize, version: &Version) {
+    /// Records what a node shows, without checking it.
+    pub(crate) fn add_to_timeline(&mut self, at: Time, node: usize, version: &Version) {
         if !node.is_multiple_of(self.stride) {
             return;
         }
@@ -291,8 +302,9 @@ impl Journal {
         }
         let data = &mut self.data;
         data.documents_total += 1;
-        let document = Final { name: name.to_owned(), value: display(Some(value)) };
-        let differs = |timeline: &Timeline| timeline.values.iter().any(|step| step.text != document.value);
+        let document = Final::new(name, value);
+        let text = display(Some(value));
+        let differs = |timeline: &Timeline| timeline.values.iter().any(|step| step.text != text);
         let is_changed = self.written.contains_key(name) || self.timelines.get(name).is_some_and(differs);
         let index = if is_changed { self.changed_listed } else { data.documents.len() };
         if index < LISTED_MAX {
@@ -391,7 +403,7 @@ impl Journal {
         let node = node as u32;
         let document = name.clone();
         let value = display(value.as_ref());
-        Failure { at_us: at, node, document, value, is_count: false, writes_total, writes }
+        Failure { at_us: at, node, document, value, is_count: false, is_sum: false, writes_total, writes }
     }
 
     /// The timeline that tells most: of a document that failed an assertion, has a conflict, or changed most often.
@@ -408,7 +420,13 @@ impl Journal {
 
 fn violation(Checked { name, holds, failure, .. }: &Checked) -> Option<Violation> {
     let failure = failure.as_ref()?;
-    let kind = if failure.is_count { "count" } else { "value" };
+    let kind = if failure.is_count {
+        "count"
+    } else if failure.is_sum {
+        "sum"
+    } else {
+        "value"
+    };
     Some(Violation {
         name: format!("{ASSERTION}{name:?}"),
         at_us: failure.at_us,

@@ -216,6 +216,15 @@ impl World {
         self.nodes[node].process.as_mut().and_then(|process| process.checked.remove(&ticket)) == Some(true)
     }
 
+    /// Takes what the reply to a write cannot carry.
+    pub(crate) fn take_details(&mut self, node: usize, ticket: u64) -> starling_crdt::internal::WriteDetails {
+        self.nodes[node]
+            .process
+            .as_mut()
+            .and_then(|process| process.details.remove(&ticket))
+            .unwrap_or_default()
+    }
+
     /// Bytes sent.
     pub fn traffic(&self) -> &Traffic {
         &self.traffic

@@ -1,5 +1,6 @@
 //! The demo, the lab and the simulator on real processes.
 
+mod application;
 mod demo;
 mod drill;
 pub mod lab;

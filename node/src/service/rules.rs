@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use serde_json::{Map, Value};
 use starling_api::Code;
 use starling_api::filter::rules::Rules;
 use starling_api::transaction::RuleList;
@@ -33,12 +32,9 @@ pub(super) struct SpaceRules {
 impl SpaceRules {
     /// Concurrent callers wait for the first.
     fn rules(&self) -> &Rules {
-        self.compiled.get_or_init(|| parse(&self.text))
+        self.compiled
+            .get_or_init(|| if self.text.is_empty() { Rules::default() } else { Rules::parse(&self.text) })
     }
-}
-
-fn parse(document: &str) -> Rules {
-    Rules::new(serde_json::from_str::<Map<String, Value>>(document).unwrap_or_default())
 }
 
 impl Validator for SpaceRules {
@@ -57,7 +53,7 @@ impl Validator for SpaceRules {
     fn violation(&self, name: &DocumentName, value: &Json) -> Option<String> {
         let text = value.to_text();
         if name.as_str() == RULES_DOCUMENT {
-            return parse(&text).fault();
+            return Rules::parse(&text).fault();
         }
         self.rules().violation(name.as_str(), &serde_json::from_str(&text).unwrap_or_default())
     }

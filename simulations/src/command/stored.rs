@@ -28,7 +28,7 @@ pub(super) fn explain(path: &Path, console: &mut Console<'_>) -> io::Result<u8> 
     };
     if console.format == OutputFormat::Json {
         let explained = json!({
-            "version": 1, "verdict": record.verdict, "cause": crate::report::words::cause(&record),
+            "version": 1, "verdict": record.verdict, "cause": crate::report::words::cause_with(&record, record.data.as_ref()),
             "violations": record.violations, "missed": record.missed,
             "missed_total": record.missed_total, "waits": crate::report::words::waits(&record), "replay": record.replay,
             "data": record.data, "coverage": record.coverage,

@@ -25,6 +25,8 @@ pub(super) struct Check {
     /// The nodes whose state has not been judged since it changed.
     changed: BTreeSet<usize>,
     checks: u64,
+    /// True once a document has had the field to add up.
+    has_term: bool,
     /// The names that it has met in its window.
     documents: BTreeSet<String>,
     entries: BTreeSet<String>,
@@ -38,6 +40,8 @@ struct Node {
     is_checked: bool,
     /// The values that it began to show before the window.
     unjudged: BTreeMap<String, Tested>,
+    /// Each name's part of the sum.
+    terms: BTreeMap<String, f64>,
 }
 
 struct Tested {
@@ -56,6 +60,7 @@ struct Failed {
 enum Wrong {
     Value(Version),
     Count(u64),
+    Sum(f64),
 }
 
 impl Check {
@@ -77,6 +82,7 @@ impl Check {
             names,
             changed: BTreeSet::new(),
             checks: 0,
+            has_term: false,
             documents: BTreeSet::new(),
             entries: BTreeSet::new(),
             error: None,
@@ -112,6 +118,7 @@ impl Check {
     pub(super) fn forget(&mut self, node: usize) {
         let Some(state) = self.change(node) else { return };
         state.unjudged.clear();
+        state.terms.clear();
         self.names.forget(node);
     }
 
@@ -122,8 +129,13 @@ impl Check {
         if is_included && version.value.is_some() {
             self.names.expect(name, 0..Time::MAX);
         }
+        let term = self.term(version).filter(|_| is_included);
         let Some(state) = self.change(node) else { return };
         state.unjudged.remove(name);
+        match term {
+            Some(term) => state.terms.insert(name.clone(), term),
+            None => state.terms.remove(name),
+        };
         let Some(value) = &version.value else { return self.names.remove(at, node, name) };
         if is_included {
             self.names.insert(at, node, name);
@@ -138,6 +150,21 @@ impl Check {
         } else {
             self.nodes.entry(node).or_default().unjudged.insert(name.clone(), tested);
         }
+    }
+
+    /// A version's part of the sum.
+    fn term(&mut self, Version { name, value, .. }: &Version) -> Option<f64> {
+        let pointer = self.assertion.sum.as_ref()?;
+        let field = value.as_ref()?.pointer(pointer)?;
+        let term = field.get("$counter").unwrap_or(field).as_f64();
+        if term.is_none() {
+            self.error = Some(format!(
+                "the assertion {:?} cannot add {name} {pointer}, which is no number",
+                self.assertion.name
+            ));
+        }
+        self.has_term |= term.is_some();
+        term
     }
 
     /// Judges the state that the nodes had from `since` until just before `now`.
@@ -161,8 +188,16 @@ impl Check {
     fn judge_node(&mut self, at: Time, node: usize) {
         let Some(state) = self.nodes.get_mut(&node).filter(|state| state.is_running) else { return };
         state.is_checked = true;
+        // An empty sum of floats is -0.
+        let sum = state.terms.values().sum::<f64>() + 0.0;
         for (name, tested) in std::mem::take(&mut state.unjudged) {
             self.judge_value(at, node, name, tested);
+        }
+        if let Some(allowed) = self.assertion.sums() {
+            self.checks += 1;
+            if !allowed.contains(&sum) {
+                self.failure.get_or_insert(Failed { at, node, what: Wrong::Sum(sum) });
+            }
         }
         let Some(allowed) = self.assertion.counts() else { return };
         self.checks += 1;
@@ -187,7 +222,7 @@ impl Check {
     pub(super) fn failed_version(&self) -> Option<&Version> {
         match &self.failure.as_ref()?.what {
             Wrong::Value(version) => Some(version),
-            Wrong::Count(_) => None,
+            Wrong::Count(_) | Wrong::Sum(_) => None,
         }
     }
 
@@ -201,6 +236,8 @@ impl Check {
             (&mut gaps.undecided, "met no running node (hostile and revoked ones are not checked): correct its \"on\", \"from\" or \"until\"".to_owned())
         } else if !entries && self.documents.is_empty() && !self.entries.is_empty() {
             (&mut gaps.undecided, "found no document to check: add entries = true".to_owned())
+        } else if self.assertion.sum.is_some() && !self.has_term {
+            (&mut gaps.undecided, "found nothing to add up: correct its \"prefix\" or \"sum\"".to_owned())
         } else if self.checks == 0 {
             let advice = "correct its \"prefix\" or \"when\", require one with count_min = 1";
             (&mut gaps.undecided, format!("found no document to check: {advice}"))
@@ -218,16 +255,14 @@ impl Check {
     /// Its result. `describe` finds the writes behind a version that failed.
     pub(super) fn finish(self, end: Time, describe: impl Fn(Time, usize, &Version) -> Failure) -> Checked {
         let Self { assertion, checks, .. } = self;
-        let failure = self.failure.map(|Failed { at, node, what }| match what {
-            Wrong::Value(version) => describe(at, node, &version),
-            Wrong::Count(count) => Failure {
-                at_us: at,
-                node: node as u32,
-                document: assertion.prefix.clone(),
-                value: count.to_string(),
-                is_count: true,
-                ..Failure::default()
-            },
+        let failure = self.failure.map(|Failed { at, node, what }| {
+            let document = assertion.prefix.clone();
+            let of_all = Failure { at_us: at, node: node as u32, document, ..Failure::default() };
+            match what {
+                Wrong::Value(version) => describe(at, node, &version),
+                Wrong::Count(count) => Failure { value: count.to_string(), is_count: true, ..of_all },
+                Wrong::Sum(sum) => Failure { value: sum.to_string(), is_sum: true, ..of_all },
+            }
         });
         let met = self.entries.len() as u64;
         let entries = if assertion.entries { met } else { 0 };

@@ -21,7 +21,7 @@ pub(crate) type Changes = BTreeSet<usize>;
 
 #[derive(Default)]
 pub(crate) struct Change {
-    hash: [u8; 32],
+    pub(crate) hash: [u8; 32],
     pub(crate) bytes: Vec<u8>,
     pub(crate) dependencies: Vec<usize>,
     /// The node on which it was first seen, and when.
@@ -78,6 +78,8 @@ pub(crate) struct Archive {
     /// The changes in bases that were listed as replaced, by the head that stands for them.
     pub(crate) replaced: BTreeMap<usize, Changes>,
     pub(crate) erasures: Vec<Erasure>,
+    /// The changes that a node lacked when it took an erasure over, until a node lists the document.
+    pub(crate) missed: Changes,
 }
 
 impl Archive {
@@ -133,6 +135,8 @@ impl Archive {
             let is_cancelled = erasure.cancelled_on.contains(&author);
             let shown = self.views.get(&author).filter(|_| erasure.issuer != author).unwrap_or(&erasure.view);
             repeats.extend(shown.iter().filter(|it| is_cancelled || covered.contains(it)));
+            // A node that takes an erasure over keeps its own value, without the changes that it lacks.
+            self.missed.extend(erasure.view.difference(shown));
             if erasure.issuer == author {
                 erasure.rewrite = Some(self.changes.len());
             }

@@ -80,7 +80,8 @@ impl<'a> Fleet<'a> {
     ) -> Result<Self, ProcessError> {
         let mut fleet = Self::new(sandbox, scenario, extensions, seed, binary).await?;
         let plans = scenario.nodes();
-        let founder = fleet.hubs.iter().copied().find(|node| plans[*node].group.role != Role::Reader);
+        let founder = fleet.hubs.iter().copied().filter(|node| plans[*node].group.role != Role::Reader);
+        let founder = founder.min_by_key(|node| plans[*node].group.role != Role::Admin);
         let founder = founder
             .ok_or_else(|| ProcessError::Setup("it needs a writer or admin that is not behind NAT".into()))?;
         for node in 0..fleet.size() {

@@ -6,8 +6,9 @@ use std::rc::Rc;
 use serde_json::Value;
 use starling_api::client::{Confirm, PatchKind, WriteOptions};
 use starling_api::document::Written;
-use starling_api::member::{FullWait, WaitQuery};
-use starling_api::{Client, ClientError, Code, Problem};
+use starling_api::member::{DocumentVersion, FullWait, WaitQuery};
+use starling_api::{Client, ClientError, Code, Heads, Problem};
+use starling_crdt::id::DocumentName;
 use tokio::task::JoinSet;
 
 use super::application::Recorded;
@@ -16,6 +17,9 @@ use super::{Clock, SPACE, clients};
 use crate::journal::OwnWrite;
 use crate::scenario::application::Operation;
 use crate::world::queue::Time;
+
+/// For each line, whether it changed its document, and the heads.
+type Results = Vec<(bool, Heads)>;
 
 pub(super) struct Script {
     pub(super) recorded: Rc<RefCell<Recorded>>,
@@ -45,7 +49,7 @@ impl Script {
         if write.operation.condition.is_none() {
             return Some(true);
         }
-        let value = match self.client.document(SPACE, write.operation.document.as_str()).await {
+        let value = match self.client.document(SPACE, write.operation.document().as_str()).await {
             Ok(document) => Some(document.value),
             Err(error) if error.problem()?.code == Code::UnknownDocument => None,
             Err(_) => return None,
@@ -54,7 +58,11 @@ impl Script {
     }
 
     async fn write(&self, write: &OwnWrite) {
-        let result = self.send(&write.operation).await;
+        let operation = &write.operation;
+        let result = match operation.is_transaction {
+            true => self.transact(operation).await,
+            false => self.send(operation).await.map(|written| vec![(written.changed, written.heads)]),
+        };
         let confirm = write.operation.confirm.filter(|_| result.is_ok());
         self.record(write, result);
         let Some(confirm) = confirm else { return };
@@ -74,7 +82,13 @@ impl Script {
         });
         let mut waits = JoinSet::new();
         for from in alternatives {
-            let mut wait = FullWait::from(clients::confirmation(write.operation.document.as_str(), confirm));
+            let mut wait =
+                FullWait::from(clients::confirmation(write.operation.document().as_str(), confirm));
+            if write.operation.is_transaction {
+                let version =
+                    |name: &DocumentName| DocumentVersion::new(name.as_str().to_owned(), Heads::default());
+                (wait.doc, wait.docs) = (None, Some(write.operation.documents().map(version).collect()));
+            }
             wait.from = from;
             let client = self.client.clone();
             waits.spawn_local(async move { client.wait_for(SPACE, &wait, &WaitQuery::default()).await });
@@ -87,6 +101,14 @@ impl Script {
         false
     }
 
+    async fn transact(&self, operation: &Operation) -> Result<Results, ClientError> {
+        let lines =
+            operation.lines.iter().map(|line| serde_json::from_str::<Value>(&line.text).unwrap_or_default());
+        let committed =
+            self.client.transact_lines(SPACE, &Vec::from_iter(lines), &WriteOptions::default()).await?;
+        Ok(committed.results.into_iter().map(|result| (result.changed, result.heads)).collect())
+    }
+
     /// A batch would not tell whether the write changed anything.
     async fn send(&self, operation: &Operation) -> Result<Written, ClientError> {
         let invalid = |error: serde_json::Error| {
@@ -94,8 +116,8 @@ impl Script {
         };
         let client = if operation.always { &self.client.clone().with_always_set() } else { &self.client };
         let client = if operation.wins { &client.clone().with_winning_set() } else { client };
-        let name = operation.document.as_str();
-        let mut line: Value = serde_json::from_str(&operation.line).map_err(invalid)?;
+        let name = operation.document().as_str();
+        let mut line: Value = serde_json::from_str(&operation.lines[0].text).map_err(invalid)?;
         line.as_object_mut().and_then(|members| members.remove("doc"));
         let options = &WriteOptions::default();
         match (line["op"].as_str(), &operation.entry) {
@@ -112,34 +134,42 @@ impl Script {
         }
     }
 
-    fn record(&self, write: &OwnWrite, result: Result<Written, ClientError>) {
+    fn record(&self, write: &OwnWrite, result: Result<Results, ClientError>) {
         let recorded = &mut *self.recorded.borrow_mut();
         let at = self.clock.now();
         recorded.counts.acknowledged += u64::from(result.is_ok());
         match result {
-            Ok(written)
-                if write
-                    .operation
-                    .entry
-                    .as_ref()
-                    .is_some_and(|(_, ttl)| written.changed || !ttl.is_zero()) =>
-            {
-                recorded.journal.made(at, write, Vec::new())
-            }
-            Ok(Written { changed: false, .. }) => recorded.journal.unchanged(write),
-            Ok(Written { heads, .. }) => {
-                recorded.journal.made(at, write, heads.hashes().to_vec());
-                let document = write.operation.document.as_str().to_owned();
-                recorded.acknowledged.push(Acknowledged {
-                    node: write.node,
-                    at,
-                    document,
-                    heads: heads.into(),
-                });
+            Ok(results) => {
+                let is_put = write.operation.entry.as_ref().is_some_and(|(_, ttl)| !ttl.is_zero());
+                let mut changed = Vec::new();
+                for (index, (_, heads)) in
+                    results.into_iter().enumerate().filter(|(_, (is_new, _))| *is_new || is_put)
+                {
+                    if write.operation.entry.is_some() {
+                        changed.push((index, Vec::new()));
+                        continue;
+                    }
+                    changed.push((index, heads.hashes().to_vec()));
+                    let document = write.operation.lines[index].document.as_str().to_owned();
+                    recorded.acknowledged.push(Acknowledged {
+                        node: write.node,
+                        at,
+                        document,
+                        heads: heads.into(),
+                    });
+                }
+                match changed.is_empty() {
+                    true => recorded.journal.unchanged(write),
+                    false => recorded.journal.made(at, write, changed),
+                }
             }
             Err(ClientError::Refused(problem)) => {
                 recorded.counts.refused += 1;
-                recorded.journal.refused(write, &problem.detail);
+                let index = problem.line().and_then(|line| line.checked_sub(1));
+                // The journal names the line by its operation, so the detail loses its line number.
+                let detail =
+                    index.and(problem.detail.split_once(": ")).map_or(&*problem.detail, |(_, rest)| rest);
+                recorded.journal.refused(write, index, detail);
             }
             // The node is down, and the write stays missed.
             Err(_) => {}

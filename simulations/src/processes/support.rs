@@ -1,6 +1,7 @@
 //! Detects scenario features that real processes cannot run or measure, so that none is skipped silently.
 
 use crate::runner::faults;
+use crate::scenario::application::When;
 use crate::scenario::{Behaviour, Clock, Expect, FaultKind, Loaded, extensions};
 
 /// The largest fleet: about 5 GiB of memory.
@@ -32,11 +33,16 @@ pub(crate) fn unsupported(loaded: &Loaded, seed: u64) -> Vec<String> {
     let mut found: Vec<String> = faults.map(|fault| format!("fault {}", fault.kind.name())).collect();
     let groups = || scenario.groups.iter();
     let links = || scenario.network.links.iter().map(|link| link.shape).chain([scenario.network.all]);
+    let assertions =
+        loaded.extensions().map(|extensions| extensions.application.assertions).unwrap_or_default();
+    let has_running_sum = assertions.iter().any(|it| it.sum.is_some() && it.when != When::End);
     let settings = [
         ("group.behaviour", groups().any(|group| group.behaviour != Behaviour::Honest)),
         ("group.clock", groups().any(|group| group.clock != Clock::default())),
         ("group.disk.capacity", groups().any(|group| group.disk.capacity.is_some())),
         ("group.disk.sync", groups().any(|group| group.disk.sync != crate::scenario::Disk::default().sync)),
+        // A follower gets the documents of one commit one by one.
+        ("assert.sum without when = \"end\"", has_running_sum),
         ("network.duplicate", links().any(|link| link.duplicate > Some(0.0))),
         ("network.reorder", links().any(|link| link.reorder > Some(0.0))),
     ];

@@ -17,6 +17,8 @@ pub(crate) enum Exception {
     ErasedBase,
     /// The oracle never sees a write that an erasure makes overdue in the same commit.
     ErasedInOwnCommit,
+    /// An erasure whose writer is lost leaves an older value or none, and a warning reports that.
+    TakenOver,
     /// An erasure drops the edits that were overdue when it arrived.
     ErasedOverdue,
     /// An erasure does not end, and so leaves values in the store, if its writer has lost its disk.

@@ -15,6 +15,9 @@ use super::{RunRecord, Verdict};
 /// Longest value, in characters.
 const VALUE_CHARS_MAX: usize = 300;
 
+/// The same for a final document.
+const FINAL_CHARS_MAX: usize = 64 * 1024;
+
 /// Most items of each kind in the summary of a run.
 pub(crate) const SUMMARY_ITEMS_MAX: usize = 5;
 
@@ -58,6 +61,9 @@ pub(crate) struct Data {
     /// The first of the acknowledged writes that were lost with a disk. The text is the document's name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) lost: Vec<Step>,
+    /// Absent for real processes, and before 0.8.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) fates: Option<Fates>,
     /// A digest of the final names and values. Absent with a random workload.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) outcome: Option<String>,
@@ -75,6 +81,28 @@ pub(crate) struct Data {
     pub(crate) first_refusal: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) timeline: Option<Timeline>,
+}
+
+/// What became of the acknowledged changes to documents. A transaction counts once for each that it changed.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Fates {
+    /// The sum of the next six.
+    pub(crate) total: u64,
+    pub(crate) arrived: u64,
+    /// Some node still lacked them at the end.
+    pub(crate) pending: u64,
+    pub(crate) lost: u64,
+    /// By a revocation or a fork.
+    pub(crate) dropped: u64,
+    /// By a prune.
+    pub(crate) hidden: u64,
+    /// Erased or discarded while they were hidden.
+    pub(crate) erased: u64,
+    /// The numbers of confirmed ones among the lost, and among the dropped, hidden and erased.
+    pub(crate) lost_confirmed: u64,
+    pub(crate) taken_confirmed: u64,
+    /// The first of the dropped, hidden and erased. The text is the document's name and the fate.
+    pub(crate) listed: Vec<Step>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -148,6 +176,9 @@ pub(crate) struct Failure {
     /// True if `document` is the prefix, and `value` the number of names under it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_count: bool,
+    /// The same for the sum of a field under it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_sum: bool,
     /// The number of writes to the document that the node had, and the latest of them.
     pub(crate) writes_total: u64,
     pub(crate) writes: Vec<Step>,
@@ -203,7 +234,21 @@ impl FullRecord {
             data.documents.truncate(SUMMARY_ITEMS_MAX);
             data.conflicts.truncate(SUMMARY_ITEMS_MAX);
             data.lost.truncate(SUMMARY_ITEMS_MAX);
+            data.fates.iter_mut().for_each(|fates| fates.listed.truncate(SUMMARY_ITEMS_MAX));
         }
+    }
+}
+
+impl Final {
+    pub(crate) fn new(name: &str, value: &Value) -> Self {
+        Self { name: name.to_owned(), value: cut(&plain(value).to_string(), FINAL_CHARS_MAX) }
+    }
+}
+
+impl Fates {
+    /// The number of writes that a revocation, a fork, a prune or an erasure has taken.
+    pub(crate) fn taken(&self) -> u64 {
+        self.dropped + self.hidden + self.erased
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::figures::{count, several, time};
 use crate::record::RunRecord;
-use crate::record::data::{Absence, Checked, Conflict, Data, Failure, Stale, cut};
+use crate::record::data::{Absence, Checked, Conflict, Data, Failure, Fates, Stale, cut};
 
 /// Longest value on a line of text.
 const VALUE_CHARS_MAX: usize = 60;
@@ -40,7 +40,7 @@ fn stale(record: &RunRecord, data: &Data) -> String {
         format!("old values were read by {groups}")
     } else if record.propagation.arrivals == 0 {
         "no write to a document was delivered".to_owned()
-    } else if record.writes.lost_with_disks > 0 {
+    } else if record.writes.lost_with_disks > 0 || taken(data) > 0 {
         "the writes that were not lost arrived within a second".to_owned()
     } else if record.has_entries() {
         "the writes to documents arrived within a second".to_owned()
@@ -57,6 +57,35 @@ pub(super) fn lacked(record: &RunRecord, Absence { node, name, from_us, for_us }
     format!("{} lacked {name} {period} {}", record.node_name(*node), time(*from_us))
 }
 
+/// The number of acknowledged changes that a revocation, a fork, a prune or an erasure has taken.
+pub(super) fn taken(data: &Data) -> u64 {
+    data.fates.as_ref().map_or(0, Fates::taken)
+}
+
+fn of_which_confirmed(confirmed: u64) -> String {
+    if confirmed == 0 { String::new() } else { format!(", {} of them confirmed", count(confirmed)) }
+}
+
+fn account(fates: &Fates) -> String {
+    let kinds = [
+        (fates.arrived, "arrived"),
+        (fates.pending, "had not reached every node"),
+        (fates.lost, "lost with a disk"),
+        (fates.dropped, "dropped by a revocation or fork"),
+        (fates.hidden, "hidden by a prune"),
+        (fates.erased, "erased"),
+    ];
+    let parts = kinds
+        .iter()
+        .filter(|(number, _)| *number > 0)
+        .map(|(number, words)| format!("{} {words}", count(*number)));
+    let confirmed = match fates.lost_confirmed + fates.taken_confirmed {
+        0 => String::new(),
+        number => format!("; {} of those that are gone had been confirmed", count(number)),
+    };
+    format!("{} acknowledged: {}{confirmed}", count(fates.total), Vec::from_iter(parts).join(", "))
+}
+
 /// The lines about luck, lost writes and delays, as (label, text).
 pub(super) fn findings(record: &RunRecord, data: &Data, listed_max: usize) -> Vec<(&'static str, String)> {
     let mut lines = Vec::new();
@@ -68,8 +97,18 @@ pub(super) fn findings(record: &RunRecord, data: &Data, listed_max: usize) -> Ve
     }
     if record.writes.lost_with_disks > 0 {
         let all = several(record.writes.acknowledged, "acknowledged write");
-        lines.push(("lost", format!("{} of {all} lost with a disk", count(record.writes.lost_with_disks))));
+        let confirmed = of_which_confirmed(data.fates.as_ref().map_or(0, |fates| fates.lost_confirmed));
+        lines.push((
+            "lost",
+            format!("{} of {all} lost with a disk{confirmed}", count(record.writes.lost_with_disks)),
+        ));
     }
+    lines.extend(
+        data.fates
+            .iter()
+            .filter(|fates| fates.pending + fates.taken() > 0)
+            .map(|fates| ("changes", account(fates))),
+    );
     lines.push((STALE, stale(record, data)));
     for absence in data.lacked_entries.iter().take(listed_max) {
         lines.push(("entries", format!("{}, while it was live", lacked(record, absence))));
@@ -95,6 +134,9 @@ pub(super) fn failure(record: &RunRecord, failure: &Failure) -> String {
     let node = record.node_name(*node);
     if failure.is_count {
         return format!("at {}, {node} had {value} under {document:?}", time(*at_us));
+    }
+    if failure.is_sum {
+        return format!("at {}, the sum under {document:?} was {value} on {node}", time(*at_us));
     }
     let writes = several(*writes_total, "write");
     format!("at {}, {node} showed {document} as {value}, after {writes}", time(*at_us))

@@ -23,7 +23,7 @@ pub fn explain(record: &RunRecord) -> String {
 pub(crate) fn explain_with(record: &RunRecord, data: Option<&Data>) -> String {
     let mut out = String::new();
     let _ = writeln!(out, "{}: {} (seed {})", record.verdict.word(), record.scenario, record.seed);
-    let _ = writeln!(out, "{}", words::cause(record));
+    let _ = writeln!(out, "{}", words::cause_with(record, data));
     if let Some(planted) = &record.planted {
         let _ = writeln!(out, "This build has an injected defect: {planted}.");
     }
@@ -36,6 +36,7 @@ pub(crate) fn explain_with(record: &RunRecord, data: Option<&Data>) -> String {
     violations(record, &mut out);
     expectations(record, &mut out);
     lost_with_disks(record, data.map_or(&[], |data| &data.lost), &mut out);
+    data.and_then(|data| data.fates.as_ref()).into_iter().for_each(|fates| taken(record, fates, &mut out));
     lost(record, &mut out);
     waited(record, &mut out);
     silent(record, &mut out);
@@ -105,6 +106,20 @@ fn lost_with_disks(record: &RunRecord, listed: &[Step], out: &mut String) {
     if !listed.is_empty() {
         more(all, listed.len().min(LINES_MAX), out);
     }
+}
+
+fn taken(record: &RunRecord, fates: &crate::record::data::Fates, out: &mut String) {
+    if fates.taken() > 0 {
+        let _ = writeln!(
+            out,
+            "\ndropped, hidden or erased: {}",
+            figures::several(fates.taken(), "acknowledged change")
+        );
+    }
+    for Step { at_us, node, text } in fates.listed.iter().take(LINES_MAX) {
+        let _ = writeln!(out, "  {} at {}, to {text}", record.node_name(*node), figures::time(*at_us));
+    }
+    more(fates.taken(), fates.listed.len().min(LINES_MAX), out);
 }
 
 /// Lists the writes that never arrived.

@@ -18,7 +18,7 @@ use std::fmt::Write as _;
 use super::figures;
 use super::junit::escape;
 use super::words;
-use crate::record::data::FullRecord;
+use crate::record::data::{Data, FullRecord};
 use crate::record::{RunRecord, Verdict};
 use crate::scenario::application::DEFAULTS;
 
@@ -41,7 +41,7 @@ pub fn page(record: &RunRecord, beside: &[Beside]) -> String {
 pub(crate) fn page_with(record: &FullRecord, beside: &[Beside]) -> String {
     let data = record.data.as_ref();
     document(&format!("{}: {}", record.verdict.word(), record.scenario), |out| {
-        head(record, beside, out);
+        head(record, data, beside, out);
         if let Some(data) = data {
             data::section(record, data, out);
         }
@@ -98,11 +98,17 @@ fn document(title: &str, body: impl FnOnce(&mut String)) -> String {
 
 const STYLE: &str = include_str!("page/page.css");
 
-fn head(record: &RunRecord, beside: &[Beside], out: &mut String) {
+fn head(record: &RunRecord, data: Option<&Data>, beside: &[Beside], out: &mut String) {
     let word = record.verdict.word();
+    let gone = match record.writes.lost_with_disks + data.map_or(0, super::data::taken) {
+        0 => String::new(),
+        count => {
+            format!("<span class=\"gone\">{} lost</span>", figures::several(count, "acknowledged write"))
+        }
+    };
     let _ = write!(
         out,
-        "<header class=\"{word}\"><div class=\"verdict\"><span class=\"badge\">{mark} {word}</span>\
+        "<header class=\"{word}\"><div class=\"verdict\"><span class=\"badge\">{mark} {word}</span>{gone}\
          <h1>{name}</h1><span class=\"seed\">seed {seed}</span></div><p class=\"summary\">{summary}</p>\
          <p class=\"cause\">{cause}</p><p class=\"again\"><span>run it again</span><code>{replay}</code></p>",
         mark = match record.verdict {
@@ -113,7 +119,7 @@ fn head(record: &RunRecord, beside: &[Beside], out: &mut String) {
         name = escape(&record.scenario),
         seed = number("/seed", record.seed, record.seed.to_string()),
         summary = escape(&record.summary),
-        cause = escape(&words::cause(record)),
+        cause = escape(&words::cause_with(record, data)),
         replay = escape(&record.replay),
     );
     let file = toml::from_str::<toml::Table>(&record.scenario_toml).unwrap_or_default();

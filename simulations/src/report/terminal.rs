@@ -126,13 +126,13 @@ fn run(record: &FullRecord, colour: Colour, out: &mut String) {
     // Releases before 0.4.0 print the cause first, and could not run a scenario with its own data.
     let is_own = record.data.as_ref().is_some_and(|data| data.is_own);
     if !is_own {
-        line(out, "", &words::cause(record));
+        line(out, "", &words::cause_with(record, record.data.as_ref()));
     }
     for (label, text) in record.data.iter().flat_map(|data| data::lines(record, data, SUMMARY_ITEMS_MAX)) {
         line(out, label, &text.replace('\n', " "));
     }
     if is_own {
-        line(out, "outcome", &words::cause(record));
+        line(out, "outcome", &words::cause_with(record, record.data.as_ref()));
     }
     if let Some(planted) = &record.planted {
         line(out, "planted", &format!("this build has an injected defect: {planted}"));

@@ -44,6 +44,9 @@ pub fn measured(judged: &Judged) -> String {
 pub(crate) fn measured_in(record: &RunRecord, judged: &Judged) -> String {
     let lost = record.writes.lost_with_disks;
     let mut text = measured(judged);
+    if judged.name == "writes_accepted_min" && record.writes.refused > 0 {
+        text += ", counting only healthy nodes";
+    }
     if ["no_lost_writes", "converges_within", "propagation_p99_max"].contains(&judged.name.as_str()) {
         if lost > 0 {
             text += &format!(", not counting {} lost with a disk", count(lost));
@@ -71,6 +74,11 @@ pub fn title(violation: &Violation) -> String {
 /// Explains the verdict: the first violation and its likely cause, the reasons for an undecided run, or the faults and
 /// outcome of a run that held.
 pub fn cause(record: &RunRecord) -> String {
+    cause_with(record, None)
+}
+
+/// Like [`cause`], with the writes that are gone for another reason than a lost disk.
+pub(crate) fn cause_with(record: &RunRecord, data: Option<&crate::record::data::Data>) -> String {
     if let Some(violation) = record.violations.first() {
         return violated(record, violation) + &filled(record);
     }
@@ -100,7 +108,15 @@ pub fn cause(record: &RunRecord) -> String {
         0 => "none lost".to_owned(),
         lost => format!("{} lost with a disk", count(lost)),
     };
-    let kept = format!(" {} acknowledged, {lost}.", several(record.writes.acknowledged, "write"));
+    let kept = match data.and_then(|data| data.fates.as_ref()).filter(|fates| fates.taken() > 0) {
+        Some(fates) => format!(
+            " Of {}, {} dropped, hidden or erased, and {} lost with a disk.",
+            several(fates.total, "acknowledged change"),
+            count(fates.taken()),
+            if fates.lost == 0 { "none".to_owned() } else { count(fates.lost) }
+        ),
+        None => format!(" {} acknowledged, {lost}.", several(record.writes.acknowledged, "write")),
+    };
     went + &settled + &kept + &filled(record)
 }
 

@@ -34,7 +34,7 @@ impl Application {
         let written = writes
             .iter()
             .filter(|write| write.operation.entry.is_none())
-            .map(|write| &write.operation.document);
+            .flat_map(|write| write.operation.documents());
         let bytes =
             |(name, value): &(DocumentName, Json)| 2_000 + 8 * (name.as_str().len() + value.to_text().len());
         Self {
@@ -91,10 +91,15 @@ impl Run<'_> {
 
     /// Tells the journal what a node shows now, if it follows that document.
     pub(super) fn note_value(&mut self, node: usize, name: &DocumentName) {
-        if self.is_followed(name) && self.is_honest(node) && self.world.node(node).runs() {
+        let is_honest = self.is_honest(node);
+        if self.is_followed(name)
+            && (is_honest || self.is_to_be_revoked(node))
+            && self.world.node(node).runs()
+        {
             let absent = || Version { name: name.as_str().to_owned(), heads: Vec::new(), value: None };
             let version = self.version(node, name).unwrap_or_else(absent);
-            self.application.journal.shown(self.world.now(), node, &version);
+            let record = if is_honest { Journal::shown } else { Journal::add_to_timeline };
+            record(&mut self.application.journal, self.world.now(), node, &version);
         }
     }
 
@@ -145,6 +150,8 @@ impl Run<'_> {
             }
         }
         self.application.journal.end(self.world.now());
+        let fates = self.account_for_writes();
+        self.application.journal.account(fates);
         for ((document, _), _, change) in self.oracle.ledger.entries() {
             if let Some(at_us) = change.acknowledged.filter(|_| change.excused) {
                 self.application.journal.lost(Step {

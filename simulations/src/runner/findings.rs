@@ -168,11 +168,19 @@ impl Run<'_> {
         let place = |node: usize| self.world.stands_at(node);
         let bands =
             self.bands.iter().filter(|band| self.faults[band.fault as usize].spans.iter().any(is_active));
-        cut_between(bands, (place(node), other.map(place)), (from, to)).or_else(|| {
+        // A node behind NAT reaches the others only through a hub.
+        let hubs = Vec::from_iter((0..self.plans.len()).filter(|node| !self.world.is_behind_nat(*node)));
+        let from_hubs = |end: usize| {
+            let is_cut = |band: &&Band| hubs.iter().all(|hub| parts(band, (place(end), Some(*hub))));
+            let bands = bands.clone().filter(|_| self.world.is_behind_nat(end)).filter(is_cut);
+            cut_between(bands, (place(end), hubs.first().copied()), (from, to))
+        };
+        let direct = cut_between(bands.clone(), (place(node), other.map(place)), (from, to));
+        direct.or_else(|| [node].into_iter().chain(other).find_map(from_hubs)).or_else(|| {
             let is_in_the_way = |span: &FaultSpan| {
                 let struck = |node: usize| span.nodes.contains(&(node as u32));
-                let mut hubs = (0..self.plans.len()).filter(|node| !self.world.is_behind_nat(*node));
-                is_active(span) && (struck(node) || other.is_some_and(struck) || hubs.all(struck))
+                is_active(span)
+                    && (struck(node) || other.is_some_and(struck) || hubs.iter().copied().all(struck))
             };
             let fault = self
                 .faults

@@ -118,6 +118,11 @@ impl Run<'_> {
                 membership::check(node, &absent)
             }
             (Probe::Confirm { write, covered, asked }, Ok(Reply::Waited(waited))) => {
+                for (_, document, heads) in
+                    covered.iter().filter(|(number, ..)| waited.satisfied && *number == write)
+                {
+                    self.note_confirmed(node, document, Some(heads));
+                }
                 let holders = waited.holders.iter().filter_map(|key| self.world.nodes_of(*key).next());
                 let holders = holders.filter(|holder| self.is_honest(*holder) && !self.loses_disk(*holder));
                 let lacking = covered.iter().find_map(|(number, document, heads)| {

@@ -9,8 +9,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use starling_api::member::Nodes;
-use starling_crdt::document::Annotation;
-use starling_crdt::internal::{Subject, WaitRequest};
+use starling_crdt::document::{Annotation, Edit};
+use starling_crdt::internal::{OwnWrites, Subject, WaitRequest, WriteDetails};
 use starling_crdt::replica::{self, Command, Condition, Event, LocalRequest, Refusal, Reply, Write};
 
 use super::run::{Agenda, Run};
@@ -96,9 +96,14 @@ impl Run<'_> {
                 let counted = u64::from(self.is_honest(node));
                 self.clients.counts.asked += counted;
                 let removes_entry = write.operation.entry.as_ref().is_some_and(|(_, ttl)| ttl.is_zero());
-                if is_up && removes_entry && self.read_value(node, &write.operation.document).is_none() {
+                if is_up && removes_entry && self.read_value(node, write.operation.document()).is_none() {
                     self.clients.counts.acknowledged += counted;
                     self.application.journal.unchanged(&write);
+                    continue;
+                }
+                if let Some(violation) = self.entry_violation(&write).filter(|_| is_up && !removes_entry) {
+                    self.clients.counts.refused += counted;
+                    self.application.journal.refused(&write, None, &violation);
                     continue;
                 }
                 self.application.scripts.unanswered += counted;
@@ -117,26 +122,48 @@ impl Run<'_> {
             .operation
             .condition
             .as_ref()
-            .and_then(|_| self.read_value(write.node, &write.operation.document));
+            .and_then(|_| self.read_value(write.node, write.operation.document()));
         self.application.journal.allows(write, value.as_ref())
+    }
+
+    /// The rule that refuses an expiring entry. The core checks only documents.
+    fn entry_violation(&self, OwnWrite { node, operation, .. }: &OwnWrite) -> Option<String> {
+        let Edit::Put { value, .. } = &operation.entry.as_ref().map(|_| &operation.lines[0])?.edit else {
+            return None;
+        };
+        self.validator(*node, operation.documents())?.violation(operation.document(), value)
     }
 
     fn submit_own(&mut self, OwnWrite { node, operation, .. }: &OwnWrite) -> Option<u64> {
         if let Some((put, _)) = &operation.entry {
             return self.world.command(*node, Command::PutEntry(put.clone()));
         }
-        let write = Box::new(Write {
+        let mut writes = Vec::from_iter(operation.lines.iter().map(|line| Write {
             space: self.founding.space,
-            document: operation.document.clone(),
-            edit: operation.edit.clone(),
-            condition: Condition::default(),
+            document: line.document.clone(),
+            edit: line.edit.clone(),
+            condition: Condition { absent: line.if_absent, ..Condition::default() },
             request_id: None,
-        });
-        if !operation.always && !operation.wins {
+        }));
+        let mut annotation = Annotation::default().with_check(self.validator(*node, operation.documents()));
+        if operation.is_transaction {
+            let writes = writes.into_iter().map(Into::into).collect();
+            return self.world.submit_event(*node, |ticket| Event::Transaction {
+                ticket,
+                writes,
+                annotation,
+            });
+        }
+        let write = Box::new(writes.pop()?);
+        if operation.always || operation.wins {
+            annotation = annotation.with_always(&write.edit);
+        }
+        if operation.wins {
+            annotation = annotation.with_wins(&write.edit);
+        }
+        if annotation == Annotation::default() {
             return self.world.submit(*node, LocalRequest::Write(write));
         }
-        let annotation = Annotation::default().with_always(&write.edit);
-        let annotation = if operation.wins { annotation.with_wins(&write.edit) } else { annotation };
         self.world.submit_event(*node, |ticket| Event::Write { ticket, write, annotation })
     }
 
@@ -146,6 +173,7 @@ impl Run<'_> {
         node: usize,
         ticket: u64,
         reply: &Result<Reply, Refusal>,
+        details: WriteDetails,
     ) {
         let Some(Request { write, is_confirmation, .. }) =
             self.application.scripts.take_request(node, ticket)
@@ -153,7 +181,7 @@ impl Run<'_> {
             return;
         };
         if !is_confirmation {
-            self.record_own_write(at, &write, reply);
+            self.record_own_write(at, &write, reply, details);
             if reply.is_ok()
                 && let Some(ticket) = self.request_confirmation(&write)
             {
@@ -164,11 +192,18 @@ impl Run<'_> {
             }
         } else if matches!(reply, Ok(Reply::Waited(waited)) if waited.satisfied) {
             self.application.journal.confirmed(&write);
+            write.operation.documents().for_each(|document| self.note_confirmed(node, document, None));
         }
         self.run_script(node);
     }
 
-    fn record_own_write(&mut self, at: Time, write: &OwnWrite, reply: &Result<Reply, Refusal>) {
+    fn record_own_write(
+        &mut self,
+        at: Time,
+        write: &OwnWrite,
+        reply: &Result<Reply, Refusal>,
+        details: WriteDetails,
+    ) {
         // The writes of a node that is to be revoked need not arrive.
         let is_honest = self.is_honest(write.node);
         if is_honest {
@@ -180,17 +215,29 @@ impl Run<'_> {
             self.clients.counts.acknowledged += u64::from(reply.is_ok());
             self.clients.counts.refused += u64::from(reply.is_err());
         }
-        let journal = &mut self.application.journal;
-        match reply {
-            Err(refusal) => journal.refused(write, &refusal.to_string()),
-            Ok(_) if write.operation.entry.is_some() => journal.made(at, write, Vec::new()),
-            Ok(Reply::Written(written)) if written.changed => {
-                for head in written.heads.iter().filter(|_| is_honest) {
-                    self.oracle.ledger.acknowledge(write.operation.document.as_str(), &head.0, at);
-                }
-                journal.made(at, write, written.heads.iter().map(ToString::to_string).collect());
+        let first = match reply {
+            Err(refusal) => {
+                let why = details.violation.unwrap_or_else(|| refusal.to_string());
+                return self.application.journal.refused(write, details.refused, &why);
             }
-            Ok(_) => journal.unchanged(write),
+            Ok(Reply::Written(first)) if write.operation.entry.is_none() => first,
+            Ok(_) => return self.application.journal.made(at, write, vec![(0, Vec::new())]),
+        };
+        let mut changed = Vec::new();
+        for (index, written) in
+            [first].into_iter().chain(&details.others).enumerate().filter(|(_, it)| it.changed)
+        {
+            let document = &write.operation.lines[index].document;
+            let heads = Vec::from_iter(written.heads.iter().map(|head| head.0));
+            for head in heads.iter().filter(|_| is_honest) {
+                self.oracle.ledger.acknowledge(document.as_str(), head, at);
+            }
+            self.note_acknowledged(at, write.node, document, &heads);
+            changed.push((index, written.heads.iter().map(ToString::to_string).collect()));
+        }
+        match changed.is_empty() {
+            true => self.application.journal.unchanged(write),
+            false => self.application.journal.made(at, write, changed),
         }
     }
 
@@ -203,16 +250,20 @@ impl Run<'_> {
             Nodes::All => replica::Nodes::All,
             Nodes::AtLeast(count) => replica::Nodes::Count(count as usize),
         };
-        let document = Some(operation.document.clone());
+        if confirm_from.is_none() && !operation.is_transaction {
+            let document = Some(operation.document().clone());
+            let wait =
+                LocalRequest::Wait { space: self.founding.space, document, nodes, timeout: confirm.timeout };
+            return self.world.submit(*node, wait);
+        }
+        // Among its own writes, one that changed nothing may have left no document.
+        let own = operation.is_transaction.then_some(OwnWrites { since: 0, change: None });
+        let subject = Subject::Documents(operation.documents().map(|name| (name.clone(), own)).collect());
+        let mut wait = WaitRequest::new(subject, nodes, confirm.timeout);
         if let Some(group) = confirm_from {
-            let mut wait = WaitRequest::new(Subject::of(document, None), nodes, confirm.timeout);
             let others = group.iter().filter(|other| *other != node);
             wait.groups.push(others.map(|other| self.world.node(*other).key).collect());
-            return self.world.command(*node, Command::Wait(wait));
         }
-        self.world.submit(
-            *node,
-            LocalRequest::Wait { space: self.founding.space, document, nodes, timeout: confirm.timeout },
-        )
+        self.world.command(*node, Command::Wait(wait))
     }
 }

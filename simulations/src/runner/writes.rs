@@ -56,6 +56,7 @@ impl Run<'_> {
         if !self.is_honest(node) {
             return self.write_untrusted(&write);
         }
+        self.refuse_workload_rules(node, write.document);
         self.clients.counts.asked += 1;
         let harmed = self.is_harmed(node);
         if !harmed && write.number.is_multiple_of(READ_EVERY) && self.has_recovered(node) {
@@ -81,7 +82,8 @@ impl Run<'_> {
     pub(super) fn replied(&mut self, at: Time, node: usize, ticket: u64, reply: Result<Reply, Refusal>) {
         self.race_replied(ticket, &reply);
         self.transfers.replied(node, ticket, &reply);
-        self.own_write_replied(at, node, ticket, &reply);
+        let details = self.world.take_details(node, ticket);
+        self.own_write_replied(at, node, ticket, &reply, details);
         let Some(asked) = self.clients.asked.get_mut(&ticket) else { return };
         asked.answered = true;
         let asked_at = asked.at;
@@ -145,6 +147,9 @@ impl Run<'_> {
             let sums = self.clients.increments.entry(write.document).or_default();
             sums.0 += by;
             sums.1 -= by;
+        }
+        if changed {
+            self.note_acknowledged(at, node, name, &heads);
         }
         if !changed || self.note_if_cut(write, &heads) {
             return;

@@ -10,6 +10,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use starling_api::client::Confirm;
 use starling_api::member::Nodes;
+use starling_api::transaction::WRITES_MAX;
 use starling_crdt::document::{Edit, Json, body};
 use starling_crdt::entry::Put;
 use starling_crdt::id::DocumentName;
@@ -54,7 +55,7 @@ pub(crate) struct Write {
     pub(crate) at: Span,
     pub(crate) every: Option<Span>,
     pub(crate) until: Option<Span>,
-    /// A line of a batch, as a table or as JSON text.
+    /// A line of a batch, as a table or as JSON text, or the list of a transaction's lines.
     op: Value,
     #[serde(rename = "if")]
     condition: Option<String>,
@@ -80,6 +81,9 @@ pub(crate) struct Assertion {
     pub(crate) holds: Option<String>,
     pub(super) count_min: Option<u64>,
     pub(super) count_max: Option<u64>,
+    pub(crate) sum: Option<String>,
+    pub(super) sum_min: Option<f64>,
+    pub(super) sum_max: Option<f64>,
     #[serde(default)]
     pub(crate) on: Selector,
     pub(crate) from: Option<Span>,
@@ -104,15 +108,53 @@ pub(crate) enum When {
 /// A write as one node makes it.
 #[derive(Clone, Debug)]
 pub(crate) struct Operation {
-    pub(crate) line: String,
-    pub(crate) document: DocumentName,
-    pub(crate) edit: Edit,
+    /// Never empty.
+    pub(crate) lines: Vec<Line>,
+    pub(crate) is_transaction: bool,
     pub(crate) condition: Option<String>,
     pub(crate) always: bool,
     pub(crate) wins: bool,
     pub(crate) confirm: Option<Confirm>,
     /// For an expiring entry, its put and its TTL.
     pub(crate) entry: Option<(Put, Duration)>,
+}
+
+/// A line of a batch or of a transaction.
+#[derive(Clone, Debug)]
+pub(crate) struct Line {
+    pub(crate) text: String,
+    pub(crate) document: DocumentName,
+    pub(crate) edit: Edit,
+    pub(crate) if_absent: bool,
+}
+
+impl Line {
+    fn parse(text: String, is_transaction: bool) -> Result<Self, String> {
+        if !is_transaction {
+            let (document, edit) = body::batch_line(text.as_bytes()).1.map_err(|error| error.to_string())?;
+            return Ok(Self { text, document, edit, if_absent: false });
+        }
+        match body::TransactionLine::parse(text.as_bytes()).map_err(|error| error.to_string())? {
+            body::TransactionLine { if_heads: Some(_), .. } => {
+                Err("a scenario cannot know heads: replace \"if_heads\" with a patch that tests a value"
+                    .to_owned())
+            }
+            body::TransactionLine { document, edit, if_absent, .. } => {
+                Ok(Self { text, document, edit, if_absent })
+            }
+        }
+    }
+}
+
+impl Operation {
+    /// The document of its first line, which `if` reads.
+    pub(crate) fn document(&self) -> &DocumentName {
+        &self.lines[0].document
+    }
+
+    pub(crate) fn documents(&self) -> impl Iterator<Item = &DocumentName> {
+        self.lines.iter().map(|line| &line.document)
+    }
 }
 
 impl Application {
@@ -161,11 +203,21 @@ impl Assertion {
             .map(|_| self.count_min.unwrap_or(0)..=self.count_max.unwrap_or(u64::MAX))
     }
 
+    /// The allowed sums, if it limits them.
+    pub(crate) fn sums(&self) -> Option<RangeInclusive<f64>> {
+        self.sum_min
+            .or(self.sum_max)
+            .map(|_| self.sum_min.unwrap_or(f64::MIN)..=self.sum_max.unwrap_or(f64::MAX))
+    }
+
     /// Its filter and its limits, as text.
     pub(crate) fn condition(&self) -> String {
         let min = self.count_min.map(|min| format!("count_min = {min}"));
         let max = self.count_max.map(|max| format!("count_max = {max}"));
-        Vec::from_iter([self.holds.clone(), min, max].into_iter().flatten()).join(", ")
+        let sum = self.sum.as_ref().map(|pointer| format!("sum = {pointer:?}"));
+        let sum_min = self.sum_min.map(|min| format!("sum_min = {min}"));
+        let sum_max = self.sum_max.map(|max| format!("sum_max = {max}"));
+        Vec::from_iter([self.holds.clone(), min, max, sum, sum_min, sum_max].into_iter().flatten()).join(", ")
     }
 }
 
@@ -193,8 +245,24 @@ impl Write {
             };
             text.replace(NODE, &escaped(&node.name)).replace(GROUP, &escaped(&node.group.name))
         };
-        let line = fill(&self.op.as_str().map_or_else(|| self.op.to_string(), str::to_owned));
-        let (document, edit) = body::batch_line(line.as_bytes()).1.map_err(|error| error.to_string())?;
+        let is_transaction = self.op.is_array();
+        let parse = |op: &Value| {
+            Line::parse(fill(&op.as_str().map_or_else(|| op.to_string(), str::to_owned)), is_transaction)
+        };
+        let ops = self.op.as_array().map_or(std::slice::from_ref(&self.op), Vec::as_slice);
+        let lines = ops.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
+        let mut seen = BTreeSet::new();
+        if !(1..=WRITES_MAX).contains(&lines.len()) {
+            return Err(format!("a transaction must have 1 to {WRITES_MAX} writes"));
+        } else if let Some(line) = lines.iter().find(|line| !seen.insert(&line.document)) {
+            return Err(format!(
+                "{:?} is written twice: combine its writes in one patch",
+                line.document.as_str()
+            ));
+        } else if is_transaction && (self.always || self.wins || self.ttl.is_some()) {
+            return Err("a transaction cannot have \"always\", \"wins\" or \"ttl\"".to_owned());
+        }
+        let Line { document, edit, .. } = &lines[0];
         if self.always && !matches!(edit, Edit::Set { .. }) {
             return Err("\"always\" needs op = \"set\"".to_owned());
         }
@@ -202,10 +270,9 @@ impl Write {
             return Err("\"wins\" needs op = \"set\"".to_owned());
         }
         Ok(Operation {
-            entry: self.entry(&document, &edit)?,
-            line,
-            document,
-            edit,
+            entry: self.entry(document, edit)?,
+            lines,
+            is_transaction,
             condition: self.condition.as_deref().map(fill),
             always: self.always,
             wins: self.wins,

@@ -71,9 +71,10 @@ impl SpacePlan {
         }
     }
 
-    /// The member that creates the space: the first that may write every document.
+    /// The member that creates the space: the first admin, or without one the first that may write every document.
     pub(crate) fn founder(&self) -> Option<usize> {
-        self.members.iter().find(|(_, rights)| rights.may_write("")).map(|(node, _)| *node)
+        let writers = self.members.iter().filter(|(_, rights)| rights.may_write(""));
+        writers.min_by_key(|(_, rights)| rights.role != Role::Admin).map(|(node, _)| *node)
     }
 
     /// The workload that writes to this space.
@@ -129,7 +130,10 @@ pub(crate) fn spaces(scenario: &Scenario, extensions: &Extensions) -> Vec<SpaceP
     let mut shared = SpacePlan { members: rights.enumerate().collect(), ..SpacePlan::shared(&[], 0) };
     let mut next = 0;
     let writers = |workload: &Workload| workload.writers.candidates(scenario).into_iter().collect();
-    shared.add_documents(&writers(&scenario.workload), scenario.workload.documents, &mut next);
+    // Beside the scenario's own documents, a prefix gets none of a workload that never writes.
+    let is_idle = scenario.workload.rate == 0.0 && !extensions.application.is_empty();
+    let writing = if is_idle { BTreeSet::new() } else { writers(&scenario.workload) };
+    shared.add_documents(&writing, scenario.workload.documents, &mut next);
     let mut all = vec![shared];
     for (table, space) in extensions.spaces.iter().enumerate() {
         let writers = writers(&space.workload);

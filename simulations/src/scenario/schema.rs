@@ -32,7 +32,7 @@ fn of(shape: &Shape) -> Value {
         Shape::Text => json!({ "type": "string", "minLength": 1 }),
         Shape::Whole(min, max) => json!({ "type": "integer", "minimum": min, "maximum": max }),
         Shape::Number(min, max) => json!({ "type": "number", "minimum": min, "maximum": max }),
-        Shape::Json => json!({ "type": ["object", "string"] }),
+        Shape::Json => json!({ "type": ["object", "string", "array"] }),
         Shape::Flag => json!({ "type": "boolean" }),
         Shape::Span | Shape::Offset => quantity("us|ms|s|m|h|d|w"),
         Shape::Size => quantity("B|KiB|MiB|GiB"),

@@ -90,7 +90,7 @@ pub(crate) fn check(node: &Node, shape: &Shape, found: &mut Vec<Complaint>) {
         (Shape::Text, Value::Text(text)) if text.trim().is_empty() => {
             complain("this must not be empty".into())
         }
-        (Shape::Json, Value::Text(_) | Value::Table(_)) => {}
+        (Shape::Json, Value::Text(_) | Value::Table(_) | Value::List(_)) => {}
         (Shape::Text, Value::Text(_)) | (Shape::Flag, Value::Flag(_)) => {}
         (Shape::Whole(min, max), Value::Whole(whole)) => {
             if !(min..=max).contains(&whole) {
@@ -248,7 +248,7 @@ impl Shape {
             Self::Whole(min, max) => format!("a whole number from {min} to {max}"),
             Self::Number(min, max) => format!("a number from {min} to {max}"),
             Self::CountOrAll => "a number of nodes, or \"all\"".into(),
-            Self::Json => "a table, or JSON in quotes".into(),
+            Self::Json => "a table, JSON in quotes, or a list of those".into(),
             Self::Flag => "true or false".into(),
             Self::Span => "a duration in quotes, such as \"90s\"".into(),
             Self::Offset => "a duration in quotes, such as \"-2s\"".into(),

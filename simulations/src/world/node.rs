@@ -111,6 +111,8 @@ pub(super) struct Process {
     pub(super) reports: super::retention::Reports,
     /// The results of the checks that have not been collected, by ticket.
     pub(super) checked: BTreeMap<u64, bool>,
+    /// The details of the writes whose replies are still to be handled, by ticket.
+    pub(super) details: BTreeMap<u64, starling_crdt::internal::WriteDetails>,
     pub(super) commits: Arc<AtomicU64>,
     /// Time of its next timer wake-up.
     pub(super) wake_at: Time,

@@ -114,6 +114,7 @@ impl World {
             reader: Reader::new(reader, READER_BYTES),
             replica,
             checked: BTreeMap::new(),
+            details: BTreeMap::new(),
             commits,
             wake_at: Time::MAX,
             busy_until: self.now,

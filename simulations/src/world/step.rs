@@ -115,6 +115,9 @@ impl World {
             match action {
                 Action::Freshness(space, report) if *space == self.space => copy = Some(*report),
                 Action::Checked(ticket, result) => _ = process.checked.insert(ticket.0, result.is_ok()),
+                Action::WriteDetails(ticket, details) => {
+                    _ = process.details.insert(ticket.0, details.clone())
+                }
                 _ => {}
             }
             process.entries.note(action);

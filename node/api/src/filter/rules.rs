@@ -37,6 +37,19 @@ impl Rules {
         )
     }
 
+    /// Parses the text of the rules document. One that cannot be read refuses every write.
+    #[must_use]
+    pub fn parse(document: &str) -> Self {
+        match serde_json::from_str::<serde_json::Map<String, Value>>(document) {
+            Ok(fields) => Self::new(fields),
+            Err(error) => Self(vec![Rule {
+                prefix: String::new(),
+                source: Value::Null,
+                filter: Err(error.to_string()),
+            }]),
+        }
+    }
+
     /// Describes the first invalid rule.
     #[must_use]
     pub fn fault(&self) -> Option<String> {

@@ -47,7 +47,15 @@ pub(super) fn record(
     let samples = ledger.samples.iter().step_by(ledger.samples.len() / SAMPLES_MAX + 1);
     judge::add_curves(&mut record, &samples.cloned().collect::<Vec<_>>(), &deliveries);
     if record.propagation.missing == 0 {
+        // An upgrade waits until the members agree, so the time since its end alone would hide how long that took.
+        let only_upgrades_follow =
+            actions.iter().all(|it| it.to <= ledger.healed || it.step.kind == Kind::Upgrade);
+        record.timings.healed_us = if only_upgrades_follow { ledger.healed.min(healed) } else { healed };
         judge::add_convergence(&mut record, &deliveries);
+        let after_faults = record.timings.convergence_us;
+        record.timings.healed_us = healed;
+        judge::add_convergence(&mut record, &deliveries);
+        record.timings.convergence_us = record.timings.convergence_us.max(after_faults);
     }
     let mut findings = std::mem::take(&mut ledger.findings);
     findings.undecided.append(&mut observed.findings.undecided);

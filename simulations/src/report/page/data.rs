@@ -47,6 +47,18 @@ pub(super) fn section(record: &RunRecord, data: &Data, out: &mut String) {
         let title = "The writes that led to it";
         folded(title, ["time", "node", "write"], failure.writes.iter().map(row), failure.writes_total, out);
     }
+    let lost = data.lost.iter().map(|write| (write, format!("{}: lost with a disk", write.text)));
+    let taken = data.fates.iter().flat_map(|fates| &fates.listed).map(|write| (write, write.text.clone()));
+    let gone = lost
+        .chain(taken)
+        .map(|(write, text)| [figures::time(write.at_us), record.node_name(write.node).to_owned(), text]);
+    folded(
+        "Lost writes",
+        ["time", "node", "document"],
+        gone,
+        record.writes.lost_with_disks + words::taken(data),
+        out,
+    );
     if let Some(refusal) = &data.first_refusal {
         let _ = write!(out, "<p class=\"failed\">Refused: {}</p>", escape(refusal));
     }
@@ -64,6 +76,10 @@ pub(super) fn section(record: &RunRecord, data: &Data, out: &mut String) {
     table("Final documents", ["name", "value"], documents, (data.documents_total, data.is_own), out);
     out.push_str("</section>");
 }
+
+/// The kinds of fault during which a node shows nothing.
+const OUTAGES: [&str; 9] =
+    ["crash", "kill-in-io", "restart", "churn", "lose-unsynced", "torn-write", "wipe", "restore", "pause"];
 
 fn folded<const N: usize>(
     title: &str,
@@ -130,6 +146,12 @@ fn chart(record: &RunRecord, data: &Data, timeline: &Timeline, out: &mut String)
             let class = format!("side{}", rank % COLOURS);
             let title = format!("from {}: {}", figures::time(step.at_us), step.text);
             block((&class, label, &title), (time.x(step.at_us), time.x(until)), y, out);
+        }
+        for fault in record.faults.iter().filter(|fault| OUTAGES.contains(&fault.kind.as_str())) {
+            let label = if ["wipe", "restore"].contains(&fault.kind.as_str()) { &fault.kind } else { "down" };
+            for span in fault.spans.iter().filter(|span| span.nodes.contains(node)) {
+                block(("outage", label, &fault.words), (time.x(span.from_us), time.x(span.to_us)), y, out);
+            }
         }
     }
     let failures = data.assertions.iter().filter_map(|checked| checked.failure.as_ref());

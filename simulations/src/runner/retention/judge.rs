@@ -8,12 +8,14 @@
 //! *effects* of a view also include the changes that it writes again (*readmits*). The *grace period* is the time for
 //! which pruning waits for an absent member.
 
+use std::collections::BTreeMap;
+
 use starling_crdt::document::Json;
-use starling_crdt::id::ChangeHash;
+use starling_crdt::id::{ChangeHash, DocumentName};
 use starling_crdt::replica::{DocumentChange, IncidentKind};
 use starling_crdt::verify::verify;
 
-use crate::oracle::archive::{Change, Erasure};
+use crate::oracle::archive::{Change, Changes, Erasure};
 use crate::oracle::contents::Contents;
 use crate::properties::Finding;
 use crate::properties::exceptions::Exception;
@@ -22,6 +24,7 @@ use crate::properties::retention::{
     UNNOTICED,
 };
 use crate::report::figures;
+use crate::runner::fates::Fate;
 use crate::runner::run::Run;
 use crate::runner::workload::PlannedEdit;
 use crate::scenario::extensions::CommandKind;
@@ -63,6 +66,45 @@ impl Run<'_> {
         self.check_finished();
     }
 
+    /// Returns a function that tells what became of a change.
+    pub(in crate::runner) fn fates_with_retention(&self) -> impl Fn(&DocumentName, ChangeHash) -> Fate {
+        let mut fates = BTreeMap::new();
+        let sound = self.sound();
+        for (document, archive) in self.retention.archives.iter().enumerate() {
+            let nodes = Vec::from_iter(sound.iter().copied().filter(|node| self.replicates(*node, document)));
+            let listed = Changes::from_iter(nodes.iter().flat_map(|node| self.listed(*node, document)));
+            let all = archive.select(|_| true);
+            let views =
+                Vec::from_iter(nodes.iter().map(|node| archive.views.get(node).cloned().unwrap_or_default()));
+            let shown = Vec::from_iter(views.iter().map(|view| archive.effects(view.iter().copied())));
+            // A write also counts if a later deletion or an erasure's new value has taken its place.
+            let lacking = Vec::from_iter(
+                views.iter().map(|view| retention::lost(archive, &all, view, &Changes::new())),
+            );
+            for (number, change) in archive.changes.iter().enumerate() {
+                let is_held = nodes.iter().any(|node| change.held.contains_key(node));
+                let fate = if shown.iter().all(|shown| shown.contains(&number)) {
+                    Fate::Arrived
+                } else if !self.is_honest(change.author) && (listed.contains(&number) || !is_held) {
+                    Fate::Dropped
+                } else if listed.contains(&number) {
+                    Fate::Hidden
+                } else if change.is_erased && change.listed.is_some() {
+                    Fate::Erased
+                } else if lacking.iter().all(|lacking| !lacking.contains(&number)) {
+                    Fate::Arrived
+                } else if is_held {
+                    Fate::Pending
+                } else {
+                    Fate::Lost
+                };
+                fates.insert((self.name_of(document), change.hash), fate);
+            }
+        }
+        // The oracle misses a change only if it left its store in the commit that made it.
+        move |name, change| fates.get(&(name.clone(), change.0)).copied().unwrap_or(Fate::Erased)
+    }
+
     /// Checks an event that watchers get.
     pub(in crate::runner) fn check_reported_change(&mut self, node: usize, change: &DocumentChange) {
         let number = self.retention.names.iter().position(|name| *name == change.document);
@@ -96,7 +138,9 @@ impl Run<'_> {
             && (archive.erasures.len() > 1 || !archive.replaced.is_empty())
             && self.exceptions.has(Exception::HiddenRewrite);
         // The erasure of a deleted document replaces a concurrent one's value with none, and lists that value.
-        let has_no_value = |erasure: &Erasure| Contents::of(&archive.twin(&erasure.view)).value.is_none();
+        let has_no_value = |erasure: &Erasure| {
+            !erasure.view.is_empty() && Contents::of(&archive.twin(&erasure.view)).value.is_none()
+        };
         let is_replaced = self.exceptions.has(Exception::RivalErasure)
             && archive
                 .erasures

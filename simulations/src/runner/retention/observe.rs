@@ -250,12 +250,22 @@ impl Run<'_> {
                     .or_default()
                     .extend(version.iter().flat_map(|view| view.difference(&listed)));
             }
+            // An erased change is listed only to stand for the value that its erasure left without a successor.
+            let number = archive.number(&kept.change);
+            let erasure =
+                number.and_then(|it| archive.erasures.iter().find(|erasure| erasure.view.contains(&it)));
+            archive
+                .missed
+                .extend(erasure.filter(|it| !it.cancelled_on.contains(&node)).iter().flat_map(|it| &it.view));
             for number in archive.named_by(&kept.change) {
                 let change = &mut archive.changes[number];
                 change.listed.get_or_insert(now);
                 change.is_late = self.oracle.hostile.contains(&change.author);
                 change.is_erased |= awaits_erasure && kept.code.as_deref() == Some(OVERDUE);
             }
+        }
+        for missed in std::mem::take(&mut archive.missed) {
+            archive.changes[missed].is_erased |= self.exceptions.has(Exception::TakenOver);
         }
     }
 

@@ -13,8 +13,12 @@ pub(super) const WRITE: Shape = Shape::Table(&[
     may("at", Shape::Span, "When, or when first. Default 0s."),
     may("every", Shape::Span, "Repeat at this interval."),
     may("until", Shape::Span, "When repeating stops. Default: the end of the duration."),
-    must("op", Shape::Json, "A line of `starling batch`. {node} and {group} are the node's name and group."),
-    may("if", Shape::Text, "A --where filter. A node writes only if its copy of the document matches."),
+    must(
+        "op",
+        Shape::Json,
+        "A line of `starling batch`, or a list of them as one transaction. {node} and {group} are the node's name and group.",
+    ),
+    may("if", Shape::Text, "A --where filter. A node writes only if its copy of the first document matches."),
     may("always", Shape::Flag, "Record a set even if it repeats the node's value, like --always."),
     may("wins", Shape::Flag, "Make a set beat concurrent ordinary writes, like --wins."),
     may(
@@ -33,6 +37,7 @@ pub(super) const WRITE: Shape = Shape::Table(&[
     may("optional", Shape::Flag, "The run may pass without these writes."),
 ]);
 
+const SUM: Shape = Shape::Number(-1e15, 1e15);
 const COUNT: Shape = Shape::Whole(0, 1_000_000);
 
 pub(super) const ASSERT: Shape = Shape::Table(&[
@@ -41,6 +46,13 @@ pub(super) const ASSERT: Shape = Shape::Table(&[
     may("holds", Shape::Text, "A --where filter that each of them must match. An absent document passes."),
     may("count_min", COUNT, "Each node must have at least this many of them."),
     may("count_max", COUNT, "Each node must have at most this many of them."),
+    may(
+        "sum",
+        Shape::Text,
+        "A JSON Pointer to a number or counter, which is added up over them. An absent one is 0.",
+    ),
+    may("sum_min", SUM, "On each node, that sum must be at least this."),
+    may("sum_max", SUM, "On each node, that sum must be at most this."),
     may("on", Shape::Selector, "The nodes that are checked while they run. Default all."),
     may("from", Shape::Span, "When checking starts. Default 0s."),
     may("until", Shape::Span, "When checking stops. Default: the end of the drain."),

@@ -42,7 +42,7 @@ impl Lint<'_> {
                             .iter()
                             .for_each(|text| self.filter(text, &["write", &index, "if"]));
                         if operation.entry.is_some() { &mut entries } else { &mut names }
-                            .insert(operation.document);
+                            .extend(operation.documents().cloned());
                     }
                     Err(words) => self.complain(&["write", &index, "op"], words),
                 }
@@ -131,14 +131,25 @@ impl Lint<'_> {
         self.fixed_selector(&assertion.on, &path("on"));
         if let Some(holds) = &assertion.holds {
             self.filter(holds, &path("holds"));
-        } else if assertion.counts().is_none() {
+        } else if assertion.counts().is_none() && assertion.sum.is_none() {
             self.complain(
                 &path("name"),
-                "this asserts nothing: add \"holds\", \"count_min\" or \"count_max\"",
+                "this asserts nothing: add \"holds\", \"count_min\", \"count_max\" or \"sum\"",
             );
         }
         if assertion.counts().is_some_and(|counts| counts.is_empty()) {
             self.complain(&path("count_max"), "this must be at least \"count_min\"");
+        }
+        match (&assertion.sum, assertion.sums()) {
+            (Some(pointer), _) if !pointer.starts_with('/') => {
+                self.complain(&path("sum"), "write a JSON Pointer such as \"/n\"")
+            }
+            (Some(_), None) => self.complain(&path("sum"), "this needs \"sum_min\" or \"sum_max\""),
+            (None, Some(_)) => self.complain(&path("name"), "\"sum_min\" and \"sum_max\" need \"sum\""),
+            (_, Some(sums)) if sums.is_empty() => {
+                self.complain(&path("sum_max"), "this must be at least \"sum_min\"")
+            }
+            _ => {}
         }
         let from = assertion.from.unwrap_or_default();
         let end = self.scenario.end();
