@@ -296,7 +296,7 @@ pub(super) fn erase_page(
         Ok(u64::from(is_erased) * ERASE_WRITES)
     })?;
     if next.is_last {
-        space.retention.overdue.erase(step, space.index, &erasures, released, &space.charter.lineage(own))?;
+        space.retention.overdue.erase(step, space.index, &erasures, released, (&space.charter, own))?;
     }
     next.has_skipped |= run_page(step, "erase", names, |step, name| {
         // The new value may be a base of a concurrent (*rival*) baseline, which can be merged only after the erasure.

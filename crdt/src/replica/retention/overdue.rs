@@ -330,11 +330,15 @@ impl OverdueIndex {
         index: SpaceIndex,
         erasures: &Erasures,
         released: &BTreeSet<StatementId>,
-        own_keys: &BTreeSet<AuthorKey>,
+        (charter, own): (&Charter, AuthorKey),
     ) -> Result<(), StoreError> {
+        let own_keys = &charter.lineage(own);
         for name in self.names() {
             let Some(last) = erasures.last(&name) else { continue };
-            let is_earlier = |edit: &OverdueRecord| released.contains(&last) && edit.erasure != Some(last);
+            // An edit may have been saved by a later erasure, which has been cancelled since.
+            let is_since = |id| id == last || charter.past_of(&[id]).is_some_and(|cites| cites(last));
+            let is_earlier =
+                |edit: &OverdueRecord| released.contains(&last) && !edit.erasure.is_some_and(is_since);
             // A concurrent erasure may have arrived first, and saved the changes that this one lists.
             let is_listed = |edit: &OverdueRecord| {
                 edit.edit.is_some() && edit.id.seq <= erasures.listed(&name, edit.id.actor)
