@@ -76,7 +76,9 @@ pub(super) fn warnings<'a>(
             .map(|it| it.member.key)
             .filter(|key| !space.recovery.report.left_space.contains(key))
     };
-    let keys = std::collections::BTreeSet::from_iter(spaces.clone().flat_map(stays_in));
+    // A node that has yet to join has heard from nobody, and writes nothing.
+    let joined = spaces.clone().filter(|space| space.report.membership.is_some());
+    let keys = std::collections::BTreeSet::from_iter(joined.flat_map(stays_in));
     let staying = Vec::from_iter(hosts.iter().copied().filter(|host| keys.contains(&host.member.key)));
     let warnings = [
         falling_behind(spaces),

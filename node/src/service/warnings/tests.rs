@@ -345,6 +345,16 @@ fn a_member_on_too_old_a_version_is_named_even_while_it_is_stopped() {
 }
 
 #[test]
+fn a_node_that_has_yet_to_join_calls_no_member_old() {
+    let founder = MemberReport { last_word: None, connected: false, ..member(2, "ship") };
+    let mut snapshot = node_snapshot(vec![space(vec![founder])]);
+    let warns = |snapshot: &NodeSnapshot| snapshot.warnings().iter().any(|it| it.code == "old-version");
+    assert!(warns(&snapshot));
+    snapshot.spaces[0].report.membership = None;
+    assert!(!warns(&snapshot));
+}
+
+#[test]
 fn a_member_never_heard_from_counts_as_old_unless_it_has_just_joined() {
     let warning = |connected, seconds| {
         let since = Some(Duration::from_secs(seconds));
