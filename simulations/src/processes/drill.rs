@@ -201,7 +201,9 @@ impl Drill<'_> {
         let record =
             record::record(scenario, extensions, simulated, observed, &actions, &mut ledger.borrow_mut());
         let played = ledger.borrow_mut().played.finish(record.timings.virtual_us);
-        let coverage = Some(Coverage::new(scenario, extensions, played));
+        let mut coverage = Coverage::new(scenario, extensions, played);
+        coverage.warnings.extend(record::delayed_actions(&actions, &coverage.faults, &ledger.borrow().names));
+        let coverage = Some(coverage);
         let record = FullRecord { coverage, effects: ledger.borrow().effects.0.clone(), ..record.into() };
         Ok(Drilled { record, script: script.borrow().render(), steps: steps[..taken].to_vec() })
     }

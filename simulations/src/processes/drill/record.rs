@@ -6,7 +6,9 @@
 use super::ledger::{Ledger, Standing};
 use crate::processes::judge::{self, Acknowledged, Delivery, Observed};
 use crate::properties::recovery::Write;
+use crate::record::coverage::{FaultTable, Period};
 use crate::record::{FaultRecord, FaultSpan, RunRecord, SAMPLES_MAX};
+use crate::report::figures::time;
 use crate::scenario::drill::{Arrival, Kind, Step};
 use crate::scenario::extensions::Extensions;
 use crate::scenario::{Scenario, word};
@@ -65,6 +67,20 @@ pub(super) fn record(
     }
     record.expectations = judge::expectations(&scenario.expect, &record, &observed, &deliveries);
     judge::conclude(scenario, extensions, record, findings)
+}
+
+/// Warns of the scenario's actions that were due during a fault, and ended only after it.
+pub(super) fn delayed_actions(actions: &[Taken], faults: &[FaultTable], names: &[String]) -> Vec<String> {
+    let warning = |Taken { step, to, .. }: &Taken| {
+        let is_passed =
+            |period: &Period| (period.from_us..period.to_us).contains(&step.at.0) && *to > period.to_us;
+        let number = 1 + faults.iter().position(|fault| fault.actual.iter().any(is_passed))?;
+        let (action, due, end) = (describe(*step, names), time(step.at.0), time(*to));
+        Some(format!(
+            "{action} was due at {due}, during [[fault]] {number}, but ended only after that fault, at {end}"
+        ))
+    };
+    actions.iter().filter(|action| !action.step.is_drawn).filter_map(warning).collect()
 }
 
 /// The arrivals of a write. `None` if it was never confirmed and no member has it.
