@@ -98,6 +98,12 @@ pub fn scenario(seed: u64) -> String {
     if draft.dice.percent(50) {
         draft.readmit();
     }
+    if draft.dice.percent(20) {
+        draft.join_late();
+    }
+    if draft.dice.percent(30) {
+        draft.own_data();
+    }
     let faults = Vec::from_iter(draft.faults.into_iter().map(|fault| fault.table));
     draft.file.insert("fault".into(), faults.into());
     draft.file.to_string()
@@ -202,6 +208,57 @@ impl Draft {
                 group.insert(self.dice.pick(&["nat", "nat", "leaf"]).into(), true.into());
             }
             self.push("group", group);
+        }
+    }
+
+    /// Lets a writer join during the run.
+    fn join_late(&mut self) {
+        let rank = self.dice.within(1..=self.fleet.nodes.len() as i64 - 1) as usize;
+        let node = self.fleet.nodes[rank];
+        let at = self.timeline.new_anchor(&mut self.dice).clamp(1, self.timeline.duration - 1);
+        if !self.fleet.admins.contains(&node) && Some(node) != self.fleet.revoked {
+            let group = self.file["group"][rank].as_table_mut().expect("a table");
+            group.insert("joins".into(), span(at));
+        }
+    }
+
+    /// Adds two accounts with transactions and notes, and records that may expire. An erasure may name one of them.
+    fn own_data(&mut self) {
+        let account = |name: &str| {
+            format!(r#""own/{name}": {{"n": {{"$counter": 10}}, "note": "first note of {name}"}}"#)
+        };
+        self.push("data", toml! { json = (format!("{{{}, {}}}", account("x"), account("y"))) });
+        let mut sum_max = 20;
+        for number in 0..self.dice.within(2..=8) {
+            let op = match self.dice.within(0..=3) {
+                0 => toml! { op = "set" doc = "own/x" pointer = "/note" value = (format!("later note {number}")) }.into(),
+                1 => toml! { op = "put" doc = "seen/last" value = { number = number } }.into(),
+                _ => {
+                    sum_max += 3;
+                    let line = |doc: &str, by: i64| toml! { op = "increment" doc = doc pointer = "/n" by = by };
+                    Value::from(vec![line("own/x", 1), line("own/y", 2)])
+                }
+            };
+            let (at, on) = (span(self.timeline.near(&mut self.dice)), self.dice.pick(&self.fleet.nodes));
+            self.push("write", toml! { at = at on = on op = op optional = true });
+        }
+        self.push("data", toml! { json = r#"{"seen/last": {}}"# });
+        self.push(
+            "assert",
+            toml! { name = "nothing counts twice" prefix = "own/" sum = "/n" sum_max = sum_max },
+        );
+        if let Some(retention) = self.file.get_mut("retention").and_then(Value::as_table_mut)
+            && self.dice.percent(50)
+        {
+            retention.entry("expire").or_insert(span(5_000));
+            retention.insert("expire_prefix".into(), "seen/".into());
+        }
+        let erasures = self.file.get_mut("erase").and_then(Value::as_array_mut).into_iter().flatten();
+        for erase in erasures.filter_map(Value::as_table_mut) {
+            if self.dice.percent(50) {
+                erase.remove("document");
+                erase.insert("doc".into(), self.dice.pick(&["own/x", "own/x", "own/y", "seen/last"]).into());
+            }
         }
     }
 

@@ -105,6 +105,7 @@ impl Run<'_> {
             Agenda::ReconnectNode { fault, time, node } => self.reconnect_node(fault, time, node),
             Agenda::Guarded(command) => self.attempt(command),
             Agenda::Equivocate(event) => self.equivocate(event),
+            Agenda::Join(node) => self.join(node),
             Agenda::Start(node) => self.start(node),
             Agenda::ChurnDown { fault, time, node, round } => self.churn_down(fault, time, node, round),
             Agenda::ChurnUp { fault, time, node, round } => self.churn_up(fault, time, node, round),

@@ -167,9 +167,10 @@ impl Run<'_> {
         let read =
             |document: &Document| Some((document.existing_value(None).ok()??, document.conflicts().ok()?));
         let Some((value, conflicts)) = self.with_document(node, name, read).flatten() else { return };
-        let author = |change: &ChangeHash| match self.oracle.ledger.change(name.as_str(), &change.0) {
-            Some((_, _, entry)) => self.world.node(entry.author).name.clone(),
-            None => "another node".to_owned(),
+        let author = |change: &ChangeHash| {
+            let stored = self.oracle.ledger.change(name.as_str(), &change.0).map(|(.., entry)| entry.author);
+            let author = self.retention.author(name, change).or(stored);
+            author.map_or("another node", |author| &self.world.node(author).name).to_owned()
         };
         let listed = conflicts.iter().map(|conflict| {
             let values = conflict.values.iter().map(|one| Authored {

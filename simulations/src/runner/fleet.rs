@@ -49,6 +49,10 @@ pub(super) fn setup_with<'a>(
         // The hosts share one configuration, which names them too.
         (0..plans.len()).filter(|node| !behind_nat[*node]).for_each(|node| seeds[node].push(node));
     }
+    let is_late = |node: usize| extensions.joins(plans[node].group_index).is_some();
+    if scenario.topology == Topology::Full {
+        seeds.iter_mut().for_each(|seeds| seeds.retain(|seed| !is_late(*seed)));
+    }
     let mut nodes = Vec::with_capacity(plans.len());
     for (index, plan) in plans.iter().enumerate() {
         let id = StoreId(chance.bytes(Purpose::StoreId, index as u64, 0));
@@ -58,9 +62,8 @@ pub(super) fn setup_with<'a>(
         };
         let disk = Disk::new(kind, id);
         let mut store = disk.open(id, plans.len()).map_err(|error| error.to_string())?;
-        store.commit(&founding.rows).map_err(|error| error.to_string())?;
-        further(index)
-            .into_iter()
+        let rows = [&founding.rows].into_iter().chain(further(index));
+        rows.filter(|_| !is_late(index))
             .try_for_each(|rows| store.commit(rows))
             .map_err(|error| error.to_string())?;
         drop(store);

@@ -71,10 +71,12 @@ impl Run<'_> {
             || self.world.node(node).is_paused()
     }
 
-    /// Returns true if a fault keeps the node down. It restarts when the last such fault ends, or at the final heal.
+    /// Returns true if the node has yet to join, or a fault keeps it down. It restarts when the last such fault ends, or
+    /// at the final heal.
     pub(super) fn is_held_down(&self, node: usize) -> bool {
         let now = self.world.now();
-        now < self.scenario.duration.0 && self.faults.iter().any(|fault| fault.holds_down(node, now))
+        self.joins_at(node).is_some_and(|at| now < at)
+            || (now < self.scenario.duration.0 && self.faults.iter().any(|fault| fault.holds_down(node, now)))
     }
 
     /// Returns true if the node's disk suffers bit rot at any time in this run.

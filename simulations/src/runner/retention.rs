@@ -2,25 +2,28 @@
 //! deletes documents.
 //!
 //! In such a run, `observe` copies every commit into the archives (unpruned histories kept outside the nodes), and
-//! `judge` checks properties 29 to 34 and 39 against them. `finishing` checks property 40.
+//! `judge` and `counters` check properties 29 to 34 and 39 against them. `finishing` checks property 40.
 //!
 //! In an archive, a node's *view* is the changes behind its heads. A change is *held* by the nodes that have had it,
 //! and *listed* once one reports it as overdue or quarantined. To *readmit* it is to write it again. *Short-lived*
 //! documents are extra ones that writers create, edit and delete repeatedly. *Incidents* are the problems that a
 //! replica reports, such as overdue edits or a refused baseline.
 
+mod counters;
 mod finishing;
 mod judge;
+mod names;
 mod observe;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use starling_crdt::admin::Erased;
 use starling_crdt::document::{Edit, Json, Pointer};
-use starling_crdt::id::{AuthorKey, StatementId};
+use starling_crdt::id::{AuthorKey, ChangeHash, DocumentName, SpaceId, StatementId};
 use starling_crdt::replica::{Command, Condition, Incident, LocalRequest, RetentionStatus, Write};
 use starling_crdt::store::Table;
 
+use self::names::Names;
 use super::freshness::Guarded;
 use super::run::{Agenda, Run};
 use super::workload;
@@ -28,12 +31,12 @@ use crate::oracle::archive::{Archive, Changes, Erasure};
 use crate::properties::exceptions::Exception;
 use crate::properties::retention::{NO_RESURRECTION, NOT_APPLICABLE};
 use crate::record::{FaultRecord, FaultSpan};
+use crate::scenario::extensions::Erase;
 use crate::scenario::layout::SHARED;
 use crate::world::chance::Purpose;
 use crate::world::link::ppm;
 use crate::world::process::Death;
 use crate::world::queue::{SECOND, Time};
-use starling_crdt::id::{DocumentName, SpaceId};
 
 /// Interval at which every node is asked for its incidents.
 const POLL: Time = 2 * SECOND;
@@ -61,9 +64,7 @@ pub(super) enum Due {
 pub(super) struct Retention {
     /// One for each document, by number. Empty unless the scenario prunes or erases.
     archives: Vec<Archive>,
-    /// Their names: those of every space, and then the short-lived ones, which are in the shared space.
-    names: Vec<DocumentName>,
-    first_short_lived: usize,
+    names: Names,
     /// The (node, document) pairs that were written and have not been read since.
     unread: BTreeSet<(usize, usize)>,
     /// The erasures that were submitted and are not in their issuer's store yet, each with its event and document.
@@ -82,6 +83,8 @@ pub(super) struct Retention {
     readmitted: BTreeMap<usize, Time>,
     /// The values written to short-lived documents, each with its document.
     values: Vec<(usize, String)>,
+    /// The acknowledged edits of the scenario's own writes, each with its document and change.
+    own_edits: Vec<(usize, ChangeHash, Edit)>,
     actions: Vec<FaultRecord>,
     prunes: u64,
     pub(super) power_cuts: u64,
@@ -94,6 +97,18 @@ impl Retention {
     /// Returns true if the scenario prunes or erases.
     pub(super) fn is_on(&self) -> bool {
         !self.archives.is_empty()
+    }
+
+    /// Records an acknowledged edit of one of the scenario's own documents.
+    pub(super) fn note_own_edit(&mut self, name: &DocumentName, heads: &[ChangeHash], edit: &Edit) {
+        let written = self.names.number(name.as_str()).zip(heads.first());
+        self.own_edits.extend(written.map(|(document, change)| (document, *change, edit.clone())));
+    }
+
+    /// The node that made a change.
+    pub(super) fn author(&self, name: &DocumentName, change: &ChangeHash) -> Option<usize> {
+        let archive = &self.archives[self.names.number(name.as_str())?];
+        Some(archive.changes[archive.number(change)?].author)
     }
 
     /// Records that a node's disk went back to `time`.
@@ -112,14 +127,16 @@ impl Run<'_> {
         let short_lived = extensions.retention.as_ref().map_or(0, |retention| retention.short_lived);
         let planned = self.layout.spaces.iter().flat_map(|space| space.documents());
         let mut names = Vec::from_iter(planned.map(|document| self.layout.name(document).clone()));
-        self.retention.first_short_lived = names.len();
+        let first_short_lived = names.len();
         if let Some(retention) = &extensions.retention {
             let name =
                 |number| DocumentName::new(format!("{}{number:04}", retention.short_lived_prefix())).ok();
             names.extend((names.len()..).take(short_lived as usize).filter_map(name));
         }
+        let short_lived_numbers = first_short_lived..names.len();
+        names.extend(self.application.names.iter().cloned());
         self.retention.archives.resize_with(names.len(), Archive::default);
-        self.retention.names = names;
+        self.retention.names = Names::new(names, short_lived_numbers);
         self.findings.not_applicable = NOT_APPLICABLE;
         let policy = extensions.retention.iter().map(|retention| (retention.at.0, Due::Policy));
         let erasures = (0..).zip(&extensions.erase).map(|(event, erase)| (erase.at.0, Due::Erase(event)));
@@ -166,12 +183,12 @@ impl Run<'_> {
     }
 
     fn name_of(&self, document: usize) -> DocumentName {
-        self.retention.names[document].clone()
+        self.retention.names.all[document].clone()
     }
 
     /// Returns true if a node is a member of a document's space.
     fn replicates(&self, node: usize, document: usize) -> bool {
-        self.oracle.ledger.replicates(node, self.retention.names[document].as_str())
+        self.oracle.ledger.replicates(node, self.retention.names.all[document].as_str())
     }
 
     /// Returns true if a node shows a workload document that does not stem from the initial one, because a host that had
@@ -187,11 +204,14 @@ impl Run<'_> {
                 || (archive.hides_rewrite(node) && self.exceptions.has(Exception::HiddenRewrite)))
     }
 
-    /// The number of the document that an `[[erase]]` names. It counts only those of the shared space.
-    fn erased_document(&self, number: u32) -> usize {
-        number
+    /// The number of the document that an `[[erase]]` names. Its own number counts only those of the shared space.
+    fn erased_document(&self, erase: &Erase) -> usize {
+        let names = &self.retention.names;
+        let number = erase.document.unwrap_or(0);
+        let numbered = number
             .checked_sub(self.scenario.workload.documents)
-            .map_or(number as usize, |rank| self.retention.first_short_lived + rank as usize)
+            .map_or(number as usize, |rank| names.short_lived.start + rank as usize);
+        erase.doc.as_ref().and_then(|name| names.number(name)).unwrap_or(numbered)
     }
 
     /// Sets the policy in each space in which a keeper may write everything.
@@ -214,7 +234,7 @@ impl Run<'_> {
     pub(super) fn erase(&mut self, event: usize) {
         let erase = &self.extensions.erase[event];
         let admin = erase.by.candidates(self.scenario)[0];
-        let document = self.erased_document(erase.document);
+        let document = self.erased_document(erase);
         let erased = Erased::Document(self.name_of(document));
         let key = self.world.node(admin).key;
         let Some(statement) =
@@ -296,7 +316,7 @@ impl Run<'_> {
     /// Discards each overdue edit that a node holds in the shared space.
     pub(super) fn discard_overdue(&mut self, node: usize) {
         let space = self.founding.space;
-        for number in 0..self.retention.names.len() {
+        for number in 0..self.retention.archives.len() {
             let document = self.name_of(number);
             let hidden = self
                 .world
@@ -317,7 +337,7 @@ impl Run<'_> {
         nodes.retain(|node| self.is_honest(*node) && !self.is_harmed(*node));
         for &node in &nodes {
             self.retention.readmitted.insert(node, self.world.now());
-            for name in &self.retention.names {
+            for name in &self.retention.names.all {
                 self.world.readmit(node, self.space_id(name.as_str()), name.clone());
             }
         }
@@ -341,8 +361,8 @@ impl Run<'_> {
             self.put(next, Agenda::Retention(Due::Write(number + 1)));
         }
         let node = *draws.pick(&workload::writers(self.scenario, &chance))?;
-        let index =
-            draws.between(self.retention.first_short_lived as u64, self.retention.archives.len() as u64 - 1);
+        let short_lived = &self.retention.names.short_lived;
+        let index = draws.between(short_lived.start as u64, short_lived.end as u64 - 1);
         let space = self.founding.space;
         let document = self.name_of(index as usize);
         let present = self.world.node(node).reader()?.document(space, &document).is_ok_and(|it| !it.deleted);

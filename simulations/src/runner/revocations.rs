@@ -98,7 +98,10 @@ impl Run<'_> {
         {
             let pointer = Pointer::root().child("map").child("untrusted");
             request.edit = Edit::Set { pointer, value: Json::String(write.number.to_string()) };
-            self.world.submit(write.node, LocalRequest::Write(request));
+            let ticket = self.world.submit(write.node, LocalRequest::Write(request));
+            self.clients
+                .untrusted
+                .extend(ticket.filter(|_| !write.repeats).map(|ticket| (ticket, write.document)));
         }
     }
 

@@ -103,6 +103,8 @@ pub(super) enum Agenda {
         time: usize,
         node: usize,
     },
+    /// Start a node that joins during the run.
+    Join(usize),
     /// Start a process. The churn actions kill and restart one.
     Start(usize),
     ChurnDown {
@@ -295,7 +297,12 @@ impl<'a> Run<'a> {
             if self.extensions.secret {
                 self.world.await_sync(node, starling_crdt::internal::WaitReason::Founding);
             }
-            self.world.start(node);
+            if let Some(at) = self.joins_at(node) {
+                self.harm.begin(node);
+                self.put(at, Agenda::Join(node));
+            } else {
+                self.world.start(node);
+            }
         }
         self.oracle.founding(&self.world, nodes);
         self.plan_retention();

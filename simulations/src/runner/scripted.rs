@@ -233,6 +233,7 @@ impl Run<'_> {
                 self.oracle.ledger.acknowledge(document.as_str(), head, at);
             }
             self.note_acknowledged(at, write.node, document, &heads);
+            self.retention.note_own_edit(document, &written.heads, &write.operation.lines[index].edit);
             changed.push((index, written.heads.iter().map(ToString::to_string).collect()));
         }
         match changed.is_empty() {

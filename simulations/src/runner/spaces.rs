@@ -9,6 +9,7 @@ use super::run::Run;
 use super::workload::PlannedWrite;
 use crate::oracle::separation;
 use crate::properties::separation::NUMBER;
+use crate::world::queue::Time;
 
 impl Run<'_> {
     /// The ID of the space that holds a document.
@@ -31,6 +32,21 @@ impl Run<'_> {
     /// The members of a space among `nodes`.
     pub(super) fn members_among(&self, space: usize, nodes: &[usize]) -> Vec<usize> {
         nodes.iter().copied().filter(|node| self.oracle.ledger.is_member(*node, space)).collect()
+    }
+
+    /// The time at which a node joins, unless it is a member from the start.
+    pub(super) fn joins_at(&self, node: usize) -> Option<Time> {
+        self.extensions.joins(self.plans.get(node)?.group_index).map(|at| at.0)
+    }
+
+    /// Starts a node for the first time. Convergence is measured from here, as from the end of a fault.
+    pub(super) fn join(&mut self, node: usize) {
+        let now = self.world.now();
+        self.probes.health.disturb();
+        self.harm.end(node, now);
+        self.lose_copy(node, WaitReason::Founding);
+        self.start(node);
+        self.set_goal(now);
     }
 
     /// Lets a node join each of its spaces that its store lacks, in one of three ways:

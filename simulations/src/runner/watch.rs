@@ -8,6 +8,7 @@
 //! the loss of its disk until its next start, `bare` until it has the initial (*founding*) documents again, and
 //! `unsound` while bit rot may keep its store from opening.
 
+use starling_crdt::id::DocumentName;
 use starling_crdt::replica::Note;
 use starling_crdt::store::StoreError;
 
@@ -42,9 +43,12 @@ impl Run<'_> {
             Observation::Changed { node, change } if self.retention.is_on() => {
                 self.count_check(7);
                 self.check_reported_change(*node, change);
+                self.note_value(*node, &change.document);
             }
             Observation::Started { node } if self.retention.is_on() => {
                 self.observe_start(*node);
+                self.names_shown(*node).iter().for_each(|name| self.note_value(*node, name));
+                self.application.journal.started(self.world.now(), *node);
                 self.runs_again(*node);
             }
             Observation::Changed { node, change } => {
@@ -142,15 +146,20 @@ impl Run<'_> {
         }
     }
 
-    fn show_all(&mut self, node: usize) {
-        let spaces: Vec<usize> = self.oracle.ledger.spaces_of(node).collect();
-        let layout = self.layout;
-        let mut own = Vec::from_iter(self.application.names.iter().cloned());
+    /// The documents that a node may show, apart from the short-lived ones.
+    fn names_shown(&self, node: usize) -> Vec<DocumentName> {
+        let numbers =
+            self.oracle.ledger.spaces_of(node).flat_map(|space| self.layout.spaces[space].documents());
+        let mut names = Vec::from_iter(numbers.map(|number| self.layout.name(number).clone()));
+        names.extend(self.application.names.iter().cloned());
         if self.extensions.workload.mix.transfer > 0 {
-            own.extend(super::transfers::accounts());
+            names.extend(super::transfers::accounts());
         }
-        let numbers = spaces.into_iter().flat_map(|space| layout.spaces[space].documents());
-        for name in numbers.map(|number| layout.name(number)).chain(&own) {
+        names
+    }
+
+    fn show_all(&mut self, node: usize) {
+        for name in &self.names_shown(node) {
             self.note_value(node, name);
             let Some(reader) = self.world.node(node).reader() else { return };
             if let Ok(known) = reader.document(self.space_id(name.as_str()), name)

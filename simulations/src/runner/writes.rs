@@ -32,6 +32,8 @@ pub(super) struct AskedWrite {
 pub(super) struct Clients {
     /// Submitted writes, by request ticket.
     pub(super) asked: BTreeMap<u64, AskedWrite>,
+    /// The document of each pending write on a node that is to be revoked, by request ticket.
+    pub(super) untrusted: BTreeMap<u64, u32>,
     /// The heads in each acknowledgement, by write number.
     pub(super) replies: BTreeMap<u64, Vec<[u8; 32]>>,
     /// Sums of each document's increments, as (acknowledged, possibly applied).
@@ -84,6 +86,13 @@ impl Run<'_> {
         self.transfers.replied(node, ticket, &reply);
         let details = self.world.take_details(node, ticket);
         self.own_write_replied(at, node, ticket, &reply, details);
+        if let Some(document) = self.clients.untrusted.remove(&ticket)
+            && let Ok(Reply::Written(written)) = &reply
+            && written.changed
+        {
+            let heads = Vec::from_iter(written.heads.iter().map(|head| head.0));
+            self.note_acknowledged(at, node, self.layout.name(document), &heads);
+        }
         let Some(asked) = self.clients.asked.get_mut(&ticket) else { return };
         asked.answered = true;
         let asked_at = asked.at;

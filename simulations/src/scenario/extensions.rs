@@ -143,6 +143,7 @@ pub(crate) struct Retention {
     #[serde(default)]
     pub(crate) short_lived: u32,
     pub(crate) expire: Option<Span>,
+    pub(super) expire_prefix: Option<String>,
     #[serde(default)]
     pub(crate) power_cuts: f64,
     #[serde(default)]
@@ -157,8 +158,10 @@ impl Retention {
 
     pub(crate) fn policy(&self, keepers: Vec<AuthorKey>) -> Result<RetentionPolicy, RetentionError> {
         let time = |span: Span| std::time::Duration::from_micros(span.0);
-        let rule = Prefix::new(self.short_lived_prefix()).ok().zip(self.expire.map(time));
-        RetentionPolicy::new(time(self.period), time(self.grace), keepers, Vec::from_iter(rule))
+        let short_lived = (self.short_lived > 0).then(|| self.short_lived_prefix());
+        let prefixes = short_lived.into_iter().chain(self.expire_prefix.as_deref());
+        let rules = prefixes.filter_map(|prefix| Prefix::new(prefix).ok().zip(self.expire.map(time)));
+        RetentionPolicy::new(time(self.period), time(self.grace), keepers, rules.collect())
     }
 
     /// The keepers, in order.
@@ -172,8 +175,8 @@ impl Retention {
 pub(crate) struct Erase {
     pub(crate) at: Span,
     pub(crate) by: Selector,
-    #[serde(default)]
-    pub(crate) document: u32,
+    pub(crate) document: Option<u32>,
+    pub(crate) doc: Option<String>,
 }
 
 /// A `[[readmit]]`.
@@ -244,6 +247,7 @@ struct Group {
     nat: bool,
     leaf: bool,
     prefix: Option<String>,
+    joins: Option<Span>,
 }
 
 /// The nodes' `--profile`, which sets how soon they close a silent connection.
@@ -291,6 +295,11 @@ impl Extensions {
     /// The write prefix of the group with this index in the shared space, as written.
     pub(super) fn prefix(&self, group: usize) -> Option<&str> {
         self.groups.get(group)?.prefix.as_deref()
+    }
+
+    /// The time at which the group with this index joins, unless it is a member from the start.
+    pub(crate) fn joins(&self, group: usize) -> Option<Span> {
+        self.groups.get(group)?.joins
     }
 
     /// Returns true if any group has a write prefix in the shared space.

@@ -141,6 +141,11 @@ const GROUP: Shape = Shape::Table(&[
         Shape::Flag,
         "The nodes have --profile leaf: they connect to hubs only. It implies nat. Default false.",
     ),
+    added(
+        "joins",
+        Shape::Span,
+        "When the nodes start with empty disks and join. Default: they are members from the start.",
+    ),
     may("clock", CLOCK, "Clock offset and drift."),
     may("disk", DISK, "Their storage."),
     may("behaviour", Shape::Choice(BEHAVIOURS), "Honest, or a hostile behaviour. Default honest."),
@@ -172,8 +177,9 @@ const RETENTION: Shape = Shape::Table(&[
     may(
         "expire",
         Shape::Span,
-        "The keepers delete a short-lived document that has not changed for this long.",
+        "The keepers delete a short-lived document, or one under expire_prefix, that has not changed for this long.",
     ),
+    may("expire_prefix", Shape::Text, "The prefix of the scenario's own documents that expire."),
     may("power_cuts", SHARE, "Fraction of a prune's commits after which the node loses power. Default 0."),
     may(
         "old_keepers",
@@ -185,7 +191,8 @@ const RETENTION: Shape = Shape::Table(&[
 const ERASE: Shape = Shape::Table(&[
     must("at", Shape::Span, "When."),
     must("by", Shape::Selector, "The admin: one node."),
-    may("document", Shape::Whole(0, 1_000_000), "The document's number. Default 0."),
+    may("doc", Shape::Text, "The name of one of the scenario's own documents."),
+    may("document", Shape::Whole(0, 1_000_000), "Or the number of a workload's document. Default 0."),
 ]);
 
 const READMIT: Shape = Shape::Table(&[

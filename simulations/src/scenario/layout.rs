@@ -49,6 +49,8 @@ pub(crate) struct SpacePlan {
     pub(crate) table: Option<usize>,
     /// The members, by node index.
     pub(crate) members: BTreeMap<usize, Rights>,
+    /// Those of them that join during the run.
+    pub(crate) late: BTreeSet<usize>,
     /// The numbers of the documents under each write prefix.
     documents: BTreeMap<Option<String>, Range<u32>>,
     /// The user's own initial documents.
@@ -65,6 +67,7 @@ impl SpacePlan {
             name: "fleet".into(),
             table: None,
             members,
+            late: BTreeSet::new(),
             documents: BTreeMap::from([(None, 0..documents)]),
             data: Vec::new(),
             gone_after: None,
@@ -73,7 +76,8 @@ impl SpacePlan {
 
     /// The member that creates the space: the first admin, or without one the first that may write every document.
     pub(crate) fn founder(&self) -> Option<usize> {
-        let writers = self.members.iter().filter(|(_, rights)| rights.may_write(""));
+        let writers =
+            self.members.iter().filter(|(node, rights)| rights.may_write("") && !self.late.contains(node));
         writers.min_by_key(|(_, rights)| rights.role != Role::Admin).map(|(node, _)| *node)
     }
 
@@ -142,6 +146,7 @@ pub(crate) fn spaces(scenario: &Scenario, extensions: &Extensions) -> Vec<SpaceP
                 name,
                 table: Some(table),
                 members,
+                late: BTreeSet::new(),
                 documents: BTreeMap::new(),
                 data: Vec::new(),
                 gone_after: None,
@@ -149,6 +154,10 @@ pub(crate) fn spaces(scenario: &Scenario, extensions: &Extensions) -> Vec<SpaceP
             plan.add_documents(&writers, space.workload.documents, &mut next);
             all.push(plan);
         }
+    }
+    for plan in &mut all {
+        let members = plan.members.keys().copied();
+        plan.late = members.filter(|node| extensions.joins(nodes[*node].group_index).is_some()).collect();
     }
     all
 }

@@ -91,14 +91,19 @@ impl Lint<'_> {
         if let Some(retention) = retention {
             documents += retention.short_lived;
             self.keepers(retention, &retention.keepers, &["retention"]);
-            if retention.expire.is_some() && retention.short_lived == 0 {
-                self.complain(&["retention", "expire"], "this needs \"short_lived\" documents");
+            if retention.expire.is_some() && retention.short_lived == 0 && retention.expire_prefix.is_none() {
+                self.complain(
+                    &["retention", "expire"],
+                    "this needs \"expire_prefix\" or \"short_lived\" documents",
+                );
             }
         }
         for (index, event) in erase.iter().enumerate() {
             let path = ["erase", &index.to_string()];
             self.event(path, event.at, &[("by", &event.by)]);
-            if event.document >= documents {
+            if event.doc.is_some() && event.document.is_some() {
+                self.complain(&path, "give either \"doc\" or \"document\"");
+            } else if event.doc.is_none() && event.document.unwrap_or(0) >= documents {
                 self.complain(&path, format!("the documents are numbered from 0 to {}", documents - 1));
             }
         }
@@ -194,11 +199,15 @@ impl Lint<'_> {
         let mut seen = BTreeSet::new();
         let twin = if self.has_twins() { "-twin" } else { "" };
         for (index, group) in self.scenario.groups.iter().enumerate() {
+            let joins = self.extensions.joins(index);
             let index = index.to_string();
             let path = ["group", &index, "name"];
             let longest = format!("{}-{}{twin}", group.name, group.count.saturating_sub(1));
             if !seen.insert(group.name.as_str()) {
                 self.complain(&path, format!("there are two groups called {:?}", group.name));
+            }
+            if joins.is_some_and(|at| at.0 >= self.scenario.duration.0) {
+                self.complain(&["group", &index, "joins"], "nodes must join before the end of the duration");
             }
             if group.disk.capacity.is_some() && group.disk.kind == DiskKind::Memory {
                 let words = "a memory disk has no capacity: use kind = \"redb\"";

@@ -2,7 +2,7 @@
 //!
 //! A founder creates each space, issues invites, admits every member and writes the initial documents, all through the
 //! real replica. Every member starts with a copy of the resulting rows, as if it had joined and synced earlier, so a
-//! run spends no time on setup.
+//! run spends no time on setup. A node that joins during the run only gets an invite.
 //!
 //! The *shared* space has every node. A *bootstrap secret* lets a host approve its own join. Members that join with an
 //! *ephemeral* invite count as gone after an absence of `gone_after`. *Drafts* are statements that are not signed yet.
@@ -64,7 +64,7 @@ pub(crate) struct FoundedSpace {
     pub(crate) rows: WriteBatch,
     /// A writer's ticket.
     pub(crate) ticket: Ticket,
-    /// The tickets of the members that have fewer rights than that.
+    /// The tickets of the members that have fewer rights than that, or that join during the run without a secret.
     restricted: BTreeMap<usize, Ticket>,
     /// With `ticket`, the bootstrap secret, if there is one. It names no node but the founder.
     secret: Option<Charter>,
@@ -306,6 +306,19 @@ impl FoundedSpace {
         }
         let mut restricted = BTreeMap::new();
         for (&node, rights) in plan.members.iter().filter(|(node, _)| **node != place) {
+            if plan.late.contains(&node) {
+                let role = match (rights.role, &rights.prefix) {
+                    (Role::Writer, None) if has_secret => continue,
+                    (Role::Writer, _) => Right::Writer,
+                    (Role::Admin, _) => Right::Admin,
+                    (Role::Reader, _) => Right::Reader,
+                };
+                let secret = secret(EPOCH_KEY_SECRET + 1 + node as u64);
+                let mut own = founder.invite(id, role, rights.prefix.as_deref(), secret)?;
+                own.addresses = vec![super::node::address(place)];
+                restricted.insert(node, own);
+                continue;
+            }
             let own = match (rights.role, rights.prefix.as_deref()) {
                 (Role::Admin, _) => &admins,
                 (Role::Writer, None) => &ticket,
@@ -322,8 +335,9 @@ impl FoundedSpace {
             .try_for_each(|name| founder.write_first(id, name.map_err(failed)?, empty.clone()))?;
         plan.data.iter().cloned().try_for_each(|(name, value)| founder.write_first(id, name, value))?;
         let joined = founder.members(id)?;
-        if joined != plan.members.len() {
-            return Err(failed(format!("{joined} of {} nodes joined", plan.members.len())));
+        let expected = plan.members.len() - plan.late.len();
+        if joined != expected {
+            return Err(failed(format!("{joined} of {expected} nodes joined")));
         }
         let rows = match number {
             SHARED => shared_rows(store)?,
@@ -358,7 +372,7 @@ impl FoundedSpace {
         )
     }
 
-    /// The ticket with which a member joins again after it has lost its disk.
+    /// The ticket with which a member joins during the run, or again after it has lost its disk.
     pub(crate) fn ticket_of(&self, node: usize) -> &Ticket {
         self.restricted.get(&node).unwrap_or(&self.ticket)
     }

@@ -8,25 +8,24 @@
 //! *effects* of a view also include the changes that it writes again (*readmits*). The *grace period* is the time for
 //! which pruning waits for an absent member.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use starling_crdt::document::Json;
 use starling_crdt::id::{ChangeHash, DocumentName};
 use starling_crdt::replica::{DocumentChange, IncidentKind};
 use starling_crdt::verify::verify;
 
+use super::Retention;
 use crate::oracle::archive::{Change, Changes, Erasure};
 use crate::oracle::contents::Contents;
 use crate::properties::Finding;
 use crate::properties::exceptions::Exception;
 use crate::properties::retention::{
-    self, ERASURE, EXACT_COUNTERS, EXPIRY, NO_FALSE_DELETION, NO_RESURRECTION, NO_SILENT_LOSS, TWIN,
-    UNNOTICED,
+    self, ERASURE, EXPIRY, NO_FALSE_DELETION, NO_RESURRECTION, NO_SILENT_LOSS, TWIN, UNNOTICED,
 };
 use crate::report::figures;
 use crate::runner::fates::Fate;
 use crate::runner::run::Run;
-use crate::runner::workload::PlannedEdit;
 use crate::scenario::extensions::CommandKind;
 use crate::world::disk::rows_of;
 use crate::world::queue::{SECOND, Time};
@@ -40,11 +39,6 @@ fn contains(bytes: &[u8], text: &str) -> bool {
     bytes.windows(text.len()).any(|part| part == text.as_bytes())
 }
 
-fn counter_of(value: Option<Json>) -> Option<i64> {
-    let Json::Map(fields) = value? else { return None };
-    if let Json::Counter(count) = fields.get("counter")? { Some(*count) } else { None }
-}
-
 impl Run<'_> {
     pub(in crate::runner) fn check_retention(&mut self) {
         let nodes = self.sound();
@@ -56,7 +50,7 @@ impl Run<'_> {
             let nodes = Vec::from_iter(nodes.iter().copied().filter(|node| self.replicates(*node, document)));
             for &node in &nodes {
                 let contents = self.check_twin(node, document);
-                self.check_counter(node, document, contents.and_then(|contents| contents.value));
+                self.check_counters(node, document, contents.and_then(|contents| contents.value).as_ref());
                 self.check_loss(node, document, &nodes);
             }
             self.check_overdue(document);
@@ -107,7 +101,7 @@ impl Run<'_> {
 
     /// Checks an event that watchers get.
     pub(in crate::runner) fn check_reported_change(&mut self, node: usize, change: &DocumentChange) {
-        let number = self.retention.names.iter().position(|name| *name == change.document);
+        let number = self.retention.names.number(change.document.as_str());
         let Some(document) = number.filter(|_| change.deleted && self.is_honest(node)) else { return };
         let archive = &self.retention.archives[document];
         let is_explained = match archive.numbers(&change.heads) {
@@ -164,7 +158,7 @@ impl Run<'_> {
     }
 
     /// Names a change by its author and time.
-    fn describe(&self, document: usize, number: usize) -> String {
+    pub(super) fn describe(&self, document: usize, number: usize) -> String {
         let change = &self.retention.archives[document].changes[number];
         let author = &self.world.node(change.author).name;
         let at = figures::time(change.born);
@@ -246,80 +240,9 @@ impl Run<'_> {
         self.judge(EXPIRY, keeper, document, missed.or(early));
     }
 
-    /// The acknowledged increments of a document: each one's change and amount.
-    fn increments(&self, document: usize) -> Vec<(usize, i64)> {
-        let writes = self.writes.iter().filter(|write| write.document as usize == document && !write.repeats);
-        let increments = writes.filter_map(|write| {
-            let PlannedEdit::Counter(by) = write.what else { return None };
-            let head = ChangeHash(*self.clients.replies.get(&write.number)?.first()?);
-            Some((self.retention.archives[document].number(&head)?, by))
-        });
-        increments.collect()
-    }
-
-    /// Checks the counter against the acknowledged increments in the view (`sure`) and the unacknowledged ones
-    /// (`perhaps`). Also checks that `readmit` left out no increment that was listed well before it.
-    fn check_counter(&mut self, node: usize, document: usize, value: Option<Json>) {
-        let archive = &self.retention.archives[document];
-        let increments = self.increments(document);
-        let Some(&(acknowledged, unanswered)) = self.clients.increments.get(&(document as u32)) else {
-            return;
-        };
-        // A write that an erasure drops in its own commit never reaches the archive, but may be readmitted.
-        let unarchived = acknowledged - increments.iter().map(|(_, by)| by).sum::<i64>();
-        let may_be_erased = !archive.erasures.is_empty() && self.exceptions.has(Exception::ErasedInOwnCommit);
-        let perhaps = unanswered + if may_be_erased { unarchived } else { 0 };
-        let effects = archive.effects(archive.views.get(&node).into_iter().flatten().copied());
-        // Readmitting a replaced base, or the value of a rival erasure, sets the counter.
-        let is_set = |number: &usize| {
-            let change = &archive.changes[*number];
-            archive.replaced.keys().any(|head| change.repeats.contains(head))
-                || (self.exceptions.has(Exception::RivalErasure)
-                    && !change.is_rewrite
-                    && change.repeats.iter().any(|other| archive.changes[*other].is_rewrite))
-        };
-        // A node that lost its request IDs applies a retry again.
-        let may_repeat =
-            self.scenario.workload.retries > 0.0 && (0..self.plans.len()).any(|node| self.loses_disk(node));
-        let is_lost =
-            archive.changes.iter().all(|change| !change.held.keys().any(|holder| self.is_honest(*holder)));
-        let is_erased = value.is_none() && self.may_lack_value(document);
-        if may_repeat || is_erased || (is_lost && self.exceptions.has(Exception::EveryCopyLost)) {
-            return;
-        }
-        let sets = Vec::from_iter(effects.iter().copied().filter(is_set));
-        let replaced =
-            archive.past(sets.iter().flat_map(|set| archive.changes[*set].dependencies.iter().copied()));
-        let forced = sets
-            .iter()
-            .filter(|set| !replaced.contains(set))
-            .map(|set| counter_of(Contents::of(&archive.twin(&archive.past([*set]))).value).unwrap_or(0));
-        let counted = &effects - &archive.effects(archive.past(sets.iter().copied()));
-        let sure: i64 =
-            increments.iter().filter(|(number, _)| counted.contains(number)).map(|(_, by)| by).sum();
-        let shown = counter_of(value);
-        // Any of the values that were forced concurrently may win.
-        let starts = forced.chain(sets.is_empty().then_some(0));
-        let miscount = starts.map(|start| retention::miscount(shown, start + sure, perhaps)).min().flatten();
-        let readmitted = self.retention.readmitted.get(&node).copied().filter(|_| !self.loses_disk(node));
-        let is_left = |number: &usize| {
-            let change = &archive.changes[*number];
-            increments.iter().any(|(increment, _)| increment == number)
-                && !effects.contains(number)
-                && !(archive.is_in_erased_base(*number) && self.exceptions.has(Exception::ErasedBase))
-                && change
-                    .listed
-                    .zip(readmitted)
-                    .is_some_and(|(listed, at)| listed + RECONNECT < at && change.held.get(&node) < Some(&at))
-        };
-        let left = self.listed(node, document).into_iter().find(is_left);
-        let left = left.map(|number| format!("did not readmit {}", self.describe(document, number)));
-        self.judge(EXACT_COUNTERS, node, document, miscount.or(left));
-    }
-
     /// Returns true if a node warns about the changes that it hides.
     fn warns(&self, node: usize, document: usize) -> bool {
-        let space = self.space_id(self.retention.names[document].as_str());
+        let space = self.space_id(self.retention.names.all[document].as_str());
         self.retention.incidents.get(&(node, space)).into_iter().flatten().any(|incident| {
             match &incident.kind {
                 IncidentKind::Overdue(holders, _) => holders.contains(&self.world.node(node).key),
@@ -430,8 +353,7 @@ impl Run<'_> {
     fn check_overdue(&mut self, document: usize) {
         let archive = &self.retention.archives[document];
         let until = self.in_touch_until();
-        let erasures =
-            self.extensions.erase.iter().filter(|erase| self.erased_document(erase.document) == document);
+        let erasures = self.extensions.erase.iter().filter(|erase| self.erased_document(erase) == document);
         let until = erasures.map(|erase| erase.at.0).fold(until, Time::min);
         let is_contested =
             |number: &usize| archive.past([*number]).iter().any(|below| archive.changes[*below].is_contested);
@@ -445,6 +367,33 @@ impl Run<'_> {
             )
         });
         self.judge(UNNOTICED, node, document, failure);
+    }
+
+    /// The strings that one of the scenario's own documents has held, and that no other document or name has.
+    fn own_strings(&self, document: usize) -> BTreeSet<String> {
+        let Retention { archives, names, .. } = &self.retention;
+        let archive = &archives[document];
+        let mut strings = BTreeSet::new();
+        for number in (0..archive.changes.len()).filter(|_| document >= names.short_lived.end) {
+            let mut left = Vec::from_iter(Contents::of(&archive.twin(&archive.past([number]))).value);
+            while let Some(value) = left.pop() {
+                match value {
+                    Json::String(text) => _ = strings.insert(text),
+                    Json::List(items) => left.extend(items),
+                    Json::Map(fields) => left.extend(fields.into_values()),
+                    _ => {}
+                }
+            }
+        }
+        let others = archives.iter().enumerate().filter(|(other, _)| *other != document);
+        let others = others.flat_map(|(_, archive)| &archive.changes).map(|change| change.bytes.as_slice());
+        let documents = names.all.iter().map(|name| name.as_str().as_bytes());
+        let nodes = self.world.nodes().iter().map(|node| node.name.as_bytes());
+        let elsewhere = Vec::from_iter(others.chain(documents).chain(nodes));
+        strings.retain(|text| {
+            text.len() >= VALUE_BYTES_MIN && !elsewhere.iter().any(|bytes| contains(bytes, text))
+        });
+        strings
     }
 
     fn check_erasures(&mut self, document: usize, nodes: &[usize]) {
@@ -471,8 +420,8 @@ impl Run<'_> {
         let planned = self.writes.iter().filter(|write| write.document as usize == document);
         let short =
             self.retention.values.iter().filter(|(of, _)| *of == document).map(|(_, value)| value.clone());
-        let mut values =
-            Vec::from_iter(planned.map(|write| write.value(self.scenario.workload.value.0)).chain(short));
+        let planned = planned.map(|write| write.value(self.scenario.workload.value.0));
+        let mut values = Vec::from_iter(planned.chain(short).chain(self.own_strings(document)));
         // A value is erased unless it is still current, or a change that the issuer lacked has it too.
         values.retain(|value| {
             let writes = archive.select(|change| contains(&change.bytes, value));

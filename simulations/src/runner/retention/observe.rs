@@ -34,14 +34,6 @@ struct Stored {
     hidden: Vec<KeptOut>,
 }
 
-/// The numbers of the documents that a row's key may name. Each name ends with its number, as in `doc/0042`.
-fn documents_in(key: &[u8]) -> impl Iterator<Item = usize> {
-    key.split(|byte| *byte == b'/').skip(1).filter_map(|rest| {
-        let digits = rest.split(|byte| !byte.is_ascii_digit()).next().filter(|digits| digits.len() >= 4)?;
-        str::from_utf8(digits).ok()?.parse().ok()
-    })
-}
-
 impl Run<'_> {
     /// Reads every document of a node that has just started.
     pub(in crate::runner) fn observe_start(&mut self, node: usize) {
@@ -68,8 +60,7 @@ impl Run<'_> {
         self.retention
             .statuses
             .extend(reports.statuses.into_iter().map(|(space, status)| ((node, space), status)));
-        let documents = self.retention.archives.len();
-        let written = reports.keys.iter().flat_map(|key| documents_in(key)).filter(|one| *one < documents);
+        let written = reports.keys.iter().flat_map(|key| self.retention.names.in_key(key));
         self.retention.unread.extend(written.map(|document| (node, document)));
         self.retention.prunes += reports.prunes;
         for (space, incidents) in reports.incidents {
@@ -114,7 +105,7 @@ impl Run<'_> {
     }
 
     fn note_progress(&mut self, node: usize) {
-        let mut initial = (0..self.retention.first_short_lived)
+        let mut initial = (0..self.retention.names.short_lived.start)
             .filter(|document| self.replicates(node, *document))
             .map(|document| &self.retention.archives[document]);
         if initial.all(|archive| archive.views.get(&node).is_some_and(|view| !view.is_empty()))

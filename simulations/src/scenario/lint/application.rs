@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 
 use starling_api::filter::Filter;
 use starling_api::member::Nodes;
+use starling_crdt::id::DocumentName;
 
 use super::Lint;
 use crate::scenario::Span;
 use crate::scenario::application::{Assertion, When, Write};
+use crate::scenario::extensions::Extensions;
 
 /// Maximum writes of all `[[write]]` tables in one run.
 const WRITES_MAX: usize = 100_000;
@@ -57,6 +59,7 @@ impl Lint<'_> {
                 format!("{:?} is both a document and an expiring entry: {advice}", name.as_str()),
             );
         }
+        self.forgotten(&names, taken());
         names.append(&mut entries);
         if writes > WRITES_MAX {
             self.complain(
@@ -84,10 +87,39 @@ impl Lint<'_> {
                 "a drill resolves its conflicts, so it cannot limit them",
             );
         }
-        if !application.is_empty() && (extensions.forgets() || extensions.bootstrap) {
-            let words =
-                "a drill, or a scenario that prunes or erases, cannot have \"data\", \"write\" or \"assert\"";
-            self.complain(&[], words);
+        if !application.is_empty() && extensions.bootstrap {
+            self.complain(&[], "a drill cannot have \"data\", \"write\" or \"assert\"");
+        }
+    }
+
+    /// Checks the keys that erase or expire the scenario's own documents.
+    fn forgotten(&mut self, own: &BTreeSet<DocumentName>, mut workload: impl Iterator<Item = DocumentName>) {
+        let Extensions { erase, retention, .. } = self.extensions;
+        for (index, event) in erase.iter().enumerate() {
+            if event.doc.as_ref().is_some_and(|doc| own.iter().all(|name| name.as_str() != doc)) {
+                self.complain(
+                    &["erase", &index.to_string(), "doc"],
+                    "no \"data\" or \"write\" has this document",
+                );
+            }
+        }
+        let Some(retention) = retention else { return };
+        let is_short_lived = |name: &&DocumentName| name.as_str().starts_with(retention.short_lived_prefix());
+        if let Some(name) = own.iter().find(is_short_lived).filter(|_| retention.short_lived > 0) {
+            let words = format!("these have the same prefix as {:?}: use another name", name.as_str());
+            self.complain(&["retention", "short_lived"], words);
+        }
+        let Some(prefix) = &retention.expire_prefix else { return };
+        let path = ["retention", "expire_prefix"];
+        if retention.expire.is_none() {
+            self.complain(&path, "this needs \"expire\"");
+        } else if !own.iter().any(|name| name.as_str().starts_with(prefix)) {
+            self.complain(&path, "no \"data\" or \"write\" has a document with this prefix");
+        } else if let Some(name) = workload.find(|name| name.as_str().starts_with(prefix)) {
+            self.complain(
+                &path,
+                format!("this covers the workload's {:?}: use a longer prefix", name.as_str()),
+            );
         }
     }
 

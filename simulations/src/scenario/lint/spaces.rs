@@ -161,7 +161,11 @@ impl Lint<'_> {
         let others = space.members.len().saturating_sub(1);
         let Some(founder) = space.founder() else {
             let key = if space.table.is_some() { "members" } else { "group" };
-            return Some((key, "a space needs a founder: an admin, or a writer without a prefix".into()));
+            let when = if space.late.is_empty() { "" } else { ", that does not join later" };
+            return Some((
+                key,
+                format!("a space needs a founder: an admin, or a writer without a prefix{when}"),
+            ));
         };
         // The shared space has its own checks for the rest.
         space.table?;

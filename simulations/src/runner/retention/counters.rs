@@ -1,0 +1,151 @@
+//! Checks property 31 at the end of a run: a counter is the sum of the increments in effect, each counted once.
+//!
+//! An archive numbers a document's changes. A node's *view* is the changes behind its heads. The *effects* of a view
+//! also include the changes that it writes again (*readmits*).
+
+use std::collections::BTreeSet;
+
+use starling_crdt::document::{Edit, Json, Pointer};
+use starling_crdt::id::ChangeHash;
+
+use super::judge::RECONNECT;
+use crate::oracle::archive::Archive;
+use crate::oracle::contents::Contents;
+use crate::properties::exceptions::Exception;
+use crate::properties::retention::{self, EXACT_COUNTERS};
+use crate::runner::run::Run;
+use crate::runner::workload::PlannedEdit;
+
+/// A counter that only increments have changed.
+struct Counter {
+    pointer: Pointer,
+    initial: i64,
+    /// The acknowledged increments: each one's change and amount.
+    increments: Vec<(usize, i64)>,
+    /// The sum of the increments that may have been applied too.
+    perhaps: i64,
+}
+
+fn count_at(value: &Json, pointer: &Pointer) -> Option<i64> {
+    let found = pointer.steps().iter().try_fold(value, |value, step| match value {
+        Json::Map(fields) => fields.get(step),
+        _ => None,
+    });
+    if let Json::Counter(count) = found? { Some(*count) } else { None }
+}
+
+/// The count that the author of a change saw after it.
+fn count_after(archive: &Archive, change: usize, pointer: &Pointer) -> Option<i64> {
+    count_at(&Contents::of(&archive.twin(&archive.past([change]))).value?, pointer)
+}
+
+impl Run<'_> {
+    pub(super) fn check_counters(&mut self, node: usize, document: usize, value: Option<&Json>) {
+        for counter in self.workload_counter(document).into_iter().chain(self.own_counters(document)) {
+            self.check_counter(node, document, &counter, value);
+        }
+    }
+
+    fn workload_counter(&self, document: usize) -> Option<Counter> {
+        let archive = &self.retention.archives[document];
+        let (acknowledged, unanswered) = *self.clients.increments.get(&(document as u32))?;
+        let writes = self.writes.iter().filter(|write| write.document as usize == document && !write.repeats);
+        let increments = Vec::from_iter(writes.filter_map(|write| {
+            let PlannedEdit::Counter(by) = write.what else { return None };
+            let head = ChangeHash(*self.clients.replies.get(&write.number)?.first()?);
+            Some((archive.number(&head)?, by))
+        }));
+        // A write that an erasure drops in its own commit never reaches the archive, but may be readmitted.
+        let unarchived = acknowledged - increments.iter().map(|(_, by)| by).sum::<i64>();
+        let may_be_erased = !archive.erasures.is_empty() && self.exceptions.has(Exception::ErasedInOwnCommit);
+        let perhaps = unanswered + if may_be_erased { unarchived } else { 0 };
+        Some(Counter { pointer: Pointer::root().child("counter"), initial: 0, increments, perhaps })
+    }
+
+    /// The counters of the scenario's initial data. There is none if the document was replaced, deleted, or had a write
+    /// without a reply.
+    fn own_counters(&self, document: usize) -> Vec<Counter> {
+        let archive = &self.retention.archives[document];
+        let own = self.retention.own_edits.iter().filter(|(of, ..)| *of == document);
+        let edits: Option<Vec<_>> =
+            own.map(|(_, change, edit)| Some((archive.number(change)?, edit))).collect();
+        let edits = edits.unwrap_or_default();
+        let known = BTreeSet::from_iter(edits.iter().map(|(number, _)| *number));
+        if &archive.select(|change| change.is_write || change.deletes) - &known != [0].into() {
+            return Vec::new();
+        }
+        let counter = |steps: &[String]| {
+            let pointer = steps.iter().fold(Pointer::root(), |pointer, step| pointer.child(step));
+            let mut increments = Vec::new();
+            for (number, edit) in &edits {
+                match edit {
+                    Edit::Increment { pointer: at, by } => {
+                        increments.extend((*at == pointer).then_some((*number, *by)))
+                    }
+                    Edit::Set { pointer: at, .. } | Edit::Unset { pointer: at }
+                        if !steps.starts_with(at.steps()) => {}
+                    _ => return None,
+                }
+            }
+            Some(Counter { initial: count_after(archive, 0, &pointer)?, pointer, increments, perhaps: 0 })
+        };
+        let pointers = BTreeSet::from_iter(edits.iter().filter_map(|(_, edit)| match edit {
+            Edit::Increment { pointer, .. } => Some(pointer.steps()),
+            _ => None,
+        }));
+        pointers.into_iter().filter_map(counter).collect()
+    }
+
+    /// Checks a counter against the increments in the view. Also checks that `readmit` left out no increment that was
+    /// listed well before it.
+    fn check_counter(&mut self, node: usize, document: usize, counter: &Counter, value: Option<&Json>) {
+        let Counter { pointer, initial, increments, perhaps } = counter;
+        let archive = &self.retention.archives[document];
+        let effects = archive.effects(archive.views.get(&node).into_iter().flatten().copied());
+        // Readmitting a replaced base, or the value of a rival erasure, sets the counter.
+        let is_set = |number: &usize| {
+            let change = &archive.changes[*number];
+            archive.replaced.keys().any(|head| change.repeats.contains(head))
+                || (self.exceptions.has(Exception::RivalErasure)
+                    && !change.is_rewrite
+                    && change.repeats.iter().any(|other| archive.changes[*other].is_rewrite))
+        };
+        // A node that lost its request IDs applies a retry again.
+        let may_repeat =
+            self.scenario.workload.retries > 0.0 && (0..self.plans.len()).any(|node| self.loses_disk(node));
+        let is_lost =
+            archive.changes.iter().all(|change| !change.held.keys().any(|holder| self.is_honest(*holder)));
+        let is_erased = value.is_none() && self.may_lack_value(document);
+        if may_repeat || is_erased || (is_lost && self.exceptions.has(Exception::EveryCopyLost)) {
+            return;
+        }
+        let sets = Vec::from_iter(effects.iter().copied().filter(is_set));
+        let replaced =
+            archive.past(sets.iter().flat_map(|set| archive.changes[*set].dependencies.iter().copied()));
+        let forced = sets
+            .iter()
+            .filter(|set| !replaced.contains(set))
+            .map(|set| count_after(archive, *set, pointer).unwrap_or(0));
+        let counted = &effects - &archive.effects(archive.past(sets.iter().copied()));
+        let sure: i64 =
+            increments.iter().filter(|(number, _)| counted.contains(number)).map(|(_, by)| by).sum();
+        let shown = value.and_then(|value| count_at(value, pointer));
+        // Any of the values that were forced concurrently may win.
+        let starts = forced.chain(sets.is_empty().then_some(*initial));
+        let miscount = starts.map(|start| retention::miscount(shown, start + sure, *perhaps)).min().flatten();
+        let readmitted = self.retention.readmitted.get(&node).copied().filter(|_| !self.loses_disk(node));
+        let is_left = |number: &usize| {
+            let change = &archive.changes[*number];
+            increments.iter().any(|(increment, _)| increment == number)
+                && !effects.contains(number)
+                && !(archive.is_in_erased_base(*number) && self.exceptions.has(Exception::ErasedBase))
+                && change
+                    .listed
+                    .zip(readmitted)
+                    .is_some_and(|(listed, at)| listed + RECONNECT < at && change.held.get(&node) < Some(&at))
+        };
+        let left = self.listed(node, document).into_iter().find(is_left);
+        let left = left.map(|number| format!("did not readmit {}", self.describe(document, number)));
+        self.judge(EXACT_COUNTERS, node, document, miscount.or(left));
+    }
+}
