@@ -142,11 +142,16 @@ impl Rules {
         }
         let base =
             listed.map(|parts| source.read_base(parts)?.ok_or_else(|| source.damaged_base())).transpose()?;
+        let first = old.as_ref().map_or(prefix.first, |old| old.first.or(old.heads.first().copied()));
+        let has_other_start = base.as_ref().is_some_and(|base| base.first != first);
         let mut prune =
             self.prune(source, (old.as_ref(), frontier), &prefix, Rest::On(base.map(Box::new)))?;
         prune.removed = prune.removed.filter(|_| damaged.is_none());
         if self.cancelled.lists_any(name, &prune.frontier) && !is_replaced {
             self.keep_cancelled_value(source, &prefix, &mut prune)?;
+            if has_other_start {
+                self.list_copied_edits_as_value(source, &mut prune)?;
+            }
         }
         // A merged ledger lists the changes of a base from before an erasure, although no new base has them.
         let lost = old.filter(|old| is_replaced || (is_void && self.escapes_erasure(old)));
@@ -198,6 +203,25 @@ impl Rules {
             prune
                 .overdue
                 .extend(head.map(|head| overdue::of_version(source, head, Some(&value), self)).transpose()?);
+        }
+        Ok(())
+    }
+
+    /// Replaces the records of the edits that a cancelled erasure lists with one of their result. The base may stem from
+    /// that erasure's new value, which has those edits, so written again singly they would count twice.
+    fn list_copied_edits_as_value(&self, source: Source<'_>, prune: &mut DocumentPrune) -> Result<(), StoreError> {
+        let copied = self.cancelled.erased_changes(source, &prune.frontier)?;
+        let is_copied = |edit: &OverdueRecord| copied.has(edit.id.actor, edit.id.seq);
+        if !prune.overdue.iter().any(is_copied) {
+            return Ok(());
+        }
+        let tips = source.shorten(source.shown(&prune.frontier)?, |chunk| Ok(copied.contains(chunk)))?;
+        let document = BuiltView::version(source, tips.clone())?.ok_or_else(|| source.damaged_base())?;
+        let value = document.existing_value(None).map_err(|_| source.damaged_base())?;
+        let head = tips.iter().rfind(|(_, tip)| document.heads().contains(&tip.hash));
+        if let Some(((actor, tip), value)) = head.zip(value) {
+            prune.overdue.retain(|edit| tips.get(&edit.id.actor).is_none_or(|tip| tip.seq < edit.id.seq));
+            prune.overdue.push(overdue::of_version(source, (*actor, *tip), Some(&value), self)?);
         }
         Ok(())
     }

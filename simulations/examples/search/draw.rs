@@ -216,7 +216,10 @@ impl Draft {
         let rank = self.dice.within(1..=self.fleet.nodes.len() as i64 - 1) as usize;
         let node = self.fleet.nodes[rank];
         let at = self.timeline.new_anchor(&mut self.dice).clamp(1, self.timeline.duration - 1);
-        if !self.fleet.admins.contains(&node) && Some(node) != self.fleet.revoked {
+        // A retention cannot name a keeper that is no member yet.
+        let keepers = self.file.get("retention").and_then(|retention| retention["keepers"].as_array());
+        let is_keeper = keepers.is_some_and(|keepers| keepers.contains(&node.into()));
+        if !is_keeper && !self.fleet.admins.contains(&node) && Some(node) != self.fleet.revoked {
             let group = self.file["group"][rank].as_table_mut().expect("a table");
             group.insert("joins".into(), span(at));
         }

@@ -39,6 +39,8 @@ pub(crate) enum Exception {
     NoKeeper,
     /// An erasure on a node that lacks the document, which needs `--force`, leaves it no value.
     ForcedErasure,
+    /// A new host needs the new secret if its own is closed before a member learns of its join.
+    ClosedSecret,
 }
 
 /// The exceptions that a run allows for: all, or all but one.

@@ -113,6 +113,7 @@ impl Run<'_> {
     /// Runs the end-of-run checks.
     pub(super) fn check_end(&mut self) {
         self.exclude_stranded();
+        self.check_ready();
         self.sweep_all(Occasion::End);
         let sound = self.sound();
         let missing: Vec<(usize, u64)> = sound.iter().map(|node| (*node, self.unexcused(*node))).collect();

@@ -191,13 +191,13 @@ impl Run<'_> {
         self.oracle.ledger.replicates(node, self.retention.names.all[document].as_str())
     }
 
-    /// Returns true if a node shows a workload document that does not stem from the initial one, because a host that had
-    /// lost its disk created it again, or a revocation hides an erasure's new value. It lacks the fields that writes need.
+    /// Returns true if a node shows a workload document that does not stem from the initial one, because a host with
+    /// an empty disk created it again, or a revocation hides an erasure's new value. It lacks the fields that writes need.
     pub(super) fn shows_bare_document(&self, node: usize, document: usize) -> bool {
         let Some(archive) = self.retention.archives.get(document) else { return false };
         let Some(view) = archive.views.get(&node) else { return false };
         let stems_from_initial = archive.effects(view.iter().copied()).contains(&0);
-        let has_lost_disk = (0..self.plans.len()).any(|node| self.loses_disk(node));
+        let has_lost_disk = (0..self.plans.len()).any(|node| self.loses_disk(node) || self.joins_at(node).is_some());
         !stems_from_initial
             && (self.may_lack_value(document)
                 || (has_lost_disk && self.exceptions.has(Exception::BareDocument))

@@ -356,7 +356,6 @@ impl<'a> Run<'a> {
                 break;
             }
         }
-        self.check_ready();
         self.check_end();
         self.summarise(scenario_toml.to_owned())
     }

@@ -44,6 +44,7 @@ impl Run<'_> {
         let now = self.world.now();
         self.probes.health.disturb();
         self.harm.end(node, now);
+        self.harm.destroyed.insert(node);
         self.lose_copy(node, WaitReason::Founding);
         self.start(node);
         self.set_goal(now);

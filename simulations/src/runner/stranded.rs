@@ -21,6 +21,7 @@ impl Run<'_> {
                 "it waits for the lost writer of an erasure",
             ),
             (self.awaiting_keeper(), "it keeps the prune of a revoked keeper, and no keeper is left"),
+            (self.locked_out(), "the secret was closed before a member knew of its join"),
             (self.forgotten(), "its membership was lost with every disk"),
         ];
         for (nodes, cause) in causes {
@@ -47,6 +48,19 @@ impl Run<'_> {
         }
         let largest = parts.into_iter().max_by_key(BTreeSet::len).unwrap_or_default();
         sound.into_iter().filter(|node| !largest.contains(node)).collect()
+    }
+
+    /// The late joiners that no earlier member has admitted, after the secret was closed.
+    fn locked_out(&self) -> Vec<usize> {
+        let is_closed = self.commands.secret.is_some() && self.exceptions.has(Exception::ClosedSecret);
+        let is_unknown = |node: &usize| {
+            let mut others = self.sound().into_iter().filter(|other| self.joins_at(*other).is_none());
+            others.all(|other| {
+                let charter = self.world.charter(self.founding.space, other);
+                charter.is_none_or(|charter| !charter.is_member(self.world.node(*node).key))
+            })
+        };
+        self.sound().into_iter().filter(|node| is_closed && self.joins_at(*node).is_some()).filter(is_unknown).collect()
     }
 
     /// The nodes that are no members any more, in a fleet whose every host has lost its disk.

@@ -42,6 +42,15 @@ fn a_new_node_that_knows_only_the_founder_waits_for_it() {
 }
 
 #[test]
+fn a_new_node_may_refuse_writes_until_it_has_synced() {
+    let more = "workload = { documents = 1, rate = 20.0, from = '9s', until = '11s', mix = { list = 1 } }
+        erase = [{ at = '1s', by = 'hub-0' }]
+        network = { latency = '100ms' }";
+    let record = run(&scenario("{ kind = 'full' }", "", more));
+    assert_eq!((record.verdict, record.writes.refused > 0), (Verdict::Held, true), "{:?}", record.violations);
+}
+
+#[test]
 fn a_join_needs_a_founder_and_time() {
     let text = scenario("{ kind = 'full' }", "", "");
     for (from, to, words) in [

@@ -131,7 +131,7 @@ impl Run<'_> {
             increments.iter().filter(|(number, _)| counted.contains(number)).map(|(_, by)| by).sum();
         let shown = value.and_then(|value| count_at(value, pointer));
         // Any of the values that were forced concurrently may win.
-        let starts = forced.chain(sets.is_empty().then_some(*initial));
+        let starts = forced.chain(sets.is_empty().then_some(if effects.contains(&0) { *initial } else { 0 }));
         let miscount = starts.map(|start| retention::miscount(shown, start + sure, *perhaps)).min().flatten();
         let readmitted = self.retention.readmitted.get(&node).copied().filter(|_| !self.loses_disk(node));
         let is_left = |number: &usize| {

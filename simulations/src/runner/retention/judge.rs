@@ -262,7 +262,8 @@ impl Run<'_> {
         if self.exceptions.has(Exception::EveryCopyLost) {
             // A backup may still hold the history that a lost rewrite stood for, which its erasure then removes.
             let rewritten = archive.effects(&archive.select(|change| change.is_rewrite) - &held);
-            held.retain(|number| !rewritten.contains(number) || archive.changes[*number].held.len() > 1);
+            let is_kept = |held: &BTreeMap<usize, Time>| held.len() > 1 && !held.keys().all(|node| self.loses_disk(*node));
+            held.retain(|number| !rewritten.contains(number) || is_kept(&archive.changes[*number].held));
         }
         // A repeated erasure also drops what the first one left to an operator.
         let repeated = archive.erasures.iter().skip(1).rfind(|erasure| erasure.view.is_empty());
