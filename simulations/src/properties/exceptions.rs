@@ -41,6 +41,8 @@ pub(crate) enum Exception {
     ForcedErasure,
     /// A new host needs the new secret if its own is closed before a member learns of its join.
     ClosedSecret,
+    /// A revocation also removes the nodes that its member admitted unknown to the revoking node. They must join again.
+    RevokedWitness,
 }
 
 /// The exceptions that a run allows for: all, or all but one.

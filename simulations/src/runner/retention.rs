@@ -197,7 +197,8 @@ impl Run<'_> {
         let Some(archive) = self.retention.archives.get(document) else { return false };
         let Some(view) = archive.views.get(&node) else { return false };
         let stems_from_initial = archive.effects(view.iter().copied()).contains(&0);
-        let has_lost_disk = (0..self.plans.len()).any(|node| self.loses_disk(node) || self.joins_at(node).is_some());
+        let has_lost_disk =
+            (0..self.plans.len()).any(|node| self.loses_disk(node) || self.joins_at(node).is_some());
         !stems_from_initial
             && (self.may_lack_value(document)
                 || (has_lost_disk && self.exceptions.has(Exception::BareDocument))

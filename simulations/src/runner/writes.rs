@@ -104,7 +104,8 @@ impl Run<'_> {
             || self.harm.last(node).is_some_and(|until| until >= asked_at)
             || (matches!(reply, Err(Refusal::Edit(_)))
                 && self.shows_bare_document(node, write.document as usize))
-            || (matches!(reply, Err(Refusal::NotAllowed { .. })) && self.may_forget_members());
+            || (matches!(reply, Err(Refusal::NotAllowed { .. }))
+                && (self.may_forget_members() || self.is_revoked_with_witness(node)));
         self.count_check(13);
         // Exclude a write whose node was impaired while it was pending.
         let fair = fair && !harmed;

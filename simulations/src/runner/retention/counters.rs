@@ -129,7 +129,9 @@ impl Run<'_> {
         let counted = &effects - &archive.effects(archive.past(sets.iter().copied()));
         let sure: i64 =
             increments.iter().filter(|(number, _)| counted.contains(number)).map(|(_, by)| by).sum();
-        let shown = value.and_then(|value| count_at(value, pointer));
+        // A document that was created again after every copy was lost need not have the counter.
+        let is_bare = !effects.contains(&0) && sure == 0 && self.exceptions.has(Exception::EveryCopyLost);
+        let shown = value.and_then(|value| count_at(value, pointer)).or(is_bare.then_some(0));
         // Any of the values that were forced concurrently may win.
         let starts = forced.chain(sets.is_empty().then_some(if effects.contains(&0) { *initial } else { 0 }));
         let miscount = starts.map(|start| retention::miscount(shown, start + sure, *perhaps)).min().flatten();

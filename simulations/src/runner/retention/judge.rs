@@ -262,7 +262,9 @@ impl Run<'_> {
         if self.exceptions.has(Exception::EveryCopyLost) {
             // A backup may still hold the history that a lost rewrite stood for, which its erasure then removes.
             let rewritten = archive.effects(&archive.select(|change| change.is_rewrite) - &held);
-            let is_kept = |held: &BTreeMap<usize, Time>| held.len() > 1 && !held.keys().all(|node| self.loses_disk(*node));
+            let is_kept = |held: &BTreeMap<usize, Time>| {
+                held.len() > 1 && !held.keys().all(|node| self.loses_disk(*node))
+            };
             held.retain(|number| !rewritten.contains(number) || is_kept(&archive.changes[*number].held));
         }
         // A repeated erasure also drops what the first one left to an operator.
