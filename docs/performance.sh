@@ -3,15 +3,15 @@
 #
 #     docs/performance.sh [SECTION...]
 #
-# The sections are: fleet leaves metered sites writes waits confirmed thin transactions removal everyday realistic large limit scale sql statements memory histories revocation retention simulator calibration churn.
+# The sections are: fleet leaves metered sites writes waits confirmed thin transactions removal everyday realistic large limit loads scale sql statements memory histories revocation retention simulator calibration churn.
 # Data goes below TMPDIR. STARLING_BIN names a directory with `starling`, `figures` and `departed`, instead of building them.
-# STARLING_OLD names a build of an earlier release, which the sections writes, waits, thin, transactions, everyday, realistic, large, scale and sites then run too.
+# STARLING_OLD names a build of an earlier release, which the sections writes, waits, thin, transactions, everyday, realistic, large, loads, scale and sites then run too.
 # Needs root on Debian, for network namespaces and for the packages that it installs. Nothing else should run meanwhile.
 # Exits 1 if a benchmark fails. Most benchmarks only report figures.
 set -uo pipefail
 old=()
 [[ -z ${STARLING_OLD:-} ]] || old=(--old "$(realpath "$STARLING_OLD")")
-(($#)) || set -- fleet leaves metered sites writes waits confirmed thin transactions removal everyday realistic large limit scale sql statements memory histories revocation retention simulator calibration churn
+(($#)) || set -- fleet leaves metered sites writes waits confirmed thin transactions removal everyday realistic large limit loads scale sql statements memory histories revocation retention simulator calibration churn
 cd "$(dirname "$0")/.." || exit 1
 
 # Debian starts etcd and Redis when it installs them, and they would share the disk.
@@ -74,6 +74,7 @@ for section in "$@"; do
     realistic) run tools/bench/realistic.py "$new" "${old[@]}" ;;
     large) run tools/bench/large_documents.py "$new" "${old[@]}" ;;
     limit) for size in 5 50; do run tools/bench/memory_limit.py "$new" --megabytes "$size"; done ;;
+    loads) run tools/bench/loads.py "$new" "${old[@]}" ;;
     scale)
         run tools/bench/scale.py "$new" join 100000 1000000 "${old[@]}"
         run tools/bench/scale.py "$new" deleted 100000 "${old[@]}"

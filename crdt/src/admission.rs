@@ -8,5 +8,5 @@ mod orphans;
 mod screen;
 
 pub use orphans::{Orphan, Orphans, Waiting};
-pub(crate) use screen::screen_stored_delta;
 pub use screen::{DeltaRefused, screen_delta, screen_encoded_delta};
+pub(crate) use screen::{screen_deltas, screen_stored_delta};

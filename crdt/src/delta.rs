@@ -14,7 +14,7 @@ use crate::bounded::decode_list;
 use crate::chunk::{ChangeChunk, ChunkError};
 use crate::codec::Signable;
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
-use crate::identity::{BadSignature, Identity, Signature, verify, verify_frequent};
+use crate::identity::{BadSignature, Identity, Signature, Signed, verify, verify_frequent};
 use crate::incarnation::VerifiedIncarnation;
 use crate::limits::{DELTA_BYTES_MAX, DELTA_CHANGES_MAX, SEQUENCE_MAX};
 use crate::planted::is_planted;
@@ -100,6 +100,25 @@ impl Delta {
             .bytes(&last.0)
     }
 
+    /// Checks its size and actor, and returns the signature that must be valid.
+    fn signed_by(&self, incarnation: &VerifiedIncarnation) -> Result<Signed, DeltaFault> {
+        let count = self.changes.len();
+        let oversized = count > 1 && self.change_bytes() > DELTA_BYTES_MAX;
+        let last = match self.changes.last() {
+            Some(last) if count <= DELTA_CHANGES_MAX && !oversized => last,
+            _ => return Err(DeltaFault::Size),
+        };
+        if incarnation.actor() != self.actor || incarnation.space() != self.space {
+            return Err(DeltaFault::ForeignActor);
+        }
+        let last_seq = self.first_seq.saturating_add(count as u64 - 1);
+        if self.first_seq == 0 || last_seq > SEQUENCE_MAX {
+            return Err(DeltaFault::Chain);
+        }
+        let signable = Self::signable(self.space, &self.document, self.actor, last_seq, hash_of(last));
+        Ok(Signed { key: incarnation.author(), signable, signature: self.signature })
+    }
+
     fn change_bytes(&self) -> usize {
         self.changes.iter().map(|change| change.len()).sum()
     }
@@ -168,11 +187,19 @@ fn hash_of(chunk: &[u8]) -> ChangeHash {
 }
 
 /// A delta whose signature and chain were checked, with its changes parsed.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Eq, Debug)]
 pub struct VerifiedDelta {
     delta: Delta,
     author: AuthorKey,
     chunks: Vec<ChangeChunk>,
+    is_valid_creation: bool,
+}
+
+impl PartialEq for VerifiedDelta {
+    fn eq(&self, other: &Self) -> bool {
+        // The other fields follow from these, or only say what has been checked.
+        (&self.delta, self.author) == (&other.delta, other.author)
+    }
 }
 
 impl VerifiedDelta {
@@ -193,25 +220,46 @@ impl VerifiedDelta {
     }
 
     fn verify_by(delta: Delta, incarnation: &VerifiedIncarnation, parse: Parse) -> Result<Self, DeltaFault> {
-        let count = delta.changes.len();
-        let oversized = count > 1 && delta.change_bytes() > DELTA_BYTES_MAX;
-        let last = match delta.changes.last() {
-            Some(last) if count <= DELTA_CHANGES_MAX && !oversized => last,
-            _ => return Err(DeltaFault::Size),
-        };
-        if incarnation.actor() != delta.actor || incarnation.space() != delta.space {
-            return Err(DeltaFault::ForeignActor);
-        }
-        let last_seq = delta.first_seq.saturating_add(count as u64 - 1);
-        if delta.first_seq == 0 || last_seq > SEQUENCE_MAX {
-            return Err(DeltaFault::Chain);
-        }
-        let signable = Delta::signable(delta.space, &delta.document, delta.actor, last_seq, hash_of(last));
+        let signed = delta.signed_by(incarnation)?;
+        let verdict = verify_frequent(&[&signed]).pop().unwrap_or(Err(BadSignature));
+        Self::with_verdict(delta, signed.key, verdict, parse)
+    }
+
+    /// Like [`Self::verify`] for each, but the signature checks share some of their work.
+    pub(crate) fn verify_all(deltas: Vec<(Delta, &VerifiedIncarnation)>) -> Vec<Result<Self, DeltaFault>> {
+        let signed = Vec::from_iter(deltas.iter().map(|(delta, incarnation)| delta.signed_by(incarnation)));
+        let mut verdicts = verify_frequent(&Vec::from_iter(signed.iter().flatten())).into_iter();
+        let verified = deltas.into_iter().zip(signed).map(|((delta, _), signed)| {
+            Self::with_verdict(
+                delta,
+                signed?.key,
+                verdicts.next().unwrap_or(Err(BadSignature)),
+                ChangeChunk::parse,
+            )
+        });
+        verified.collect()
+    }
+
+    fn with_verdict(
+        delta: Delta,
+        author: AuthorKey,
+        verdict: Result<(), BadSignature>,
+        parse: Parse,
+    ) -> Result<Self, DeltaFault> {
         if !is_planted("skip-signature-check") {
-            verify_frequent(incarnation.author(), &signable, &delta.signature)?;
+            verdict?;
         }
         let chunks = parse_chain(&delta, parse)?;
-        Ok(Self { delta, author: incarnation.author(), chunks })
+        Ok(Self { delta, author, chunks, is_valid_creation: false })
+    }
+
+    /// Records that its only change has no dependency, and has passed the validator.
+    pub(crate) fn mark_valid_creation(&mut self) {
+        self.is_valid_creation = true;
+    }
+
+    pub(crate) fn is_valid_creation(&self) -> bool {
+        self.is_valid_creation
     }
 
     /// Signs `changes`, consecutive changes of one actor that this node has just made or merged.
@@ -250,7 +298,7 @@ impl VerifiedDelta {
         check_chain(&delta, &chunks)?;
         let last = chunks.last().ok_or(DeltaFault::Size)?;
         delta.signature = identity.sign(&Delta::signable(space, &delta.document, actor, last.seq, last.hash));
-        Ok(Self { delta, author: identity.key(), chunks })
+        Ok(Self { delta, author: identity.key(), chunks, is_valid_creation: false })
     }
 
     /// Omits the first `count` changes. The signature also covers the rest. `None` if there is no rest.

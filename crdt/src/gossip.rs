@@ -10,7 +10,7 @@
 mod compat;
 mod message;
 pub(crate) mod router;
-mod screener;
+pub(crate) mod screener;
 
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};

@@ -56,16 +56,21 @@ pub fn verify(key: AuthorKey, signable: &Signable, signature: &Signature) -> Res
     memo::verdict(&key, signable, signature, || verify_strict(key, signable, signature))
 }
 
-/// Like [`verify`], with the same verdicts, but faster for a key that is checked often.
-pub(crate) fn verify_frequent(
-    key: AuthorKey,
-    signable: &Signable,
-    signature: &Signature,
-) -> Result<(), BadSignature> {
-    memo::verdict(&key, signable, signature, || match tables::accepts(key, signable.as_slice(), signature) {
-        true => Ok(()),
-        false => verify_strict(key, signable, signature),
-    })
+/// A signature that has yet to be checked.
+pub(crate) struct Signed {
+    pub(crate) key: AuthorKey,
+    pub(crate) signable: Signable,
+    pub(crate) signature: Signature,
+}
+
+/// The verdicts of [`verify`], but faster for keys that sign often.
+pub(crate) fn verify_frequent(signed: &[&Signed]) -> Vec<Result<(), BadSignature>> {
+    // Where the cache is on, it knows nearly every signature.
+    let accepted = if memo::is_on() { vec![false; signed.len()] } else { tables::accepted(signed) };
+    let verdict = |(Signed { key, signable, signature }, is_accepted): (&Signed, bool)| {
+        if is_accepted { Ok(()) } else { verify(*key, signable, signature) }
+    };
+    signed.iter().copied().zip(accepted).map(verdict).collect()
 }
 
 fn verify_strict(key: AuthorKey, signable: &Signable, signature: &Signature) -> Result<(), BadSignature> {

@@ -22,8 +22,9 @@ pub use crate::replica::interface::selection::{Selected, Selection};
 pub use crate::store::incomplete::{Incomplete, Received};
 pub use crate::store::retention::{DECISIONS_SUFFIX, replaced_base_hash};
 pub use crate::view::corrections::StoredMeta;
-pub use crate::view::peek::{is_linear, peek_short};
+pub use crate::view::peek::{is_conflict_free, peek_short};
 pub use crate::view::preview::{Preview, preview_readmission};
+pub use crate::view::tiny::TinyDocuments;
 pub use crate::view::unconfirmed::{count_unconfirmed, last_commit_under};
 pub use crate::view::value_row::ValueRow;
 
@@ -145,6 +146,33 @@ pub fn count_overdue(
         Ok(())
     })?;
     Ok(count)
+}
+
+/// Returns true if some document of a space starts from a base. A base counts as one change, but can hold conflicts.
+///
+/// # Errors
+/// [`ReadFault`](crate::view::ReadFault).
+pub fn has_bases(
+    reader: &crate::view::Reader,
+    space: crate::id::SpaceId,
+) -> Result<bool, crate::view::ReadFault> {
+    let start = crate::store::retention::Kind::Base.key(reader.space(space)?.index, &[]);
+    let end = crate::store::after_prefix(&start).unwrap_or_default();
+    Ok(!reader
+        .store()
+        .rows(crate::store::Table::Meta, crate::store::KeyRange::between(&start, &end), 1)?
+        .is_empty())
+}
+
+/// Like [`Event::answered`](crate::replica::Event::answered), but verifies a large response on the threads of `spread`.
+pub fn answered_on(
+    screener: &crate::gossip::Screener,
+    peer: crate::id::AuthorKey,
+    id: u64,
+    body: &[u8],
+    spread: crate::gossip::screener::Spread<'_>,
+) -> crate::replica::Event {
+    crate::replica::Event::answered_on(screener, peer, id, body, spread)
 }
 
 /// Makes a document write texts as a node does once every member runs this release.

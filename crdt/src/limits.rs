@@ -39,6 +39,8 @@ pub const JSON_DEPTH_MAX: usize = DOCUMENT_DEPTH_MAX + 2;
 /// Largest edit distance (insertions and deletions) computed between two versions of a list or text. Beyond it,
 /// everything between their common prefix and suffix is replaced. The diff's memory grows with the square of this.
 pub const SEQUENCE_DIFF_EDITS_MAX: usize = 1_000;
+/// A document whose only change is smaller is read about as fast as a stored value, and is validated on arrival.
+pub(crate) const TINY_BYTES: u64 = 512;
 /// Most operations in one JSON Patch, each of which is a lookup in the document. A longer patch is rejected.
 pub const PATCH_STEPS_MAX: usize = 10_000;
 /// Most bytes of values that `move`, `copy` and `test` may read in one JSON Patch. Beyond it the patch is rejected as

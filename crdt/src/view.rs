@@ -23,6 +23,7 @@ pub(crate) mod peek;
 mod reader;
 mod replay;
 mod snapshots;
+pub(crate) mod tiny;
 pub(crate) mod value_row;
 mod witness;
 mod writer;
@@ -39,7 +40,7 @@ pub(crate) use hidden::{
 pub use kept_out::{ForkPlace, KeptFork, KeptOut, KeptOutCounts, KeptOutDocument, KeptOutWriter};
 pub use large::LargeDocuments;
 pub use peek::peek;
-pub(crate) use peek::peek_linear;
+pub(crate) use peek::peek_replayed;
 pub use reader::{ChangeFilter, ChangedPage, DocumentPage, ExportedHistory, LongDocument, ReadFault, Reader};
 
 pub(crate) use reader::unconfirmed;

@@ -6,6 +6,7 @@ use crate::codec::{self, CodecError};
 use crate::delta::{Delta, DeltaFault, VerifiedDelta};
 use crate::document::{self, CanonicalError};
 use crate::incarnation::VerifiedIncarnation;
+use crate::limits::TINY_BYTES;
 
 /// A delta that fails stateless validation. Every node rejects it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -38,9 +39,27 @@ impl DeltaRefused {
 /// [`DeltaRefused`].
 #[doc(alias = "validate")]
 pub fn screen_delta(delta: Delta, incarnation: &VerifiedIncarnation) -> Result<VerifiedDelta, DeltaRefused> {
-    let verified = VerifiedDelta::verify(delta, incarnation)?;
+    check_changes(VerifiedDelta::verify(delta, incarnation)?)
+}
+
+/// Like [`screen_delta`] for each, but faster.
+pub(crate) fn screen_deltas(
+    deltas: Vec<(Delta, &VerifiedIncarnation)>,
+) -> impl Iterator<Item = Result<VerifiedDelta, DeltaRefused>> + use<> {
+    VerifiedDelta::verify_all(deltas).into_iter().map(|verified| check_changes(verified?))
+}
+
+/// Also validates a tiny document's first change, which needs no history. An invalid one is stored and quarantined like
+/// any other.
+fn check_changes(mut verified: VerifiedDelta) -> Result<VerifiedDelta, DeltaRefused> {
     for (chunk, bytes) in verified.changes() {
         document::check_form(chunk, bytes)?;
+    }
+    if verified.chunks().len() == 1
+        && (verified.bytes() as u64) < TINY_BYTES
+        && verified.changes().all(|(chunk, bytes)| document::is_valid_creation(chunk, bytes))
+    {
+        verified.mark_valid_creation();
     }
     Ok(verified)
 }

@@ -332,6 +332,11 @@ impl Index {
         self.names.len()
     }
 
+    /// The total length of those names.
+    pub(super) fn name_bytes(&self) -> usize {
+        self.name_bytes
+    }
+
     pub(super) fn approximate_bytes(&self) -> usize {
         DOCUMENT_BYTES + self.changes_bytes() + self.working.graph_bytes() as usize
     }

@@ -1,12 +1,15 @@
-//! Fast read path for small documents with a linear history. It computes the value directly from the changes, at a
-//! fraction of the cost of building the document.
+//! Fast read path for small documents whose history is linear, or whose branches changed different places. It computes
+//! the value directly from the changes, at a fraction of the cost of building the document.
+//!
+//! An operation's *number* is one more than its position in the index. The root has number 0.
 
 use std::collections::BTreeMap;
 
-use super::index::Index;
+use super::index::{ChangeRef, Index, Kind, OpRef};
 use super::json::Json;
 use super::validate;
 use crate::chunk::{Action, ChangeChunk, Key, Operation, Scalar};
+use crate::id::ChangeHash;
 
 /// Maximum number of operations, because key and element lookups are linear in the size of their object.
 const OPS_MAX: u64 = 4_096;
@@ -14,8 +17,8 @@ const OPS_MAX: u64 = 4_096;
 /// The value that one operation wrote. An object's `value` is empty until `assemble` fills in its contents.
 pub(super) struct WrittenValue<'a> {
     pub(super) value: Json,
-    /// For an object, each current field or element, with the counter of the operation that wrote its value.
-    pub(super) children: Vec<(ChildKey<'a>, u64)>,
+    /// For an object, each current field or element, with the number of the operation that wrote its value.
+    pub(super) children: Vec<(ChildKey<'a>, usize)>,
 }
 
 /// The key of a value within its object.
@@ -23,75 +26,126 @@ pub(super) struct WrittenValue<'a> {
 pub(super) enum ChildKey<'a> {
     /// A field name.
     Member(&'a str),
-    /// The counter of the operation that inserted the element.
-    Element(u64),
+    /// The number of the operation that inserted the element.
+    Element(usize),
 }
 
-/// Returns the document's value after these changes. Returns `None` if the fast path does not apply: a change is
-/// invalid or deletes the document, the history branches, or there are too many operations.
-pub(crate) fn linear_value<'a>(changes: impl Iterator<Item = (&'a ChangeChunk, &'a [u8])>) -> Option<Json> {
-    let (_, mut values) = replay(changes)?;
+/// Returns the value of the document that has exactly these changes and these heads. It has no conflict. Returns `None`
+/// if the fast path does not apply: a change is invalid or deletes the document, a merge rule may apply, or there are
+/// too many operations.
+pub(crate) fn replayed_value<'a>(
+    changes: impl Iterator<Item = (&'a ChangeChunk, &'a [u8])>,
+    heads: &[ChangeHash],
+) -> Option<Json> {
+    let (_, mut values) = replay(changes, heads)?;
     Some(assemble(&mut values, 0))
 }
 
-/// Validates and indexes the changes, and returns the value of each operation. Counters in a linear history run 1, 2, 3
-/// and so on, so they index the values. The root is at 0.
+/// Returns true if a small change is a valid creation of a document. False means that it is still unchecked.
+pub(crate) fn is_valid_creation(chunk: &ChangeChunk, bytes: &[u8]) -> bool {
+    chunk.dependencies.is_empty()
+        && can_replay(chunk, 0)
+        && validate::admit(&mut Index::new(), chunk, bytes).is_ok()
+}
+
+fn can_replay(chunk: &ChangeChunk, earlier_ops: OpRef) -> bool {
+    !chunk.deletes()
+        && chunk.ops.saturating_add(earlier_ops.into()) <= OPS_MAX
+        && chunk.check_bounds().is_ok()
+}
+
+/// Validates and indexes the changes, and returns the value of each operation by its number.
 pub(super) fn replay<'a>(
     changes: impl Iterator<Item = (&'a ChangeChunk, &'a [u8])>,
+    heads: &[ChangeHash],
 ) -> Option<(Index, Vec<WrittenValue<'a>>)> {
     let mut index = Index::new();
     let mut values = vec![WrittenValue { value: Json::Map(BTreeMap::new()), children: Vec::new() }];
+    let mut has_branched = false;
     for (chunk, bytes) in changes {
-        if chunk.deletes() || chunk.max_op() > OPS_MAX || chunk.check_bounds().is_err() {
-            return None;
-        }
-        validate::admit(&mut index, chunk, bytes).ok().filter(|()| index.heads_count() == 1)?;
+        let first = index.next_op();
+        can_replay(chunk, first).then_some(())?;
+        validate::admit(&mut index, chunk, bytes).ok().filter(|()| !index.has_races())?;
+        has_branched |= index.heads_count() > 1;
+        values.reserve(chunk.ops as usize);
         let mut operations = chunk.operations(bytes).ok()?;
         while let Some(op) = operations.next().ok()? {
-            apply(&mut values, &op, chunk.start_op)?;
+            apply(&mut values, &index, &op, first)?;
             values.push(WrittenValue { value: value(op.action)?, children: Vec::new() });
         }
     }
-    Some((index, values))
+    // A quarantined change is stored like any other, and shows only as a further head.
+    let has_heads = index.heads_count() == heads.len()
+        && index.head_changes().all(|head| heads.contains(&index.node(head).hash));
+    (has_heads && (!has_branched || is_plain_merge(&index))).then_some((index, values))
 }
 
-/// Applies one operation. Returns `None` unless its predecessors are exactly the current value at its place.
-fn apply<'a>(values: &mut [WrittenValue<'a>], op: &Operation<'a, '_>, start_op: u64) -> Option<()> {
-    let counter = values.len() as u64;
-    let children = &mut values.get_mut(op.object.map_or(0, |id| id.counter) as usize)?.children;
+/// Returns true if the document was created once, and no change has a tag or origin that can affect a merge.
+fn is_plain_merge(index: &Index) -> bool {
+    let is_plain = |change: ChangeRef| {
+        let node = index.node(change);
+        node.origin.is_none()
+            && node.mark.is_none()
+            && node.priority.is_none()
+            && index.creates(change) == (change == 0)
+    };
+    index.settlements().next().is_none() && (0..index.changes() as ChangeRef).all(is_plain)
+}
+
+fn number(op: OpRef) -> usize {
+    // The index marks the root's creation, and the start of a list, with the highest position.
+    op.wrapping_add(1) as usize
+}
+
+/// Applies the next operation of the index's newest change, which begins at `first`. Returns `None` unless its
+/// predecessors are exactly the current value at its place.
+fn apply<'a>(
+    values: &mut [WrittenValue<'a>],
+    index: &Index,
+    op: &Operation<'a, '_>,
+    first: OpRef,
+) -> Option<()> {
+    let this = values.len();
+    let at = this as OpRef - 1;
+    let indexed = index.op(at);
+    let holder = index.object(indexed.object);
+    let children = &mut values[number(holder.maker)].children;
     let child_key = match op.key {
         Key::Member(name) => Some(ChildKey::Member(name)),
-        Key::Element(id) => Some(ChildKey::Element(id.counter)),
+        Key::Element(_) => {
+            Some(ChildKey::Element(number(if op.insert { indexed.link } else { indexed.key })))
+        }
         Key::Head => None,
     };
     let position = children.iter().rposition(|(found, _)| Some(*found) == child_key);
+    let references = index.last_predecessors();
+    let predecessor = || references.get(references.partition_point(|(_, of)| *of < at)).map(|(old, _)| *old);
     // The cases are: insert at the start, insert after an element, add a field, and change an existing value.
     match (op.predecessors, position, child_key) {
-        ([], _, None) => children.insert(0, (ChildKey::Element(counter), counter)),
-        ([], Some(anchor), _) if op.insert => {
-            children.insert(anchor + 1, (ChildKey::Element(counter), counter))
+        ([], _, None) => children.insert(0, (ChildKey::Element(this), this)),
+        ([], Some(anchor), _) if op.insert => children.insert(anchor + 1, (ChildKey::Element(this), this)),
+        ([], None, Some(member)) if holder.kind == Kind::Map => children.push((member, this)),
+        ([_], Some(position), _) => {
+            let old = predecessor().filter(|old| number(*old) == children[position].1)?;
+            match op.action {
+                Action::Delete => drop(children.remove(position)),
+                Action::Increment(by) => match &mut values[number(old)].value {
+                    Json::Counter(sum) if old < first => *sum = sum.checked_add(by)?,
+                    _ => return None,
+                },
+                _ => children[position].1 = this,
+            }
         }
-        ([], None, Some(member @ ChildKey::Member(_))) => children.push((member, counter)),
-        ([old], Some(at), _) if old.counter == children[at].1 => match op.action {
-            Action::Delete => drop(children.remove(at)),
-            Action::Increment(by) => match &mut values[old.counter as usize].value {
-                Json::Counter(sum) if old.counter < start_op => *sum = sum.checked_add(by)?,
-                _ => return None,
-            },
-            _ => children[at].1 = counter,
-        },
         _ => return None,
     }
     Some(())
 }
 
-/// Builds the JSON value that operation `counter` wrote, with its contents. Recursion is bounded by the validator's
+/// Builds the JSON value that the operation with this number wrote, with its contents. Recursion is bounded by the validator's
 /// depth limit.
-pub(super) fn assemble(values: &mut [WrittenValue<'_>], counter: u64) -> Json {
-    let WrittenValue { mut value, children } = std::mem::replace(
-        &mut values[counter as usize],
-        WrittenValue { value: Json::Null, children: Vec::new() },
-    );
+pub(super) fn assemble(values: &mut [WrittenValue<'_>], number: usize) -> Json {
+    let WrittenValue { mut value, children } =
+        std::mem::replace(&mut values[number], WrittenValue { value: Json::Null, children: Vec::new() });
     for (child_key, inner) in children {
         match (&mut value, child_key, assemble(values, inner)) {
             (Json::Map(members), ChildKey::Member(name), inner) => {
@@ -143,8 +197,9 @@ mod tests {
             let commit = Commit { actor: Actor([1; 16]), time_seconds: 1, message: None };
             let change = document.edit(commit, &Edit::Put { value, base: None }).unwrap().changes.remove(0);
             let built = document.read(None, None).unwrap().to_text();
-            let read = linear_value([(&change.chunk, change.bytes.as_slice())].into_iter())
-                .map(|value| value.to_text());
+            let read =
+                replayed_value([(&change.chunk, change.bytes.as_slice())].into_iter(), &document.heads())
+                    .map(|value| value.to_text());
             assert_eq!(read, Some(built), "{text}");
         }
     }

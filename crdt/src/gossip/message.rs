@@ -51,9 +51,8 @@ impl ExtendedFrame {
                 if deltas.iter().any(|delta| delta.space != space) {
                     return Err(Refused::ForeignSpace);
                 }
-                let deltas =
-                    deltas.into_iter().map(|delta| screener.screen_delta(delta, incarnation.clone()));
-                Ok(ScreenedMessage::Deltas(deltas.collect()))
+                let deltas = deltas.into_iter().map(|delta| Ok((delta, incarnation.clone())));
+                Ok(ScreenedMessage::Deltas(screener.screen_deltas(deltas)))
             }
             Self::Entry(envelope) => Ok(ScreenedMessage::Entry(Signed::verify(space, envelope)?)),
             Self::ConfirmRequest(envelope) => {

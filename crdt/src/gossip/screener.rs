@@ -1,7 +1,8 @@
 //! Decryption and stateless validation of network input, on any thread.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, RwLock};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, RwLock};
 
 use minicbor::bytes::ByteVec;
 
@@ -9,7 +10,7 @@ use super::{
     ExtendedFrame, Frame, Refused, ScreenedAnnouncement, ScreenedAnswer, ScreenedDelta, ScreenedFrame,
     ScreenedMessage, ScreenedNotice, ScreenedRequest, ScreenedStatement,
 };
-use crate::admission::{screen_delta, screen_encoded_delta};
+use crate::admission::{screen_deltas, screen_encoded_delta};
 use crate::charter::VerifiedStatement;
 use crate::codec::{self, CodecError};
 use crate::delta::{Delta, VerifiedAnnouncement};
@@ -30,6 +31,12 @@ struct Shared {
 /// Capacity of the incarnation cache. The lowest actor IDs are evicted first; the replica then verifies their deltas
 /// itself, from the store.
 const INCARNATIONS_MAX: usize = 4_096;
+
+/// Deltas of a response that one thread verifies together.
+const PART_DELTAS: usize = 64;
+
+/// Calls its argument on one or more threads at once, and returns when all calls have returned.
+pub type Spread<'a> = &'a dyn Fn(&(dyn Fn() + Sync));
 
 /// Stateless validator that decrypts and checks network input on any thread. Clones share their keys and cache.
 #[doc(alias = "validator")]
@@ -79,7 +86,7 @@ impl Screener {
     }
 
     /// Verifies a certificate unless an identical one is cached. A recent certificate arrives with each of its deltas.
-    pub(super) fn verified(&self, attached: Incarnation) -> Result<VerifiedIncarnation, IncarnationFault> {
+    pub(crate) fn verified(&self, attached: Incarnation) -> Result<VerifiedIncarnation, IncarnationFault> {
         match self.incarnation(attached.claimed_actor()) {
             Some(known) if *known.certificate() == attached => Ok(known),
             _ => VerifiedIncarnation::verify(attached),
@@ -115,7 +122,8 @@ impl Screener {
                 if delta.space != space {
                     return Err(Refused::ForeignSpace);
                 }
-                Ok(ScreenedFrame::Delta(self.screen_delta(delta, incarnation)))
+                let screened = self.screen_deltas([Ok((delta, incarnation))].into_iter()).pop();
+                screened.map(ScreenedFrame::Delta).ok_or(Refused::Crash)
             }
             Frame::Announcement { incarnation, announcement } => {
                 let attached = incarnation.map(|attached| self.verified(attached)).transpose()?;
@@ -145,20 +153,67 @@ impl Screener {
         }
     }
 
-    pub(super) fn screen_delta(&self, delta: Delta, attached: Option<VerifiedIncarnation>) -> ScreenedDelta {
-        let known = attached.clone().or_else(|| self.incarnation(delta.actor));
-        let Some(incarnation) = known else {
-            return ScreenedDelta::Unverified(delta);
+    /// Returns one result for each delta, which comes with the incarnation that was attached to it.
+    pub(super) fn screen_deltas(
+        &self,
+        deltas: impl Iterator<Item = Result<(Delta, Option<VerifiedIncarnation>), Refused>>,
+    ) -> Vec<ScreenedDelta> {
+        let mut to_verify = Vec::new();
+        // Each holds the result, or else the incarnations of a delta that is verified below.
+        let sorted = Vec::from_iter(deltas.map(|decoded| {
+            let (delta, attached) = decoded.map_err(|refused| Box::new(ScreenedDelta::Refused(refused)))?;
+            let Some(known) = attached.clone().or_else(|| self.incarnation(delta.actor)) else {
+                return Err(Box::new(ScreenedDelta::Unverified(delta)));
+            };
+            to_verify.push(delta);
+            Ok((known, attached))
+        }));
+        let known = sorted.iter().flatten().map(|(known, _)| known);
+        let mut verified = screen_deltas(to_verify.into_iter().zip(known).collect());
+        let results = sorted.into_iter().filter_map(|sorted| match sorted {
+            Ok((_, attached)) => Some(match verified.next()? {
+                Ok(delta) => ScreenedDelta::Verified(delta, attached),
+                Err(refused) => ScreenedDelta::Refused(refused.into()),
+            }),
+            Err(screened) => Some(*screened),
+        });
+        results.collect()
+    }
+
+    /// Verifies the deltas of a response in parts, which the threads of `spread` take in turn.
+    fn screen_encoded_deltas(
+        &self,
+        deltas: &[ByteVec],
+        incarnations: &BTreeMap<Actor, VerifiedIncarnation>,
+        spread: Spread<'_>,
+    ) -> Vec<ScreenedDelta> {
+        let parts = Vec::from_iter(deltas.chunks(PART_DELTAS).map(|part| (part, OnceLock::new())));
+        let next = AtomicUsize::new(0);
+        let decode = |bytes: &ByteVec| {
+            let delta = screen_encoded_delta(bytes)?;
+            let attached = incarnations.get(&delta.actor).cloned();
+            Ok((delta, attached))
         };
-        match screen_delta(delta, &incarnation) {
-            Ok(delta) => ScreenedDelta::Verified(delta, attached),
-            Err(refused) => ScreenedDelta::Refused(refused.into()),
+        let work = || {
+            while let Some((part, result)) = parts.get(next.fetch_add(1, Ordering::Relaxed)) {
+                result.get_or_init(|| self.screen_deltas(part.iter().map(decode)));
+            }
+        };
+        if parts.len() > 1 {
+            spread(&work)
+        } else {
+            work()
         }
+        parts.into_iter().filter_map(|(_, result)| result.into_inner()).flatten().collect()
     }
 
     /// Decodes and validates an anti-entropy response.
     #[doc(alias = "validate_response")]
     pub fn screen_answer(&self, bytes: &[u8]) -> ScreenedAnswer {
+        self.screen_answer_on(bytes, &|work| work())
+    }
+
+    pub(crate) fn screen_answer_on(&self, bytes: &[u8], spread: Spread<'_>) -> ScreenedAnswer {
         match decode_message(bytes) {
             Ok(Response::Deltas { incarnations, deltas, more }) => {
                 let incarnations: BTreeMap<Actor, VerifiedIncarnation> = incarnations
@@ -166,14 +221,7 @@ impl Screener {
                     .filter_map(|incarnation| self.verified(incarnation).ok())
                     .map(|incarnation| (incarnation.actor(), incarnation))
                     .collect();
-                let deltas = deltas.iter().map(|bytes| match screen_encoded_delta(bytes) {
-                    Ok(delta) => {
-                        let attached = incarnations.get(&delta.actor).cloned();
-                        self.screen_delta(delta, attached)
-                    }
-                    Err(refused) => ScreenedDelta::Refused(refused.into()),
-                });
-                let deltas = deltas.collect();
+                let deltas = self.screen_encoded_deltas(&deltas, &incarnations, spread);
                 ScreenedAnswer::Deltas { incarnations: incarnations.into_values().collect(), deltas, more }
             }
             Ok(Response::Statements { statements, lacking, more, tips }) => {

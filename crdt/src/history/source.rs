@@ -47,6 +47,12 @@ impl Source<'_> {
         Ok(row.and_then(|row| document_record(self.name, &row).ok()))
     }
 
+    /// Returns true if the store has neither a record, even a damaged one, nor a change of this document.
+    pub(crate) fn is_new(self) -> Result<bool, StoreError> {
+        let record = self.store.value(Table::Documents, &self.space.document(self.name.as_str()))?;
+        Ok(record.is_none() && !self.has_rows(Table::Frontiers)?)
+    }
+
     pub(crate) fn has_rows(self, table: Table) -> Result<bool, StoreError> {
         let start = self.space.document_rows(self.name);
         let end = after_prefix(&start).unwrap_or_default();

@@ -33,12 +33,16 @@ pub fn remembering<T>(work: impl FnOnce() -> T) -> T {
             VALID_SIGNATURES.with_borrow_mut(|good| *good = None);
         }
     }
-    if VALID_SIGNATURES.with_borrow(Option::is_some) {
+    if is_on() {
         return work();
     }
     VALID_SIGNATURES.with_borrow_mut(|good| *good = Some(BTreeSet::new()));
     let _forget = Forget;
     work()
+}
+
+pub(super) fn is_on() -> bool {
+    VALID_SIGNATURES.with_borrow(Option::is_some)
 }
 
 /// Returns `Ok` for a cached signature; otherwise runs `check` and caches a success.
@@ -48,7 +52,7 @@ pub(super) fn verdict<E>(
     signature: &Signature,
     check: impl FnOnce() -> Result<(), E>,
 ) -> Result<(), E> {
-    if VALID_SIGNATURES.with_borrow(Option::is_none) {
+    if !is_on() {
         return check();
     }
     let cache_key = cache_key(key, signable, signature);
@@ -62,7 +66,7 @@ pub(super) fn verdict<E>(
 
 /// Caches a signature that `key` has just made.
 pub(super) fn signed(key: impl FnOnce() -> AuthorKey, signable: &Signable, signature: &Signature) {
-    if VALID_SIGNATURES.with_borrow(Option::is_some) {
+    if is_on() {
         remember(cache_key(&key(), signable, signature));
     }
 }

@@ -8,16 +8,16 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock, Mutex};
 
-use curve25519_dalek::constants::ED25519_BASEPOINT_POINT;
+use curve25519_dalek::constants::{ED25519_BASEPOINT_POINT, EIGHT_TORSION};
 use curve25519_dalek::edwards::{CompressedEdwardsY, EdwardsPoint};
 use curve25519_dalek::scalar::Scalar;
 use sha2::{Digest, Sha512};
 
-use super::Signature;
+use super::{Signature, Signed};
 use crate::id::AuthorKey;
 use crate::locks::lock;
 
-/// Bits per digit. The base point's table takes 640 KiB, and a key's 128 KiB.
+/// Bits per digit. The table of the base point or of a busy key takes 640 KiB, and another key's 128 KiB.
 const BASE_DIGIT_BITS: usize = 8;
 const KEY_DIGIT_BITS: usize = 5;
 /// A scalar has 253 bits. One more takes the carry of signed digits.
@@ -27,22 +27,49 @@ const SCALAR_BITS: usize = 254;
 const PERIOD_CHECKS: u32 = 2_048;
 /// Checks in one period from which a key has a table. Building one costs about three checks.
 const FREQUENT_CHECKS: u32 = 16;
+/// Checks in one period from which a key is busy, as at most four can be. Its larger table pays off after 200 checks.
+const BUSY_CHECKS: u32 = PERIOD_CHECKS / 4;
 /// Most tables of keys.
 const TABLES_MAX: usize = 32;
 
 static BASE: LazyLock<Multiples> = LazyLock::new(|| Multiples::of(ED25519_BASEPOINT_POINT, BASE_DIGIT_BITS));
+static SMALL_ORDER: LazyLock<[[u8; 32]; 8]> = LazyLock::new(|| EIGHT_TORSION.map(|point| point.compress().0));
 static FREQUENT: Mutex<FrequentKeys> = Mutex::new(FrequentKeys::new());
 
-/// Returns true if the key has a table and the signature is valid. False means that it is still unchecked.
-pub(super) fn accepts(key: AuthorKey, message: &[u8], signature: &Signature) -> bool {
-    let table = lock(&FREQUENT).table(key);
-    table.is_some_and(|table| table.accepts(message, signature))
+/// For each signature, true if its key has a table and it is valid. False means that it is still unchecked.
+pub(super) fn accepted(signed: &[&Signed]) -> Vec<bool> {
+    let tables = {
+        let mut frequent = lock(&FREQUENT);
+        Vec::from_iter(signed.iter().map(|signed| frequent.table(signed.key)))
+    };
+    let checks = tables.iter().zip(signed);
+    accepted_by(
+        checks.map(|(table, signed)| (table.as_deref(), signed.signable.as_slice(), &signed.signature)),
+    )
 }
 
 /// The verdict of the table for any key, for comparison with `verify_strict`.
 #[must_use]
 pub fn accepts_with_new_table(key: AuthorKey, message: &[u8], signature: &Signature) -> bool {
-    KeyTable::of(key).is_some_and(|table| table.accepts(message, signature))
+    accepted_by([(KeyTable::of(key, KEY_DIGIT_BITS).as_ref(), message, signature)].into_iter()) == [true]
+}
+
+/// Encoding a point needs a field inversion, which all of these share.
+fn accepted_by<'a>(
+    checks: impl Iterator<Item = (Option<&'a KeyTable>, &'a [u8], &'a Signature)>,
+) -> Vec<bool> {
+    let nonces = Vec::from_iter(
+        checks.map(|(table, message, signature)| Some((table?.nonce(message, signature)?, signature))),
+    );
+    let points = Vec::from_iter(nonces.iter().flatten().map(|(point, _)| *point));
+    let encoded = if points.is_empty() { Vec::new() } else { EdwardsPoint::compress_batch_alloc(&points) };
+    let mut encoded = encoded.iter();
+    let is_valid = |signature: &Signature, point: &CompressedEdwardsY| {
+        // If the encodings are equal, the point is `R`.
+        signature.0.starts_with(&point.0) && !SMALL_ORDER.contains(&point.0)
+    };
+    let verdicts = nonces.iter().map(|nonce| Some(is_valid(nonce.as_ref()?.1, encoded.next()?)));
+    verdicts.map(|verdict| verdict == Some(true)).collect()
 }
 
 /// For each digit position `i`, a point's multiples `d · 2^(i · digit_bits)` for `d` from 1 to half the radix.
@@ -94,20 +121,20 @@ struct KeyTable {
 
 impl KeyTable {
     /// Returns `None` for a key with which `verify_strict` accepts nothing.
-    fn of(key: AuthorKey) -> Option<Self> {
+    fn of(key: AuthorKey, digit_bits: usize) -> Option<Self> {
         let point = CompressedEdwardsY(key.0).decompress().filter(|point| !point.is_small_order())?;
-        Some(Self { key, negated: Multiples::of(-point, KEY_DIGIT_BITS) })
+        Some(Self { key, negated: Multiples::of(-point, digit_bits) })
     }
 
-    fn accepts(&self, message: &[u8], signature: &Signature) -> bool {
-        let ([r, s], _) = signature.0.as_chunks::<32>() else { return false };
-        let Some(s) = Scalar::from_canonical_bytes(*s).into_option() else { return false };
+    /// The point that a valid signature has as its `R`.
+    fn nonce(&self, message: &[u8], signature: &Signature) -> Option<EdwardsPoint> {
+        let ([r, s], _) = signature.0.as_chunks::<32>() else { return None };
+        let s = Scalar::from_canonical_bytes(*s).into_option()?;
         let hash = Sha512::new().chain_update(r).chain_update(self.key.0).chain_update(message).finalize();
         let mut expected = EdwardsPoint::default();
         BASE.add_product(&mut expected, &s);
         self.negated.add_product(&mut expected, &Scalar::from_bytes_mod_order_wide(&hash.into()));
-        // If the encodings are equal, `expected` is the point `R`.
-        expected.compress().0 == *r && !expected.is_small_order()
+        Some(expected)
     }
 }
 
@@ -127,22 +154,29 @@ impl FrequentKeys {
     fn table(&mut self, key: AuthorKey) -> Option<Arc<KeyTable>> {
         if self.checks == PERIOD_CHECKS {
             let counts = std::mem::take(&mut self.counts);
-            self.tables.retain(|key, _| counts.get(key).is_some_and(|count| *count >= FREQUENT_CHECKS));
+            self.tables.retain(|key, table| {
+                let needed =
+                    if table.negated.digit_bits == BASE_DIGIT_BITS { BUSY_CHECKS } else { FREQUENT_CHECKS };
+                counts.get(key).is_some_and(|count| *count >= needed)
+            });
             self.checks = 0;
         }
         let count = self.counts.entry(key).or_default();
         self.checks += 1;
         *count += 1;
-        if *count == FREQUENT_CHECKS && self.tables.len() < TABLES_MAX && !self.tables.contains_key(&key) {
-            self.tables.extend(KeyTable::of(key).map(|table| (key, Arc::new(table))));
-        }
+        let digit_bits = match self.tables.get(&key).map(|table| table.negated.digit_bits) {
+            None if *count == FREQUENT_CHECKS && self.tables.len() < TABLES_MAX => Some(KEY_DIGIT_BITS),
+            Some(KEY_DIGIT_BITS) if *count == BUSY_CHECKS => Some(BASE_DIGIT_BITS),
+            _ => None,
+        };
+        self.tables
+            .extend(digit_bits.and_then(|bits| KeyTable::of(key, bits)).map(|table| (key, Arc::new(table))));
         self.tables.get(&key).cloned()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use curve25519_dalek::constants::EIGHT_TORSION;
     use ed25519_dalek::VerifyingKey;
 
     use super::*;
@@ -156,7 +190,10 @@ mod tests {
     fn verdict(key: AuthorKey, table: Option<&KeyTable>, message: &[u8], signature: [u8; 64]) -> bool {
         let strict = VerifyingKey::from_bytes(&key.0)
             .and_then(|key| key.verify_strict(message, &ed25519_dalek::Signature::from_bytes(&signature)));
-        assert_eq!(table.is_some_and(|table| table.accepts(message, &Signature(signature))), strict.is_ok());
+        let other = Signature([1; 64]);
+        let checks =
+            [(table, message, &other), (None, message, &other), (table, message, &Signature(signature))];
+        assert_eq!(accepted_by(checks.into_iter()), [false, false, strict.is_ok()]);
         strict.is_ok()
     }
 
@@ -195,7 +232,7 @@ mod tests {
         let secret = scalar("secret");
         let nonce = scalar("nonce");
         let key = AuthorKey(EdwardsPoint::mul_base(&secret).compress().0);
-        let table = KeyTable::of(key);
+        let table = KeyTable::of(key, BASE_DIGIT_BITS);
         let good = sign(key, secret, (nonce, EdwardsPoint::mul_base(&nonce)), b"m");
         assert!(verdict(key, table.as_ref(), b"m", good) && !verdict(key, table.as_ref(), b"n", good));
         for bit in 0..512 {
@@ -218,7 +255,7 @@ mod tests {
         for secret in [Scalar::ZERO, scalar("secret")] {
             for key_torsion in EIGHT_TORSION {
                 let key = AuthorKey((EdwardsPoint::mul_base(&secret) + key_torsion).compress().0);
-                let table = KeyTable::of(key);
+                let table = KeyTable::of(key, KEY_DIGIT_BITS);
                 for (nonce, torsion) in
                     [Scalar::ZERO, scalar("nonce")].iter().flat_map(|n| EIGHT_TORSION.map(|t| (*n, t)))
                 {
@@ -242,6 +279,8 @@ mod tests {
             assert_eq!(with_table, if round < FREQUENT_CHECKS { 0 } else { TABLES_MAX });
         }
         (0..3 * PERIOD_CHECKS).for_each(|_| drop(frequent.table(keys[TABLES_MAX])));
-        assert_eq!(Vec::from_iter(frequent.tables.into_keys()), [keys[TABLES_MAX]]);
+        let tables =
+            Vec::from_iter(frequent.tables.iter().map(|(key, table)| (*key, table.negated.digit_bits)));
+        assert_eq!(tables, [(keys[TABLES_MAX], BASE_DIGIT_BITS)]);
     }
 }

@@ -118,20 +118,21 @@ impl Core {
         now: Now,
     ) -> Result<Self, StoreError> {
         let peers = Peers::new(identity.key(), now.monotonic);
+        let screener = Screener::default();
         let mut core = Self {
             identity,
             options,
             timeline: Timeline::load(store)?,
             rng: ChaCha8Rng::from_seed(seed),
             nonces,
-            screener: Screener::default(),
+            screener: screener.clone(),
             spaces: Spaces::default(),
             documents: Documents::new(now.monotonic),
             loads: Loads::default(),
             request_ids: RequestIds::new(now.monotonic),
             entries: Entries::default(),
             anti_entropy: AntiEntropy::default(),
-            server: Server::default(),
+            server: Server::new(screener.clone()),
             commit_uncertain: false,
             peers,
             waits: Waits::default(),
@@ -139,7 +140,7 @@ impl Core {
             comparisons: Comparisons::default(),
             arrival: 0,
             now: now.monotonic,
-            compaction: Compaction::new(now.monotonic),
+            compaction: Compaction::new(now.monotonic, screener),
             purge: Purge::new(now.monotonic),
             commit: 0,
         };

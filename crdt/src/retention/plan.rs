@@ -209,7 +209,11 @@ impl Rules {
 
     /// Replaces the records of the edits that a cancelled erasure lists with one of their result. The base may stem from
     /// that erasure's new value, which has those edits, so written again singly they would count twice.
-    fn list_copied_edits_as_value(&self, source: Source<'_>, prune: &mut DocumentPrune) -> Result<(), StoreError> {
+    fn list_copied_edits_as_value(
+        &self,
+        source: Source<'_>,
+        prune: &mut DocumentPrune,
+    ) -> Result<(), StoreError> {
         let copied = self.cancelled.erased_changes(source, &prune.frontier)?;
         let is_copied = |edit: &OverdueRecord| copied.has(edit.id.actor, edit.id.seq);
         if !prune.overdue.iter().any(is_copied) {

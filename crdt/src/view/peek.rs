@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{BuiltView, Size};
-use crate::document::{Json, PlainDocument, linear_value};
+use crate::document::{Json, PlainDocument, replayed_value};
 use crate::history::{Source, StoredChange, changes_up_to, frontier};
 use crate::id::DocumentName;
 use crate::limits::CHECK_BYTES_MAX;
@@ -25,7 +25,7 @@ pub fn peek(
     record: &DocumentRecord,
 ) -> Option<Json> {
     record.bytes.filter(|bytes| *bytes <= HISTORY_BYTES_MAX)?;
-    if let Some(value) = peek_linear(Source { store, space, name }, record) {
+    if let Some(value) = peek_replayed(Source { store, space, name }, record) {
         return Some(value);
     }
     let mut view = BuiltView::empty();
@@ -37,38 +37,36 @@ pub fn peek(
 }
 
 /// Like [`peek`], but never builds the document. A result proves that every change is valid and visible.
-pub(crate) fn peek_linear(source: Source<'_>, record: &DocumentRecord) -> Option<Json> {
-    let changes = linear_history(source, record, HISTORY_BYTES_MAX)?;
-    linear_value(changes.iter().map(|change| (&change.chunk, change.bytes.as_slice())))
+pub(crate) fn peek_replayed(source: Source<'_>, record: &DocumentRecord) -> Option<Json> {
+    let changes = stored_history(source, record, HISTORY_BYTES_MAX)?;
+    replayed_value(changes.iter().map(|change| (&change.chunk, change.bytes.as_slice())), &record.heads)
 }
 
-/// Like [`peek`], but only for a linear history that is short enough to replay after every change. It builds no document.
+/// Like [`peek`], but only for a history without concurrent writes to one place, and short enough to replay after every change. It builds no document.
 pub fn peek_short(
     store: &dyn StoreRead,
     space: SpaceIndex,
     name: &DocumentName,
     record: &DocumentRecord,
 ) -> Option<Json> {
-    (record.changes <= SHORT_CHANGES_MAX).then(|| peek_linear(Source { store, space, name }, record))?
+    (record.changes <= SHORT_CHANGES_MAX).then(|| peek_replayed(Source { store, space, name }, record))?
 }
 
-/// Every stored change, if the history is not pruned and ends in the record's only head.
-fn linear_history(
+/// Every stored change, also the quarantined ones, if the history is not pruned.
+fn stored_history(
     source @ Source { store, space, name }: Source<'_>,
     record: &DocumentRecord,
     bytes_max: u64,
 ) -> Option<Vec<StoredChange>> {
-    let [head] = &record.heads[..] else { return None };
     if record.deleted || record.bytes? > bytes_max || source.outline().ok()?.is_some() {
         return None;
     }
     let tips = frontier(store, space, name).ok()?;
     let changes = changes_up_to(store, space, name, &tips, &BTreeMap::new(), &|_| false).ok()?;
-    changes.last().filter(|last| last.chunk.hash == *head && changes.len() as u64 == record.changes)?;
-    Some(changes)
+    (changes.len() as u64 == record.changes).then_some(changes)
 }
 
-/// Loads a short, linear history into the fast path. A build handles any other history, and reports any fault.
+/// Loads a short history into the fast path, if no merge rule applies to it. A build handles any other history, and reports any fault.
 pub(super) fn replay(source: Source<'_>) -> Option<PlainDocument> {
     let record = source.record().ok()??;
     if (Size { changes: record.changes, bytes: record.bytes? }).is_long()
@@ -76,11 +74,14 @@ pub(super) fn replay(source: Source<'_>) -> Option<PlainDocument> {
     {
         return None;
     }
-    let changes = linear_history(source, &record, CHECK_BYTES_MAX)?;
-    PlainDocument::replay(changes.iter().map(|change| (&change.chunk, change.bytes.as_slice())))
+    let changes = stored_history(source, &record, CHECK_BYTES_MAX)?;
+    PlainDocument::replay(
+        changes.iter().map(|change| (&change.chunk, change.bytes.as_slice())),
+        &record.heads,
+    )
 }
 
-/// Returns true if a short history proves to be valid and linear, and so to have no conflict. It builds no document.
-pub fn is_linear(store: &dyn StoreRead, space: SpaceIndex, name: &DocumentName) -> bool {
+/// Returns true if a short history proves to be valid and to have no conflict. It builds no document.
+pub fn is_conflict_free(store: &dyn StoreRead, space: SpaceIndex, name: &DocumentName) -> bool {
     replay(Source { store, space, name }).is_some()
 }

@@ -119,7 +119,10 @@ impl Reader {
     /// # Errors
     /// [`ReadFault`].
     pub fn document(&self, space: SpaceId, name: &DocumentName) -> Result<DocumentRecord, ReadFault> {
-        let index = self.space(space)?.index;
+        self.record(self.space(space)?.index, name)
+    }
+
+    fn record(&self, index: SpaceIndex, name: &DocumentName) -> Result<DocumentRecord, ReadFault> {
         let value = self.store.value(Table::Documents, &index.document(name.as_str()))?;
         let value = value.ok_or_else(|| ReadFault::UnknownDocument(name.clone()))?;
         Ok(document_record(name, &value)?)
@@ -269,7 +272,7 @@ impl Reader {
         for (key, _) in rows {
             let (commit, name) = parse_changed_key(&key)?;
             page.reached = commit;
-            match self.document(space, &name) {
+            match self.record(index, &name) {
                 Ok(record) if record.commit == commit => page.documents.push((name, record)),
                 // It changed again since the rows were read, and comes later in the order.
                 Ok(_) | Err(ReadFault::UnknownDocument(_)) => {}

@@ -3,18 +3,16 @@
 
 use minicbor::{Decode, Encode};
 
-use super::{BuiltView, Effort, Size, peek_linear};
+use super::{BuiltView, Effort, Size, peek_replayed};
 use crate::document::{Document, Json, SNAPSHOT_RULES};
 use crate::history::Source;
 use crate::id::{ChangeHash, DocumentName};
-use crate::limits::{CHECK_BYTES_MAX, CHECK_OPS_MAX};
+use crate::limits::{CHECK_BYTES_MAX, CHECK_OPS_MAX, TINY_BYTES};
 use crate::store::cache::{self, Cache};
 use crate::store::tables::{DocumentRecord, SpaceIndex};
 use crate::store::{Row, StoreError, StoreRead, Table};
 use crate::time::WallTime;
 
-/// A single change below this size is read about as fast as a row.
-const TINY_BYTES: u64 = 512;
 /// Size limit of a stored value's JSON text.
 const TEXT_BYTES_MAX: usize = 64 * 1024;
 
@@ -46,6 +44,11 @@ impl ValueRow {
         Self::stored(Source { store, space, name }).filter(|row| !record.deleted && row.heads == record.heads)
     }
 
+    /// Returns true if the document has a row, at any heads. A stale one is replaced only after minutes.
+    pub fn exists(store: &dyn StoreRead, space: SpaceIndex, name: &DocumentName) -> bool {
+        Self::stored(Source { store, space, name }).is_some()
+    }
+
     /// Returns true if the document gets a row only when its history is pruned.
     #[must_use]
     pub fn is_tiny(record: &DocumentRecord) -> bool {
@@ -71,7 +74,7 @@ impl ValueRow {
 
     /// Computes the row from the history. `None` if the document has changed, has a fault or is too large to build.
     pub(crate) fn compute(source: Source<'_>, record: &DocumentRecord, now: WallTime) -> Option<Self> {
-        if let Some(value) = peek_linear(source, record) {
+        if let Some(value) = peek_replayed(source, record) {
             return Some(Self::new(record, &value, false, now));
         }
         inspect(source, record, |document| Self::of(document, record, now))

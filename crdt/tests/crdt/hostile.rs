@@ -642,6 +642,56 @@ fn a_document_of_poison_alone_does_not_exist() {
 }
 
 #[test]
+fn an_invalid_creation_is_stored_and_then_quarantined_without_a_read() {
+    let (mut mesh, space, rogue) = scene(14);
+    let bad = rogue.change(1, 1, &[], vec![poison(rogue.actor())]);
+    mesh.gossip(0, rogue.key(), rogue.topic(), &rogue.payload("bad", &[&bad]));
+    mesh.run(seconds(10));
+    assert_eq!([0, 1, 2].map(|node| quarantine(&mesh, node).len()), [1; 3]);
+}
+
+#[test]
+fn a_large_response_gets_each_deltas_own_verdict_on_any_number_of_threads() {
+    use starling_crdt::gossip::{ScreenedAnswer, ScreenedDelta};
+    use starling_crdt::replica::{Event, Input};
+
+    let (mesh, _, rogue) = scene(15);
+    let is_signed = |number: usize| number % 7 != 3;
+    let delta = |number: usize| {
+        let mut delta = rogue.delta(&format!("d{number}"), &[&rogue.change(1, 1, &[], vec![put("x", 1)])]);
+        delta.signature.0[number % 64] ^= u8::from(!is_signed(number));
+        ByteVec::from(starling_crdt::codec::encode(&delta))
+    };
+    let body = starling_crdt::exchange::encode_message(&starling_crdt::exchange::Response::Deltas {
+        incarnations: vec![rogue.incarnation.certificate().clone()],
+        deltas: (0..700).map(delta).collect(),
+        more: false,
+    });
+    let expected = Vec::from_iter((0..700).map(|number| is_signed(number).then(|| format!("d{number}"))));
+    for threads in [1, 3] {
+        let spread = |work: &(dyn Fn() + Sync)| {
+            std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))))
+        };
+        let event = starling_crdt::internal::answered_on(
+            &mesh.nodes[0].replica.screener(),
+            rogue.key(),
+            1,
+            &body,
+            &spread,
+        );
+        let Event::Input(Input::Answered { answer: Ok(ScreenedAnswer::Deltas { deltas, .. }), .. }) = event
+        else {
+            panic!()
+        };
+        let verified = deltas.iter().map(|screened| match screened {
+            ScreenedDelta::Verified(delta, _) => Some(delta.delta().document.to_string()),
+            _ => None,
+        });
+        assert_eq!(Vec::from_iter(verified), expected);
+    }
+}
+
+#[test]
 fn one_bad_delta_does_not_block_its_batch() {
     let (mut mesh, space, rogue) = scene(15);
     let node = mesh.nodes[1].key;

@@ -1,7 +1,8 @@
 //! Validation threads: decrypt and check network messages before they reach the replica.
 //!
 //! Each thread has its own bounded queue. All messages from a peer go to one thread, which preserves their order. If a
-//! queue is full, the event is returned to the network, which drops or retries it.
+//! queue is full, the event is returned to the network, which drops or retries it. A thread that has a large response
+//! starts helpers for it, so that a join uses as many cores as there are validation threads.
 //!
 //! A panic during validation is a bug in this program. It is counted and logged, the event is discarded, and the thread
 //! continues.
@@ -14,6 +15,7 @@ use std::thread::JoinHandle;
 
 use starling_crdt::gossip::{Refused, ScreenedFrame, Screener};
 use starling_crdt::id::AuthorKey;
+use starling_crdt::internal::answered_on;
 use starling_crdt::limits::INBOX_INPUTS_MAX;
 use starling_crdt::replica::{self, Input, MessageToken};
 
@@ -64,9 +66,10 @@ impl Screening {
         metrics: &Metrics,
     ) -> std::io::Result<(Self, Vec<JoinHandle<()>>)> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        Self::start_threads(cores.min(THREADS_MAX), inbox, metrics, {
+        let threads = cores.min(THREADS_MAX);
+        Self::start_threads(threads, inbox, metrics, {
             let screener = screener.clone();
-            move |raw| validate(raw, &screener)
+            move |raw| validate(raw, &screener, threads)
         })
     }
 
@@ -166,14 +169,29 @@ fn fallback(Unvalidated { event, token }: &Unvalidated) -> Option<Input> {
     }
 }
 
-fn validate(Unvalidated { event, token }: Unvalidated, screener: &Screener) -> Option<replica::Event> {
+/// Runs `work` on this thread and on helpers. A panic on any of them continues on this one.
+fn run_on(threads: usize, work: &(dyn Fn() + Sync)) {
+    std::thread::scope(|scope| {
+        for _ in 1..threads {
+            // If a helper cannot start, the others take its share.
+            drop(std::thread::Builder::new().name("screening-help".to_owned()).spawn_scoped(scope, work));
+        }
+        work();
+    });
+}
+
+fn validate(
+    Unvalidated { event, token }: Unvalidated,
+    screener: &Screener,
+    threads: usize,
+) -> Option<replica::Event> {
     match event {
         Event::Gossip { topic, from, payload, .. } => {
             Some(replica::Event::gossip(from, token, screener.screen_message(topic, &payload)))
         }
         Event::Request { peer, id, body } => Some(replica::Event::asked(screener, peer, id, &body)),
         Event::Response { peer, id, result: Ok(body) } => {
-            Some(replica::Event::answered(screener, peer, id, &body))
+            Some(answered_on(screener, peer, id, &body, &|work| run_on(threads, work)))
         }
         _ => None,
     }
@@ -239,7 +257,7 @@ mod tests {
             {
                 panic!("planted")
             }
-            _ => validate(raw, &screener),
+            _ => validate(raw, &screener, 1),
         };
         let (screening, threads) = Screening::start_threads(1, &inbox, &metrics, check).expect("a thread");
         for raw in [gossip(1, b"defect"), answer(2, b"defect"), gossip(3, b"fine"), answer(4, b"fine")] {

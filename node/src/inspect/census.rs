@@ -1,16 +1,30 @@
 //! Counts the documents of a space that have open conflicts. Each update examines only the documents that have changed.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use starling_crdt::id::DocumentName;
-use starling_crdt::internal::ValueRow;
+use starling_crdt::internal::{ValueRow, has_bases, is_conflict_free};
 use starling_crdt::view::{BuiltView, ReadFault};
 
 use super::{Inspected, Inspector, PAGE_DOCUMENTS_MAX, load_problem};
 
 /// Bytes of history above which a document is not built only to be counted.
 const BACKGROUND_BUILD_BYTES_MAX: u64 = 8 * 1024 * 1024;
+
+/// With this many documents waiting, the count waits for their stored values, which need the same builds.
+const BULK_DOCUMENTS: usize = 64;
+/// The longest such wait. A document gets its stored value after five quiet seconds.
+const VALUE_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// What an examination found out about a document's conflicts.
+enum Found {
+    Known(bool),
+    /// It is large, is not cached and has no snapshot.
+    TooLarge,
+    /// It has no stored value yet.
+    NotYet,
+}
 
 /// The conflict count of one space, and the progress of its scan.
 #[derive(Default)]
@@ -28,6 +42,8 @@ pub(crate) struct Census {
     is_at_end: bool,
     /// True once the scan has caught up for the first time. Deferred documents do not delay that.
     has_caught_up: bool,
+    /// The time from which the scan has found no stored value that it needed.
+    lacks_values_since: Option<Instant>,
 }
 
 impl Census {
@@ -39,6 +55,11 @@ impl Census {
     /// Returns true while the count lacks documents that the first scan has not reached.
     pub(crate) fn is_partial(&self) -> bool {
         !self.has_caught_up
+    }
+
+    fn waits_for_value(&mut self) -> bool {
+        self.waiting.len() >= BULK_DOCUMENTS
+            && self.lacks_values_since.get_or_insert_with(Instant::now).elapsed() < VALUE_WAIT_MAX
     }
 
     /// Documents with open conflicts.
@@ -56,11 +77,15 @@ impl Inspector<'_> {
         }
         while Instant::now() < deadline {
             match census.waiting.pop_front() {
-                Some(name) => match self.has_conflicts(&name) {
-                    Ok(Some(true)) => drop(census.conflicted.insert(name)),
-                    Ok(None) => drop(census.deferred.insert(name)),
+                Some(name) => match self.has_conflicts(census, &name) {
+                    Ok(Found::Known(true)) => drop(census.conflicted.insert(name)),
+                    Ok(Found::TooLarge) => drop(census.deferred.insert(name)),
+                    Ok(Found::NotYet) => {
+                        census.waiting.push_front(name);
+                        break;
+                    }
                     // An unreadable document is not counted. Reads and `verify` report it.
-                    Ok(Some(false)) | Err(_) => drop(census.conflicted.remove(&name)),
+                    Ok(Found::Known(false)) | Err(_) => drop(census.conflicted.remove(&name)),
                 },
                 None if more => {
                     let page = self.reader.changed_since(self.space, census.reached, PAGE_DOCUMENTS_MAX);
@@ -68,35 +93,46 @@ impl Inspector<'_> {
                     census.reached = page.reached;
                     more = page.more;
                     census.is_at_end = !more;
-                    census.waiting.extend(page.documents.into_iter().map(|(name, _)| name));
+                    let has_bases =
+                        has_bases(self.reader, self.space).map_err(|fault| load_problem(&fault))?;
+                    for (name, record) in page.documents {
+                        if record.changes == 1 && !has_bases {
+                            census.conflicted.remove(&name);
+                        } else {
+                            census.waiting.push_back(name);
+                        }
+                    }
                 }
                 None => break,
             }
             census.has_caught_up |= census.is_at_end && census.waiting.is_empty();
         }
         census.is_current = !more;
+        census.lacks_values_since.take_if(|_| census.is_current && census.waiting.is_empty());
         Ok(())
     }
 
-    /// Returns true if the document has open conflicts, or `None` if it is large, is not cached and has no snapshot.
-    fn has_conflicts(&mut self, name: &DocumentName) -> Result<Option<bool>, ReadFault> {
+    fn has_conflicts(&mut self, census: &mut Census, name: &DocumentName) -> Result<Found, ReadFault> {
         let reader = self.reader;
         let space = self.space;
         let record = reader.document(space, name)?;
         if record.deleted || reader.actors(space, name)? < 2 {
-            return Ok(Some(false));
+            return Ok(Found::Known(false));
         }
         let any = |view: &BuiltView| view.document().conflicts().is_ok_and(|found| !found.is_empty());
         let index = reader.space(space)?.index;
         if let Some(row) = ValueRow::current(reader.store(), index, name, &record) {
-            return Ok(Some(row.has_conflicts));
+            census.lacks_values_since = None;
+            return Ok(Found::Known(row.has_conflicts));
         }
         let (found, poison) = if reader.is_at_hand(&(index, name.clone())) {
             reader.recent(space, name, |view, _| any(view), |_| true)?
         } else if record.bytes.is_some_and(|bytes| bytes > BACKGROUND_BUILD_BYTES_MAX) {
-            return Ok(None);
-        } else if starling_crdt::internal::is_linear(reader.store(), index, name) {
-            return Ok(Some(false));
+            return Ok(Found::TooLarge);
+        } else if !ValueRow::exists(reader.store(), index, name) && census.waits_for_value() {
+            return Ok(Found::NotYet);
+        } else if is_conflict_free(reader.store(), index, name) {
+            return Ok(Found::Known(false));
         } else {
             // Build outside the cache, so that counting evicts nothing that readers use.
             let mut view = BuiltView::empty();
@@ -106,6 +142,6 @@ impl Inspector<'_> {
         if !poison.is_empty() {
             self.unbuilt.push((name.clone(), poison));
         }
-        Ok(Some(found))
+        Ok(Found::Known(found))
     }
 }

@@ -148,6 +148,34 @@ fn history_blame_and_old_versions_reach_across_snapshots() {
 }
 
 #[test]
+fn the_conflict_count_waits_for_many_stored_values_and_includes_pruned_documents() {
+    let mut mesh = starling_testkit::mesh::Mesh::new(2, 1);
+    let space = mesh.shared_space();
+    for (number, node) in (0..100).flat_map(|number| [(number, 0), (number, 1)]) {
+        mesh.put(node, space, &format!("d{number}"), &format!(r#"{{"owner":{node}}}"#));
+    }
+    let update = |mesh: &starling_testkit::mesh::Mesh, census: &mut Census| {
+        let reader = Reader::new(mesh.nodes[0].replica.store_reader(), 1 << 30);
+        let deadline = std::time::Instant::now() + Duration::from_secs(3_600);
+        Inspector::new(&reader, space, BTreeMap::new()).update_census(census, deadline).expect("sound");
+        (census.is_partial(), census.count())
+    };
+    let mut census = Census::default();
+    mesh.run(Duration::from_secs(2));
+    assert_eq!(update(&mesh, &mut census), (true, 0));
+    mesh.run(Duration::from_secs(10));
+    assert_eq!(update(&mesh, &mut census), (false, 100));
+
+    mesh.set_retention(space, [5, 5], &[0]);
+    mesh.run(Duration::from_secs(60));
+    assert_eq!(
+        mesh.nodes[0].reader.document(space, &"d0".parse().expect("a name")).expect("it exists").changes,
+        1
+    );
+    assert_eq!(update(&mesh, &mut Census::default()), (false, 100));
+}
+
+#[test]
 fn stored_values_serve_reads_and_the_conflict_count_without_history() {
     use crate::service::read;
 

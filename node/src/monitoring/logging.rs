@@ -77,7 +77,8 @@ impl LogLevel {
     /// The current filter, as text.
     #[must_use]
     pub fn current(&self) -> String {
-        self.0.with_current(ToString::to_string).unwrap_or_default()
+        let filter = self.0.with_current(ToString::to_string).unwrap_or_default();
+        Vec::from_iter(filter.split(',').filter(|part| *part != AUTOMERGE_LEVEL)).join(",")
     }
 }
 
@@ -157,8 +158,16 @@ where
     }
 }
 
+/// Automerge opens an `info` span for each column of each change. Formatting those costs time, and logs nothing.
+const AUTOMERGE_LEVEL: &str = "automerge=warn";
+
 fn parse(filter: &str) -> Result<EnvFilter, TelemetryError> {
-    let parts: Vec<&str> = filter.split(',').map(|part| level(part.trim())).collect::<Result<_, _>>()?;
+    let mut parts: Vec<&str> = filter.split(',').map(|part| level(part.trim())).collect::<Result<_, _>>()?;
+    let enables_info =
+        parts.iter().any(|part| part.parse().is_ok_and(|all: LevelFilter| all >= LevelFilter::INFO));
+    if enables_info && !parts.iter().any(|part| part.starts_with("automerge")) {
+        parts.push(AUTOMERGE_LEVEL);
+    }
     EnvFilter::try_new(parts.join(","))
         .map_err(|source| TelemetryError::BadFilter { filter: filter.to_owned(), source })
 }
@@ -238,10 +247,11 @@ mod tests {
         }
         for (filter, read) in [
             ("warning", "warn"),
-            ("INFO", "info"),
+            ("INFO", "automerge=warn,info"),
+            ("automerge=debug,info", "automerge=debug,info"),
             ("off", "off"),
             ("starling_node=debug, warning", "starling_node=debug,warn"),
-            ("info,[step{space=a}]=trace", "info,[step{space=a}]=trace"),
+            ("info,[step{space=a}]=trace", "automerge=warn,info,[step{space=a}]=trace"),
         ] {
             assert_eq!(parse(filter).expect(filter).to_string(), read);
         }

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use serde_json::value::RawValue;
 use starling_api::space::Role;
 use starling_api::transaction::{Committed, LineResult, WRITES_MAX};
 use starling_api::{Code, Problem};
 use starling_crdt::document::EditError;
 use starling_crdt::document::body::TransactionLine;
 use starling_crdt::internal::{self, count_values};
-use starling_crdt::limits::{CHANGE_OPS_MAX, HEADS_NAMED_MAX, PATCH_STEPS_MAX};
+use starling_crdt::limits::{CHANGE_OPS_MAX, HEADS_NAMED_MAX};
 use starling_crdt::replica::{Condition, Refusal, Write};
 
 use super::access::{Part, Target};
@@ -25,28 +26,34 @@ impl ServiceError {
 
 /// The part of a line that can be read without building its value.
 #[derive(serde::Deserialize)]
-struct Envelope {
+struct Envelope<'a> {
     doc: String,
-    op: String,
+    #[serde(borrow)]
+    patch: Option<&'a RawValue>,
 }
 
 impl Service {
     /// Refuses a line with more new values than one change may hold, before it is parsed.
     pub(crate) async fn check_line_size(&self, space: &str, line: &str) -> Result<(), ServiceError> {
-        let excess = count_values(line).saturating_sub(CHANGE_OPS_MAX as usize + 2 * HEADS_NAMED_MAX);
-        if excess == 0 {
+        let excess_of =
+            |text| count_values(text).saturating_sub(CHANGE_OPS_MAX as usize + 2 * HEADS_NAMED_MAX);
+        if excess_of(line) == 0 {
             return Ok(());
         }
-        let Envelope { doc, op } =
+        let Envelope { doc, patch } =
             serde_json::from_str(line).map_err(|error| refused(Code::BadRequest, error.to_string()))?;
+        // A step of a JSON Patch costs nothing if it tests or repeats another, so only the largest counts.
+        let steps = patch.and_then(|patch| serde_json::from_str::<Vec<&RawValue>>(patch.get()).ok());
+        let excess = match steps {
+            Some(steps) => steps.iter().map(|step| excess_of(step.get())).max().unwrap_or(0),
+            None => excess_of(line),
+        };
         let (node, space, name) = self.authorize_document(Role::Writer, space, &doc)?;
         let present = match node.current_text(space, name).await {
             Err(error) if error.code() == Code::UnknownDocument => 0,
             document => count_values(&document?.text),
         };
-        // A JSON Patch may test a value and then replace it, and each step has up to four values of its own.
-        let unwritten = if op == "patch" { 2 * present + 4 * PATCH_STEPS_MAX } else { present };
-        if excess > unwritten { Err(Refusal::Edit(EditError::TooLarge).into()) } else { Ok(()) }
+        if excess > present { Err(Refusal::Edit(EditError::TooLarge).into()) } else { Ok(()) }
     }
 
     /// Applies all writes or none, and returns once they are durable. Dropping the future does not undo them.

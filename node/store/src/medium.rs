@@ -20,8 +20,12 @@ use crate::check::ReadCheck;
 use crate::image::{BLOCK_BYTES, Image};
 use crate::layout::Layout;
 use crate::pace::Throttle;
+use crate::pages::Header;
 use crate::platform;
 use crate::reserve::{self, Reserve};
+
+/// Linux evicts only whole folios, which have up to this size.
+const FOLIO_BYTES_MAX: u64 = 2 << 20;
 
 /// Free bytes required before a commit is retried on a disk that was full. If too small, a commit fails halfway and
 /// costs another recovery; if too large, a small disk never recovers.
@@ -107,6 +111,20 @@ impl Medium {
         if let Some(on_file) = &self.file {
             // Only a hint. If it is ignored, the next sync still reports any errors it can.
             platform::evict(&on_file.file, None);
+        }
+    }
+
+    /// Like [`Self::evict_page_cache`], but keeps the pages of a file that the disk shows as closed cleanly. All of those
+    /// were synced.
+    pub(crate) fn evict_unless_clean(&self) {
+        let Some(on_file) = &self.file else { return };
+        let is_clean = Layout::read(self.backend()).is_ok_and(|layout| {
+            platform::evict(&on_file.file, NonZeroU64::new(layout.pages_start() + 2 * FOLIO_BYTES_MAX));
+            Header::read(self.backend(), layout.pages_start())
+                .is_ok_and(|header| header.is_some_and(|it| it.is_clean))
+        });
+        if !is_clean {
+            self.evict_page_cache();
         }
     }
 

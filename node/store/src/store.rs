@@ -115,7 +115,7 @@ impl RedbStore {
             damage: OnDamage::Refuse,
         };
         // The previous process may have exited after a failed sync.
-        medium.evict_page_cache();
+        medium.evict_unless_clean();
         let generation = Generation::check(&medium, settings)
             .and_then(|()| open_writable_or_read_only(&medium, settings))
             .map_err(|refusal| OpenError::at(place, refusal))?;

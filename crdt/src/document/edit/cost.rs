@@ -1,6 +1,7 @@
 //! Refuses an edit that cannot fit one change before any operation is written, which takes seconds near the limit.
 //!
-//! The cost is a lower bound, so no edit that fits is refused. The document is read only for a body above the limit.
+//! The cost is a lower bound, so no edit that fits is refused. The document is read only if the body, with the
+//! removal of every field, would exceed the limit.
 
 use std::collections::BTreeMap;
 
@@ -17,6 +18,8 @@ pub(in crate::document) struct Cost<'a> {
     bytes: usize,
     /// A run of equal keys is encoded once.
     last_key: &'a str,
+    /// True if the fields that a map leaves out are removed.
+    is_whole: bool,
 }
 
 impl<'a> Cost<'a> {
@@ -32,7 +35,7 @@ impl<'a> Cost<'a> {
     }
 
     /// Adds the part of `value` that none of the `known` versions has.
-    fn add(&mut self, key: &'a str, value: &'a Json, known: &[&Json]) {
+    fn add(&mut self, key: &'a str, value: &'a Json, known: &[&'a Json]) {
         let is_new = known.iter().all(|old| std::mem::discriminant(*old) != std::mem::discriminant(value));
         if is_new
             || !(matches!(value, Json::Map(_) | Json::List(_) | Json::Text(_) | Json::Counter(_))
@@ -42,12 +45,22 @@ impl<'a> Cost<'a> {
         }
         match value {
             Json::Map(members) => {
+                let mut removed = removed_fields(members, if self.is_whole { known } else { &[] }).peekable();
                 for (key, member) in members {
+                    while let Some(gone) = removed.next_if(|gone| *gone < key) {
+                        self.add_operation(gone, &Json::Null);
+                    }
                     let below = known
                         .iter()
                         .filter_map(|old| if let Json::Map(old) = old { old.get(key) } else { None });
-                    self.add(key, member, &Vec::from_iter(below));
+                    let below = Vec::from_iter(below);
+                    let is_whole = self.is_whole;
+                    // A map that one of the versions lacks loses no field.
+                    self.is_whole &= below.len() == known.len();
+                    self.add(key, member, &below);
+                    self.is_whole = is_whole;
                 }
+                removed.for_each(|gone| self.add_operation(gone, &Json::Null));
             }
             Json::List(items) if is_new => items.iter().for_each(|item| self.add("", item, &[])),
             Json::Text(text) if is_new => self.operations += text.chars().count(),
@@ -74,15 +87,31 @@ impl<'a> Cost<'a> {
     }
 }
 
+/// The fields that `members` lacks, and that all `known` versions have with one value.
+fn removed_fields<'a>(
+    members: &BTreeMap<String, Json>,
+    known: &[&'a Json],
+) -> impl Iterator<Item = &'a String> {
+    let fields = |old: &'a Json| if let Json::Map(fields) = old { Some(fields) } else { None };
+    let is_unchanged = move |key, value| {
+        known[1..].iter().all(|old| fields(old).and_then(|old| old.get(key)) == Some(value))
+    };
+    let present = known.first().and_then(|old| fields(old)).into_iter().flatten();
+    present
+        .filter(move |(key, value)| !members.contains_key(*key) && is_unchanged(*key, *value))
+        .map(|(key, _)| key)
+}
+
 impl Document {
     pub(super) fn check_cost(&self, edit: &Edit, base: Option<&[ChangeHash]>) -> Result<(), EditError> {
         let fits = match edit {
-            Edit::Put { value, .. } => self.may_fit(&Pointer::root(), value, base)?,
-            Edit::Set { pointer, value } | Edit::Resolve { pointer, value: Some(value) } => {
-                self.may_fit(pointer, value, None)?
+            Edit::Put { value, .. } => self.may_fit_whole(&Pointer::root(), value, base)?,
+            Edit::Set { pointer, value } => self.may_fit_whole(pointer, value, None)?,
+            Edit::Resolve { pointer, value: Some(value) } => {
+                Cost::of(value).fits() || self.may_fit(pointer, value)?
             }
             Edit::Merge { pointer, patch } => {
-                Cost::of(patch).fits() || self.may_fit(pointer, &patched(None, patch), None)?
+                Cost::of(patch).fits() || self.may_fit(pointer, &patched(None, patch))?
             }
             Edit::Insert { value, .. } => Cost::of(value).fits(),
             Edit::Patch(patch) => self.may_fit_steps(patch.steps())?,
@@ -91,19 +120,36 @@ impl Document {
         if fits { Ok(()) } else { Err(EditError::TooLarge) }
     }
 
-    fn may_fit(
+    /// Counts only the fields that `value` has.
+    fn may_fit(&self, pointer: &Pointer, value: &Json) -> Result<bool, ReadError> {
+        let current = self.value_or_none(pointer, None)?;
+        let mut cost = Cost::default();
+        cost.add("", value, &Vec::from_iter(&current));
+        Ok(cost.fits())
+    }
+
+    /// Also counts the fields that `value` removes.
+    fn may_fit_whole(
         &self,
         pointer: &Pointer,
         value: &Json,
         base: Option<&[ChangeHash]>,
     ) -> Result<bool, ReadError> {
-        if Cost::of(value).fits() {
+        let mut most = Cost::of(value);
+        if matches!(value, Json::Map(_)) {
+            most.operations += self.index.next_op() as usize;
+            most.bytes += self.index.names() + self.index.name_bytes();
+        }
+        if most.fits() {
             return Ok(true);
         }
         let current = self.value_or_none(pointer, None)?;
         let read = base.map(|base| self.value_or_none(pointer, Some(base))).transpose()?.flatten();
-        let mut cost = Cost::default();
-        cost.add("", value, &Vec::from_iter(current.iter().chain(&read)));
+        let known = Vec::from_iter(current.iter().chain(&read));
+        // A set in a list may replace a record instead of editing it.
+        let is_field = pointer.steps().iter().all(|step| list_position(step).is_none());
+        let mut cost = Cost { is_whole: is_field, ..Cost::default() };
+        cost.add("", value, &known);
         Ok(cost.fits())
     }
 
@@ -156,6 +202,23 @@ mod tests {
     use super::*;
     use crate::document::{Commit, Patch};
     use crate::id::Actor;
+
+    #[test]
+    fn removed_fields_count_unless_the_client_has_not_read_them() {
+        let map = |prefix: &str, count| {
+            Json::Map((0..count).map(|n| (format!("{prefix}{n:x}"), Json::Null)).collect())
+        };
+        let half = CHANGE_OPS_MAX as usize / 2;
+        let (old, empty) = (map("a", half), map("a", 0));
+        for (count, known, fits) in
+            [(half, vec![&old], true), (half + 1, vec![&old], false), (half + 1, vec![&old, &empty], true)]
+        {
+            let value = map("b", count);
+            let mut cost = Cost { is_whole: true, ..Cost::default() };
+            cost.add("", &value, &known);
+            assert_eq!(cost.fits(), fits, "{count}");
+        }
+    }
 
     #[test]
     fn only_the_values_at_its_paths_offset_the_cost_of_a_patch() {

@@ -10,6 +10,7 @@ use crate::document::index::Index;
 use crate::document::linear::{self, ChildKey, WrittenValue};
 use crate::document::read::{Entry, Node, View};
 use crate::document::{Document, Json, bridge, edit};
+use crate::id::ChangeHash;
 
 impl PlainDocument {
     /// Moves the state needed for the fast path out of `document`, leaving it empty. Returns `None` and leaves it
@@ -29,35 +30,38 @@ impl PlainDocument {
         Some(Self::of(document.index.clone(), document.capacity, members))
     }
 
-    /// Reads a whole history without automerge. Returns `None` where [`linear::linear_value`] does, and if there are too
+    /// Reads a whole history without automerge. Returns `None` where [`linear::replayed_value`] does, and if there are too
     /// many fields.
-    pub(crate) fn replay<'a>(changes: impl Iterator<Item = (&'a ChangeChunk, &'a [u8])>) -> Option<Self> {
-        let (index, mut values) = linear::replay(changes)?;
+    pub(crate) fn replay<'a>(
+        changes: impl Iterator<Item = (&'a ChangeChunk, &'a [u8])>,
+        heads: &[ChangeHash],
+    ) -> Option<Self> {
+        let (index, mut values) = linear::replay(changes, heads)?;
         let mut fields_left = FIELDS_MAX;
         let members = replayed_members(&index, &mut values, 0, &mut fields_left)?;
         Some(Self::of(index, Capacity::new(), members))
     }
 }
 
-/// The fields of the map that the operation with the counter `map` created.
+/// The fields of the map that the operation with the number `map` created.
 fn replayed_members(
     index: &Index,
     values: &mut [WrittenValue<'_>],
-    map: u64,
+    map: usize,
     fields_left: &mut usize,
 ) -> Option<Members> {
     let mut found = Members::new();
-    for (key, counter) in std::mem::take(&mut values[map as usize].children) {
+    for (key, number) in std::mem::take(&mut values[map].children) {
         let ChildKey::Member(name) = key else { return None };
         *fields_left = fields_left.checked_sub(1)?;
-        let value = match values[counter as usize].value {
-            Json::Map(_) => Value::Map(replayed_members(index, values, counter, fields_left)?),
+        let value = match values[number].value {
+            Json::Map(_) => Value::Map(replayed_members(index, values, number, fields_left)?),
             Json::List(_) | Json::Text(_) => {
-                Value::Sequence(Some(linear::assemble(values, counter).to_text()))
+                Value::Sequence(Some(linear::assemble(values, number).to_text()))
             }
-            _ => Value::Scalar(linear::assemble(values, counter)),
+            _ => Value::Scalar(linear::assemble(values, number)),
         };
-        let (_, actor) = index.id(u32::try_from(counter - 1).ok()?);
+        let (counter, actor) = index.id(u32::try_from(number - 1).ok()?);
         found.insert(name.to_owned(), Member { id: OpId(counter, bridge::actor_id(actor)), value });
     }
     Some(found)

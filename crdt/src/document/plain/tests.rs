@@ -108,7 +108,7 @@ proptest! {
             let changes = twins.whole.automerge.get_changes(&[]);
             let bytes = changes.iter().map(automerge::Change::raw_bytes);
             let chunks = Vec::from_iter(bytes.clone().map(|bytes| ChangeChunk::parse(bytes).expect("valid")));
-            twins.plain = PlainDocument::replay(chunks.iter().zip(bytes));
+            twins.plain = PlainDocument::replay(chunks.iter().zip(bytes), &twins.whole.heads());
             prop_assert_eq!(twins.plain.is_none(), chunks.iter().any(ChangeChunk::deletes));
             twins.edit(actor, &if as_put { equivalent_put(&twins.whole, &edit) } else { edit })?;
         }

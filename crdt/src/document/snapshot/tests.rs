@@ -7,7 +7,9 @@ use proptest::prelude::*;
 use super::*;
 use crate::chunk::ChangeChunk;
 use crate::codec;
-use crate::document::{BlameRange, Commit, Deletion, Edit, Json, LocalChange, Pointer, bridge, linear_value};
+use crate::document::{
+    BlameRange, Commit, Deletion, Edit, Json, LocalChange, PlainDocument, Pointer, bridge, replayed_value,
+};
 
 mod shortcuts;
 
@@ -129,8 +131,28 @@ impl Pair {
         }
     }
 
+    fn changes(&self) -> impl Iterator<Item = (&ChangeChunk, &[u8])> {
+        self.log.iter().map(|change| (&change.chunk, change.bytes.as_slice()))
+    }
+
+    /// Returns true if the history can be replayed without automerge. The result must then equal the built document's.
+    #[track_caller]
+    fn compare_replay(&self) -> bool {
+        let heads = self.whole.heads();
+        let Some(value) = replayed_value(self.changes(), &heads) else { return false };
+        assert_eq!((Ok(value), Ok(Vec::new())), (self.whole.read(None, None), self.whole.conflicts()));
+        assert!(heads.is_empty() || replayed_value(self.changes(), &heads[1..]).is_none());
+        let edit = set("/m", r#"{"a":7,"b":{}}"#);
+        let mut plain = PlainDocument::replay(self.changes(), &heads).expect("it has few fields");
+        if let Ok(Some(edited)) = plain.edit(commit(99), &edit) {
+            assert_eq!(Ok(edited), self.whole.clone().edit(commit(99), &edit));
+        }
+        true
+    }
+
     #[track_caller]
     fn compare(&self) {
+        self.compare_replay();
         let all = BlameRange { skip: 0, limit: usize::MAX, weight: usize::MAX };
         let whole = &self.whole;
         let trimmed = &self.trimmed;
@@ -348,8 +370,27 @@ fn a_base_is_valid_and_one_that_is_altered_is_refused_or_harmless(
         for (actor, edit) in [(0, set("", START))].into_iter().chain(edits).filter(|(_, edit)| *edit != Edit::Remove) {
             pair.edit(actor, &edit);
         }
-        let read = linear_value(pair.log.iter().map(|change| (&change.chunk, change.bytes.as_slice())));
+        let read = replayed_value(pair.changes(), &pair.whole.heads());
         assert_eq!(read, pair.whole.read(None, None).ok());
+    }
+}
+
+proptest! {
+    #[test]
+    fn branches_that_change_different_places_read_the_same_without_automerge(
+        rounds in proptest::collection::vec((edit("/(a|m|m/a|m/n)"), edit("/(b|n|l|l/0|l/-|l/0/a)"), any::<bool>()), 1..4),
+    ) {
+        let mut pairs = vec![Pair::default(); 3];
+        pairs[0].edit(0, &set("", START));
+        sync_all(&mut pairs);
+        let is_local = |edit: &Edit| !matches!(edit, Edit::Remove | Edit::Resolve { .. } | Edit::Splice { .. }) && *edit != set("", START);
+        for (one, other, syncs) in rounds.iter().filter(|(one, other, _)| is_local(one) && is_local(other)) {
+            pairs[0].edit(0, one);
+            pairs[1].edit(1, other);
+            syncs.then(|| sync_all(&mut pairs));
+        }
+        sync_all(&mut pairs);
+        assert!(pairs.iter().all(Pair::compare_replay));
     }
 }
 

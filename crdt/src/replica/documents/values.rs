@@ -51,6 +51,8 @@ pub(crate) struct ValueWriter {
     pass: BTreeMap<SpaceIndex, Range<u64>>,
     /// The documents that the last job did not reach.
     page: Option<(SpaceIndex, VecDeque<DocumentName>)>,
+    /// The commits of that page, or of the running job's.
+    page_commits: Option<(SpaceIndex, Range<u64>)>,
     job_started: Option<Moment>,
     paused_until: Option<Moment>,
     /// Time of the start or of the last requested compaction. Rows from before it are replaced at any age.
@@ -69,6 +71,7 @@ impl ValueWriter {
         self.due.clear();
         self.pass.clear();
         self.page = None;
+        self.page_commits = None;
     }
 
     /// Schedules the documents whose last change is `commit`.
@@ -80,6 +83,15 @@ impl ValueWriter {
         let slot = (delay / SLOTS_PER_DELAY).as_micros() as u64;
         let due = Moment((now + delay).0.div_ceil(slot).saturating_mul(slot));
         extend(&mut self.scheduled, (due, space), commit..commit + 1);
+    }
+
+    /// Returns true if a pass that runs, or begins within seconds, may yet read the documents of this commit.
+    pub(crate) fn is_about_to_read(&self, now: Moment, space: SpaceIndex, commit: u64) -> bool {
+        let soon = self.scheduled.iter().take_while(|((due, _), _)| *due <= now + 2 * QUIET);
+        let soon = soon.map(|((_, space), commits)| (space, commits));
+        let page = self.page_commits.iter().map(|(space, commits)| (space, commits));
+        let mut ranges = soon.chain(&self.due).chain(&self.pass).chain(page);
+        ranges.any(|(of, commits)| *of == space && commits.contains(&commit))
     }
 
     /// Brings every row up to date without pauses, and then sends the replies of a compaction.
@@ -173,6 +185,7 @@ impl ValueWriter {
             let changed = changed_between(&step.transaction, space, commits.clone(), PAGE_DOCUMENTS)?;
             if let Some((last, _)) = changed.last() {
                 self.pass.insert(space, last + 1..commits.end);
+                self.page_commits = Some((space, commits.start..last + 1));
                 self.page = Some((space, changed.into_iter().map(|(_, name)| name).collect()));
             }
         }
@@ -185,7 +198,9 @@ impl ValueWriter {
         let took =
             self.job_started.take().filter(|_| self.waiting.is_empty()).map(|started| now.since(started));
         self.paused_until = Some(now + (took.unwrap_or_default() * PAUSE_FACTOR).clamp(PAUSE_MIN, QUIET));
-        let Some(space) = spaces.by_index(job.space).map(|space| space.id) else { return };
+        let space = spaces.by_index(job.space).map(|space| space.id);
+        self.page_commits.take_if(|_| job.names.is_empty() || space.is_none());
+        let Some(space) = space else { return };
         job.store(step);
         self.corrections.add(job.corrected.drain(..).map(|(name, record)| Correction {
             space,

@@ -18,6 +18,7 @@ use crate::entry::Entry;
 use crate::exchange::MessageError;
 use crate::exchange::retention::RetentionAnswer;
 use crate::gossip::router::Routing;
+use crate::gossip::screener::Spread;
 use crate::gossip::{ScreenedAnswer, ScreenedMessage, ScreenedNotice, Screener};
 use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId, Topic};
 
@@ -118,7 +119,17 @@ impl Event {
     /// Screens a peer's response and returns its event.
     #[doc(alias = "response")]
     pub fn answered(screener: &Screener, peer: AuthorKey, id: u64, body: &[u8]) -> Self {
-        let answer = match screener.screen_answer(body) {
+        Self::answered_on(screener, peer, id, body, &|work| work())
+    }
+
+    pub(crate) fn answered_on(
+        screener: &Screener,
+        peer: AuthorKey,
+        id: u64,
+        body: &[u8],
+        spread: Spread<'_>,
+    ) -> Self {
+        let answer = match screener.screen_answer_on(body, spread) {
             ScreenedAnswer::Malformed(MessageError::Codec(CodecError::UnknownKind { .. })) => {
                 match RetentionAnswer::screen(body) {
                     Ok(answer) => return Self::Answer { peer, id, answer },

@@ -15,6 +15,7 @@ mod pass;
 use std::time::Duration;
 
 use self::pass::{CompactedRecord, Pass};
+use crate::gossip::Screener;
 use crate::limits::WAITERS_MAX;
 use crate::replica::documents::values::ValueWriter;
 use crate::replica::interface::effect::{Compacted, Refusal, Reply};
@@ -39,6 +40,7 @@ const PASS_EVERY: Duration = Duration::from_secs(600);
 const PASS_WAIT_MAX: Duration = Duration::from_secs(600);
 /// The compaction schedule and the running pass.
 pub(crate) struct Compaction {
+    screener: Screener,
     last_pass: CompactedRecord,
     pass: Option<Pass>,
     /// The replies of a pass whose last slice is not committed yet.
@@ -50,9 +52,10 @@ pub(crate) struct Compaction {
 }
 
 impl Compaction {
-    pub(crate) fn new(now: Moment) -> Self {
+    pub(crate) fn new(now: Moment, screener: Screener) -> Self {
         let due = now + PASS_EVERY;
         Self {
+            screener,
             last_pass: CompactedRecord::default(),
             pass: None,
             finished: Vec::new(),
@@ -95,7 +98,7 @@ impl Compaction {
     ) -> Result<(), Refusal> {
         if !self.is_requested() {
             let start_point = CompactedRecord { commit: step.commit - 1, arrival };
-            self.pass = Some(Pass::new(0, start_point));
+            self.pass = Some(Pass::new(0, start_point, &self.screener));
         }
         let waiting = self.pass.as_mut().map(|pass| &mut pass.waiting);
         let Some(waiting) = waiting.filter(|waiting| waiting.len() < WAITERS_MAX) else {
@@ -141,7 +144,7 @@ impl Compaction {
         }
         let start_point = CompactedRecord { commit: step.commit - 1, arrival };
         let since = self.last_pass.commit;
-        let mut pass = self.pass.take().unwrap_or_else(|| Pass::new(since, start_point));
+        let mut pass = self.pass.take().unwrap_or_else(|| Pass::new(since, start_point, &self.screener));
         if !pass.waiting.is_empty() {
             step.transaction.make_room();
         }

@@ -146,13 +146,25 @@ pub(crate) fn stored_incarnation(
     index: SpaceIndex,
     actor: Actor,
 ) -> Result<Option<VerifiedIncarnation>, StoreError> {
+    cached_incarnation(&Screener::default(), store, index, actor)
+}
+
+/// Reads an actor's incarnation from the store, and verifies it unless the screener has done so before.
+pub(crate) fn cached_incarnation(
+    screener: &Screener,
+    store: &dyn StoreRead,
+    index: SpaceIndex,
+    actor: Actor,
+) -> Result<Option<VerifiedIncarnation>, StoreError> {
     let Some(value) = store.value(Table::Incarnations, &index.incarnation(actor))? else {
         return Ok(None);
     };
     let incarnation: Incarnation = record(&value, "incarnation")?;
-    let verified = VerifiedIncarnation::verify(incarnation)
+    let verified = screener
+        .verified(incarnation)
         .map_err(|error| StoreError::Corrupt(format!("a stored incarnation: {error}")))?;
     if verified.actor() == actor {
+        screener.learn_incarnation(verified.clone());
         Ok(Some(verified))
     } else {
         Err(StoreError::Corrupt("a stored incarnation belongs to another actor".into()))

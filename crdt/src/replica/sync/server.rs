@@ -19,6 +19,7 @@ use crate::exchange::{
     ItemName, OfferedItem, RangeAnswer, RefusalCode, Response, Standing, Tiles, answer_counting,
     encode_message, offered,
 };
+use crate::gossip::Screener;
 use crate::history::{ItemKey, Items};
 use crate::id::{AuthorKey, Position, StatementId};
 use crate::limits::{COMPARED_ITEMS_MAX, STATEMENT_TIPS_TOLD_MAX};
@@ -39,14 +40,18 @@ pub(crate) const STATEMENTS_PAGE_BYTES: usize = 128 * 1024;
 const ITEM_COST: u64 = 72;
 
 /// The serving side of anti-entropy. Callers pass only spaces of which the peer is a member.
-#[derive(Default)]
 pub(crate) struct Server {
+    screener: Screener,
     fetches: Fetches,
     /// Earliest time at which each connected peer is served again after exceeding its budget.
     served_from: BTreeMap<AuthorKey, Moment>,
 }
 
 impl Server {
+    pub(crate) fn new(screener: Screener) -> Self {
+        Self { screener, fetches: Fetches::default(), served_from: BTreeMap::new() }
+    }
+
     pub(crate) fn on_peer_up(&mut self, now: Moment, peer: AuthorKey) {
         self.served_from.insert(peer, now);
     }
@@ -160,7 +165,7 @@ impl Server {
         // The peer may have been removed while the fetch was queued.
         let Some(space) = spaces.shared_with(fetch.peer, fetch.space) else { return Ok(not_admitted()) };
         let wants = if space.serves(fetch.peer) { &fetch.wants[..] } else { &[] };
-        let (chunk, faults) = deltas(step, space, wants, fetch.bytes_max);
+        let (chunk, faults) = deltas(step, space, wants, fetch.bytes_max, &self.screener);
         faults.into_iter().for_each(|error| step.note(Note::StoreFault { error }));
         self.charge(now, peers, fetch.peer, (chunk.bytes + chunk.oversized_bytes) as u64)?;
         step.count(Counted::ServedBytes, chunk.bytes as u64);

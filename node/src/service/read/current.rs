@@ -1,8 +1,10 @@
 //! Gives the current value of a document to single reads, listings and watches, from the cheapest source that has it.
 
+use std::cell::RefCell;
+
 use starling_crdt::{
     id::{DocumentName, SpaceId},
-    internal::{ValueRow, peek_short},
+    internal::{TinyDocuments, ValueRow, peek_short},
     store::{
         Table,
         tables::{DocumentRecord, SpaceIndex, document_record},
@@ -32,6 +34,7 @@ pub(in crate::service) struct CurrentValues<'a> {
     space: SpaceId,
     index: SpaceIndex,
     access: Access,
+    tiny: RefCell<TinyDocuments>,
 }
 
 impl<'a> CurrentValues<'a> {
@@ -41,7 +44,7 @@ impl<'a> CurrentValues<'a> {
         space: SpaceId,
         access: Access,
     ) -> Result<Self, ReadFault> {
-        Ok(Self { reader, cache, space, index: reader.space(space)?.index, access })
+        Ok(Self { reader, cache, space, index: reader.space(space)?.index, access, tiny: RefCell::default() })
     }
 
     /// `None` if the record is missing or unreadable.
@@ -80,9 +83,7 @@ impl<'a> CurrentValues<'a> {
             return ValueRow::current(store, self.index, name, record)?.text;
         }
         // Most tiny documents have no row to look for.
-        if ValueRow::is_tiny(record)
-            && let Some(value) = peek_short(store, self.index, name, record)
-        {
+        if let Some(value) = self.tiny.borrow_mut().value(store, self.index, name, record) {
             return Some(value.to_text());
         }
         let replay = if self.access == Access::Single { peek_short } else { peek };

@@ -1,6 +1,6 @@
 //! Starts the background load of a history, and installs the result of any load.
 
-use crate::history::Source;
+use crate::history::{DocumentHistory, Source};
 use crate::id::{DocumentName, SpaceId};
 use crate::replica::core::Core;
 use crate::replica::documents::loads::job::{DocumentLoad, Finished, Outcome, Part, Task};
@@ -23,7 +23,12 @@ impl Core {
         if self.documents.history(&key).is_some() || self.loads.effort(&key) == Effort::Full {
             return Ok(true);
         }
-        let changes = Source { store: &step.transaction, space: key.0, name }.unsummarised()?;
+        let source = Source { store: &step.transaction, space: key.0, name };
+        if source.is_new()? {
+            self.documents.insert_history(key, DocumentHistory::default(), Vec::new());
+            return Ok(true);
+        }
+        let changes = source.unsummarised()?;
         let is_slow = Size { changes, bytes: 0 }.is_slow();
         if is_slow {
             self.loads.start(DocumentLoad { id, key, part: Part::History });

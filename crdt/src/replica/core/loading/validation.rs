@@ -6,7 +6,9 @@
 //! is complete, so a restart skips nothing. Changes quarantined under another release's rules are revalidated in the
 //! same way.
 //!
-//! A short, linear history is validated without a build. Its stored signatures are checked again when it is next loaded.
+//! A short history without concurrent writes to one place is validated without a build. A document's value row proves
+//! it valid too, so validation lets the writer of those rows go first. Stored signatures are checked again when a
+//! history is next loaded.
 //!
 //! A document that would exceed the whole memory budget for documents is built only on first use. Otherwise a small
 //! host would run out of memory after every start.
@@ -19,13 +21,16 @@ use crate::limits::{
     DOCUMENT_OPS_MAX,
 };
 use crate::replica::core::Core;
+use crate::replica::documents::cache::Documents;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::interface::effect::{Effect, Note, store_error};
 use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
 use crate::store::StoreError;
+use crate::store::cache::is_long;
 use crate::view::DocumentKey;
 use crate::view::peek::peek_short;
+use crate::view::value_row::ValueRow;
 
 /// Maximum number of documents built in one step.
 const STEP_BUILDS_MAX: usize = 32;
@@ -49,6 +54,15 @@ enum Validation {
     TakesLong,
 }
 
+/// The outcome of validating one document without a build.
+enum Shortcut {
+    Valid {
+        changes: u64,
+    },
+    /// Its value row is about to be computed.
+    AwaitsRow,
+}
+
 impl Core {
     /// Validates a batch of documents and starts a slow build, if either is due.
     pub(crate) fn validation_tick(&mut self, step: &mut Step<'_>) {
@@ -68,14 +82,17 @@ impl Core {
         let mut builds = 0;
         for _ in 0..STEP_DOCUMENTS_MAX {
             let has_budget = validated < STEP_CHANGES_MAX && builds < STEP_BUILDS_MAX;
-            let queue = self.documents.validation_queue();
-            let Some(document) = queue.next().filter(|_| has_budget) else { break };
-            if !queue.is_outdated(&document)
-                && let Some(changes) = validate_linear(step, &self.spaces, &document)
-            {
-                validated += changes;
-                queue.dequeue(&document);
-                continue;
+            let Some(document) = self.documents.validation_queue().next().filter(|_| has_budget) else {
+                break;
+            };
+            match validate_without_build(step, &self.spaces, &mut self.documents, &document) {
+                Some(Shortcut::Valid { changes }) => {
+                    validated += changes;
+                    self.documents.validation_queue().dequeue(&document);
+                    continue;
+                }
+                Some(Shortcut::AwaitsRow) => break,
+                None => {}
             }
             builds += 1;
             match self.validate_document(step, &document) {
@@ -162,16 +179,36 @@ impl Core {
     }
 }
 
-/// Returns the number of changes if the history is short, linear and valid. In any other case, a build decides.
-fn validate_linear(step: &Step<'_>, spaces: &Spaces, (space, name): &DocumentKey) -> Option<u64> {
+/// Returns `None` if only a build can decide.
+fn validate_without_build(
+    step: &Step<'_>,
+    spaces: &Spaces,
+    documents: &mut Documents,
+    key @ (space, name): &DocumentKey,
+) -> Option<Shortcut> {
     // The record of a touched document is outdated until the end of the step.
-    if step.touched.contains_key(&(spaces.by_index(*space)?.id, name.clone())) {
+    if documents.validation_queue().is_outdated(key)
+        || step.touched.contains_key(&(spaces.by_index(*space)?.id, name.clone()))
+    {
         return None;
     }
     let source = Source { store: &step.transaction, space: *space, name };
     // A partly admitted delta waits for its dependency only once the history is loaded.
     let record = source.record().ok()?.filter(|record| record.pending.is_none())?;
-    peek_short(source.store, *space, name, &record).map(|_| record.changes)
+    // The build of a long history also saves its summary and snapshot.
+    if !(record.deleted || ValueRow::is_tiny(&record) || is_long(&record)) {
+        let now = step.now.monotonic;
+        match ValueRow::current(source.store, *space, name, &record) {
+            Some(row) if row.text.is_some() => return Some(Shortcut::Valid { changes: 1 }),
+            None if !documents.validation_queue().is_overdue(now)
+                && documents.values().is_about_to_read(now, *space, record.commit) =>
+            {
+                return Some(Shortcut::AwaitsRow);
+            }
+            _ => {}
+        }
+    }
+    peek_short(source.store, *space, name, &record).map(|_| Shortcut::Valid { changes: record.changes })
 }
 
 /// Returns true if building the document takes much time or memory.

@@ -73,7 +73,9 @@ impl Core {
         let time = last.map_or(0, |chunk| chunk.time);
         let touch = Touch { author: delta.author(), time: WallTime(time.saturating_mul(1_000)) };
         step.touch(space_id, &sent.document, touch);
-        if let Ok(document) = self.document_key(space_id, &sent.document) {
+        let is_validated = delta.is_valid_creation()
+            && self.loaded_history(space_id, &sent.document).is_ok_and(|history| history.changes() == 1);
+        if !is_validated && let Ok(document) = self.document_key(space_id, &sent.document) {
             self.documents.validation_queue().note_changed(step.now.monotonic, step.commit, document);
         }
     }

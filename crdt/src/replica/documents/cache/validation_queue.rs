@@ -187,6 +187,11 @@ impl ValidationQueue {
         self.due.is_some_and(|due| due <= now)
     }
 
+    /// Returns true if the oldest queued document can wait no longer.
+    pub(crate) fn is_overdue(&self, now: Moment) -> bool {
+        self.overdue <= now
+    }
+
     pub(crate) fn next(&self) -> Option<DocumentKey> {
         self.waiting.first()
     }

@@ -7,10 +7,12 @@ use minicbor::{Decode, Encode};
 
 use super::group::Group;
 use crate::delta::VerifiedDelta;
+use crate::gossip::Screener;
 use crate::id::{DocumentName, SpaceId};
 use crate::limits::DELTA_CHANGES_MAX;
 use crate::replica::interface::effect::{Compacted, Note};
 use crate::replica::interface::input::RequestTicket;
+use crate::replica::state::space::cached_incarnation;
 use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
 use crate::store::tables::{DeltaRecord, SpaceIndex, changed_key, delta_key, record};
@@ -36,6 +38,7 @@ pub(super) struct CompactedRecord {
 
 /// The state of a running pass.
 pub(super) struct Pass {
+    screener: Screener,
     pub(super) start_point: CompactedRecord,
     /// An earlier pass scanned the documents changed up to this commit.
     since: u64,
@@ -49,8 +52,9 @@ pub(super) struct Pass {
 }
 
 impl Pass {
-    pub(super) fn new(since: u64, start_point: CompactedRecord) -> Self {
+    pub(super) fn new(since: u64, start_point: CompactedRecord, screener: &Screener) -> Self {
         Self {
+            screener: screener.clone(),
             start_point,
             since,
             space: None,
@@ -192,7 +196,7 @@ impl Pass {
         }
         let key = group.key.clone();
         let value = crate::codec::encode(&group.merged);
-        if !Self::is_signed(step, spaces, index, name, &group)? {
+        if !self.is_signed(step, spaces, index, name, &group)? {
             // One of the parts is corrupt. Leave them all unchanged; verification identifies it.
             self.stats.deltas_after += group.parts;
             self.stats.bytes_after += group.row_bytes;
@@ -207,6 +211,7 @@ impl Pass {
     }
 
     fn is_signed(
+        &self,
         step: &Step<'_>,
         spaces: &Spaces,
         index: SpaceIndex,
@@ -215,7 +220,7 @@ impl Pass {
     ) -> Result<bool, StoreError> {
         let space = spaces.by_index(index);
         let Some(space) = space else { return Ok(false) };
-        let incarnation = match space.incarnation(&step.transaction, group.actor) {
+        let incarnation = match cached_incarnation(&self.screener, &step.transaction, index, group.actor) {
             Ok(Some(incarnation)) => incarnation,
             Ok(None) | Err(StoreError::Corrupt(_)) => return Ok(false),
             Err(error) => return Err(error),

@@ -9,11 +9,12 @@ use minicbor::bytes::ByteVec;
 
 use crate::codec;
 use crate::exchange::Want;
+use crate::gossip::Screener;
 use crate::history::{Item, stored_delta};
 use crate::id::{Actor, DocumentName};
 use crate::incarnation::Incarnation;
 use crate::limits::EXCHANGE_CHUNK_BYTES;
-use crate::replica::state::space::Space;
+use crate::replica::state::space::{Space, cached_incarnation};
 use crate::replica::state::step::Step;
 use crate::store::StoreError;
 use crate::store::tables::DeltaRecord;
@@ -33,6 +34,8 @@ pub(super) struct Chunk {
     /// The requester's size limit for a slow link, if it is below the default.
     bytes_max: Option<usize>,
     pub(super) incarnations: Vec<Incarnation>,
+    /// It knows the certificates that are already verified.
+    screener: Screener,
     /// Actors whose incarnations are included.
     included: BTreeSet<Actor>,
     pub(super) deltas: Vec<ByteVec>,
@@ -57,7 +60,8 @@ impl Chunk {
         // A base names its actors without their incarnations.
         if (after == 0 || space.retention.is_enabled())
             && !self.included.contains(&actor)
-            && let Some(incarnation) = space.incarnation(&step.transaction, actor)?
+            && let Some(incarnation) =
+                cached_incarnation(&self.screener, &step.transaction, space.index, actor)?
         {
             let certificate = incarnation.certificate();
             self.included.insert(actor);
@@ -77,6 +81,7 @@ pub(super) fn deltas(
     space: &Space,
     wants: &[Want],
     bytes_max: Option<u64>,
+    screener: &Screener,
 ) -> (Chunk, Vec<StoreError>) {
     let mut by_document: BTreeMap<&DocumentName, Vec<(&Item, u64)>> = BTreeMap::new();
     for want in wants {
@@ -86,7 +91,7 @@ pub(super) fn deltas(
     }
     let bytes_max =
         bytes_max.and_then(|limit| usize::try_from(limit).ok()).filter(|limit| *limit < CHUNK_BYTES);
-    let mut chunk = Chunk { bytes_max, ..Chunk::default() };
+    let mut chunk = Chunk { bytes_max, screener: screener.clone(), ..Chunk::default() };
     let mut faults = Vec::new();
     for wanted_items in by_document.into_values() {
         faults.extend(document_deltas(step, space, &wanted_items, &mut chunk).err());
