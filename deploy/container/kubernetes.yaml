@@ -6,6 +6,8 @@ metadata:
   name: "starling"
 spec:
   maxUnavailable: 1
+  # Otherwise two pods that are not ready would block a drain.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: {app.kubernetes.io/name: "starling"}
 

@@ -174,6 +174,9 @@ def check_chart() -> None:
     shell("helm template starling chart | diff -uB kubernetes.yaml - >&2")
     check_chart_names()
     check_chart_images()
+    check_chart_pod_values()
+    check_chart_env()
+    check_chart_warnings()
     check_chart_as_dependency()
 
 
@@ -181,14 +184,28 @@ def render(arguments: str) -> list[Any]:
     return list(yaml.safe_load_all(shell(f"helm template {arguments}")))
 
 
+def render_with(values: object) -> dict[str, Any]:
+    """Returns the chart's objects by kind. The application's Service stands for both."""
+    Path("values.json").write_text(json.dumps(values))
+    return {x["kind"]: x["spec"] for x in render("starling chart -f values.json")}
+
+
+def pod_with(values: object) -> Any:
+    return render_with(values)["StatefulSet"]["template"]["spec"]
+
+
 def check_chart_names() -> None:
-    for name in ["west", "2024", "x" * 52]:
+    # YAML reads an unquoted `no` as false.
+    for name in ["west-1", "no", "x" * 52]:
         objects = render(f"{name} chart")
         assert {x["metadata"]["name"] for x in objects} == {name, f"{name}-peers"}
         labels = re.findall(r'"app.kubernetes.io/name": (.*?)}', json.dumps(objects))
         assert set(labels) == {f'"{name}"'}
         assert render(f"other chart --set fullnameOverride={name}") == objects
     assert "52 characters" in attempt(f"helm template {'x' * 53} chart").stderr
+    overrides = [f"west --set fullnameOverride={x}" for x in ["West", "a_b", "a-"]]
+    for arguments in ["a.b", "2024", *overrides]:
+        assert "refuses the name" in attempt(f"helm template {arguments} chart").stderr
 
 
 def check_chart_images() -> None:
@@ -202,11 +219,72 @@ def check_chart_images() -> None:
     assert "put it in quotes" in unquoted.stderr
 
 
+def check_chart_pod_values() -> None:
+    expected = render_with({})
+    budget = expected["PodDisruptionBudget"]
+    assert budget["unhealthyPodEvictionPolicy"] == "AlwaysAllow"
+    term = {"matchExpressions": [{"key": "edge", "operator": "Exists"}]}
+    preference = [{"weight": 1, "preference": term}]
+    spec = {
+        "imagePullSecrets": [{"name": "registry"}],
+        "nodeSelector": {"disk": "ssd"},
+        "tolerations": [{"key": "edge", "operator": "Exists"}],
+        "affinity": {
+            "nodeAffinity": {
+                "preferredDuringSchedulingIgnoredDuringExecution": preference
+            }
+        },
+    }
+    openshift = yaml.safe_load(blocks("OpenShift")[0])
+    annotations = {"prometheus.io/port": "4712"}
+    labels = {"team": "shop", "app.kubernetes.io/name": "other"}
+    pod = expected["StatefulSet"]["template"]
+    pod["spec"] |= spec | {"securityContext": openshift["podSecurityContext"]}
+    pod["metadata"]["annotations"] = annotations
+    pod["metadata"]["labels"]["team"] = "shop"
+    values = spec | openshift | {"podAnnotations": annotations, "podLabels": labels}
+    # Everything else, such as the selectors, must be as before.
+    assert render_with(values) == expected
+    assert render_with(dict.fromkeys([*values, "env"])) == render_with({})
+
+
+def check_chart_env() -> None:
+    def variables(values: object) -> list[Any]:
+        return list(pod_with(values)["containers"][0]["env"])
+
+    ipv6 = yaml.safe_load(blocks("IPv6-only clusters")[0])["env"]
+    kept = [x for x in variables({}) if x["name"] != "STARLING_HTTP"]
+    assert variables({"env": ipv6}) == kept + ipv6
+    values = {"seeds": ["west"], "secrets": {"tls": "api"}}
+    source = {"configMapKeyRef": {"name": "settings", "key": "value"}}
+    env = [{"name": x["name"], "valueFrom": source} for x in variables(values)]
+    assert variables({**values, "env": env}) == env
+    assert "must be a list" in attempt("helm template chart --set env.A=b").stderr
+
+
+def check_chart_warnings() -> None:
+    install = "helm install --dry-run=client starling chart"
+    assert "WARNING" not in shell(install)
+    for key in ["replicaCount", "image.digest"]:
+        warning = f"WARNING: {key} is ignored"
+        assert warning in shell(f"{install} --set {key}=5").partition("NOTES:")[2]
+        assert warning in shell(f"helm template starling chart --set {key}=5")
+        assert render(f"starling chart --set {key}=5") == render("starling chart")
+
+
 def check_chart_as_dependency() -> None:
     shell("helm create shop; cp -r chart shop/charts/starling")
     Path("shop.yaml").write_text(blocks("The chart as a dependency")[0])
     objects = render("shop shop -f shop.yaml")
     assert all(x in objects for x in render("shop-starling chart"))
+    # Helm would merge a default context from the chart's values into the parent's.
+    openshift = yaml.safe_load(blocks("OpenShift")[0])
+    Path("shop/values.yaml").write_text(
+        Path("shop/values.yaml").read_text() + yaml.safe_dump({"starling": openshift})
+    )
+    [fleet] = (x for x in render("shop shop") if x["kind"] == "StatefulSet")
+    context = fleet["spec"]["template"]["spec"]["securityContext"]
+    assert context == openshift["podSecurityContext"]
 
 
 def check_kubernetes() -> None:

@@ -30,3 +30,19 @@ secrets:
 
 # Addresses of nodes in another cluster with the same bootstrap secret. They also select the profile `wan`.
 seeds: []
+
+# These four are copied into the pod's spec.
+imagePullSecrets: []
+nodeSelector: {}
+tolerations: []
+affinity: {}
+
+podAnnotations: {}
+# Only the pods get these. The label app.kubernetes.io/name belongs to the selectors, and cannot be replaced.
+podLabels: {}
+
+# Replaces the whole default context, which runs as user and group 10001. A node refuses a key file of another user.
+podSecurityContext: {}
+
+# Variables for the node, such as `{name: STARLING_HTTP, value: "[::]:4711"}`. Each replaces the chart's own of that name.
+env: []

@@ -5,6 +5,10 @@
   {{- if gt (len $name) 52 -}}
     {{- fail (printf "the name %q is longer than 52 characters: set fullnameOverride to a shorter one" $name) -}}
   {{- end -}}
+  {{- /* Services have the strictest rule, that of RFC 1035. */ -}}
+  {{- if not (regexMatch "^[a-z]([-a-z0-9]*[a-z0-9])?$" $name) -}}
+    {{- fail (printf "Kubernetes refuses the name %q: set fullnameOverride to lower-case letters, digits and hyphens, with a letter first and no hyphen last" $name) -}}
+  {{- end -}}
   {{- $name -}}
 {{- end -}}
 

@@ -1,8 +1,6 @@
 {{- $name := include "starling.fullname" . -}}
-{{- $seeds := list }}
-{{- range until (int (min 3 .Values.replicas)) }}
-  {{- $seeds = append $seeds (printf "%s-%d.%s-peers" $name . $name) }}
-{{- end -}}
+{{- /* `helm template` prints no notes, and neither does a dependency. */ -}}
+{{- include "starling.warnings" . -}}
 # Use `kubectl apply --server-side`: a client-side apply confuses the TCP and UDP entries of port 4710.
 # serviceName, podManagementPolicy, selector and volumeClaimTemplates cannot change in an existing fleet.
 apiVersion: apps/v1
@@ -17,18 +15,40 @@ spec:
     matchLabels: {app.kubernetes.io/name: {{ quote $name -}} }
   template:
     metadata:
+      {{- /* The selectors cannot change, so podLabels neither joins them nor replaces their label. */}}
+      {{- with omit (.Values.podLabels | default dict) "app.kubernetes.io/name" }}
+      labels:
+        app.kubernetes.io/name: {{ quote $name }}
+        {{- toYaml . | nindent 8 }}
+      {{- else }}
       labels: {app.kubernetes.io/name: {{ quote $name -}} }
+      {{- end }}
+      {{- with .Values.podAnnotations }}
+      annotations:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
     spec:
+      {{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" "affinity" }}
+      {{- with get $.Values $key }}
+      {{ $key }}:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- end }}
       automountServiceAccountToken: false
       # Service links would add STARLING_* variables.
       enableServiceLinks: false
       securityContext:
+        {{- /* The default is not in values.yaml, where Helm would merge it and a parent chart could not remove the user. */}}
+        {{- with .Values.podSecurityContext }}
+        {{- toYaml . | nindent 8 }}
+        {{- else }}
         runAsNonRoot: true
         runAsUser: 10001
         runAsGroup: 10001
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
+        {{- end }}
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
@@ -40,22 +60,7 @@ spec:
           image: {{ include "starling.image" . | quote }}
           args: [up, --log-format, json, --output, json]
           env:
-            - {name: STARLING_BOOTSTRAP, value: /run/secrets/starling/bootstrap}
-            # A new fleet is ready once all of these have answered. Any pod would answer for the service's name.
-            - name: STARLING_JOIN
-              value: {{ concat $seeds .Values.seeds | join "," | quote }}
-            {{- if .Values.seeds }}
-            - {name: STARLING_PROFILE, value: wan}
-            {{- end }}
-            - {name: STARLING_HTTP, value: "0.0.0.0:4711"}
-            - {name: STARLING_DECLARED_TOKENS, value: /run/secrets/tokens/tokens.json}
-            {{- if .Values.secrets.tls }}
-            - {name: STARLING_TLS_CERT, value: /run/secrets/tls/tls.crt}
-            - {name: STARLING_TLS_KEY, value: /run/secrets/tls/tls.key}
-            {{- else }}
-            # Every request needs a token, but is not encrypted.
-            - {name: STARLING_BEHIND_PROXY, value: "true"}
-            {{- end }}
+            {{- include "starling.env" . | nindent 12 }}
           ports:
             - {name: peers-tcp, containerPort: 4710, protocol: TCP}
             - {name: peers-quic, containerPort: 4710, protocol: UDP}
