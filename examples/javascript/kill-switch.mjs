@@ -8,12 +8,22 @@ import { Space } from "starling-client";
 
 const [node, name] = process.argv.slice(2);
 const space = new Space(node, name, { retryMs: 0 });
+const STOPS = "stops/checkout/";
+
+/** @returns {Promise<boolean>} */
+async function isStopped() {
+  for await (const stop of space.list(STOPS)) {
+    // A name with a further slash is not a stop of this flag.
+    if (!stop.name.includes("/", STOPS.length)) return true;
+  }
+  return false;
+}
 
 /** @returns {Promise<boolean>} */
 async function isOn() {
   try {
     // A node that has not synced lists no stops either.
-    return (await space.isReady()) && (await space.list("stops/checkout/").next()).done === true;
+    return (await space.isReady()) && !(await isStopped());
   } catch {
     return false;
   }

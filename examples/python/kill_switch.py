@@ -12,12 +12,18 @@ from starling_client import Space, StarlingError
 
 node, name = sys.argv[1:]
 space = Space(node, name, retry_s=0)
+STOPS = "stops/checkout/"
+
+
+def is_stopped() -> bool:
+    # A name with a further slash is not a stop of this flag.
+    return any("/" not in stop.name.removeprefix(STOPS) for stop in space.list(STOPS))
 
 
 def is_on() -> bool:
     with suppress(StarlingError, OSError):
         # A node that has not synced lists no stops either.
-        return space.is_ready() and not any(space.list("stops/checkout/"))
+        return space.is_ready() and not is_stopped()
     return False
 
 

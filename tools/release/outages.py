@@ -6,6 +6,7 @@ openfeature-provider-flagd installed.
 
 import argparse
 import itertools
+import json
 import os
 import re
 import signal
@@ -28,6 +29,15 @@ CERTIFICATE = (
     "openssl req -x509 -newkey rsa:2048 -nodes -keyout api.key -out api.crt -subj /CN=starling"
     " -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE"
 )
+USERS = {f"u{n}" for n in range(1_000, 2_000)}
+# The further fields of enabled flags, and the users who get each.
+ODD_FLAGS: dict[str, tuple[dict[str, object], set[str]]] = {
+    "checkout/wallet": ({}, set()),
+    "only-users": ({"users": {"u1001": True, "u1002": False}}, {"u1001"}),
+    "wrong-types": ({"percent": "100", "users": 7}, set()),
+    "negative": ({"percent": -0.5}, set()),
+    "huge": ({"percent": 1e300}, USERS),
+}
 
 
 def expect(what: str, condition: Callable[[], bool]) -> None:
@@ -205,6 +215,7 @@ def openfeature(site: Site) -> None:
         exec(source.splitlines()[-1], program)
         return program["is_on"] is (state == "on") and site.run(site.east, site.recipe(page, "echo off")) == state
 
+    assert program["is_on"] is True
     expect("the feature is on", lambda: shows("on"))
     site.partition()
     for node in [site.west, site.east]:
@@ -216,11 +227,56 @@ def openfeature(site: Site) -> None:
     expect("the other side's stop wins", lambda: shows("off"))
 
 
+def users_with_feature(site: Site, flag: str = "checkout") -> set[str]:
+    """Renders the flags, starts the manual's program, and reads each user once. A second read could hide a late provider."""
+    site.run(site.east, site.recipe("build/flags.md", "--once").splitlines()[0])
+    program: dict[str, Any] = {}
+    exec(site.recipe("build/flags.md", "FlagdProvider"), program)
+    client = program["api"].get_client()
+    answers = {user: client.get_boolean_details(flag, False, program["EvaluationContext"](user)) for user in USERS}
+    program["api"].shutdown()
+    assert not any(answer.error_code for answer in answers.values())
+    return {user for user, answer in answers.items() if answer.value}
+
+
+def rollout(site: Site) -> None:
+    Path("flagd.j2").write_text(site.recipe("build/flags.md", "defaultVariant"))
+    site.run(site.east, site.recipe("build/flags.md", "put flags/checkout"))
+    documents: dict[str, object] = {f"flags/feature-{n}": {"enabled": True, "percent": n % 101} for n in range(500)}
+    documents |= {f"stops/feature-{n}/1": {} for n in range(500)}
+    documents |= {f"devices/{n}": {"n": n} for n in range(25_000)}
+    documents |= {f"flags/{name}": {"enabled": True, **fields} for name, (fields, _) in ODD_FLAGS.items()}
+    documents["stops/checkout/wallet/1"] = {}
+    lines = (json.dumps({"op": "put", "doc": name, "value": value}) for name, value in documents.items())
+    site.east.run("batch", stdin="\n".join(lines))
+
+    def at(percent: int) -> set[str]:
+        site.east.run("set", "flags/checkout", "/percent", str(percent))
+        return users_with_feature(site)
+
+    narrow = users_with_feature(site)
+    wide = at(25)
+    assert 70 <= len(narrow) <= 130 and 210 <= len(wide) <= 290, (len(narrow), len(wide))
+    assert {"u1042"} < narrow < wide
+    assert at(0) == {"u1042"}
+    assert at(100) == USERS
+    site.run(site.east, site.recipe("build/flags.md", "openssl rand"))
+    assert not at(25)
+    site.run(site.east, site.recipe("build/flags.md", "starling rm").splitlines()[0])
+    assert users_with_feature(site) == wide
+    site.run(site.east, site.recipe("build/flags.md", "--wins"))
+    assert not users_with_feature(site)
+    for name, (_, expected) in ODD_FLAGS.items():
+        assert users_with_feature(site, name) == expected, name
+
+
 parser = argparse.ArgumentParser(description=__doc__)
 parser.add_argument("binary", type=os.path.abspath)
 parser.add_argument("--busy", action="store_true", help="run among five hosts in two sites, under constant writes")
 arguments = parser.parse_args()
-for check in [git, nginx, haproxy, openfeature]:
+checks = [git, nginx, haproxy, openfeature]
+# The rollout does not depend on other hosts, and its large batch would disturb a busy fleet's load.
+for check in checks if arguments.busy else [*checks, rollout]:
     with ExitStack() as resources:
         check(Site(resources, arguments))
     print(f"{check.__name__}: ok")
