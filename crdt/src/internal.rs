@@ -36,9 +36,6 @@ pub mod router {
     };
 }
 
-/// The `what` of the `Refusal::TooMany` for an erasure that must be planned again.
-pub const OUTDATED_ERASURE: &str = crate::retention::OUTDATED_ERASURE;
-
 /// Returns true if any run of this store may have issued a position. A run adds a 64-bit offset to the store's ID.
 #[must_use]
 pub fn is_of_store(position: crate::id::Position, store: crate::id::StoreId) -> bool {

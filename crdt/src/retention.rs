@@ -37,6 +37,3 @@ pub(crate) use walk::{Names, Page};
 
 /// The message of a deletion by an expiry rule.
 pub(crate) const EXPIRED_MESSAGE: &str = "expired";
-
-/// Names the refusal of an erasure that must be planned again.
-pub(crate) const OUTDATED_ERASURE: &str = "erasures of one document at once";

@@ -208,7 +208,7 @@ pub(crate) fn store_problem(error: &StoreError) -> Box<Problem> {
 
 /// Converts a document value to an API value via JSON text, since both encode special forms in the same way.
 pub(crate) fn to_api_value(value: &Json) -> Inspected<serde_json::Value> {
-    serde_json::from_str(&value.to_text())
+    starling_api::internal::json::parse(&value.to_text())
         .map_err(|error| problem(Code::Internal, format!("a stored value has no JSON form: {error}")))
 }
 

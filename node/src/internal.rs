@@ -27,3 +27,13 @@ pub fn unconfirmed(
     let commit = starling_crdt::internal::confirmed_commit(reader, space, own).ok()?;
     crate::service::held::unconfirmed(reader, space, commit).ok()
 }
+
+/// Returns true if a stopped node's copy of a space has not synced since it was made or restored.
+#[must_use]
+pub fn awaits_sync(
+    directory: &std::path::Path,
+    reader: &starling_crdt::view::Reader,
+    space: starling_crdt::id::SpaceId,
+) -> bool {
+    crate::storage::sync_record::awaits_sync(directory, reader, space)
+}

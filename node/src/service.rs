@@ -47,6 +47,7 @@ mod winning;
 mod write;
 
 pub use access::{Scope, Service};
+pub(crate) use batch::LineAnswer;
 pub use batch::{Batch, BatchItem, BatchOptions};
 pub(crate) use charter::issuer;
 pub use charter::{retention::requested_policy, would_stall};

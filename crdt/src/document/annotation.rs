@@ -54,6 +54,8 @@ pub struct Annotation {
     declarative: bool,
     /// True for a put whose author needs a base for its next one. The change does not record this.
     pub(crate) wants_base: bool,
+    /// True for a request that may only get the reply to an earlier one with its ID. It makes no change.
+    pub(crate) replay_only: bool,
     /// For a part of a transaction. It is never read back, so that an edit which is written again has none.
     share: Option<Share>,
     pub(crate) undone: Vec<SeqRange>,
@@ -190,6 +192,13 @@ impl Annotation {
     #[must_use]
     pub fn with_next_base(self, edit: &Edit) -> Self {
         Self { wants_base: matches!(edit, Edit::Put { base: Some(_), .. }), ..self }
+    }
+
+    /// Refuses the write unless this node has applied its request ID. The compatibility guarantees do not cover this.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_replay_only(self, replay_only: bool) -> Self {
+        Self { replay_only, ..self }
     }
 
     /// Refuses the write unless its result passes `validator`. The compatibility guarantees do not cover this.

@@ -40,7 +40,8 @@ impl TinyDocuments {
 
     fn delta(&mut self, store: &dyn StoreRead, space: SpaceIndex, name: &DocumentName) -> Option<Vec<u8>> {
         let start = space.document_rows(name);
-        while self.ahead.pop_front_if(|(key, _)| *key < start).is_some() {
+        while self.ahead.front().is_some_and(|(key, _)| *key < start) {
+            self.ahead.pop_front();
             self.in_order = 0;
         }
         if self.ahead.front().is_none_or(|(key, _)| !key.starts_with(&start)) {
@@ -49,6 +50,7 @@ impl TinyDocuments {
             let end = after_prefix(&if limit > 1 { space.all().to_vec() } else { start.clone() })?;
             self.ahead = store.rows(Table::Deltas, KeyRange::between(&start, &end), limit).ok()?.into();
         }
-        self.ahead.pop_front_if(|(key, _)| key.starts_with(&start)).map(|(_, row)| row)
+        self.ahead.front().filter(|(key, _)| key.starts_with(&start))?;
+        self.ahead.pop_front().map(|(_, row)| row)
     }
 }

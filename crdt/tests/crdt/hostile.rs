@@ -643,7 +643,7 @@ fn a_document_of_poison_alone_does_not_exist() {
 
 #[test]
 fn an_invalid_creation_is_stored_and_then_quarantined_without_a_read() {
-    let (mut mesh, space, rogue) = scene(14);
+    let (mut mesh, _, rogue) = scene(14);
     let bad = rogue.change(1, 1, &[], vec![poison(rogue.actor())]);
     mesh.gossip(0, rogue.key(), rogue.topic(), &rogue.payload("bad", &[&bad]));
     mesh.run(seconds(10));

@@ -1,8 +1,8 @@
 //! A typed client for one node's API, over a Unix socket or TCP.
 //!
 //! Connections are reused and response sizes are bounded. An error reports what was tried and whether a write may have
-//! happened. The client never sends a write twice. It does not retry requests (only a [`Watch`] reconnects
-//! automatically) or discover a node's address.
+//! happened. The client never sends a write twice. It repeats only a request that a proxy has turned away with
+//! 429, and only a [`Watch`] reconnects automatically. It does not discover a node's address.
 
 mod batch;
 mod charter;
@@ -22,6 +22,7 @@ mod undo;
 mod url;
 mod watch;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::BodyExt as _;
@@ -31,6 +32,7 @@ use tokio::{sync::mpsc, time::timeout};
 pub use batch::{BatchClosed, BatchLines, BatchName, BatchResults};
 pub use documents::{Confirm, PatchKind, Read, ReadOptions, WriteOptions};
 pub use error::{Attempt, ClientError};
+pub(crate) use exchange::Repeat;
 pub use watch::Watch;
 
 use crate::{
@@ -73,6 +75,8 @@ pub struct Client {
     /// Precedes every route; empty unless a proxy serves the node below a path.
     base_path: String,
     connections: Connections,
+    /// Set if the client repeats a write that may have been applied.
+    repeat: Option<Arc<Repeat>>,
     request_time_max: Duration,
 }
 
@@ -87,6 +91,7 @@ impl Client {
             authorization: None,
             base_path: String::new(),
             connections: Connections::new(address),
+            repeat: None,
             request_time_max: REQUEST_TIME_MAX,
         }
     }

@@ -136,20 +136,28 @@ pub fn in_space(line: &str, space: &str) -> String {
     }
 }
 
-/// Quotes text as one shell word. Characters that a terminal would act on become octal escapes.
+/// Quotes text as one word that bash, dash, zsh and fish read alike. Characters that a terminal would act on become
+/// octal escapes.
 #[must_use]
 pub fn quote(text: &str) -> String {
-    if !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "/._-+:@%,".contains(c)) {
+    // fish expands `%self`.
+    let is_plain =
+        text.chars().all(|c| c.is_alphanumeric() || "/._-+:@%,".contains(c)) && !text.starts_with('%');
+    if is_plain && !text.is_empty() {
         return text.to_owned();
     }
     if !text.chars().any(is_terminal_control) {
-        return format!("'{}'", text.replace('\'', r"'\''"));
+        // fish interprets a backslash inside single quotes.
+        let outside = |c: char| if matches!(c, '\'' | '\\') { format!(r"'\{c}'") } else { c.to_string() };
+        return format!("'{}'", String::from_iter(text.chars().map(outside)));
     }
-    let escape = |c: char| match is_terminal_control(c) || "'\\!".contains(c) {
+    let escape = |c: char| match is_terminal_control(c) || "'\\!%-".contains(c) {
         true => c.to_string().bytes().map(|byte| format!("\\{byte:03o}")).collect(),
         false => c.to_string(),
     };
-    format!("$'{}'", text.chars().map(escape).collect::<String>())
+    let escaped = String::from_iter(text.chars().map(escape));
+    // A substitution drops a last line break. dash and fish lack the other form, in which a pointer is an error there.
+    if text.ends_with('\n') { format!("$'{escaped}'") } else { format!(r#""$(printf '{escaped}')""#) }
 }
 
 /// True for characters that move the cursor, colour, ring, hide or reorder: C0, DEL, C1, and the bidirectional controls
@@ -165,16 +173,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shell_reads_a_quoted_word_back_unchanged() {
-        for word in
-            ["a/b", "", "two words", "$(exit 1)", "`id`", "it's", "a\nb!'\\", "\u{202e}é", "~", "*", "a=b"]
-        {
-            let script = format!("set -- {}; printf '%s:%s' $# \"$1\"", quote(word));
-            let output =
-                std::process::Command::new("bash").args(["-c", &script]).output().expect("bash runs");
-            assert_eq!(String::from_utf8_lossy(&output.stdout), format!("1:{word}"), "{script}");
-            assert!(!script.chars().any(is_terminal_control), "{script}");
+    fn every_shell_reads_a_quoted_word_back_unchanged() {
+        let letters =
+            ["a", " ", "'", "\\", "\"", "$(id)", "`", "%self", "-", "!", "~", "*", "=", "\n", "\u{202e}é"];
+        let pairs = letters.iter().flat_map(|first| letters.map(|second| format!("{first}{second}")));
+        let words = pairs.chain(letters.map(str::to_owned)).chain([String::new()]);
+        let words = Vec::from_iter(words.filter(|word| !word.ends_with('\n')));
+        let script =
+            format!("printf '<%s>' {}", Vec::from_iter(words.iter().map(|word| quote(word))).join(" "));
+        assert!(!script.chars().any(is_terminal_control), "{script}");
+        let expected = String::from_iter(words.iter().map(|word| format!("<{word}>")));
+        for shell in ["bash", "sh", "zsh", "fish"] {
+            match std::process::Command::new(shell).args(["-c", &script]).output() {
+                Ok(output) => assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{shell}"),
+                Err(error) => assert!(!["bash", "sh"].contains(&shell), "{shell}: {error}"),
+            }
         }
+        assert_eq!(quote("/a\n"), r"$'/a\012'");
     }
 
     #[test]

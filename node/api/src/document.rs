@@ -23,6 +23,9 @@ pub const POSITION_HEADER: &str = "starling-position";
 /// Request header that makes a write safe to send again.
 pub const IDEMPOTENCY_HEADER: &str = "idempotency-key";
 
+/// Response header that marks the repeated answer to an earlier write with the same [`IDEMPOTENCY_HEADER`].
+pub const REPLAYED_HEADER: &str = "starling-replayed";
+
 /// Media type of batches and other streams of records.
 pub const NDJSON_MEDIA_TYPE: &str = "application/x-ndjson";
 
@@ -235,6 +238,7 @@ pub enum Operation {
         /// Pointer to the value.
         pointer: String,
         /// The value, with special forms.
+        #[serde(deserialize_with = "crate::internal::json::value")]
         value: Value,
     },
     /// Resolve a conflict by replacing all its values with one.
@@ -260,6 +264,7 @@ pub enum Operation {
         /// Pointer to the position to insert before; `-` as the last segment appends.
         pointer: String,
         /// The element.
+        #[serde(deserialize_with = "crate::internal::json::value")]
         value: Value,
     },
     /// Replace characters of a text.
@@ -359,7 +364,7 @@ pub struct WatchEvent {
 
 /// Deserialises a present field as `Some`, even if it is `null`.
 pub(crate) fn present<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Value>, D::Error> {
-    Value::deserialize(deserializer).map(Some)
+    crate::internal::json::value(deserializer).map(Some)
 }
 
 const fn is_false(value: &bool) -> bool {

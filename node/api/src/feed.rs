@@ -131,7 +131,11 @@ pub struct Change {
     #[serde(flatten)]
     pub event: WatchEvent,
     /// Its value, if requested and not above 4 MiB. Nodes since 0.3 always send that of an entry.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        default,
+        deserialize_with = "crate::internal::json::optional"
+    )]
     pub value: Option<Value>,
     /// The TTL of an expiring entry, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none", default)]

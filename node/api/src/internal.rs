@@ -3,6 +3,7 @@
 pub mod backoff;
 pub mod failover;
 pub mod follow;
+pub mod json;
 pub mod versions;
 
 pub use crate::typed::SharedClient;

@@ -51,7 +51,11 @@ pub struct Item {
     #[serde(flatten)]
     pub document: DocumentItem,
     /// Its value, if requested.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        default,
+        deserialize_with = "crate::internal::json::optional"
+    )]
     pub value: Option<Value>,
     /// The TTL of an expiring entry, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none", default)]

@@ -81,6 +81,7 @@ pub enum DeedKind {
     /// Set a value.
     Set {
         /// The value, with special forms.
+        #[serde(deserialize_with = "crate::internal::json::value")]
         value: Value,
     },
     /// Removed a value.
@@ -93,6 +94,7 @@ pub enum DeedKind {
     /// Inserted an element into a list.
     Insert {
         /// The element, with special forms.
+        #[serde(deserialize_with = "crate::internal::json::value")]
         value: Value,
     },
     /// Inserted characters into a text.
@@ -170,6 +172,7 @@ pub struct BlameQuery {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct WrittenValue {
     /// The value, with special forms.
+    #[serde(deserialize_with = "crate::internal::json::value")]
     pub value: Value,
     /// The change that wrote it.
     #[serde(flatten)]

@@ -77,5 +77,6 @@ pub struct LineResult {
 #[non_exhaustive]
 pub struct RuleList {
     /// The filter for each prefix.
+    #[serde(deserialize_with = "crate::internal::json::map")]
     pub rules: BTreeMap<String, Value>,
 }

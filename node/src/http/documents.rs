@@ -44,7 +44,13 @@ pub(super) async fn read(
         && query.format != Some(ReadFormat::Automerge)
         && let Some(value) = service.entry(&space, &name, selection.pointer.as_ref())?
     {
-        return Ok(json(StatusCode::OK, value.to_text()));
+        // An expiring entry has no entity tag, so only `*` matches it.
+        let is_known = evaluate_preconditions(&parts, &[], || false)?.is_some();
+        return Ok(if is_known {
+            StatusCode::NOT_MODIFIED.into_response()
+        } else {
+            json(StatusCode::OK, value.to_text())
+        });
     }
     // The same heads may have had another value under an older release.
     let is_corrected = || service.may_have_had_other_value(&space, &name);

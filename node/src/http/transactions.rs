@@ -1,7 +1,7 @@
 //! Routes for transactions and validation rules.
 
 use axum::extract::Request;
-use axum::http::{StatusCode, request::Parts};
+use axum::http::{HeaderMap, StatusCode, request::Parts};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -12,7 +12,8 @@ use starling_crdt::document::body::TransactionLine;
 use super::answer::{JsonResponse, JsonResult, PathParams, QueryParams, ok, parse_json, read_whole};
 use super::input;
 use super::limits::{BODY_BYTES_MAX, BODY_TIME_MAX};
-use crate::service::{Confirm, Service, WriteOptions};
+use super::writes::replay_headers;
+use crate::service::{Confirm, Service, ServiceError, WriteOptions};
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -25,6 +26,9 @@ pub(super) struct TransactionQuery {
     message: Option<String>,
     /// The ID under which the writes can be undone. Default: a new one.
     unit: Option<String>,
+    /// Write nothing: answer as before if this node has applied the `Idempotency-Key`, and otherwise with 412.
+    #[serde(default)]
+    replay_only: bool,
 }
 
 /// The lines stay text, because the core has its own rules for numbers, depth and repeated keys.
@@ -41,17 +45,17 @@ pub(super) async fn run(
     QueryParams(query): QueryParams<TransactionQuery>,
     parts: Parts,
     request: Request,
-) -> JsonResult<Committed> {
+) -> Result<(HeaderMap, JsonResponse<Committed>), ServiceError> {
     // A link that is fast enough for the largest write is fast enough for the largest transaction.
     let sent =
         read_whole(request, BYTES_MAX, BODY_TIME_MAX * BYTES_MAX.div_ceil(BODY_BYTES_MAX) as u32).await?;
-    let TransactionQuery { confirm, timeout, message, unit } = query;
+    let TransactionQuery { confirm, timeout, message, unit, replay_only } = query;
     let query = WriteQuery { confirm, timeout, ..WriteQuery::default() };
     let options = WriteOptions {
         confirm: Confirm::from_query(&query)?,
         condition: input::condition(&parts, &query)?,
         request_id: input::request_id(&parts)?,
-        annotation: input::annotation(message, unit)?,
+        annotation: input::annotation(message, unit)?.with_replay_only(replay_only),
         ..WriteOptions::default()
     };
     let Body { writes } = parse_json(&sent)?;
@@ -60,9 +64,10 @@ pub(super) async fn run(
     }
     let lines = (0..writes.len())
         .map(|index| TransactionLine::parse(writes[index].get().as_bytes()).map_err(input::wrong_body));
-    let committed = service.transact(&space, lines, options).await?;
+    let (committed, is_replay) = service.transact(&space, lines, options).await?;
     let is_confirmed = committed.confirmed.as_ref().is_none_or(|confirmed| confirmed.satisfied);
-    Ok(JsonResponse(if is_confirmed { StatusCode::OK } else { StatusCode::ACCEPTED }, committed))
+    let status = if is_confirmed { StatusCode::OK } else { StatusCode::ACCEPTED };
+    Ok((replay_headers(is_replay), JsonResponse(status, committed)))
 }
 
 #[derive(Deserialize, JsonSchema)]

@@ -3,15 +3,18 @@
 //! In each handler, `place` is the space and the document name from the path. Among the query parameters, `unit` is an
 //! ID under which several writes can be undone together. `holder` is the start time of the calling process, which keeps
 //! it from overwriting a later process's expiring entry. `always` records a set even if it repeats the current value,
-//! and `declarative` makes equal concurrent splices or JSON Patches count once.
+//! and `declarative` makes equal concurrent splices or JSON Patches count once. `replay_only` writes nothing, and asks for
+//! the answer to an earlier request with the same `Idempotency-Key`.
 
 use axum::{
-    http::{StatusCode, header, request::Parts},
+    http::{HeaderMap, HeaderValue, StatusCode, header, request::Parts},
     response::{IntoResponse as _, Response},
 };
 use starling_api::{
     Code,
-    document::{JSON_PATCH_MEDIA_TYPE, MERGE_PATCH_MEDIA_TYPE, WriteQuery, WriteResponse, Written},
+    document::{
+        JSON_PATCH_MEDIA_TYPE, MERGE_PATCH_MEDIA_TYPE, REPLAYED_HEADER, WriteQuery, WriteResponse, Written,
+    },
     duration,
 };
 use starling_crdt::{
@@ -47,13 +50,27 @@ pub(super) struct Query {
     wins: bool,
     #[serde(default)]
     declarative: bool,
+    #[serde(default)]
+    replay_only: bool,
 }
 
 impl Query {
     /// Separates the options that [`WriteQuery`] lacks. A put must take its `ttl` first.
     fn split(self) -> Result<(WriteQuery, WriteOptions), ServiceError> {
-        let Self { base, if_heads, confirm, timeout, ttl, holder, message, unit, always, wins, declarative } =
-            self;
+        let Self {
+            base,
+            if_heads,
+            confirm,
+            timeout,
+            ttl,
+            holder,
+            message,
+            unit,
+            always,
+            wins,
+            declarative,
+            replay_only,
+        } = self;
         if ttl.is_some() {
             return Err(refused(Code::BadRequest, "ttl is only valid with PUT"));
         }
@@ -61,7 +78,7 @@ impl Query {
             return Err(refused(Code::BadRequest, "holder is only valid with ttl"));
         }
         let options = WriteOptions {
-            annotation: input::annotation(message, unit)?,
+            annotation: input::annotation(message, unit)?.with_replay_only(replay_only),
             always: always || wins,
             wins,
             declarative,
@@ -92,7 +109,7 @@ pub(super) async fn put(
         if options.annotation != Annotation::default() {
             return Err(refused(
                 Code::BadRequest,
-                "an expiring entry has no history, so it takes no message or unit",
+                "an expiring entry has no history, so it takes no message, unit or replay_only",
             ));
         }
         let ttl = duration::parse(&ttl).map_err(|error| refused(Code::BadRequest, error.to_string()))?;
@@ -127,9 +144,11 @@ pub(super) async fn delete(
     QueryParams(query): QueryParams<Query>,
     parts: Parts,
 ) -> Result<Response, ServiceError> {
+    let replay_only = query.replay_only;
     let (query, options) = query.split()?;
     input::without_base(&query)?;
     if !options.always
+        && !replay_only
         && can_apply_to_entry(&query, &parts)?
         && let Some(written) = service.remove_entry(&place.0, &place.1).await?
     {
@@ -168,7 +187,8 @@ async fn write(
         ..options
     };
     let unseen = may_include_unseen_changes(&edit, &options.condition);
-    let WriteOutcome { written, confirmed, base } = service.write(&space, &name, edit, options).await?;
+    let WriteOutcome { written, confirmed, base, is_replay } =
+        service.write(&space, &name, edit, options).await?;
     let status = match &confirmed {
         Some(confirmed) if !confirmed.satisfied => StatusCode::ACCEPTED,
         _ if written.created => StatusCode::CREATED,
@@ -180,7 +200,16 @@ async fn write(
     if unseen {
         headers.remove(header::ETAG);
     }
-    Ok((headers, JsonResponse(status, answer)).into_response())
+    Ok((headers, replay_headers(is_replay), JsonResponse(status, answer)).into_response())
+}
+
+/// Marks the response to a request that an earlier one with the same `Idempotency-Key` has answered.
+pub(super) fn replay_headers(is_replay: bool) -> HeaderMap {
+    let mut headers = HeaderMap::new();
+    if is_replay {
+        headers.insert(REPLAYED_HEADER, HeaderValue::from_static("true"));
+    }
+    headers
 }
 
 /// Returns true if the request can apply to an expiring entry, which has no heads to compare or confirm.

@@ -176,8 +176,11 @@ pub(super) fn seconds(text: &str) -> Option<i64> {
     if let Ok(time) = text.parse::<Timestamp>() {
         return Some(time.as_second());
     }
-    // Without an offset it is UTC, which is how times are shown.
+    // Without an offset it is UTC, which is how times are shown. Another zone needs its offset.
     if let Some(civil) = text.parse::<civil::DateTime>().ok().filter(|_| text.contains('-')) {
+        if text.contains('[') && !text.ends_with("[UTC]") {
+            return None;
+        }
         return Some(civil.to_zoned(TimeZone::UTC).ok()?.timestamp().as_second());
     }
     let (time, offset) = text.rsplit_once(' ')?;
@@ -284,9 +287,17 @@ mod tests {
         assert_eq!(seconds("1970-01-02 01:00:00"), Some(86_400 + 3_600));
         assert_eq!(seconds("1970-01-02"), Some(86_400));
         assert_eq!(seconds(" 1970-01-01T00:00:09.999Z "), Some(9));
-        for text in
-            ["", "deadbeef", "12345678", "20260131", "yesterday", "99999-01-01", "1970-01-02 x", "dead beef"]
-        {
+        for text in [
+            "",
+            "deadbeef",
+            "12345678",
+            "20260131",
+            "yesterday",
+            "99999-01-01",
+            "1970-01-02 x",
+            "1970-01-02T01:00[Europe/Berlin]",
+            "dead beef",
+        ] {
             assert_eq!(seconds(text), None, "{text}");
         }
     }

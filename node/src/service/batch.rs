@@ -26,7 +26,7 @@ use starling_crdt::{
     document::{Annotation, Edit},
     id::{DocumentName, SpaceId},
     limits::REQUEST_ID_BYTES_MAX,
-    replica::{Condition, Write, Written},
+    replica::{Condition, Write},
 };
 
 use self::turns::RoundRobinQueue;
@@ -34,6 +34,7 @@ use super::{
     Service, ServiceError,
     access::{Part, Target},
     backend::allowance::{Permits, Resource},
+    backend::writes::Stored,
     limits::SUBMIT_TIME_MAX,
     refused, report,
     rules::SpaceRules,
@@ -145,8 +146,18 @@ fn until_lapsed(caller: Service, lines: BoxStream<'static, BatchItem>) -> BoxStr
     lines.take_until(async move { watched.lapsed().await }).chain(last).boxed()
 }
 
+/// A line of the response: the released [`BatchResult`], and what it cannot carry.
+#[derive(serde::Serialize)]
+pub(crate) struct LineAnswer {
+    #[serde(flatten)]
+    result: BatchResult,
+    /// True if an earlier request with the same ID made the write.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    replayed: bool,
+}
+
 /// A line number and its result.
-type Answer = (u64, BatchResult);
+type Answer = (u64, LineAnswer);
 
 /// A running batch. It makes progress only while its results are awaited.
 pub struct Batch {
@@ -161,7 +172,7 @@ pub struct Batch {
     /// The sum of the memory that each line in flight returns with its answer.
     memory_in_flight: usize,
     /// Results held back until those of earlier lines are ready. They span at most `turns::LINES_MAX` lines.
-    answers: BTreeMap<u64, BatchResult>,
+    answers: BTreeMap<u64, LineAnswer>,
     /// Number of results returned.
     answered: u64,
     /// Maximum wait of a line for capacity in the request queue.
@@ -172,6 +183,11 @@ pub struct Batch {
 impl Batch {
     /// Returns the next results in line order, or `None` after the last.
     pub async fn results(&mut self) -> Option<Vec<BatchResult>> {
+        Some(self.answers().await?.into_iter().map(|answer| answer.result).collect())
+    }
+
+    /// Like [`Self::results`], with every field of the response.
+    pub(crate) async fn answers(&mut self) -> Option<Vec<LineAnswer>> {
         loop {
             self.read_arrived().await;
             let submitted_in_time = self.submit().await;
@@ -297,7 +313,7 @@ impl Batch {
         self.answers.insert(number, answer);
     }
 
-    fn take_ordered_results(&mut self) -> Vec<BatchResult> {
+    fn take_ordered_results(&mut self) -> Vec<LineAnswer> {
         let mut results = Vec::new();
         for _ in 0..RESULTS_TOGETHER_MAX {
             let Some(answer) = self.answers.remove(&self.answered) else { break };
@@ -327,7 +343,7 @@ pub(super) async fn submit(
     write: Write,
     annotation: &Annotation,
     timeout: Duration,
-) -> Result<impl Future<Output = Result<Written, ServiceError>> + use<>, ServiceError> {
+) -> Result<impl Future<Output = Result<Stored, ServiceError>> + use<>, ServiceError> {
     let space = write.space;
     let name = write.document.clone();
     let node =
@@ -336,13 +352,13 @@ pub(super) async fn submit(
     let pending = node.submit(write, annotation, timeout).await?;
     Ok(pending
         .stored()
-        .map_ok(|stored| stored.written)
         .map_err(move |rejected| join.explain(node.explain_write(space, &name, rejected.error))))
 }
 
-fn result(doc: Option<String>, outcome: Result<Written, ServiceError>) -> BatchResult {
-    let outcome = outcome.map(|written| report::heads(&written.heads));
-    BatchResult { doc, outcome: outcome.map_err(ServiceError::into_problem) }
+fn result(doc: Option<String>, outcome: Result<Stored, ServiceError>) -> LineAnswer {
+    let replayed = outcome.as_ref().is_ok_and(|stored| stored.details.is_replay);
+    let outcome = outcome.map(|stored| report::heads(&stored.written.heads));
+    LineAnswer { result: BatchResult { doc, outcome: outcome.map_err(ServiceError::into_problem) }, replayed }
 }
 
 #[cfg(test)]

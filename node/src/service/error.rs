@@ -114,6 +114,14 @@ impl From<Refusal> for ServiceError {
             return problem.with_hint("write on another member").into();
         } else if cause == Some(RefusalCause::WinBesideOlderMember) {
             return super::winning::beside_older("`starling status` names the others");
+        } else if cause == Some(RefusalCause::NothingToReplay) {
+            let problem = Problem::new(
+                Code::PreconditionFailed,
+                "the request has replay_only, and this node has applied no write with its Idempotency-Key",
+            );
+            return problem
+                .with_hint("another node may have applied it; read the document before you write again")
+                .into();
         } else if cause == Some(RefusalCause::WinInList) {
             let problem = Problem::new(
                 Code::BadRequest,

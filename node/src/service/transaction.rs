@@ -56,13 +56,14 @@ impl Service {
         if excess > present { Err(Refusal::Edit(EditError::TooLarge).into()) } else { Ok(()) }
     }
 
-    /// Applies all writes or none, and returns once they are durable. Dropping the future does not undo them.
+    /// Applies all writes or none, and returns once they are durable. Dropping the future does not undo them. The flag
+    /// is true for a replay.
     pub(crate) async fn transact(
         &self,
         space: &str,
         lines: impl ExactSizeIterator<Item = Result<TransactionLine, ServiceError>>,
         options: WriteOptions,
-    ) -> Result<Committed, ServiceError> {
+    ) -> Result<(Committed, bool), ServiceError> {
         let (node, space) = self.authorize_space(Role::Writer, space, Part::Summary)?;
         let WriteOptions { condition, mut request_id, confirm, annotation, .. } = options;
         if condition != Condition::default() {
@@ -119,7 +120,7 @@ impl Service {
             let writes = names.into_iter().zip(all).collect();
             committed.confirmed = Some(confirm::wait(node, space, writes, confirm).await);
         }
-        Ok(committed)
+        Ok((committed, details.is_replay))
     }
 }
 

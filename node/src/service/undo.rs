@@ -20,6 +20,7 @@ use super::freshness::ALLOW_STALE;
 use super::{
     Service, ServiceError,
     access::Part,
+    backend::writes::Stored,
     backend::{Backend, turns::ReadTarget},
     batch::submit,
     limits::SUBMIT_TIME_MAX,
@@ -123,7 +124,7 @@ impl Service {
         }
         for (item, repeat_after, submitted) in pending {
             match async { submitted?.await }.await {
-                Ok(written) => {
+                Ok(Stored { written, .. }) => {
                     page.items[item].heads = Some(report::heads(&written.heads));
                     page.next = repeat_after.filter(|_| written.changed).or(page.next);
                 }

@@ -44,6 +44,8 @@ pub struct WriteOutcome {
     /// After a put with a base: the base for the same editor's next put, a version whose value is the body. If it is
     /// absent, read the document again first.
     pub base: Option<Vec<ChangeHash>>,
+    /// True if an earlier request with the same ID made the write.
+    pub(crate) is_replay: bool,
 }
 
 impl Service {
@@ -80,11 +82,11 @@ impl Service {
         if wins && stored.as_ref().is_err_and(|error| error.code() == Code::PreconditionFailed) {
             self.check_may_win(space).await?;
         }
-        let Stored { written, next_base: base, .. } = stored?;
+        let Stored { written, next_base: base, details } = stored?;
         let confirmed = match confirm {
             Some(confirm) => Some(confirm::wait(node, id, vec![(document, &written)], confirm).await),
             None => None,
         };
-        Ok(WriteOutcome { written, confirmed, base })
+        Ok(WriteOutcome { written, confirmed, base, is_replay: details.is_replay })
     }
 }

@@ -232,6 +232,13 @@ pub fn why_stale(directory: &Path, reader: &Reader, space: SpaceId, now: WallTim
     }
 }
 
+/// Returns true if a stopped node's copy of a space has not synced since it was made or restored.
+#[must_use]
+pub(crate) fn awaits_sync(directory: &Path, reader: &Reader, space: SpaceId) -> bool {
+    load(directory, reader)
+        .is_ok_and(|state| state.spaces.get(&space).is_some_and(|entry| entry.awaits.is_some()))
+}
+
 /// The record of a running node.
 #[derive(Default)]
 pub(crate) struct SyncRecord {

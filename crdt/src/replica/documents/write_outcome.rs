@@ -12,6 +12,8 @@ pub(crate) struct WriteOutcome {
     pub(crate) next_base: Option<Vec<ChangeHash>>,
     pub(crate) others: Vec<Written>,
     pub(crate) unit: Option<String>,
+    /// True if an earlier request with the same ID had this result.
+    pub(crate) is_replay: bool,
 }
 
 impl WriteOutcome {

@@ -14,6 +14,8 @@ pub(crate) const JOIN_OF_REVOKED_KEY: &str =
 const WRITE_WHILE_LEAVING: &str = "write while it is leaving the space";
 const WIN_BESIDE_OLDER: &str = "make a write win while a member may be older than 0.7.0";
 const WIN_IN_LIST: &str = "make a write to a list position win";
+const NOTHING_TO_REPLAY: &str = "replay a request that it has not applied";
+const OUTDATED_ERASURE: &str = "erasures of one document at once";
 const TOO_MANY_SPACES: &str = "spaces";
 const OVERDUE_HELD: &str = "deliver overdue edits that are held for a decision";
 const OVERDUE_PENDING: &str = "deliver overdue edits that are not written again yet";
@@ -46,6 +48,10 @@ pub enum RefusalCause {
     WinBesideOlderMember,
     /// Only a write to a field of a map can win.
     WinInList,
+    /// The request asked only for a replay, and this node does not know its request ID.
+    NothingToReplay,
+    /// Another erasure has replaced a document since this one was planned.
+    OutdatedErasure,
 }
 
 impl From<RefusalCause> for Refusal {
@@ -55,6 +61,8 @@ impl From<RefusalCause> for Refusal {
             RefusalCause::Leaving => Self::NotAllowed { action: WRITE_WHILE_LEAVING },
             RefusalCause::WinBesideOlderMember => Self::NotAllowed { action: WIN_BESIDE_OLDER },
             RefusalCause::WinInList => Self::NotAllowed { action: WIN_IN_LIST },
+            RefusalCause::NothingToReplay => Self::NotAllowed { action: NOTHING_TO_REPLAY },
+            RefusalCause::OutdatedErasure => Self::TooMany { what: OUTDATED_ERASURE },
             RefusalCause::TooManyEntries => Self::TooMany { what: TOO_MANY_NAMES },
             RefusalCause::TooManyEntryPuts => Self::TooMany { what: TOO_MANY_PUTS },
             RefusalCause::TooManySpaces => Self::TooMany { what: TOO_MANY_SPACES },
@@ -81,6 +89,8 @@ impl Refusal {
             Self::NotAllowed { action: WRITE_WHILE_LEAVING } => Some(RefusalCause::Leaving),
             Self::NotAllowed { action: WIN_BESIDE_OLDER } => Some(RefusalCause::WinBesideOlderMember),
             Self::NotAllowed { action: WIN_IN_LIST } => Some(RefusalCause::WinInList),
+            Self::NotAllowed { action: NOTHING_TO_REPLAY } => Some(RefusalCause::NothingToReplay),
+            Self::TooMany { what: OUTDATED_ERASURE } => Some(RefusalCause::OutdatedErasure),
             _ => None,
         }
     }
@@ -111,6 +121,8 @@ mod tests {
             RefusalCause::Leaving,
             RefusalCause::WinBesideOlderMember,
             RefusalCause::WinInList,
+            RefusalCause::OutdatedErasure,
+            RefusalCause::NothingToReplay,
         ] {
             assert_eq!(Refusal::from(cause).specific_cause(), Some(cause));
         }

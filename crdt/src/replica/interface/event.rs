@@ -267,6 +267,8 @@ pub struct WriteDetails {
     pub others: Vec<Written>,
     /// The unit under which a repeated request was first written, if that differs.
     pub first_unit: Option<String>,
+    /// True if the reply is that of an earlier request with the same ID.
+    pub is_replay: bool,
     /// The index of the refused write, unless the refusal concerns the whole request.
     pub refused: Option<usize>,
     /// A description of the validation rule that it fails.

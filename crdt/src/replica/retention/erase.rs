@@ -20,12 +20,13 @@ use crate::history::{ItemKey, Items, Source};
 use crate::id::{AuthorKey, DocumentName, StatementId};
 use crate::planted::is_planted;
 use crate::replica::documents::writer::DocumentWriter;
+use crate::replica::interface::cause::RefusalCause;
 use crate::replica::interface::effect::Refusal;
 use crate::replica::interface::effect::store_error;
 use crate::replica::maintenance::background::run_page;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
-use crate::retention::{Coverage, Deleted, Manifest, Names, OUTDATED_ERASURE, Page, of_missed};
+use crate::retention::{Coverage, Deleted, Manifest, Names, Page, of_missed};
 use crate::store::retention::OverdueRecord;
 use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, StoreRead, Table};
@@ -150,7 +151,7 @@ impl Retention {
             }
             _ => false,
         };
-        if plan.iter().any(is_outdated) { Err(Refusal::TooMany { what: OUTDATED_ERASURE }) } else { Ok(()) }
+        if plan.iter().any(is_outdated) { Err(RefusalCause::OutdatedErasure.into()) } else { Ok(()) }
     }
 
     /// Returns true if an erased document has changes, but none by the actors that a frontier lists for it.

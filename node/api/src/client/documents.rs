@@ -149,7 +149,7 @@ impl Client {
         let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
         let heads = text(HEADS_HEADER).unwrap_or_default().parse();
         Ok(Read::Found(Document {
-            value: self.parse(status, &body)?,
+            value: self.parse::<crate::internal::json::Plain>(status, &body)?.0,
             heads: heads.map_err(|error| {
                 self.not_understood(status, format!("heads that cannot be read: {error}"))
             })?,

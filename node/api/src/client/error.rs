@@ -89,10 +89,10 @@ impl ClientError {
         }
     }
 
-    /// Returns true if a proxy answered with 502, 503 or 504 in place of the node.
+    /// Returns true if a proxy answered with 429 or a server error in place of the node.
     #[must_use]
     pub const fn is_from_proxy(&self) -> bool {
-        matches!(self, Self::NotUnderstood { status: 502..=504, .. })
+        matches!(self, Self::NotUnderstood { status: 429 | 500..=599, .. })
     }
 
     /// The node's problem document, if it rejected the request.

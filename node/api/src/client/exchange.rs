@@ -2,6 +2,8 @@
 //!
 //! An error response is parsed as a problem document (RFC 9457).
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Limited};
@@ -16,12 +18,34 @@ use super::{
     Client, ClientError, WriteOptions,
     connection::{Connection, RequestBody},
 };
-use crate::{NodeAddress, Problem, document::IDEMPOTENCY_HEADER, route};
+use crate::document::{IDEMPOTENCY_HEADER, REPLAYED_HEADER};
+use crate::internal::backoff::{RECONNECT, random};
+use crate::{NodeAddress, Problem, route};
 
 /// Maximum size of a buffered response. It is far above the size of any document.
 const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
 
+/// The repeats of a write that may have been applied.
+pub(crate) struct Repeat {
+    /// True if the node must not apply it.
+    replay_only: bool,
+    is_replayed: AtomicBool,
+}
+
+impl Repeat {
+    /// Returns true if a node has answered that it had the write already.
+    pub(crate) fn is_replayed(&self) -> bool {
+        self.is_replayed.load(Ordering::Relaxed)
+    }
+}
+
 impl Client {
+    /// Creates a client for the repeats of one write.
+    pub(crate) fn for_repeat(&self, replay_only: bool) -> (Self, Arc<Repeat>) {
+        let repeat = Arc::new(Repeat { replay_only, is_replayed: AtomicBool::new(false) });
+        (Self { repeat: Some(repeat.clone()), ..self.clone() }, repeat)
+    }
+
     pub(super) async fn read_json<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
         let request = self.request(Method::GET, path)?;
         self.answer(request).await
@@ -90,6 +114,7 @@ impl Client {
             ("if_heads", if_heads.as_deref()),
             ("confirm", confirm.as_deref()),
             ("timeout", timeout.as_deref()),
+            ("replay_only", self.repeat.as_ref().is_some_and(|it| it.replay_only).then_some("true")),
         ];
         let path = self.annotate(&route::with_query(path, &parameters));
         let mut request = self.request(method, &path)?;
@@ -117,7 +142,10 @@ impl Client {
     ) -> Result<T, ClientError> {
         let waited = options.confirm.map_or(Duration::ZERO, |confirm| confirm.timeout);
         let limit = self.request_time_max.saturating_add(waited);
-        let (status, _, body) = self.exchange_within(limit, request).await?;
+        let (status, headers, body) = self.exchange_within(limit, request).await?;
+        if let Some(repeat) = &self.repeat {
+            repeat.is_replayed.store(headers.contains_key(REPLAYED_HEADER), Ordering::Relaxed);
+        }
         self.parse(status, &body)
     }
 
@@ -135,7 +163,7 @@ impl Client {
         request: Request<RequestBody>,
     ) -> Result<(u16, header::HeaderMap, Bytes), ClientError> {
         let work = async {
-            let (response, connection) = self.connections.send(request).await?;
+            let (response, connection) = self.send(request).await?;
             let (parts, body) = response.into_parts();
             let status = parts.status.as_u16();
             let body = self.collect(status, body).await?;
@@ -170,7 +198,7 @@ impl Client {
         request: Request<RequestBody>,
     ) -> Result<(Response<Incoming>, Connection), ClientError> {
         let work = async {
-            let (response, connection) = self.connections.send(request).await?;
+            let (response, connection) = self.send(request).await?;
             let status = response.status();
             if status.is_success() {
                 return Ok((response, connection));
@@ -180,6 +208,32 @@ impl Client {
         };
         let limit = self.request_time_max;
         tokio::time::timeout(limit, work).await.unwrap_or_else(|_| Err(self.timed_out(limit)))
+    }
+
+    /// Sends a request, and again while a proxy's rate limit turns it away, for up to half of the request timeout.
+    async fn send(
+        &self,
+        mut request: Request<RequestBody>,
+    ) -> Result<(Response<Incoming>, Connection), ClientError> {
+        let began = tokio::time::Instant::now();
+        let mut failures = 0;
+        loop {
+            let copy =
+                matches!(self.address(), NodeAddress::Http { .. }).then(|| copy_of(&request)).flatten();
+            let (response, connection) = self.connections.send(request).await?;
+            if response.status() != StatusCode::TOO_MANY_REQUESTS {
+                return Ok((response, connection));
+            }
+            failures += 1;
+            let asked =
+                response.headers().get(header::RETRY_AFTER).and_then(|it| it.to_str().ok()?.parse().ok());
+            let pause = RECONNECT.pause(failures, random()).max(Duration::from_secs(asked.unwrap_or(0)));
+            match copy.filter(|_| began.elapsed().saturating_add(pause) < self.request_time_max / 2) {
+                Some(copy) => request = copy,
+                None => return Ok((response, connection)),
+            }
+            tokio::time::sleep(pause).await;
+        }
     }
 
     async fn collect(&self, status: u16, body: Incoming) -> Result<Bytes, ClientError> {
@@ -211,6 +265,16 @@ impl Client {
     pub(super) fn not_understood(&self, status: u16, what: String) -> ClientError {
         ClientError::NotUnderstood { address: self.address().clone(), status, what }
     }
+}
+
+/// Returns `None` for a streamed body.
+fn copy_of(request: &Request<RequestBody>) -> Option<Request<RequestBody>> {
+    let RequestBody::Whole(body) = request.body() else { return None };
+    let mut copy = Request::new(RequestBody::Whole(body.clone()));
+    *copy.method_mut() = request.method().clone();
+    *copy.uri_mut() = request.uri().clone();
+    *copy.headers_mut() = request.headers().clone();
+    Some(copy)
 }
 
 pub(super) fn to_json(body: &impl Serialize) -> Result<Bytes, ClientError> {

@@ -26,6 +26,7 @@ pub enum BatchLine {
         /// The document.
         doc: String,
         /// Its new value.
+        #[serde(deserialize_with = "crate::internal::json::value")]
         value: Value,
         /// The heads the value was derived from.
         #[serde(skip_serializing_if = "Option::is_none", default)]
@@ -43,6 +44,7 @@ pub enum BatchLine {
         /// Pointer to the value.
         pointer: String,
         /// The value.
+        #[serde(deserialize_with = "crate::internal::json::value")]
         value: Value,
     },
     /// Add to a counter.
@@ -68,6 +70,7 @@ pub enum BatchLine {
         /// Pointer to the position to insert before.
         pointer: String,
         /// The element.
+        #[serde(deserialize_with = "crate::internal::json::value")]
         value: Value,
     },
     /// Replace characters of a text.
@@ -90,6 +93,7 @@ pub enum BatchLine {
         /// The document.
         doc: String,
         /// The patch.
+        #[serde(deserialize_with = "crate::internal::json::value")]
         patch: Value,
     },
     /// Apply a JSON Merge Patch (RFC 7396).
@@ -97,6 +101,7 @@ pub enum BatchLine {
         /// The document.
         doc: String,
         /// The patch.
+        #[serde(deserialize_with = "crate::internal::json::value")]
         patch: Value,
     },
 }

@@ -40,13 +40,22 @@ impl Rules {
     /// Parses the text of the rules document. One that cannot be read refuses every write.
     #[must_use]
     pub fn parse(document: &str) -> Self {
-        match serde_json::from_str::<serde_json::Map<String, Value>>(document) {
+        match crate::internal::json::map(&mut serde_json::Deserializer::from_str(document)) {
             Ok(fields) => Self::new(fields),
             Err(error) => Self(vec![Rule {
                 prefix: String::new(),
                 source: Value::Null,
                 filter: Err(error.to_string()),
             }]),
+        }
+    }
+
+    /// Like [`Self::violation`], for a value's text. A value that cannot be read passes no rule.
+    #[must_use]
+    pub fn violation_of_text(&self, name: &str, text: &str) -> Option<String> {
+        match crate::internal::json::parse(text) {
+            Ok(value) => self.violation(name, &value),
+            Err(error) => Some(format!("the value cannot be checked against the rules: {error}")),
         }
     }
 

@@ -316,8 +316,7 @@ pub async fn read_version(
 
 /// Returns true if a node that has answered before may answer again. While it restarts, a proxy may send any of these.
 pub fn may_pass(error: &ClientError) -> bool {
-    error.is_transient()
-        || matches!(error, ClientError::NotUnderstood { status: 404 | 408 | 429 | 500.., .. })
+    error.is_transient() || matches!(error, ClientError::NotUnderstood { status: 404 | 408, .. })
 }
 
 fn is_of_another_store(error: &ClientError) -> bool {

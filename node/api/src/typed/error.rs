@@ -53,6 +53,19 @@ pub enum SpaceError {
     /// panicked.
     #[error("the follower has stopped, and keeps its last values; call `follow` again")]
     FollowerStopped(#[source] Option<Arc<ClientError>>),
+    /// A write may have been applied, and was not repeated: after a proxy's server error, or with
+    /// [`SpaceClient::at_most_once`](crate::SpaceClient::at_most_once).
+    #[error(
+        "the write with the request ID {request_id} may have been applied ({source}); read before you repeat it, \
+         because only the same node knows that ID"
+    )]
+    #[non_exhaustive]
+    PossiblyApplied {
+        /// The idempotency key of the write.
+        request_id: String,
+        /// The error of the attempt that may have been applied.
+        source: ClientError,
+    },
 }
 
 impl SpaceError {

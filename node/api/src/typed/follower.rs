@@ -59,7 +59,7 @@ impl<T: DeserializeOwned> Follower<T> {
     /// The value of a document, by its whole name. It makes no request.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<T> {
-        T::deserialize(self.state.borrow().values.get(name)?).ok()
+        super::values::convert::<T>(self.state.borrow().values.get(name)?).ok()
     }
 
     /// All values, by their whole names.
@@ -69,7 +69,7 @@ impl<T: DeserializeOwned> Follower<T> {
         state
             .values
             .iter()
-            .filter_map(|(name, value)| Some((name.clone(), T::deserialize(value).ok()?)))
+            .filter_map(|(name, value)| Some((name.clone(), super::values::convert::<T>(value).ok()?)))
             .collect()
     }
 

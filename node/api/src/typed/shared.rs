@@ -11,7 +11,7 @@ use super::background;
 use super::write_queue::{Turn, WriteQueue};
 use crate::client::Attempt;
 use crate::internal::backoff::{RECONNECT, random};
-use crate::{Client, ClientError, Code};
+use crate::{Client, ClientError};
 
 /// Most reads and writes in flight. Further ones queue. Each needs a file descriptor, or two with an embedded node.
 const REQUESTS_MAX: usize = 64;
@@ -75,42 +75,19 @@ impl SharedClient {
         }
     }
 
-    /// Like [`Self::retry`], for a write. If the caller is cancelled, the attempt in flight keeps the turn until it ends,
-    /// which the client's request timeout bounds.
-    pub(super) async fn write<T, F>(
+    /// Makes one attempt of a write. If the caller is cancelled, the attempt keeps the turn until it ends, which the
+    /// client's request timeout bounds.
+    pub(super) async fn attempt<T: Send + 'static>(
         &self,
-        turn: Turn,
-        timeout: Duration,
-        mut request: impl FnMut() -> F,
-    ) -> Result<T, ClientError>
-    where
-        T: Send + 'static,
-        F: Future<Output = Result<T, ClientError>> + Send + 'static,
-    {
-        let turn = Arc::new(turn);
-        let mut retries = Retries::new(timeout);
-        let mut uncertain = None;
-        loop {
-            let held = (turn.clone(), self.requests.clone().acquire_owned().await);
-            let attempt = request();
-            let task = background::spawn(async move {
-                let _held = held;
-                attempt.await
-            });
-            let error =
-                match task.await.expect("a request does not panic, and its runtime outlives the caller") {
-                    Ok(answer) => return Ok(answer),
-                    Err(error) => error,
-                };
-            if !self.is_worth_retrying(&error) || !retries.has_time() {
-                // The last error says nothing about an earlier attempt, which may have reached another node.
-                return Err(uncertain.unwrap_or(error));
-            }
-            if may_have_applied(&error) {
-                uncertain = Some(error);
-            }
-            retries.pause().await;
-        }
+        turn: &Arc<Turn>,
+        attempt: impl Future<Output = Result<T, ClientError>> + Send + 'static,
+    ) -> Result<T, ClientError> {
+        let held = (turn.clone(), self.requests.clone().acquire_owned().await);
+        let task = background::spawn(async move {
+            let _held = held;
+            attempt.await
+        });
+        task.await.expect("a request does not panic, and its runtime outlives the caller")
     }
 
     /// Like [`Self::retry`], for a request that waits on the node. `request` gets what is left of `time_max`.
@@ -137,7 +114,7 @@ impl SharedClient {
         }
     }
 
-    fn is_worth_retrying(&self, error: &ClientError) -> bool {
+    pub(super) fn is_worth_retrying(&self, error: &ClientError) -> bool {
         // An untrusted certificate has the kind `InvalidData`.
         let is_final = |attempt: &Attempt| {
             matches!(attempt.error.kind(), ErrorKind::InvalidData | ErrorKind::PermissionDenied)
@@ -151,31 +128,23 @@ impl SharedClient {
     }
 }
 
-fn may_have_applied(error: &ClientError) -> bool {
-    match error {
-        ClientError::Lost { .. } | ClientError::TimedOut { .. } | ClientError::NotUnderstood { .. } => true,
-        ClientError::Refused(problem) => problem.code == Code::Stopping,
-        ClientError::Unreachable(_) | ClientError::BadRequest(_) => false,
-    }
-}
-
 /// The backoff between the attempts of one call.
-struct Retries {
+pub(super) struct Retries {
     began: Instant,
     timeout: Duration,
     failures: u32,
 }
 
 impl Retries {
-    fn new(timeout: Duration) -> Self {
+    pub(super) fn new(timeout: Duration) -> Self {
         Self { began: Instant::now(), timeout, failures: 0 }
     }
 
-    fn has_time(&self) -> bool {
+    pub(super) fn has_time(&self) -> bool {
         self.began.elapsed() < self.timeout
     }
 
-    async fn pause(&mut self) {
+    pub(super) async fn pause(&mut self) {
         self.failures = self.failures.saturating_add(1);
         sleep(
             RECONNECT.pause(self.failures, random()).min(self.timeout.saturating_sub(self.began.elapsed())),

@@ -51,6 +51,7 @@ pub struct SpaceClient {
     space: String,
     pub(super) retry_timeout: Duration,
     pub(super) hold: Duration,
+    pub(super) at_most_once: bool,
 }
 
 impl SpaceClient {
@@ -61,13 +62,22 @@ impl SpaceClient {
     }
 
     pub(super) fn sharing(shared: Arc<SharedClient>, space: String) -> Self {
-        Self { shared, space, retry_timeout: RETRY_TIMEOUT_DEFAULT, hold: HOLD_DEFAULT }
+        Self { shared, space, retry_timeout: RETRY_TIMEOUT_DEFAULT, hold: HOLD_DEFAULT, at_most_once: false }
     }
 
     /// Sets how long a call retries. The default is 60 s, and zero makes one attempt.
     #[must_use]
     pub fn with_retry_timeout(self, retry_timeout: Duration) -> Self {
         Self { retry_timeout, ..self }
+    }
+
+    /// Never lets two nodes apply an increment or a conditional write. Set it if the address can lead to several nodes.
+    ///
+    /// Once an attempt may have been applied, a retry only asks for its answer. If the node does not have it, the call
+    /// fails with [`SpaceError::PossiblyApplied`]. Without this option, the node applies the retry and a warning is logged.
+    #[must_use]
+    pub fn at_most_once(self) -> Self {
+        Self { at_most_once: true, ..self }
     }
 
     /// Sets how long a follower waits for the rest of another node's transaction, before it shows a part. The default is

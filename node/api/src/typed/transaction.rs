@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::values::encode;
+use super::write::Twice;
 use super::write_queue::Access;
 use super::{SpaceClient, SpaceError, WriteRequest, confirm};
 use crate::client::Confirm;
@@ -80,8 +81,11 @@ impl<'a> Transaction<'a> {
         let lines = lines.into_iter().collect::<Result<Arc<[_]>, _>>()?;
         let documents = lines.iter().map(|line| (line.write.doc(), access(line))).collect();
         let write = WriteRequest::new(space, request_id).queue(documents).await;
+        let twice = if lines.iter().all(is_harmless_twice) { Twice::Harmless } else { Twice::Wrong };
         let mut committed = write
-            .send(move |to, options| async move { to.client().transact(to.space(), &lines, &options).await })
+            .send(twice, move |to, options| async move {
+                to.client().transact(to.space(), &lines, &options).await
+            })
             .await?;
         if let Some(confirm) = confirm {
             committed.confirmed = Some(confirm::transaction(space, &committed, confirm).await?);
@@ -92,6 +96,16 @@ impl<'a> Transaction<'a> {
 
 fn put_line(name: &str, value: &(impl Serialize + ?Sized)) -> Result<Line, SpaceError> {
     Ok(BatchLine::Put { doc: name.to_owned(), value: encode(name, value)?, base: None }.into())
+}
+
+/// A repeated removal or deletion would fail the whole transaction.
+fn is_harmless_twice(line: &Line) -> bool {
+    let is_idempotent = match &line.write {
+        BatchLine::Put { .. } | BatchLine::Merge { .. } => true,
+        BatchLine::Set { pointer, .. } => !pointer.ends_with("/-"),
+        _ => false,
+    };
+    is_idempotent && line.if_heads.is_none() && !line.if_absent
 }
 
 fn access(line: &Line) -> Access {

@@ -1,21 +1,23 @@
 //! Sends one typed write: in its turn, and under one request ID.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use hyper::body::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
+use super::shared::Retries;
 use super::space::unless_absent;
 use super::update::edited;
 use super::values::to_text;
 use super::write_queue::{Access, Turn};
 use super::{SpaceClient, SpaceError};
-use crate::ClientError;
 use crate::client::WriteOptions;
 use crate::document::{Document, Operation, Written};
 use crate::internal::backoff::random;
+use crate::{ClientError, Code, NodeAddress};
 
 /// One write with a request ID of your choice. Created by [`SpaceClient::with_request_id`].
 ///
@@ -81,7 +83,7 @@ impl<'a> WriteRequest<'a> {
         let write = self.queue([(name, Access::Increment)].into()).await;
         let (name, operation) = (name.to_owned(), Operation::Increment { pointer: pointer.to_owned(), by });
         write
-            .send(move |to, options| async move {
+            .send(Twice::Wrong, move |to, options| async move {
                 to.client().operate(to.space(), &name, &operation, &options).await
             })
             .await
@@ -92,7 +94,7 @@ impl<'a> WriteRequest<'a> {
         let write = self.queue([(name, Access::Exclusive)].into()).await;
         let name = name.to_owned();
         write
-            .send(move |to, options| async move {
+            .send(Twice::Harmless, move |to, options| async move {
                 unless_absent(to.client().delete(to.space(), &name, &options).await)
             })
             .await
@@ -116,9 +118,19 @@ pub(super) struct ReadyWrite {
     turn: Turn,
 }
 
+/// What a write does if a second node applies it too.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Twice {
+    Harmless,
+    /// It counts twice, or its condition fails although it was applied.
+    Wrong,
+}
+
 impl ReadyWrite {
+    /// Repeats the attempt with backoff, until its result is final or the retry timeout has passed.
     pub(super) async fn send<T, F>(
         self,
+        twice: Twice,
         attempt: impl FnOnce(SpaceClient, WriteOptions) -> F + Clone,
     ) -> Result<T, SpaceError>
     where
@@ -126,15 +138,70 @@ impl ReadyWrite {
         F: Future<Output = Result<T, ClientError>> + Send + 'static,
     {
         let Self { space, options, turn } = self;
-        Ok(space
-            .shared
-            .write(turn, space.retry_timeout, || attempt.clone()(space.clone(), options.clone()))
-            .await?)
+        let turn = Arc::new(turn);
+        let request_id = options.request_id.clone().unwrap_or_default();
+        // A socket always leads to the same node.
+        let is_risky = twice == Twice::Wrong && matches!(space.client().address(), NodeAddress::Http { .. });
+        let mut retries = Retries::new(space.retry_timeout);
+        let mut to = space.clone();
+        let mut repeat = None;
+        let mut uncertain = None;
+        let outcome = loop {
+            let error = match space.shared.attempt(&turn, attempt.clone()(to.clone(), options.clone())).await
+            {
+                Ok(answer) => break Ok(answer),
+                Err(error) if is_unexplained(&error) => {
+                    break Err(SpaceError::PossiblyApplied { request_id: request_id.clone(), source: error });
+                }
+                Err(error) => error,
+            };
+            if !space.shared.is_worth_retrying(&error) || !retries.has_time() {
+                // The last error says nothing about an earlier attempt, which may have reached another node.
+                let source = uncertain.unwrap_or(error);
+                break Err(match is_risky && space.at_most_once && may_have_applied(&source) {
+                    true => SpaceError::PossiblyApplied { request_id: request_id.clone(), source },
+                    false => source.into(),
+                });
+            }
+            if may_have_applied(&error) {
+                uncertain = Some(error);
+                if is_risky && repeat.is_none() {
+                    let (client, state) = space.client().for_repeat(space.at_most_once);
+                    to = SpaceClient::new(client, space.space());
+                    repeat = Some(state);
+                }
+            }
+            retries.pause().await;
+        };
+        if !space.at_most_once && repeat.is_some_and(|repeat| !repeat.is_replayed()) {
+            tracing::warn!(
+                request_id,
+                "a write was repeated, and two nodes may have applied it; set at_most_once"
+            );
+        }
+        outcome
     }
 
     async fn put(self, name: &str, json: Bytes) -> Result<Written, SpaceError> {
         let name = name.to_owned();
-        self.send(move |to, options| async move { to.client().put(to.space(), &name, json, &options).await })
-            .await
+        let twice = if self.options.if_etag.is_some() { Twice::Wrong } else { Twice::Harmless };
+        self.send(twice, move |to, options| async move {
+            to.client().put(to.space(), &name, json, &options).await
+        })
+        .await
+    }
+}
+
+/// Returns true for a proxy's server error that does not say that the node is out of reach for now.
+fn is_unexplained(error: &ClientError) -> bool {
+    matches!(error, ClientError::NotUnderstood { status: 500 | 501 | 505..=599, .. })
+}
+
+fn may_have_applied(error: &ClientError) -> bool {
+    match error {
+        ClientError::Lost { .. } | ClientError::TimedOut { .. } => true,
+        ClientError::NotUnderstood { status, .. } => *status != 429,
+        ClientError::Refused(problem) => problem.code == Code::Stopping,
+        ClientError::Unreachable(_) | ClientError::BadRequest(_) => false,
     }
 }

@@ -2,4 +2,5 @@
 
 mod client;
 mod prose;
+mod retries;
 mod types;

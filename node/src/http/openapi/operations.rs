@@ -367,6 +367,7 @@ fn write_of(to: &mut Writer, id: &'static str, summary: &'static str) -> Operati
     query.retain(|parameter| id == PUT || parameter["name"] != "base");
     Operation::new(id, summary)
         .parameters(query)
+        .parameters(vec![replay_only()])
         .header("If-Match", "Only if the entity tag on this node is one of these, or `*`: if it exists.")
         .header("If-None-Match", "`*`: only if it does not exist on this node.")
         .header("Idempotency-Key", "Repeating a write with the same key within 24 hours changes nothing.")
@@ -388,6 +389,13 @@ fn wins() -> serde_json::Value {
     json!({
         "name": "wins", "in": "query", "required": false, "schema": { "type": "boolean" },
         "description": "Like `always`, and the `set` beats concurrent ordinary writes. Of two such sets, the later wins.",
+    })
+}
+
+fn replay_only() -> serde_json::Value {
+    json!({
+        "name": "replay_only", "in": "query", "required": false, "schema": { "type": "boolean" },
+        "description": "Write nothing: answer as before if this node has applied the `Idempotency-Key`, and otherwise with 412.",
     })
 }
 
@@ -484,6 +492,7 @@ fn streams(to: &mut Writer) {
     let query = [to.query::<BatchQuery>(), to.query::<AnnotationQuery>(), vec![always(), wins()]].concat();
     let operation = Operation::new("batch", "Apply many independent writes, one per line.")
         .parameters(query)
+        .parameters(vec![replay_only()])
         .header(
             "Idempotency-Key",
             "Repeating the same lines with the same key within 24 hours changes nothing.",

@@ -22,8 +22,8 @@ use starling_crdt::{
     charter::{Charter, Prefix, RetentionPolicy},
     feature::Feature,
     id::{AuthorKey, SpaceId},
-    internal::{Backoff, CheckRequest, Need, OUTDATED_ERASURE, Subject, WaitRequest, expected_keepers},
-    replica::{Command, Nodes, RetentionStatus},
+    internal::{Backoff, CheckRequest, Need, Subject, WaitRequest, expected_keepers},
+    replica::{Command, Nodes, Refusal, RefusalCause, RetentionStatus},
 };
 use tokio::time::sleep;
 
@@ -108,12 +108,11 @@ impl Service {
     /// Erases the history of documents on every member. It returns once the statement is durable, and this node then
     /// writes the present values again. Drafts must therefore be submitted to this node.
     pub async fn erase(&self, space: &str, request: Erase) -> Result<Erasure, ServiceError> {
+        let outdated = ServiceError::from(Refusal::from(RefusalCause::OutdatedErasure));
         for attempt in 0..ERASE_RETRIES {
             match self.try_erase(space, request.clone()).await {
                 // The replica refuses a plan if another erasure has replaced one of its documents meanwhile.
-                Err(error) if error.code() == Code::Busy && error.0.detail.contains(OUTDATED_ERASURE) => {
-                    sleep(ERASE_RETRY.delay(attempt)).await
-                }
+                Err(error) if error == outdated => sleep(ERASE_RETRY.delay(attempt)).await,
                 outcome => return outcome,
             }
         }

@@ -225,7 +225,7 @@ impl Row {
 }
 
 pub(in crate::service) fn parse_value(text: &str) -> Result<Value, ServiceError> {
-    serde_json::from_str(text).map_err(invalid_value)
+    starling_api::internal::json::parse(text).map_err(invalid_value)
 }
 
 pub(super) fn invalid_value(error: impl std::fmt::Display) -> ServiceError {

@@ -176,6 +176,8 @@ async fn a_batch_sent_again_under_one_name_happens_once_line_by_line() {
     let results = |answer: &str| -> Vec<String> {
         answer.lines().filter(|line| line.starts_with('{')).map(str::to_owned).collect()
     };
+    assert_eq!(again.matches(r#","replayed":true"#).count(), 2, "{again}");
+    let again = again.replace(r#","replayed":true"#, "");
     assert_eq!(results(&again)[..3], results(&first)[..], "the answers are those of then");
     let other = raw(&node, &batch("nightly", &[&three])).await;
     assert!(other.contains("request-id-reused"), "{other}");
@@ -183,6 +185,51 @@ async fn a_batch_sent_again_under_one_name_happens_once_line_by_line() {
     assert_eq!(count().await, json!(112));
     let long = raw(&node, &batch(&"k".repeat(108), &[&one])).await;
     assert!(long.starts_with("HTTP/1.1 400 ") && long.contains("1 to 107 bytes"), "{long}");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_for_a_replay_never_writes() {
+    let node = start().await;
+    let line = r#"{"op":"increment","doc":"d","pointer":"/n","by":1}"#;
+    let routes = [
+        ("ops/d", r#"{"op":"increment","pointer":"/n","by":1}"#.to_owned()),
+        ("transactions", format!(r#"{{"writes":[{line}]}}"#)),
+        ("batch", line.to_owned()),
+    ];
+    for (route, body) in routes {
+        let send = async |query: &str| {
+            let head = format!(
+                "POST /v1/spaces/shop/{route}{query} HTTP/1.1\r\nHost: localhost\r\nConnection: close"
+            );
+            let length = body.len();
+            raw(
+                &node,
+                &format!("{head}\r\nIdempotency-Key: {route}\r\nContent-Length: {length}\r\n\r\n{body}"),
+            )
+            .await
+        };
+        assert!(send("?replay_only=true").await.contains("precondition-failed"), "{route}");
+        assert!(!send("").await.contains("replayed"), "{route}");
+        for query in ["", "?replay_only=true"] {
+            assert!(send(query).await.contains("replayed"), "{route}{query}");
+        }
+    }
+    assert_eq!(node.client.document("shop", "d").await.expect("found").value["n"]["$counter"], 3);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_of_an_expiring_entry_evaluates_preconditions() {
+    let node = start().await;
+    let request = |start: &str, header: &str| {
+        format!("{start} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{header}\r\n\r\n")
+    };
+    raw(&node, &(request("PUT /v1/spaces/shop/docs/e?ttl=1h", "Content-Length: 2") + "{}")).await;
+    for (header, status) in [("If-Match: \"x\"", 412), ("If-Match: *", 200), ("If-None-Match: *", 304)] {
+        let answer = raw(&node, &request("GET /v1/spaces/shop/docs/e", header)).await;
+        assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{header}: {answer}");
+    }
     node.stop().await;
 }
 

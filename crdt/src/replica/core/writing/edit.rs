@@ -4,11 +4,30 @@ use super::stale_base::{Made, NextBase, StalePut, stale_put};
 use crate::document::check::Fields;
 use crate::document::{Annotation, Commit, Deletion, Edit, EditError};
 use crate::history::Source;
+use crate::id::ChangeHash;
 use crate::replica::core::Core;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::interface::effect::Refusal;
 use crate::replica::interface::input::Write;
 use crate::replica::state::step::Step;
+
+/// What stays the same between the attempts of an edit.
+struct EditRequest<'a> {
+    write: &'a Write,
+    annotation: &'a Annotation,
+    validated: Option<&'a Fields>,
+    live_size_only: bool,
+}
+
+/// The result of one attempt.
+enum Attempt {
+    /// The view made the edit, or failed in a way that another view may not.
+    Edited(Result<Made, EditError>),
+    /// A put was made on its older base. The result is final.
+    PutOnBase(Result<Made, EditError>),
+    /// The fast path cannot make the edit.
+    Declined,
+}
 
 impl Core {
     /// Makes the changes for an edit.
@@ -22,100 +41,125 @@ impl Core {
         annotation: &Annotation,
         validated: Option<&Fields>,
     ) -> Result<Result<Made, EditError>, WriteError> {
-        let deletion = if matches!(write.edit, Edit::Remove) {
-            self.space(write.space)?.deletion()
-        } else {
-            Deletion::Clear
-        };
         let live_size_only = self.limits_live_size(write.space, &write.document)?;
+        let request = EditRequest { write, annotation, validated, live_size_only };
         let changes = self.loaded_history(write.space, &write.document)?.shown().changes;
         let mut may_renew_snapshot = live_size_only;
         loop {
             // A build can quarantine local changes, which retires the actor, so fetch it on each attempt.
             let actor = self.own_actor(step, write.space)?;
-            // With a retention policy, each actor numbers its writes, so that the ledger can list them as ranges.
-            let space = self.space(write.space)?;
-            let serial = space.retention.next_serial(space.own.as_ref(), changes == 0);
-            let message = serial
-                .map(|serial| annotation.numbered_message(serial))
-                .or_else(|| annotation.commit_message());
+            let message = self.commit_message(write, annotation, changes == 0)?;
             let commit = Commit {
                 actor,
                 time_seconds: step.now.wall.0.div_euclid(1_000),
                 message: message.as_deref(),
             };
-            // The fast path edits no text, and so need not look at every member.
-            if self.loaded_view(write.space, &write.document)?.document_mut().is_some() {
-                let rules = self.space(write.space)?.merge_rules();
-                if let Some(document) = self.loaded_view(write.space, &write.document)?.document_mut() {
-                    document.write_for(rules);
-                }
-            }
+            self.configure_view(write, live_size_only)?;
             let view = self.loaded_view(write.space, &write.document)?;
-            view.limit_live_size(live_size_only);
             let snapshot_changes = view.extent().changes;
             // The reach is `None` for a view from the newest snapshot. Otherwise the view was asked to start from a
             // snapshot of fewer changes than the reach, and if it could not, another attempt is useless.
             let reach = view.reach();
             let may_use_older_snapshot =
                 snapshot_changes > 1 && reach.is_none_or(|reach| snapshot_changes < reach);
-            let stale = stale_put(&write.edit, &view.heads());
-            let next_base = if stale.is_some() { NextBase::Unavailable } else { NextBase::Heads };
-            let edited = match stale {
-                Some((base, body)) => {
-                    match view.document_mut().map(|current| current.overlaps_since(base, body)) {
-                        Some(Ok(overlaps)) => {
-                            let put = StalePut { base, body, annotation, overlaps, live_size_only };
-                            if let Some(made) = self.put_on_base(step, write, put, commit)? {
-                                return Ok(made);
-                            }
-                            self.loaded_view(write.space, &write.document)?
-                                .edit_with(commit, &write.edit, deletion)
-                                .transpose()
-                        }
-                        Some(Err(error)) => Some(Err(error.into())),
-                        None => None,
-                    }
-                }
-                None => match validated {
-                    Some(fields) => view.edit_readably(commit, &write.edit, fields).transpose(),
-                    None => view.edit_with(commit, &write.edit, deletion).transpose(),
-                },
-            };
-            match edited {
-                Some(Err(EditError::UnknownBase(base))) if may_use_older_snapshot => {
-                    self.load_history_for(step, (write.space, &write.document), &[], &[base])?;
-                    let history = self.loaded_history(write.space, &write.document)?;
-                    let Some((author, seq)) = history.actor_of(&base).zip(history.seq_of(&base)) else {
+            match self.attempt_edit(step, &request, commit)? {
+                Attempt::Edited(Err(EditError::UnknownBase(base))) if may_use_older_snapshot => {
+                    let Some(floor_changes) = self.floor_up_to(step, write, base)? else {
                         return Ok(Err(EditError::UnknownBase(base)));
                     };
-                    let source = Source {
-                        store: &step.transaction,
-                        space: self.space(write.space)?.index,
-                        name: &write.document,
-                    };
-                    // A *floor* is the prefix of the history that a snapshot covers. The new view must start from a
-                    // snapshot that is older than the present one and does not go beyond the base.
-                    let floor_changes = source.floor(|floor| floor.seq(author) <= seq)?.held.changes;
-                    self.build(
-                        step,
-                        write.space,
-                        &write.document,
-                        Some(snapshot_changes.min(floor_changes + 1)),
-                    )?;
+                    // The new view must start from a snapshot that is older than the present one.
+                    let reach = snapshot_changes.min(floor_changes + 1);
+                    self.build(step, write.space, &write.document, Some(reach))?;
                 }
                 // Changes since the snapshot count towards the limit until a rebuild folds them into a new one.
-                Some(Err(EditError::Exhausted))
+                Attempt::Edited(Err(EditError::Exhausted))
                     if may_renew_snapshot && snapshot_changes < changes && reach.is_none() =>
                 {
                     may_renew_snapshot = false;
                     self.build(step, write.space, &write.document, None)?;
                 }
-                Some(edited) => return Ok(edited.map(|edited| Made::Regular(actor, edited, next_base))),
-                // The fast path declined: build and retry.
-                None => self.build(step, write.space, &write.document, None)?,
+                Attempt::Edited(made) | Attempt::PutOnBase(made) => return Ok(made),
+                Attempt::Declined => self.build(step, write.space, &write.document, None)?,
             }
         }
+    }
+
+    /// With a retention policy, each actor numbers its writes, so that the ledger can list them as ranges.
+    fn commit_message(
+        &self,
+        write: &Write,
+        annotation: &Annotation,
+        is_creation: bool,
+    ) -> Result<Option<String>, WriteError> {
+        let space = self.space(write.space)?;
+        let serial = space.retention.next_serial(space.own.as_ref(), is_creation);
+        Ok(serial.map(|serial| annotation.numbered_message(serial)).or_else(|| annotation.commit_message()))
+    }
+
+    /// Gives the view the space's merge rules and size limit.
+    fn configure_view(&mut self, write: &Write, live_size_only: bool) -> Result<(), WriteError> {
+        // The fast path edits no text, and so need not look at every member.
+        if self.loaded_view(write.space, &write.document)?.document_mut().is_some() {
+            let rules = self.space(write.space)?.merge_rules();
+            if let Some(document) = self.loaded_view(write.space, &write.document)?.document_mut() {
+                document.write_for(rules);
+            }
+        }
+        self.loaded_view(write.space, &write.document)?.limit_live_size(live_size_only);
+        Ok(())
+    }
+
+    /// Tries the edit on the view as it is loaded.
+    fn attempt_edit(
+        &mut self,
+        step: &mut Step<'_>,
+        &EditRequest { write, annotation, validated, live_size_only }: &EditRequest<'_>,
+        commit: Commit<'_>,
+    ) -> Result<Attempt, WriteError> {
+        let deletion = if matches!(write.edit, Edit::Remove) {
+            self.space(write.space)?.deletion()
+        } else {
+            Deletion::Clear
+        };
+        let view = self.loaded_view(write.space, &write.document)?;
+        let stale = stale_put(&write.edit, &view.heads());
+        let next_base = if stale.is_some() { NextBase::Unavailable } else { NextBase::Heads };
+        let edited = match (stale, validated) {
+            (Some((base, body)), _) => {
+                let overlaps = match view.document_mut().map(|current| current.overlaps_since(base, body)) {
+                    Some(Ok(overlaps)) => overlaps,
+                    Some(Err(error)) => return Ok(Attempt::Edited(Err(error.into()))),
+                    None => return Ok(Attempt::Declined),
+                };
+                let put = StalePut { base, body, annotation, overlaps, live_size_only };
+                if let Some(made) = self.put_on_base(step, write, put, commit)? {
+                    return Ok(Attempt::PutOnBase(made));
+                }
+                self.loaded_view(write.space, &write.document)?.edit_with(commit, &write.edit, deletion)
+            }
+            (None, Some(fields)) => view.edit_readably(commit, &write.edit, fields),
+            (None, None) => view.edit_with(commit, &write.edit, deletion),
+        };
+        Ok(edited.transpose().map_or(Attempt::Declined, |edited| {
+            Attempt::Edited(edited.map(|edited| Made::Regular(commit.actor, edited, next_base)))
+        }))
+    }
+
+    /// Counts the changes of the newest snapshot that does not go beyond `base`. Returns `None` for an unknown base.
+    fn floor_up_to(
+        &mut self,
+        step: &mut Step<'_>,
+        write: &Write,
+        base: ChangeHash,
+    ) -> Result<Option<u64>, WriteError> {
+        self.load_history_for(step, (write.space, &write.document), &[], &[base])?;
+        let history = self.loaded_history(write.space, &write.document)?;
+        let Some((author, seq)) = history.actor_of(&base).zip(history.seq_of(&base)) else {
+            return Ok(None);
+        };
+        let source =
+            Source { store: &step.transaction, space: self.space(write.space)?.index, name: &write.document };
+        Ok(Some(source.floor(|floor| floor.seq(author) <= seq)?.held.changes))
     }
 
     /// Converts an edit error to a refusal. If Automerge failed, drops the view so that it is rebuilt. Earlier writes

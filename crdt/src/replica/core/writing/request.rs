@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use super::transaction::{Failure, only_tests};
 use super::{priority, undo};
 use crate::document::{Annotation, Edit};
+use crate::id::{ChangeHash, SpaceId};
 use crate::replica::core::Core;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::loads::queue::Waiting;
 use crate::replica::documents::request_ids::RequestId;
 use crate::replica::documents::write_outcome::WriteOutcome;
 use crate::replica::interface::cause::RefusalCause;
-use crate::replica::interface::effect::{Counted, Refusal, Reply};
+use crate::replica::interface::effect::{Counted, Refusal, Reply, Written};
 use crate::replica::interface::event::{Action, WriteDetails};
 use crate::replica::interface::input::{RequestTicket, Write};
 use crate::replica::interface::part::Part;
@@ -21,6 +22,9 @@ use crate::replica::state::step::Step;
 /// Most times that a transaction waits for background loads. The cache may be too small for all its documents, so the
 /// step then loads them.
 const TRANSACTION_WAITS_MAX: u32 = 4;
+
+/// The result of one write, and the base for its author's next put.
+type Recorded = (Written, Option<Vec<ChangeHash>>);
 
 impl Core {
     /// Handles one write. It becomes one change, is refused as a whole, or waits for its document to load.
@@ -47,12 +51,15 @@ impl Core {
         let outcome = self.try_writes(step, parts, annotation);
         self.loads.is_bypassed = false;
         let (reply, details) = match outcome {
-            Ok(WriteOutcome { written, next_base, others, unit }) => {
+            Ok(WriteOutcome { written, next_base, others, unit, is_replay }) => {
                 if let Some(base) = next_base {
                     step.actions.push(Action::NextBase(ticket, base));
                 }
                 let first_unit = unit.filter(|unit| Some(unit.as_str()) != annotation.unit());
-                (Ok(Reply::Written(written)), WriteDetails { others, first_unit, ..WriteDetails::default() })
+                (
+                    Ok(Reply::Written(written)),
+                    WriteDetails { others, first_unit, is_replay, ..WriteDetails::default() },
+                )
             }
             Err(Failure { error, index, violation }) => {
                 if error == WriteError::Loading
@@ -127,89 +134,138 @@ impl Core {
         parts: &[Part<'_>],
         annotation: &Annotation,
     ) -> Result<WriteOutcome, Failure> {
-        let (first_part, others) = parts.split_first().ok_or(Refusal::Internal)?;
-        let first = &first_part.outline;
-        let writes = parts.iter().map(|part| &part.outline);
+        let (first, others) = parts.split_first().ok_or(Refusal::Internal)?;
+        let space = first.outline.space;
+        self.check_request(space, parts)?;
+        let request = RequestId::of(first, others, annotation, self.space(space)?.index)?;
+        if let Some(id) = &request
+            && let Some(first_reply) = self.request_ids.lookup(step, id)?
+        {
+            self.note_repeat(step, parts, &first_reply)?;
+            return Ok(first_reply);
+        }
+        if annotation.replay_only {
+            return Err(Refusal::from(RefusalCause::NothingToReplay).into());
+        }
+        let annotation = &*priority::assign(annotation, &self.space(space)?.presence, step.now.wall)?;
+        self.load_all(step, parts, annotation)?;
+        let mut results = self.record_all(step, parts, annotation)?;
+        self.hold_superseded(step, parts, &results)?;
+        let (written, next_base) = results.remove(0);
+        let others = results.into_iter().map(|(written, _)| written).collect();
+        let unit = annotation.unit().map(str::to_owned);
+        let outcome = WriteOutcome { written, next_base, others, unit, is_replay: false };
+        if let Some(id) = request {
+            self.request_ids.remember(step, id, &outcome);
+        }
+        Ok(outcome)
+    }
+
+    /// Checks that the writes are for different documents of one space, and that this node may make them.
+    fn check_request(&mut self, space: SpaceId, parts: &[Part<'_>]) -> Result<(), Failure> {
         let mut names = BTreeSet::new();
-        for (index, write) in writes.clone().enumerate() {
-            if write.space != first.space || !names.insert(&write.document) {
+        for (index, write) in parts.iter().map(|part| &part.outline).enumerate() {
+            if write.space != space || !names.insert(&write.document) {
                 return Err(Refusal::NotAllowed {
                     action: "write a document twice, or two spaces, in one transaction",
                 }
                 .into());
             }
-            if !(only_tests(write) && self.space(write.space)?.charter.is_member(self.identity.key())) {
-                self.check_write_permission(write.space, &write.document).map_err(Failure::at(index))?;
+            if !(only_tests(write) && self.space(space)?.charter.is_member(self.identity.key())) {
+                self.check_write_permission(space, &write.document).map_err(Failure::at(index))?;
             }
         }
-        if self.waits.refuses_writes(first.space) {
+        if self.waits.refuses_writes(space) {
             return Err(Refusal::from(RefusalCause::Leaving).into());
         }
+        Ok(())
+    }
+
+    /// Tells retention that a request was repeated, since its writes may have become overdue.
+    fn note_repeat(
+        &mut self,
+        step: &mut Step<'_>,
+        parts: &[Part<'_>],
+        first_reply: &WriteOutcome,
+    ) -> Result<(), Failure> {
         let own = self.identity.key();
-        let request = RequestId::of(first_part, others, annotation, self.space(first.space)?.index)?;
-        if let Some(id) = &request
-            && let Some(first_reply) = self.request_ids.lookup(step, id)?
-        {
-            let space = self.spaces.require_mut(first.space)?;
-            for (write, written) in writes.clone().zip(first_reply.results()) {
-                space.retention.on_repeated_request(
-                    space.index,
-                    &space.charter,
-                    step,
-                    own,
-                    &write.document,
-                    written,
-                )?;
-            }
-            return Ok(first_reply);
+        for (write, written) in parts.iter().map(|part| &part.outline).zip(first_reply.results()) {
+            let space = self.spaces.require_mut(write.space)?;
+            space.retention.on_repeated_request(
+                space.index,
+                &space.charter,
+                step,
+                own,
+                &write.document,
+                written,
+            )?;
         }
-        let annotation = &*priority::assign(annotation, &self.space(first.space)?.presence, step.now.wall)?;
-        // Every slow load starts now, and the request waits for the last.
+        Ok(())
+    }
+
+    /// Loads every document and checks the conditions. Every slow load starts now, and the request waits for the last.
+    fn load_all(
+        &mut self,
+        step: &mut Step<'_>,
+        parts: &[Part<'_>],
+        annotation: &Annotation,
+    ) -> Result<(), Failure> {
         let mut loaded = Ok(());
-        for (index, write) in writes.clone().enumerate() {
+        for (index, write) in parts.iter().map(|part| &part.outline).enumerate() {
             match self.load_for(step, write, annotation).map_err(Failure::at(index)) {
                 Err(failure) if failure.error == WriteError::Loading => loaded = Err(failure),
                 other => other?,
             }
             self.make_room(step, write, parts);
         }
-        loaded?;
-        let mut results = Vec::new();
-        match annotation.inverse.as_ref().and_then(|inverse| inverse.edits_for(&first.edit)) {
-            // Beside an older member, only a put makes the same undo on two nodes count once.
-            Some(edits) if others.is_empty() && self.space(first.space)?.presence.counts_repeats_once() => {
-                results.push((
-                    undo::write(&mut self.document_writer(first.space)?, step, &first.document, edits)?,
-                    None,
-                ));
-            }
-            _ => {
-                for (write, prepared) in writes.clone().zip(self.prepare_all(step, parts, annotation)?) {
-                    let recorded = self.record(step, write, annotation, prepared);
-                    if let Err(refusal) = &recorded
-                        && !others.is_empty()
-                    {
-                        step.abort = Some(refusal.clone());
-                    }
-                    results.push(recorded?);
-                }
-            }
+        loaded
+    }
+
+    /// Prepares every change, and then records them.
+    fn record_all(
+        &mut self,
+        step: &mut Step<'_>,
+        parts: &[Part<'_>],
+        annotation: &Annotation,
+    ) -> Result<Vec<Recorded>, Failure> {
+        // Beside an older member, only a put makes the same undo on two nodes count once.
+        if let [Part { outline: write, .. }] = parts
+            && let Some(edits) =
+                annotation.inverse.as_ref().and_then(|inverse| inverse.edits_for(&write.edit))
+            && self.space(write.space)?.presence.counts_repeats_once()
+        {
+            let written = undo::write(&mut self.document_writer(write.space)?, step, &write.document, edits)?;
+            return Ok(vec![(written, None)]);
         }
-        for (part, (written, _)) in parts.iter().zip(&results) {
+        let mut results = Vec::new();
+        for (part, prepared) in parts.iter().zip(self.prepare_all(step, parts, annotation)?) {
+            let recorded = self.record(step, &part.outline, annotation, prepared);
+            if let Err(refusal) = &recorded
+                && parts.len() > 1
+            {
+                step.abort = Some(refusal.clone());
+            }
+            results.push(recorded?);
+        }
+        Ok(results)
+    }
+
+    /// Keeps this node's overdue edits from being written again automatically over these newer writes.
+    fn hold_superseded(
+        &mut self,
+        step: &mut Step<'_>,
+        parts: &[Part<'_>],
+        results: &[Recorded],
+    ) -> Result<(), Failure> {
+        let own = self.identity.key();
+        for (part, (written, _)) in parts.iter().zip(results) {
             // Its preparation has shown that it unpacks.
             let write = part.unpack()?;
-            // This node's overdue edits must not be written again automatically over this newer write.
             let (retention, context) = retention::Context::split(self.spaces.require_mut(write.space)?);
             retention
                 .hold_superseded(context, step, own, &write.document, &write.edit, &written.heads)
                 .inspect_err(|error| step.abort = Some(error.clone().into()))?;
         }
-        let (written, next_base) = results.remove(0);
-        let others = results.into_iter().map(|(written, _)| written).collect();
-        let outcome = WriteOutcome { written, next_base, others, unit: annotation.unit().map(str::to_owned) };
-        if let Some(id) = request {
-            self.request_ids.remember(step, id, &outcome);
-        }
-        Ok(outcome)
+        Ok(())
     }
 }

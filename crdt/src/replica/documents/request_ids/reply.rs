@@ -48,6 +48,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<WriteOutcome, StoreError> {
     let StoredReply { heads, position, changed, created, next_base, others, unit } =
         record(bytes, "request reply")?;
     Ok(WriteOutcome {
+        is_replay: true,
         written: Written { heads, position, changed, created },
         next_base,
         others: others.unwrap_or_default(),
