@@ -270,7 +270,7 @@ impl Batch<'_> {
         loaded: &Loaded,
         console: &mut Console<'_>,
     ) -> Result<Vec<FullRecord>, BatchError> {
-        let name = terminal::harmless(&loaded.scenario.name);
+        let name = terminal::harmless(&loaded.scenario.name).replace('\n', " ");
         let all = self.seeds.len();
         let shown = console.progress;
         let program = console.program;

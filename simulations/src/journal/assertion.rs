@@ -190,6 +190,8 @@ impl Check {
         state.is_checked = true;
         // An empty sum of floats is -0.
         let sum = state.terms.values().sum::<f64>() + 0.0;
+        // Binary fractions must not make 0.1 and 0.2 more than 0.3.
+        let sum = if sum.fract() == 0.0 { sum } else { (sum * 1e9).round() / 1e9 + 0.0 };
         for (name, tested) in std::mem::take(&mut state.unjudged) {
             self.judge_value(at, node, name, tested);
         }

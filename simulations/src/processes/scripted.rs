@@ -102,8 +102,10 @@ impl Script {
     }
 
     async fn transact(&self, operation: &Operation) -> Result<Results, ClientError> {
-        let lines =
-            operation.lines.iter().map(|line| serde_json::from_str::<Value>(&line.text).unwrap_or_default());
+        let lines = operation
+            .lines
+            .iter()
+            .map(|line| starling_api::internal::json::parse(&line.text).unwrap_or_default());
         let committed =
             self.client.transact_lines(SPACE, &Vec::from_iter(lines), &WriteOptions::default()).await?;
         Ok(committed.results.into_iter().map(|result| (result.changed, result.heads)).collect())
@@ -117,7 +119,8 @@ impl Script {
         let client = if operation.always { &self.client.clone().with_always_set() } else { &self.client };
         let client = if operation.wins { &client.clone().with_winning_set() } else { client };
         let name = operation.document().as_str();
-        let mut line: Value = serde_json::from_str(&operation.lines[0].text).map_err(invalid)?;
+        let mut line: Value =
+            starling_api::internal::json::parse(&operation.lines[0].text).map_err(invalid)?;
         line.as_object_mut().and_then(|members| members.remove("doc"));
         let options = &WriteOptions::default();
         match (line["op"].as_str(), &operation.entry) {

@@ -96,7 +96,11 @@ pub(super) fn findings(record: &RunRecord, data: &Data, listed_max: usize) -> Ve
         ));
     }
     if record.writes.lost_with_disks > 0 {
-        let all = several(record.writes.acknowledged, "acknowledged write");
+        // A transaction is one write, and a change of each of its documents. The losses are counted in changes.
+        let all = match data.fates.as_ref().filter(|fates| fates.total > record.writes.acknowledged) {
+            Some(fates) => several(fates.total, "acknowledged change"),
+            None => several(record.writes.acknowledged, "acknowledged write"),
+        };
         let confirmed = of_which_confirmed(data.fates.as_ref().map_or(0, |fates| fates.lost_confirmed));
         lines.push((
             "lost",

@@ -29,10 +29,10 @@ pub struct Kept {
     pub page: Option<String>,
 }
 
-/// Sanitises `text` by replacing control characters other than newlines. Runs and scenarios may be untrusted.
+/// Sanitises `text` by replacing control characters other than newlines, and bidirectional controls. Runs and scenarios may be untrusted.
 #[doc(alias = "sanitise")]
 pub fn harmless(text: &str) -> String {
-    text.replace(|c: char| c.is_control() && c != '\n', "\u{fffd}")
+    text.replace(|c: char| starling_api::command::is_terminal_control(c) && c != '\n', "\u{fffd}")
 }
 
 /// Formats the summary of several runs. `kept` lists the files written for each.
@@ -119,7 +119,7 @@ fn run(record: &FullRecord, colour: Colour, out: &mut String) {
         out,
         "{}  {}  seed {}  {}",
         badge(record.verdict, colour),
-        harmless(&record.scenario),
+        harmless(&record.scenario).replace('\n', " "),
         record.seed,
         words::verdict(record),
     );

@@ -47,14 +47,14 @@ impl Application {
 }
 
 fn json(value: &Json) -> Value {
-    serde_json::from_str(&value.to_text()).unwrap_or_default()
+    starling_api::internal::json::parse(&value.to_text()).unwrap_or_default()
 }
 
 fn entry(name: &str, value: Option<&str>) -> Version {
     Version {
         name: name.to_owned(),
         heads: Vec::new(),
-        value: value.and_then(|text| serde_json::from_str(text).ok()),
+        value: value.and_then(|text| starling_api::internal::json::parse(text).ok()),
     }
 }
 

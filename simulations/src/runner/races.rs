@@ -166,7 +166,9 @@ fn outcome(
         return None;
     }
     let plain = |value: Option<&Json>| {
-        value.and_then(|value| serde_json::from_str(&value.to_text()).ok()).unwrap_or(Value::Null)
+        value
+            .and_then(|value| starling_api::internal::json::parse(&value.to_text()).ok())
+            .unwrap_or(Value::Null)
     };
     let listed = |conflict: Conflict| {
         (

@@ -311,7 +311,8 @@ impl Run<'_> {
 
     /// Checks a document's JSON against the acknowledged writes in its view.
     fn shows(&mut self, node: usize, subject: &Subject, here: &convergence::Shown, occasion: Occasion) {
-        let Some(json) = here.json.as_deref().and_then(|text| serde_json::from_str(text).ok()) else {
+        let Some(json) = here.json.as_deref().and_then(|text| starling_api::internal::json::parse(text).ok())
+        else {
             return;
         };
         if occasion == Occasion::End {

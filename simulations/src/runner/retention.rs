@@ -241,7 +241,10 @@ impl Run<'_> {
         let Some(statement) =
             self.world.administer(self.founding.space, admin, |planner| planner.erase(&erased, key))
         else {
-            let why = format!("erase {event} did not happen: its node was down or refused");
+            let why = format!(
+                "erase {} did not happen: its node was down or no admin, or lacked the document",
+                event + 1
+            );
             return self.findings.undecided.push(why);
         };
         let archive = &self.retention.archives[document];

@@ -52,7 +52,10 @@ impl Run<'_> {
             ledger.spaces_of(member).filter(|space| ledger.is_member(admin, *space)).collect();
         for space in spaces {
             let Some(revocation) = self.revoke_in(space, admin, member) else {
-                let words = format!("revoke {event} did not happen: its node was down or refused");
+                let words = format!(
+                    "revoke {} did not happen: its node was down or no admin, or the member had not joined yet",
+                    event + 1
+                );
                 return self.findings.undecided.push(words);
             };
             self.revocations.push(revocation);

@@ -25,7 +25,7 @@ impl Validator for SpaceRules {
         if name.as_str() == RULES_DOCUMENT {
             return Rules::parse(&text).fault();
         }
-        self.0.violation(name.as_str(), &serde_json::from_str(&text).unwrap_or_default())
+        self.0.violation_of_text(name.as_str(), &text)
     }
 }
 

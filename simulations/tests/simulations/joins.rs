@@ -57,7 +57,7 @@ fn a_join_needs_a_founder_and_time() {
         (r#"joins = "10s""#, r#"joins = "1m""#, "before the end"),
         (r#"role = "admin""#, r#"role = "admin", joins = "1s""#, "that does not join later"),
     ] {
-        let found = load_text("test", &text.replace(from, to), None).err().expect("a complaint");
+        let found = load_text("test", &text.replace(from, to), None).expect_err("a complaint");
         assert!(format!("{found:?}").contains(words), "{found:?}");
     }
 }

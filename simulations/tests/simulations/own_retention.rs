@@ -41,7 +41,7 @@ fn only_the_scenarios_own_documents_can_be_named() {
         (r#"prefix = "seen/""#, r#"prefix = "doc/""#, "with this prefix"),
         (r#"expire = "10s", "#, "", "this needs"),
     ] {
-        let found = load_text("test", &SCENARIO.replace(from, to), None).err().expect("a complaint");
+        let found = load_text("test", &SCENARIO.replace(from, to), None).expect_err("a complaint");
         assert!(format!("{found:?}").contains(words), "{found:?}");
     }
 }

@@ -189,7 +189,7 @@ fn block((class, label, title): (&str, &str, &str), (from, to): (f64, f64), y: f
 fn labels(timeline: &Timeline) -> BTreeMap<&str, (usize, String)> {
     let mut seen = BTreeSet::new();
     let texts = timeline.values.iter().map(|step| step.text.as_str()).filter(|text| seen.insert(*text));
-    let values = Vec::from_iter(texts.map(|text| (text, serde_json::from_str::<Value>(text).ok())));
+    let values = Vec::from_iter(texts.map(|text| (text, starling_api::internal::json::parse(text).ok())));
     let objects = Vec::from_iter(values.iter().filter_map(|(_, value)| value.as_ref()?.as_object()));
     let keys = BTreeSet::from_iter(objects.iter().flat_map(|object| object.keys()));
     let varies = |key: &&String| objects.iter().any(|object| object.get(*key) != objects[0].get(*key));

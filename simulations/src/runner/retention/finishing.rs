@@ -22,7 +22,9 @@ const ERASE_TIME: Time = 2 * RECONNECT;
 impl Run<'_> {
     pub(super) fn check_finished(&mut self) {
         for (event, ..) in &self.retention.uncommitted {
-            self.findings.undecided.push(format!("erase {event} did not happen: its node did not commit it"));
+            self.findings
+                .undecided
+                .push(format!("erase {} did not happen: its node did not commit it", event + 1));
         }
         self.check_erasures_ended();
         let Some(retention) = &self.extensions.retention else { return };
