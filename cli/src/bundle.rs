@@ -89,8 +89,9 @@ impl Bundle {
     /// Parses and validates the value at [`POINTER`], which any writer can set.
     pub(crate) fn parse(value: &Value) -> Result<Self, String> {
         let text = value.as_str().ok_or("it has no string at /bundle")?;
-        let files: BTreeMap<String, Value> =
-            serde_json::from_str(text).map_err(|_| "the string at /bundle is not a JSON object")?;
+        let Ok(Value::Object(files)) = starling_api::internal::json::parse(text) else {
+            return Err("the string at /bundle is not a JSON object".to_owned());
+        };
         let mut bundle = Self::default();
         for (path, file) in &files {
             check_path(path).map_err(|why| format!("{path:?}: {why}"))?;

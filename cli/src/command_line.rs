@@ -13,6 +13,7 @@ use clap::builder::{BoolishValueParser, FalseyValueParser, TypedValueParser};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command as ClapCommand, CommandFactory, FromArgMatches, Parser};
+use starling_api::command::is_terminal_control;
 
 use crate::args::Global;
 use crate::dispatch::Command;
@@ -57,6 +58,16 @@ pub(crate) fn parse() -> Result<Cli, clap::Error> {
     {
         parsed = command.try_get_matches_from_mut(respelled);
     }
+    if parsed
+        .as_ref()
+        .is_err_and(|error| matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::UnknownArgument))
+        && let Some(respelled) = words::with_second_dash()
+    {
+        // The command line stays an error, so that no released one changes its meaning.
+        parsed = command.try_get_matches_from_mut(respelled).and_then(|_| {
+            Err(command.error(ErrorKind::UnknownArgument, "a long option starts with two dashes"))
+        });
+    }
     let matches = parsed.map_err(with_layout).map_err(with_overview).map_err(|error| {
         let hint = habits::hint(&error, &words::operands(&command));
         habits::advise(error, hint.as_deref())
@@ -76,6 +87,18 @@ pub(crate) fn parse() -> Result<Cli, clap::Error> {
         cli.global.node = None;
     }
     Ok(cli)
+}
+
+/// Prints a usage error, the help or the version. A closed pipe is ignored.
+pub(crate) fn print(error: &clap::Error) {
+    let text = error.to_string();
+    // clap quotes the argument at fault, and removes only some controls from it.
+    let has_control = |word: std::ffi::OsString| word.to_string_lossy().contains(is_terminal_control);
+    if error.use_stderr() && std::env::args_os().any(has_control) {
+        let _ = std::io::Write::write_all(&mut std::io::stderr(), crate::escape::lines(&text).as_bytes());
+    } else {
+        let _ = error.print();
+    }
 }
 
 fn prefix_of(matches: &ArgMatches) -> Option<&String> {

@@ -168,16 +168,22 @@ impl From<ClientError> for Failure {
                     .next("start a node with `starling up`, or select one with --node or --data-dir")
             }
             ClientError::Lost { ref address, .. } | ClientError::TimedOut { ref address, .. } => {
-                let retry = "if this was a write, it may have been applied, and is safe to retry only with the same --request-id";
+                let retry = "if this was a write, it may have been applied, and is safe to retry only with the same --request-id on the same node";
                 Self::new(exit, "connection-lost", "the node stopped responding").caused_by(&error).next(match address {
 NodeAddress::Http { port: PEER_PORT, .. } => format!("{PEER_PORT} is the default peer port; --node needs the port of the node's `http` setting, such as 4711"),
 NodeAddress::Http { .. } => format!("check that this is the node's `http` port, and not its peer port; {retry}"),
 NodeAddress::Unix(_) => format!("run `starling doctor`; {retry}"),
 })
             }
+            ClientError::NotUnderstood { status: 429, .. } => {
+                Self::new(exit, "not-understood", "a proxy has limited the rate of requests")
+                    .caused_by(&error)
+                    .next("try again later")
+            }
             ClientError::NotUnderstood { .. } if error.is_from_proxy() => {
                 Self::new(exit, "not-understood", "a proxy cannot reach the node")
                     .caused_by(&error)
+                    .because("if this was a write, it may have been applied")
                     .next("check that the node runs, and that the proxy forwards to its `http` address")
             }
             ClientError::NotUnderstood { .. } => {

@@ -25,6 +25,7 @@ mod plain;
 mod prefix;
 mod replace;
 mod signals;
+mod spelling;
 mod suggest;
 mod web;
 mod wrap;
@@ -68,7 +69,7 @@ fn run() -> ExitCode {
         Ok(cli) => cli,
         Err(error) => {
             // Clap returns help and version as errors with exit code 0. A closed pipe while printing is ignored.
-            let _ = error.print();
+            command_line::print(&error);
             if let Some(variable) = command_line::variable_at_fault(&error) {
                 output::note(&format!("the value comes from {variable}"));
             }

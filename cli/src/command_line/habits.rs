@@ -138,6 +138,9 @@ const DESTRUCTIVE: [&str; 18] = [
     "stop",
 ];
 
+/// Likewise for flags.
+const DESTRUCTIVE_FLAGS: [&str; 2] = ["--force", "--prune"];
+
 /// The hint for a usage error. `words` are the command and its operands.
 pub(super) fn hint(error: &clap::Error, words: &[String]) -> Option<String> {
     let words = words.strip_prefix(&["help".to_owned()]).unwrap_or(words);
@@ -161,6 +164,15 @@ pub(super) fn hint(error: &clap::Error, words: &[String]) -> Option<String> {
 /// Replaces clap's guesses with the hint, or else removes the destructive ones.
 pub(super) fn advise(mut error: clap::Error, hint: Option<&str>) -> clap::Error {
     let is_harmless = |guess: &String| !DESTRUCTIVE.contains(&guess.as_str());
+    // The second kind of guess names a flag of a subcommand. Its other tips only repeat the user's word.
+    for kind in [ContextKind::SuggestedArg, ContextKind::Suggested] {
+        let guess = error.get(kind).map(ToString::to_string).unwrap_or_default();
+        if guess.split([' ', '\'']).any(|word| DESTRUCTIVE_FLAGS.contains(&word)) {
+            error.remove(kind);
+            // The usage line includes the guess.
+            error.remove(ContextKind::Usage);
+        }
+    }
     let guesses = error.remove(ContextKind::SuggestedSubcommand);
     if let Some(hint) = hint {
         let label = "  tip: ";
@@ -181,6 +193,17 @@ pub(super) fn advise(mut error: clap::Error, hint: Option<&str>) -> clap::Error 
 mod tests {
     use super::*;
     use crate::suggest::{Part, parts};
+
+    #[test]
+    fn no_guess_offers_a_destructive_flag() {
+        let lines = ["apply d --prun", "space leave s --forse", "space --forc leave s", "revoke m --forced"];
+        for line in lines {
+            let words = ["starling"].into_iter().chain(line.split(' '));
+            let error = crate::command_line::command().try_get_matches_from(words).expect_err(line);
+            let text = advise(error, None).to_string().replace("--forced", "");
+            assert!(!DESTRUCTIVE_FLAGS.iter().any(|flag| text.contains(flag)), "{text}");
+        }
+    }
 
     #[test]
     fn every_habit_gets_its_hint_and_every_hint_names_real_commands() {

@@ -41,3 +41,14 @@ pub(super) fn with_prefix_as_operand(command: &Command) -> Option<Vec<OsString>>
     words.insert(name_at + 1, Some(prefix).filter(is_operand)?);
     Some(words)
 }
+
+/// Gives a second dash to Consul's `-http-addr` and `-rpc-addr`, and to any other word in which clap would find `-h`.
+pub(super) fn with_second_dash() -> Option<Vec<OsString>> {
+    let mut words = Vec::from_iter(std::env::args_os());
+    let word = words.iter_mut().take_while(|word| *word != "--").find(|word| {
+        let bytes = word.as_encoded_bytes();
+        (bytes.starts_with(b"-h") && bytes.len() > 2) || bytes.starts_with(b"-rpc-addr")
+    })?;
+    *word = format!("-{}", word.to_string_lossy()).into();
+    Some(words)
+}

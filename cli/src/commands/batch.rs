@@ -15,7 +15,7 @@ use starling_api::document::{BatchLine, BatchResult};
 use tokio::sync::mpsc;
 
 use crate::args::{ConfirmArgs, Global, MessageArg};
-use crate::commands::import::{LargePut, describe_problem};
+use crate::commands::import::{LargePut, RULES_SKIPPED, accept_unchanged, describe_problem};
 use crate::commands::unit::{Before, Unit};
 use crate::commands::{counted, write};
 use crate::connect::Session;
@@ -45,8 +45,8 @@ const WHOLE_IDLE_TIME_MAX: Duration = Duration::from_millis(20);
 /// value), remove (pointer), insert (pointer, value), splice (pointer, at, delete, insert), increment (pointer, by),
 /// patch (patch: RFC 6902), merge (patch: RFC 7396) and delete.
 ///
-/// Without --atomic, a bad line is reported with its number, and the rest are applied. A put that is too
-/// large for one write is made in several. The output of `starling export --format ndjson` is a valid batch.
+/// Without --atomic, a bad line is reported with its number, and the rest are applied, except a later put of the
+/// rules. A put that is too large for one write is made in several. The output of `starling export --format ndjson` is a valid batch.
 ///
 /// The command prints a unit ID, with which `starling undo` takes back all its writes.
 #[derive(Debug, Args)]
@@ -118,8 +118,12 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
         while let Some(line) = next.take() {
             tally.own_writes.next_request();
             match line.read.large_put() {
+                _ if line.read.is_put_of_rules() && tally.refused > 0 => {
+                    tally.wrong(&line.origin, RULES_SKIPPED, out)
+                }
                 Some((doc, value)) => {
-                    tally.result(&line.origin, &to.large(doc, line.number).write(value).await?, out)
+                    let result = to.large(doc, line.number).write(value).await?;
+                    tally.result(&line.origin, &to.checked(&line.read.line, result).await, out);
                 }
                 None if is_remote => next = to.send_whole(line, &mut lines, &mut tally, out).await?,
                 None => next = to.send(line, &mut lines, &mut tally, out).await?,
@@ -157,6 +161,15 @@ struct Parsed {
 impl Parsed {
     fn large_put(&self) -> Option<(&str, &Value)> {
         large_put(&self.line, self.size)
+    }
+
+    fn is_put_of_rules(&self) -> bool {
+        matches!(&self.line, BatchLine::Put { doc, .. } if doc == rules::RULES_DOCUMENT)
+    }
+
+    /// Returns true if the line waits for the results of the earlier ones. The node could let rules overtake them.
+    fn needs_new_request(&self) -> bool {
+        self.large_put().is_some() || self.is_put_of_rules()
     }
 }
 
@@ -252,8 +265,8 @@ impl Target<'_> {
         LargePut { client: &self.session.client, space: self.space, doc, request_id }
     }
 
-    /// Sends lines in one request until the input is idle, and collects their results. A large put also ends the
-    /// request, and is returned unsent.
+    /// Sends lines in one request until the input is idle, and collects their results. A line that needs a new
+    /// request also ends it, and is returned unsent.
     async fn send(
         &self,
         first: Line<Parsed>,
@@ -262,7 +275,7 @@ impl Target<'_> {
         out: &mut Output,
     ) -> Result<Option<Line<Parsed>>, Failure> {
         let (sender, mut results) = self.start(first.number).await?;
-        let (sent, mut unanswered) = mpsc::channel(LINES_UNANSWERED_MAX);
+        let (sent, mut unanswered) = mpsc::channel::<(String, BatchLine)>(LINES_UNANSWERED_MAX);
         let mut wrong = Vec::new();
         let mut large = None;
         let mut wins = tally.wins.take();
@@ -272,13 +285,13 @@ impl Target<'_> {
                 wins.iter_mut().for_each(|wins| wins.add_line(&line));
                 // Results arrive in the order of the lines, so the reader below pairs each with the next queued origin.
                 // A failed send means that the request has ended.
-                let line = (sent.send(origin).await.is_ok(), sender.send(&line).await.is_ok());
-                if line != (true, true) {
+                let is_sent = sender.send(&line).await.is_ok();
+                if sent.send((origin, line)).await.is_err() || !is_sent {
                     break;
                 }
                 while let Ok(Some(line)) = tokio::time::timeout(IDLE_TIME_MAX, lines.recv()).await {
                     match line.read {
-                        Ok(read) if read.large_put().is_some() => {
+                        Ok(read) if read.needs_new_request() => {
                             large = Some(Line { origin: line.origin, number: line.number, read });
                             break;
                         }
@@ -300,8 +313,10 @@ impl Target<'_> {
         };
         let read = async {
             while let Some(result) = results.next().await? {
-                let origin = unanswered.recv().await.unwrap_or_else(|| "?".to_owned());
-                tally.result(&origin, &result, out);
+                match unanswered.recv().await {
+                    Some((origin, line)) => tally.result(&origin, &self.checked(&line, result).await, out),
+                    None => tally.result("?", &result, out),
+                }
             }
             Ok::<(), Failure>(())
         };
@@ -314,7 +329,7 @@ impl Target<'_> {
         outcome?;
         match unanswered.recv().await {
             None => Ok(large),
-            Some(origin) => Err(self.broke_off(&origin)),
+            Some((origin, _)) => Err(self.broke_off(&origin)),
         }
     }
 
@@ -333,7 +348,7 @@ impl Target<'_> {
         let mut unsent = None;
         while let Ok(Some(line)) = tokio::time::timeout(WHOLE_IDLE_TIME_MAX, lines.recv()).await {
             match line.read {
-                Ok(read) if read.large_put().is_none() && bytes + read.size.bytes <= WHOLE_BYTES_MAX => {
+                Ok(read) if !read.needs_new_request() && bytes + read.size.bytes <= WHOLE_BYTES_MAX => {
                     bytes += read.size.bytes;
                     origins.push(line.origin);
                     batch.push(read.line);
@@ -346,13 +361,22 @@ impl Target<'_> {
         }
         tally.wins.iter_mut().for_each(|wins| batch.iter().for_each(|line| wins.add_line(line)));
         let mut results = self.session.client.whole_batch(self.space, name.as_ref(), &batch).await?;
-        for origin in &origins {
-            tally.result(origin, &results.next().await?.ok_or_else(|| self.broke_off(origin))?, out);
+        for (origin, line) in origins.iter().zip(&batch) {
+            let result = results.next().await?.ok_or_else(|| self.broke_off(origin))?;
+            tally.result(origin, &self.checked(line, result).await, out);
         }
         Ok(unsent.and_then(|Line { origin, number, read }| {
             let read = read.map_err(|why| tally.wrong(&origin, &why, out)).ok()?;
             Some(Line { origin, number, read })
         }))
+    }
+
+    /// Accepts a put that a rule has refused although it changes nothing.
+    async fn checked(&self, line: &BatchLine, mut result: BatchResult) -> BatchResult {
+        if let BatchLine::Put { doc, value, base: None } = line {
+            accept_unchanged(&self.session.client, self.space, doc, value, &mut result).await;
+        }
+        result
     }
 
     fn broke_off(&self, origin: &str) -> Failure {

@@ -53,7 +53,7 @@ pub(crate) async fn run(global: &Global, args: DiffArgs, out: &mut Output) -> Ou
         let mut query = SpaceDiffQuery::default();
         let mut report = Report::new(None);
         query.prefix = args.prefix;
-        query.from = moment::time(&args.doc);
+        query.from = moment::time(&args.doc).map_err(crate::failure::Failure::usage)?;
         query.to = args.from;
         let page = async |after| {
             query.after = after;

@@ -22,6 +22,7 @@ use crate::commands::offline::read::StoppedSpace;
 use crate::commands::pages::Pages;
 use crate::commands::reader::Reader;
 use crate::failure::{Failure, Outcome};
+use crate::import::rules::RULES_DOCUMENT;
 use crate::output::{Output, Printed, SpaceLabel, note, progress};
 use csv::Table;
 use files::Directory;
@@ -47,7 +48,7 @@ pub(crate) struct ExportArgs {
     #[arg(long = "where", value_name = "FILTER")]
     filter: Option<String>,
     /// Export the documents as they were at this time, or an age such as 24h ago. Not with --format automerge.
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIME", value_parser = moment::time)]
     at: Option<String>,
     /// The output format.
     #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
@@ -71,9 +72,8 @@ enum ExportFormat {
     Csv,
 }
 
-pub(crate) async fn run(global: &Global, mut args: ExportArgs, out: &mut Output) -> Outcome {
+pub(crate) async fn run(global: &Global, args: ExportArgs, out: &mut Output) -> Outcome {
     args.check()?;
-    args.at = args.at.as_deref().map(moment::time);
     let spaces = across::matching(global).await?;
     // The first space is opened before the directory is created.
     let mut sink = None;
@@ -216,6 +216,8 @@ pub(crate) struct Sink {
     /// The space being exported, if there are several.
     space: Option<SpaceLabel>,
     count: u64,
+    /// The NDJSON lines with rules. They come last, because older documents may break them.
+    rules: Vec<String>,
     /// Prints the file names. The export continues if standard output is closed, because the files are its result.
     printed: Printed,
 }
@@ -225,7 +227,15 @@ impl Sink {
         args.check()?;
         let directory = args.dir.as_deref().map(Directory::open).transpose()?;
         let table = (args.format == ExportFormat::Csv).then(Table::new).transpose()?;
-        Ok(Self { format: args.format, directory, table, space: None, count: 0, printed: Printed::default() })
+        Ok(Self {
+            format: args.format,
+            directory,
+            table,
+            space: None,
+            count: 0,
+            rules: Vec::new(),
+            printed: Printed::default(),
+        })
     }
 
     pub(crate) fn wanted(&self) -> Wanted {
@@ -240,7 +250,7 @@ impl Sink {
             .map(|space| format!("{}/{name}", space.text.replace('%', "%25").replace('/', "%2F")));
         let plain = name;
         let name = qualified.as_deref().unwrap_or(name);
-        match (&self.directory, &mut self.table, content) {
+        match (&mut self.directory, &mut self.table, content) {
             (Some(directory), _, content) => {
                 let (extension, bytes) = match content {
                     Content::Value(value) => {
@@ -262,7 +272,8 @@ impl Sink {
             }
             (None, Some(table), Content::Value(value)) => table.add(name, &value)?,
             (None, None, Content::Value(value)) if self.format == ExportFormat::Ndjson => {
-                out.json_text(&line(plain, value, self.space.as_ref())?)?;
+                let line = line(plain, value, self.space.as_ref())?;
+                if plain == RULES_DOCUMENT { self.rules.push(line) } else { out.json_text(&line)? }
             }
             (None, None, Content::Value(value)) => {
                 let member = format!("{}:{value}", Value::from(name));
@@ -278,6 +289,7 @@ impl Sink {
     }
 
     fn end(self, out: &mut Output) -> Outcome {
+        self.rules.iter().try_for_each(|line| out.json_text(line))?;
         if self.directory.is_none() && self.format == ExportFormat::Json {
             out.raw(if self.count == 0 { "{}\n" } else { "}\n" })?;
         }

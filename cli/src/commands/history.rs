@@ -37,7 +37,7 @@ pub(crate) struct HistoryArgs {
     #[arg(long, value_name = "MEMBER")]
     pub(crate) author: Option<String>,
     /// Only changes dated at or after this time: 2026-01-31, 2026-01-31T12:00:00Z, or an age such as 24h.
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIME", value_parser = moment::time)]
     pub(crate) since: Option<String>,
     /// Only documents whose name starts with this.
     #[arg(long, value_name = "PREFIX", conflicts_with = "doc")]
@@ -61,7 +61,7 @@ impl HistoryArgs {
     pub(crate) fn query(&self) -> ChangesQuery {
         let mut query = ChangesQuery::default();
         query.author = self.author.clone();
-        query.since = self.since.as_deref().map(moment::time);
+        query.since.clone_from(&self.since);
         query.prefix = self.prefix.clone();
         query.unit = self.unit.clone();
         query

@@ -237,30 +237,25 @@ impl Sender<'_> {
             }
         }
         self.send_batch(batch, tally, out).await?;
-        if let Some(rules) = rules {
-            self.send_batch(vec![rules], tally, out).await?;
-            write::review_rules(self.session, self.space).await;
+        match rules {
+            Some(rules) if tally.refused > 0 => {
+                tally.fault(&Fault { origin: rules.origin, why: RULES_SKIPPED.to_owned() }, out);
+            }
+            Some(rules) => {
+                self.send_batch(vec![rules], tally, out).await?;
+                write::review_rules(self.session, self.space).await;
+            }
+            None => {}
         }
         self.bar.finish_and_clear();
         Ok(())
-    }
-
-    /// A rule also refuses a value that is already stored, as when an export is imported again.
-    async fn accept_unchanged(&self, name: &str, value: &Value, result: &mut BatchResult) {
-        if result.outcome.as_ref().is_err_and(|problem| problem.rule().is_some())
-            && let Ok(stored) = self.session.client.document(self.space, name).await
-            && !stored.heads.is_empty()
-            && diff::document(name, Some(&stored.value), value).is_ok_and(|diff| diff.patch.is_empty())
-        {
-            result.outcome = Ok(stored.heads);
-        }
     }
 
     async fn send_large(&self, record: &Record, tally: &mut Tally, out: &mut Output) -> Result<(), Failure> {
         let put =
             LargePut { client: &self.session.client, space: self.space, doc: &record.name, request_id: None };
         let mut result = put.write(&record.body).await.map_err(interrupted)?;
-        self.accept_unchanged(&record.name, &record.body, &mut result).await;
+        accept_unchanged(&self.session.client, self.space, &record.name, &record.body, &mut result).await;
         self.bar.inc(1);
         tally.result(record, &result, out);
         result.outcome.err().filter(is_storage_full).map_or(Ok(()), |problem| Err(tally.stopped(&problem)))
@@ -285,7 +280,7 @@ impl Sender<'_> {
         .await;
         for (index, mut result) in results {
             if let (Ok(()), BatchLine::Put { doc, value, .. }) = (&sent, &lines[index]) {
-                self.accept_unchanged(doc, value, &mut result).await;
+                accept_unchanged(&self.session.client, self.space, doc, value, &mut result).await;
             }
             self.bar.inc(1);
             tally.result(&batch[index], &result, out);
@@ -293,6 +288,27 @@ impl Sender<'_> {
         }
         sent?;
         storage_full.map_or(Ok(()), |problem| Err(tally.stopped(&problem)))
+    }
+}
+
+/// The reason for which rules are not stored after a refusal.
+pub(super) const RULES_SKIPPED: &str =
+    "the rules were not stored, because they could refuse a second try of the records that failed";
+
+/// A rule also refuses a value that is already stored, as when an export is loaded again. That counts as success.
+pub(super) async fn accept_unchanged(
+    client: &Client,
+    space: &str,
+    name: &str,
+    value: &Value,
+    result: &mut BatchResult,
+) {
+    if result.outcome.as_ref().is_err_and(|problem| problem.rule().is_some())
+        && let Ok(stored) = client.document(space, name).await
+        && !stored.heads.is_empty()
+        && diff::document(name, Some(&stored.value), value).is_ok_and(|diff| diff.patch.is_empty())
+    {
+        result.outcome = Ok(stored.heads);
     }
 }
 
@@ -345,6 +361,7 @@ struct Tally {
     unit: Unit,
     written: u64,
     refused: u64,
+    duplicates: u64,
     complaints: usize,
     warnings: usize,
     /// JSON output has a line for every record. Superseded ones wait here for the result of their name.
@@ -377,6 +394,7 @@ impl Tally {
     }
 
     fn superseded(&mut self, Record { name, origin, .. }: Record, out: &Output) {
+        self.duplicates += 1;
         let why = format!("skipped a record named {name:?}, because a later one has the same name");
         self.warn(&Fault { origin: origin.clone(), why });
         if out.is_json() {
@@ -455,8 +473,12 @@ impl Tally {
         if !dry_run && !out.is_json() {
             let written = self.written;
             let seconds = took.as_secs_f64();
+            let duplicates = match self.duplicates {
+                0 => String::new(),
+                count => format!(", {} skipped", counted(count, "duplicate")),
+            };
             out.sentence(&format!(
-                "{} imported in {seconds:.1} s, {} refused",
+                "{} imported in {seconds:.1} s, {} refused{duplicates}",
                 counted(written, "document"),
                 self.refused
             ))?;

@@ -7,7 +7,6 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
 use rustix::process::{Pid, Signal, kill_process_group};
-use serde_json::Value;
 use starling_api::internal::follow::may_pass;
 use starling_api::{ClientError, Code, ExitCode as Exit};
 use tokio::process::{Child, Command};
@@ -154,7 +153,9 @@ impl Registration {
 
     async fn shows_another_value(&self) -> Result<bool, ClientError> {
         match self.session.client.document(&self.space, &self.args.doc).await {
-            Ok(shown) => Ok(serde_json::from_str::<Value>(&self.json).is_ok_and(|own| own != shown.value)),
+            Ok(shown) => {
+                Ok(starling_api::internal::json::parse(&self.json).is_ok_and(|own| own != shown.value))
+            }
             Err(error) if error.problem().is_some_and(|problem| problem.code == Code::UnknownDocument) => {
                 Ok(false)
             }

@@ -34,7 +34,7 @@ pub(crate) struct RevertArgs {
     prefix: Option<String>,
     /// Version to restore: heads, unique prefixes of heads, a time, or an age such as 24h.
     ///
-    /// Changes are dated in whole seconds. One that is dated in that very second is kept, with a warning; if the time
+    /// A time without an offset is UTC. Changes are dated in whole seconds. One that is dated in that very second is kept, with a warning; if the time
     /// has a fraction, the command exits with 2 instead.
     #[arg(long, value_name = "HEADS|TIME", value_parser = moment::state)]
     to: String,
@@ -50,6 +50,9 @@ pub(crate) struct RevertArgs {
 
 pub(crate) async fn run(global: &Global, args: RevertArgs, out: &mut Output) -> Outcome {
     bulk::check_prefix(args.prefix.as_deref())?;
+    if moment::is_in_future(&args.to) {
+        note(&format!("warning: {} is in the future, so every change until then is kept", args.to));
+    }
     let session = Session::open_to_write(global, &args.write.message)?;
     let space = session.space().await?;
     let mut request = Revert::default();

@@ -85,6 +85,10 @@ pub(crate) async fn run(global: &Global, args: SqlArgs, out: &mut Output) -> Out
     Ok(Exit::Done)
 }
 
+/// `cargo install --git` ignores the repository's setting of this flag.
+const ENABLE_MATH: &str = "this build lacks math functions such as floor and sqrt; for those, install it again with \
+                           LIBSQLITE3_FLAGS=SQLITE_ENABLE_MATH_FUNCTIONS";
+
 fn invalid(why: impl ToString) -> Failure {
     Failure::usage("the query failed")
         .because(why.to_string())
@@ -92,7 +96,11 @@ fn invalid(why: impl ToString) -> Failure {
 }
 
 fn prepare<'a>(connection: &'a Connection, query: &str) -> Result<Statement<'a>, Failure> {
-    let statement = connection.prepare(query).map_err(invalid)?;
+    let statement = connection.prepare(query).map_err(|error| {
+        let lacks_math = error.to_string().starts_with("no such function")
+            && connection.prepare("SELECT sqrt(1)").is_err();
+        if lacks_math { invalid(error).next(ENABLE_MATH) } else { invalid(error) }
+    })?;
     if statement.readonly() && statement.column_count() > 0 {
         Ok(statement)
     } else {

@@ -43,7 +43,7 @@ pub(crate) struct UndoArgs {
     #[arg(long, value_name = "MEMBER", requires = "since")]
     author: Option<String>,
     /// With --author: only changes dated at or after this time, or within an age such as 24h.
-    #[arg(long, value_name = "TIME", requires = "author")]
+    #[arg(long, value_name = "TIME", requires = "author", value_parser = moment::time)]
     since: Option<String>,
     /// Only in this document.
     #[arg(long, value_name = "DOC", conflicts_with = "prefix")]
@@ -141,7 +141,7 @@ async fn requests(client: &Client, space: &str, args: &UndoArgs) -> Result<Vec<U
     request.allow_stale = args.allow_stale;
     if args.author.is_some() {
         request.author = args.author.clone();
-        request.since = args.since.as_deref().map(moment::time);
+        request.since.clone_from(&args.since);
         return Ok(vec![request]);
     }
     let (units, hashes): (Vec<&str>, Vec<&str>) =

@@ -5,14 +5,16 @@ import { clip, h } from "./dom.js";
 const COMMAND_SHOWN = 2000;
 
 /**
- * Quotes a shell word. Control and invisible characters are escaped, because a terminal would act on them.
+ * Quotes a word for bash, dash, zsh and fish. Control and invisible characters are escaped, because a terminal would act on them.
  * @param {string} word
  */
 function quote(word) {
   if (/^[\w/.:=-]+$/.test(word) && !word.startsWith("=")) return word;
-  if (!/\p{C}/u.test(word)) return `'${word.replaceAll("'", "'\\''")}'`;
+  if (!/\p{C}/u.test(word)) return `'${word.replace(/['\\]/g, "'\\$&'")}'`;
   const octal = (byte) => `\\${byte.toString(8).padStart(3, "0")}`;
-  return `$'${word.replace(/[\p{C}'\\!]/gu, (text) => [...new TextEncoder().encode(text)].map(octal).join(""))}'`;
+  const escaped = word.replace(/[\p{C}'\\!%-]/gu, (text) => [...new TextEncoder().encode(text)].map(octal).join(""));
+  // A substitution drops a last line break.
+  return word.endsWith("\n") ? `$'${escaped}'` : `"$(printf '${escaped}')"`;
 }
 
 /**

@@ -10,7 +10,7 @@ pub(crate) fn document(name: &str, current: Option<&Value>, wanted: &Value) -> R
     let stored = |value: &Value| Json::parse(value.to_string()).map_err(|error| error.to_string());
     let shown = |value: Option<Json>| {
         value
-            .map(|value| serde_json::from_str(&value.to_text()))
+            .map(|value| starling_api::internal::json::parse(&value.to_text()))
             .transpose()
             .map_err(|error| error.to_string())
     };

@@ -5,7 +5,7 @@ use serde::de::DeserializeSeed as _;
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 
-use super::strict::Strict;
+use starling_api::internal::json::Reader;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Packed(Box<RawValue>);
@@ -18,7 +18,9 @@ impl Packed {
 
     pub(crate) fn value(&self) -> Value {
         // `Value`'s own parser gives one key a special meaning, and can fail on it.
-        Strict.deserialize(&*self.0).expect("the text of a `Value` is valid, and has no duplicate keys")
+        Reader::RefuseDuplicates
+            .deserialize(&*self.0)
+            .expect("the text of a `Value` is valid, and has no duplicate keys")
     }
 }
 

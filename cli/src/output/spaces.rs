@@ -6,6 +6,7 @@
 use std::io::{self, BufWriter, Stdout, Write};
 
 use serde_json::Value;
+use starling_api::internal::json::Plain;
 
 use super::Output;
 
@@ -127,8 +128,8 @@ impl Output {
             return Ok(());
         };
         // The output of a command that failed may end in the middle of a value.
-        for mut value in
-            serde_json::Deserializer::from_slice(&held).into_iter::<Value>().map_while(Result::ok)
+        for Plain(mut value) in
+            serde_json::Deserializer::from_slice(&held).into_iter::<Plain>().map_while(Result::ok)
         {
             let items = value.get_mut("items").and_then(Value::as_array_mut).map(std::mem::take);
             for mut item in items.unwrap_or_else(|| vec![value]) {

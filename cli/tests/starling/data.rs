@@ -8,6 +8,7 @@ mod entries;
 mod export;
 mod import;
 mod listing;
+mod reserved_keys;
 mod round_trip;
 mod transactions;
 pub mod unsafe_requests;

@@ -252,12 +252,15 @@ impl Prober {
     }
 
     async fn reach(&self, spot: &Endpoint) -> Answer {
-        let all = async {
-            let found = lookup_host((spot.host.as_str(), spot.port)).await;
-            let sockets: Vec<SocketAddr> = match found {
-                Ok(found) => found.collect(),
-                Err(error) => return Answer::Unresolved(error.to_string()),
+        let sockets: Vec<SocketAddr> =
+            match timeout(self.time_max, lookup_host((spot.host.as_str(), spot.port))).await {
+                Ok(Ok(found)) => found.collect(),
+                Ok(Err(error)) => return Answer::Unresolved(error.to_string()),
+                Err(_) => {
+                    return Answer::Unresolved(format!("DNS gave no answer within {:?}", self.time_max));
+                }
             };
+        let all = async {
             let mut last = Answer::Unresolved("it has no address".to_owned());
             for socket in &sockets {
                 last = match greet(*socket).await {
@@ -494,10 +497,7 @@ mod tests {
     #[test]
     fn an_unresolved_name_is_reported() {
         let check = one(target("/dns/nowhere.invalid/tcp/4710", None), &PeerList::default(), State::Failed);
-        assert!(
-            check.message.contains("does not resolve") || check.message.contains("no answer within"),
-            "{check:?}"
-        );
+        assert!(check.message.contains("does not resolve"), "{check:?}");
     }
 
     #[test]

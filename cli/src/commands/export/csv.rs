@@ -9,6 +9,7 @@ use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, BufWriter, Seek as _, Write as _};
 
 use serde_json::{Map, Value};
+use starling_api::internal::json::Plain;
 
 use crate::failure::Failure;
 use crate::output::Output;
@@ -52,8 +53,8 @@ impl Table {
         }
         print_header([&key].into_iter().chain(&self.fields).map(String::as_str), out)?;
         for row in BufReader::new(rows).lines() {
-            let row = row.and_then(|row| Ok(serde_json::from_str::<(String, Value)>(&row)?));
-            let (name, value) = row.map_err(spool_failed)?;
+            let row = row.and_then(|row| Ok(serde_json::from_str::<(String, Plain)>(&row)?));
+            let (name, Plain(value)) = row.map_err(spool_failed)?;
             print_row(
                 [text(&name)].into_iter().chain(self.fields.iter().map(|field| cell(&value[field]))),
                 out,

@@ -5,7 +5,7 @@
 
 use std::io::Write;
 use std::os::fd::OwnedFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, Mode, OFlags, mkdirat, openat};
 use rustix::io::Errno;
@@ -13,6 +13,7 @@ use rustix::io::Errno;
 use crate::failure::Failure;
 use crate::import::EXPORT_MARKER;
 use crate::replace::replace_file;
+use crate::spelling::Spellings;
 
 /// Maximum length of a path component. File systems allow 255 bytes.
 const COMPONENT_BYTES_MAX: usize = 200;
@@ -23,7 +24,9 @@ const PART_PREFIX: &str = ".starling-";
 /// The directory exported to.
 pub(super) struct Directory {
     at: OwnedFd,
+    path: PathBuf,
     shown: String,
+    written: Spellings,
 }
 
 impl Directory {
@@ -36,15 +39,24 @@ impl Directory {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let at = openat(CWD, path, flags, Mode::empty()).map_err(|error| failed(&shown, error))?;
         match mkdirat(&at, EXPORT_MARKER, Mode::from_raw_mode(0o777)) {
-            Ok(()) | Err(Errno::EXIST) => Ok(Self { at, shown }),
+            Ok(()) | Err(Errno::EXIST) => {
+                Ok(Self { at, path: path.to_owned(), shown, written: Spellings::default() })
+            }
             Err(error) => Err(failed(&shown, error)),
         }
     }
 
     /// Writes one document's file and returns its path for display.
-    pub(super) fn write(&self, document: &str, extension: &str, bytes: &[u8]) -> Result<String, Failure> {
+    pub(super) fn write(&mut self, document: &str, extension: &str, bytes: &[u8]) -> Result<String, Failure> {
         let components = components(document, extension);
-        let shown = format!("{}/{}", self.shown.trim_end_matches('/'), components.join("/"));
+        let relative = components.join("/");
+        let shown = format!("{}/{relative}", self.shown.trim_end_matches('/'));
+        self.written.check(&self.path, &relative).map_err(|why| {
+            Failure::failed(format!("cannot write {shown}"))
+                .because(why)
+                .next("export to one file, without --dir")
+        })?;
+        self.written.add(&relative);
         self.write_at(&components, bytes).map_err(|error| {
             let failure = failed(&shown, error);
             match error {
@@ -229,7 +241,7 @@ mod tests {
     fn files_are_replaced_whole_and_links_are_not_followed() {
         let inside = tempfile::tempdir().unwrap();
         let outside = tempfile::tempdir().unwrap();
-        let directory = Directory::open(&inside.path().join("new/deep")).unwrap();
+        let mut directory = Directory::open(&inside.path().join("new/deep")).unwrap();
         let root = inside.path().join("new/deep");
         for text in ["first", "2nd"] {
             let written = directory.write("a/b", "json", text.as_bytes()).unwrap();

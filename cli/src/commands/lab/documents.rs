@@ -1,15 +1,16 @@
 //! The document routes of the `starling lab` API: write on one node, and read from all to compare their copies.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
 use hyper::StatusCode;
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use starling_api::client::WriteOptions;
 use starling_api::document::{ListQuery, Operation};
+use starling_api::internal::json::Plain;
 use starling_api::{Client, ClientError, Code};
 use starling_simulations::internal::Lab;
 
@@ -26,26 +27,28 @@ pub(super) struct Write {
     node: String,
     doc: String,
     /// A [`Whole`] or an [`Operation`].
-    #[serde(flatten)]
-    edit: Map<String, Value>,
+    #[serde(flatten, deserialize_with = "starling_api::internal::json::map")]
+    edit: BTreeMap<String, Value>,
 }
 
 /// A write of a whole document.
 #[derive(Deserialize)]
 #[serde(tag = "op", rename_all = "lowercase", deny_unknown_fields)]
 enum Whole {
-    Put { value: Value },
+    Put { value: Plain },
     Delete {},
 }
 
 pub(super) async fn write(lab: &Lab<'_>, Write { node, doc, edit }: Write) -> Result<Value, Refusal> {
     let client = lab.client(&node)?;
-    let edit = Value::Object(edit);
+    let edit = Value::from_iter(edit);
     let options = WriteOptions::default();
     let invalid = |error| Refusal::bad_request(format!("invalid write: {error}"));
     let written = if matches!(edit["op"].as_str(), Some("put" | "delete")) {
         match Whole::deserialize(edit).map_err(invalid)? {
-            Whole::Put { value } => client.put(Lab::SPACE, &doc, value.to_string(), &options).await?,
+            Whole::Put { value: Plain(value) } => {
+                client.put(Lab::SPACE, &doc, value.to_string(), &options).await?
+            }
             Whole::Delete {} => client.delete(Lab::SPACE, &doc, &options).await?,
         }
     } else {

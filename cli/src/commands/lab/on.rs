@@ -1,20 +1,22 @@
 //! `starling lab on`: runs a command on one node of the lab, or on several at once.
 
 use std::ffi::OsString;
-use std::io::{self, BufRead as _, BufReader, Read, Write as _};
+use std::io::{self, BufRead as _, BufReader, IsTerminal, Read, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use serde_json::{Value, json};
+use serde_json::json;
 use starling_api::ExitCode as Exit;
 use starling_api::command::suggest;
+use starling_api::internal::json::Plain;
 use starling_simulations::internal::{NodeState, NodeStatus};
 
 use super::report::Report;
 use crate::args::Global;
+use crate::escape;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Output, note};
 
@@ -117,17 +119,26 @@ fn forward_text(name: &str, from: &mut dyn Read) -> io::Result<()> {
     label_lines(name, from, io::stdout())
 }
 
-fn label_lines(name: &str, from: &mut dyn Read, mut to: impl io::Write) -> io::Result<()> {
-    BufReader::new(from)
-        .split(b'\n')
-        .try_for_each(|line| to.write_all(&[name.as_bytes(), b": ", &line?, b"\n"].concat()))
+/// The commands write to pipes, so they have escaped nothing.
+fn label_lines(name: &str, from: &mut dyn Read, mut to: impl io::Write + IsTerminal) -> io::Result<()> {
+    let is_terminal = to.is_terminal();
+    for line in BufReader::new(from).split(b'\n') {
+        let mut line = line?;
+        if is_terminal {
+            line = escape::lines(&String::from_utf8_lossy(&line)).into_owned().into_bytes();
+        }
+        to.write_all(&[name.as_bytes(), b": ", &line, b"\n"].concat())?;
+    }
+    Ok(())
 }
 
 fn forward_json(name: &str, from: &mut dyn Read) -> io::Result<()> {
-    for value in serde_json::Deserializer::from_reader(BufReader::new(from)).into_iter::<Value>() {
-        let value =
+    let is_terminal = io::stdout().is_terminal();
+    for value in serde_json::Deserializer::from_reader(BufReader::new(from)).into_iter() {
+        let Plain(value) =
             value.inspect_err(|_| note(&format!("{name}: the output is not JSON; omit --output json")))?;
-        writeln!(io::stdout(), "{}", json!({ "node": name, "output": value }))?;
+        let line = json!({ "node": name, "output": value }).to_string();
+        writeln!(io::stdout(), "{}", if is_terminal { escape::json(&line) } else { line.as_str().into() })?;
     }
     Ok(())
 }

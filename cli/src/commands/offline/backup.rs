@@ -3,6 +3,8 @@
 //! The backup is validated as it is written, and replaces the target file only when complete. It never replaces a
 //! device, pipe or directory.
 
+mod unsynced;
+
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, IsTerminal as _, Write};
 use std::os::fd::AsFd as _;
@@ -31,6 +33,8 @@ const STDOUT: &str = "-";
 /// mode 0600; protect it like the data directory. An existing file is replaced only once the new backup is
 /// complete. A concurrent backup to the same file exits with 9. When writing to a pipe, check the exit code:
 /// a truncated backup cannot be restored.
+///
+/// A node that has not synced warns, and exits with 5 rather than replace the backup of another key.
 #[derive(Debug, Args)]
 pub(crate) struct BackupArgs {
     /// The file, or `-` for standard output.
@@ -46,12 +50,24 @@ pub(crate) async fn run(global: &Global, args: &BackupArgs, out: &mut Output) ->
     let to_stdout = args.file.as_os_str() == STDOUT;
     let mut file = if to_stdout { BackupFile::stdout()? } else { BackupFile::create(&args.file)? };
     let working = activity_indicator("backing up");
-    match Session::open(global) {
-        Ok(session) => session.client.backup(|bytes| file.take(bytes)).await??,
-        Err(failure) => of_stopped(&directory_or_own(global, failure)?, &mut file)?,
-    }
+    let unsynced = match Session::open(global) {
+        Ok(session) => {
+            let unsynced = unsynced::of_running(&session.client).await;
+            session.client.backup(|bytes| file.take(bytes)).await??;
+            unsynced
+        }
+        Err(failure) => {
+            let directory = directory_or_own(global, failure)?;
+            of_stopped(&directory, &mut file)?;
+            unsynced::of_stopped(&directory)
+        }
+    };
     let header = file.header.clone().ok_or_else(|| altered(&BackupError::Truncated))?;
     drop(working);
+    if let Some(why) = unsynced {
+        file.place.iter().try_for_each(|place| unsynced::check_replacement(&place.path, &header, &why))?;
+        note(&format!("warning: {why}, so the backup may lack documents"));
+    }
     let host = if args.with_identity {
         let directory = data_directory(global)?;
         let pem = identity(&directory, &header)?;
@@ -230,7 +246,11 @@ impl Place {
         }
         fs::rename(&self.partial, &self.path)?;
         let parent = self.path.parent().filter(|parent| !parent.as_os_str().is_empty());
-        File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
+        match File::open(parent.unwrap_or(Path::new(".")))?.sync_all() {
+            // Some network file systems cannot sync a directory.
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
+            synced => synced,
+        }
     }
 }
 

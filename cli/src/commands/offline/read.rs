@@ -165,7 +165,7 @@ impl StoppedSpace {
         let (value, poison) = seen.map_err(ServiceError::from)?;
         let value = value.map_err(|error| Failure::failed("cannot read a document").caused_by(&error))?;
         report_unexported(&name, poison.len());
-        serde_json::from_str(&value.to_text())
+        starling_api::internal::json::parse(&value.to_text())
             .map_err(|error| Failure::failed("cannot convert a document to JSON").caused_by(&error))
     }
 

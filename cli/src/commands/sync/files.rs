@@ -24,6 +24,7 @@ use crate::bundle::{Content, directories};
 use crate::commands::counted;
 use crate::failure::Failure;
 use crate::output::note;
+use crate::spelling::Spellings;
 
 /// The end of the record's name. No document's file name starts with a dot.
 const RECORD_SUFFIX: &str = ".starling-sync";
@@ -251,7 +252,22 @@ impl Files {
         if self.is_bundle && failures.is_empty() {
             staged = self.stage_all(&wanted).map_err(|failure| failures.push(failure)).unwrap_or_default();
         }
+        let mut spellings = Spellings::default();
+        self.record
+            .files
+            .iter()
+            .filter(|path| !wanted.contains_key(*path))
+            .for_each(|path| spellings.add(path));
         for (path, content) in removals.into_iter().chain(writes) {
+            if content.is_some() {
+                if let Err(why) = spellings.check(&self.path, path) {
+                    // The file belongs to the other path, and must outlive this document.
+                    record.files.remove(path);
+                    failures.push(format!("{path}: {why}"));
+                    continue;
+                }
+                spellings.add(path);
+            }
             let is_done = (failures.is_empty() || !self.is_bundle) && {
                 let done = match (content, staged.get(path)) {
                     (Some(_), Some(temporary)) => self.install(temporary, path),

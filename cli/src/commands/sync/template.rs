@@ -94,9 +94,14 @@ impl Template {
         let rendered =
             template.and_then(|template| template.render_captured_to(context! { docs }, &mut out).map(drop));
         rendered.map(|()| String::from_utf8_lossy(&out.0).into_owned()).map_err(|error| {
-            Failure::failed("the template failed, so the file is unchanged")
-                .caused_by(&error)
-                .next("correct the value, or let the template test for it with `if` or `default`")
+            let advice = if error.kind() == ErrorKind::OutOfFuel {
+                format!(
+                    "a rendering may take {INSTRUCTIONS_MAX} steps; select documents once, outside any loop"
+                )
+            } else {
+                "correct the value, or let the template test for it with `if` or `default`".to_owned()
+            };
+            Failure::failed("the template failed, so the file is unchanged").caused_by(&error).next(advice)
         })
     }
 }

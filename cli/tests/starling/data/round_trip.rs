@@ -61,4 +61,17 @@ fn every_format_loads_whole_with_rules_that_its_documents_break() {
     }
     // A second import changes nothing, so the rules have nothing to refuse.
     text(&node, &format!("--space shop import {}", path("files")));
+    // The rules are not stored after a refusal, so a second try loads the rest.
+    let export = fs::read_to_string(path("all.ndjson")).expect("the export");
+    fs::write(path("damaged.ndjson"), export.replacen(r#""value":"#, r#""value":1,"x":"#, 1))
+        .expect("a file");
+    for command in ["import", "batch"] {
+        text(&node, &format!("space create {command}"));
+        node.run(&["--space", command, command, &path("damaged.ndjson")]).expect(2);
+        node.run(&["--space", command, "get", ".starling-rules"]).expect(3);
+        for _ in 0..2 {
+            node.run(&["--space", command, command, &path("all.ndjson")]).expect(0);
+        }
+        assert_eq!(node.run(&["--space", command, "export"]).expect(0).json(), wanted, "{command}");
+    }
 }
