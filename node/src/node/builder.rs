@@ -1,16 +1,17 @@
 //! Starts a node: assembles the identity, store, replica, network and HTTP server.
 
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use starling_crdt::charter::Label;
+use starling_crdt::address::Address;
+use starling_crdt::charter::{Label, Ticket};
 use starling_crdt::id::{AuthorKey, StoreId};
 use starling_crdt::identity::Identity;
 use starling_crdt::replica::{Command, Options, Replica};
 use starling_crdt::store::StoreError;
 use starling_crdt::view::Reader;
-use starling_store::StoreOptions;
+use starling_store::{RedbStore, StoreOptions};
 use tokio::signal::unix::{SignalKind, signal};
 use zeroize::Zeroizing;
 
@@ -31,6 +32,7 @@ use crate::process::shutdown::Shutdown;
 use crate::process::{Owner, shutdown};
 use crate::service::{Host, Service};
 use crate::storage::data_dir::STORE_FILE;
+use crate::storage::store_lock::DirectoryLock;
 use crate::storage::sync_record::SyncRecord;
 use crate::storage::{identity, store_lock};
 use crate::{driver, network};
@@ -87,15 +89,13 @@ impl NodeBuilder {
     ///
     /// # Errors
     /// [`StartError`].
-    pub async fn start(self) -> Result<Node, StartError> {
-        let config = &self.config;
-        let (tickets, addresses) = seeds(&config.join)?;
+    pub async fn start(mut self) -> Result<Node, StartError> {
+        let (tickets, addresses) = seeds(&self.config.join)?;
         if self.raise_file_limit {
             raise_open_file_limit();
         }
         // Detect configuration errors before writing anything.
-        let mut http = Http::bind_tcp(config, &self.extras, self.owner).await?;
-        let unusable = |reason| StartError::Seed { text: "bootstrap".to_owned(), reason };
+        let mut http = Http::bind_tcp(&self.config, &self.extras, self.owner).await?;
         let paths = self.extras.bootstrap_paths();
         let directories = Vec::from_iter(paths.iter().filter(|path| path.is_dir()).cloned());
         // Listen first, so that no file is missed that arrives during the start.
@@ -103,7 +103,34 @@ impl NodeBuilder {
             .then(|| signal(SignalKind::hangup()))
             .transpose();
         let hangups = hangups.map_err(|source| StartError::System { what: "signal handler", source })?;
-        let mut secrets = Secrets::read(&paths).map_err(unusable)?;
+        let mut secrets = Secrets::read(&paths).map_err(unusable_secret)?;
+        let mut storage = self.open_storage().await?;
+        self.bind_socket(&mut http, &mut storage.store).await?;
+        let name = label(self.config.name.as_str());
+        let joining = Arc::new((Identity::from_seed(&storage.author.seed()), name));
+        let node = self.spawn(storage, http, addresses, &mut secrets)?;
+        tokio::join!(
+            node.await_addresses(self.config.listen.len()),
+            node.service.save_sync_record(),
+            node.service.restore_entries()
+        );
+        join_by_tickets(&node, tickets).await?;
+        if !paths.is_empty() {
+            self.join_by_secrets(&node, secrets, &paths, joining.clone()).await?;
+        }
+        if let Some(hangups) = hangups {
+            tokio::spawn(node.service().reload_secrets(hangups, directories, joining));
+        }
+        Ok(node)
+    }
+
+    fn is_leaf(&self) -> bool {
+        self.extras.is_leaf || self.extras.is_metered
+    }
+
+    /// Creates or opens the data directory, its key and its store.
+    async fn open_storage(&mut self) -> Result<Storage, StartError> {
+        let config = &self.config;
         // Skip the probe if the store exists, so that a second node on the directory reports the lock, not a port
         // conflict.
         if !config.data_dir.join(STORE_FILE).exists() {
@@ -115,12 +142,16 @@ impl NodeBuilder {
         identity::load_or_make(&config.data_dir)?;
         let memory = MemoryBudget::new(self.extras.memory_limit, config.documents_memory);
         let options = StoreOptions { cache_bytes: memory.pages, ..StoreOptions::create(StoreId(random()?)) };
-        let (mut store, directory) =
-            store_lock::open(config, options, self.wait_for_store, self.owner).await?;
+        let (mut store, lock) =
+            store_lock::open(config, options, self.wait_for_store.take(), self.owner).await?;
         crate::storage::scrub::finish_at_start(&mut store, &config.data_dir, self.owner);
         // The command that had the store open may have rotated the key.
         let author = identity::load_or_make(&config.data_dir)?;
-        let clock = Clock::start();
+        Ok(Storage { store, lock, author, memory })
+    }
+
+    /// Opens the API's Unix socket, if it is wanted, and then reserves disk space for the store.
+    async fn bind_socket(&self, http: &mut Http, store: &mut RedbStore) -> Result<(), StartError> {
         if self.api_socket {
             match http.bind_socket().await {
                 // XFS needs free blocks even to create a socket.
@@ -134,14 +165,21 @@ impl NodeBuilder {
             }
         }
         store.keep_reserve();
-        let metrics = Metrics::new();
-        let store = TimedStore::new(store, metrics.clone());
-        let seed = author.seed();
-        let joining = Arc::new((Identity::from_seed(&seed), label(config.name.as_str())));
+        Ok(())
+    }
+
+    fn open_replica(
+        &self,
+        store: TimedStore<RedbStore>,
+        author: Identity,
+        seeds: Vec<Address>,
+        clock: Clock,
+    ) -> Result<Replica<TimedStore<RedbStore>>, StartError> {
+        let config = &self.config;
         let options = Options {
             name: label(config.name.as_str()),
             version: label(env!("CARGO_PKG_VERSION")),
-            seeds: addresses,
+            seeds,
             space_bytes_max: config.space_quota.map(ByteSize::bytes),
         };
         // Panic if the random source fails, since the node could otherwise reuse an actor ID.
@@ -161,6 +199,22 @@ impl NodeBuilder {
         } else if self.extras.is_leaf {
             replica.set_leaf();
         }
+        Ok(replica)
+    }
+
+    /// Starts the replica's thread, the network and the service.
+    fn spawn(
+        &self,
+        Storage { store, lock, author, memory }: Storage,
+        http: Http,
+        seeds: Vec<Address>,
+        secrets: &mut Secrets,
+    ) -> Result<Node, StartError> {
+        let Self { config, extras, .. } = self;
+        let clock = Clock::start();
+        let metrics = Metrics::new();
+        let seed = author.seed();
+        let mut replica = self.open_replica(TimedStore::new(store, metrics.clone()), author, seeds, clock)?;
         // Half for the replica thread's document cache, half for the readers' cache.
         let documents_bytes = memory.documents / 2;
         replica.bound_documents(documents_bytes);
@@ -168,89 +222,81 @@ impl NodeBuilder {
         metrics.memory_limit(memory.limit);
         let inbox = Arc::new(Inbox::default());
         let reader = Reader::new(replica.store_reader(), documents_bytes);
-        let sync_record = open_sync_record(config, &reader, &mut secrets, replica.key())?;
+        let sync_record = open_sync_record(config, &reader, secrets, replica.key())?;
         // The replica must know which spaces await a sync before any peer can ask.
         for space in sync_record.spaces(|_| true) {
             replica.await_sync(space, sync_record.entry(space).awaited());
         }
         let shared = Shared::default();
+        let link = Link {
+            egress: extras.egress(),
+            is_leaf: self.is_leaf(),
+            is_metered: extras.is_metered,
+            ..Link::default()
+        };
         let handle =
             NodeHandle::new(replica.key(), inbox.clone(), shared.clone(), reader, metrics.clone(), clock)
-                .with_link(Link {
-                    egress: self.extras.egress(),
-                    is_leaf: self.extras.is_leaf || self.extras.is_metered,
-                    is_metered: self.extras.is_metered,
-                    ..Link::default()
-                });
-        let network =
-            start_network(config, &self.extras, seed, &replica.screener(), &handle, &inbox, &shared)?;
-        let outlet = Outlet {
-            network: network.clone(),
-            shared: shared.clone(),
-            inbox: inbox.clone(),
-            handle: handle.clone(),
-        };
+                .with_link(link);
+        let network = start_network(config, extras, seed, &replica.screener(), &handle, &inbox, &shared)?;
+        let outlet =
+            Outlet { network: network.clone(), shared, inbox: inbox.clone(), handle: handle.clone() };
         let replica = driver::start(replica, clock, inbox.clone(), outlet, metrics)
             .map_err(|source| StartError::System { what: "thread", source })?;
         let (stop_service, stopping) = shutdown::channel();
-        let host =
-            Host::new(config, &self.extras, memory, sync_record, handle.metrics().clone(), clock, stopping);
-        let service = Service::new(handle.clone(), host);
-        let node = Node {
+        let host = Host::new(config, extras, memory, sync_record, handle.metrics().clone(), clock, stopping);
+        Ok(Node {
+            service: Service::new(handle.clone(), host),
             handle,
             network,
             inbox: CloseInboxOnDrop(inbox),
             replica,
             http,
-            service,
             stop_service,
-            drain_timeout: self.extras.drain_timeout.unwrap_or_default().0,
+            drain_timeout: extras.drain_timeout.unwrap_or_default().0,
             owner: self.owner,
-            _directory: directory,
-        };
-        tokio::join!(
-            node.await_addresses(config.listen.len()),
-            node.service.save_sync_record(),
-            node.service.restore_entries()
-        );
-        for ticket in tickets {
-            let space = ticket.genesis.space_id();
-            let awaited = node.service.expect_first_sync(space).map_err(AskError::Refused)?;
-            node.handle.command(space, Command::Join(Box::new(ticket), awaited)).await?;
+            _directory: lock,
+        })
+    }
+
+    /// Joins the spaces of the bootstrap secrets. Only a secret that the settings name itself fails the start.
+    async fn join_by_secrets(
+        &self,
+        node: &Node,
+        secrets: Secrets,
+        paths: &[PathBuf],
+        joining: Arc<(Identity, Label)>,
+    ) -> Result<(), StartError> {
+        let failed = node.service.bootstrap(secrets, joining).await.map_err(unusable_secret)?;
+        if let Some((_, error)) = failed.into_iter().find(|(path, _)| paths.contains(path)) {
+            return Err(unusable_secret(error));
         }
-        if !paths.is_empty() {
-            let failed = node
-                .service
-                .bootstrap(secrets, joining.clone())
-                .await
-                .map_err(|error| unusable(error.to_string()))?;
-            if let Some((_, error)) = failed.into_iter().find(|(path, _)| paths.contains(path)) {
-                return Err(unusable(error.to_string()));
-            }
-            if !self.extras.is_leaf && !self.extras.is_metered {
-                let seeds = network::direct_seeds(&config.join, &self.extras.egress());
-                tokio::spawn(dial_seed_hosts(node.service(), node.network.clone(), seeds));
-            }
+        if !self.is_leaf() {
+            let seeds = network::direct_seeds(&self.config.join, &self.extras.egress());
+            tokio::spawn(dial_seed_hosts(node.service(), node.network.clone(), seeds));
         }
-        if let Some(hangups) = hangups {
-            tokio::spawn(node.service().reload_secrets(hangups, directories, joining));
-        }
-        Ok(node)
+        Ok(())
     }
 }
 
-impl Node {
-    /// Prepares a node that by default changes nothing process-wide: no limits, signal handlers or logger.
-    pub fn builder(config: Config) -> NodeBuilder {
-        NodeBuilder {
-            config,
-            extras: Extras::default(),
-            api_socket: true,
-            raise_file_limit: false,
-            wait_for_store: None,
-            owner: Owner::Node,
-        }
+/// An open data directory.
+struct Storage {
+    store: RedbStore,
+    lock: DirectoryLock,
+    author: Identity,
+    memory: MemoryBudget,
+}
+
+async fn join_by_tickets(node: &Node, tickets: Vec<Ticket>) -> Result<(), StartError> {
+    for ticket in tickets {
+        let space = ticket.genesis.space_id();
+        let awaited = node.service.expect_first_sync(space).map_err(AskError::Refused)?;
+        node.handle.command(space, Command::Join(Box::new(ticket), awaited)).await?;
     }
+    Ok(())
+}
+
+fn unusable_secret(reason: impl ToString) -> StartError {
+    StartError::Seed { text: "bootstrap".to_owned(), reason: reason.to_string() }
 }
 
 fn random<const N: usize>() -> Result<[u8; N], StartError> {
