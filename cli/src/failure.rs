@@ -199,15 +199,14 @@ impl From<Problem> for Failure {
     fn from(problem: Problem) -> Self {
         let exit = problem.exit_code();
         // This program sends only routes and parameters that a node of its own version knows.
-        let is_unknown = problem.code == Code::UnknownRoute
-            || (problem.code == Code::BadRequest && problem.detail.contains("unknown field `"));
+        let is_unknown = problem.code == Code::UnknownRoute || problem.unknown_field().is_some();
         let upgrade =
             "the node may be older than this command; compare `starling status` with `starling version`";
         let usual = match problem.code {
-            Code::BadPointer if problem.detail.contains("start with `/`") => {
-                Some("put a slash before each name, as in /limits/cpu")
+            Code::BadPointer => {
+                Some("put a slash before each name, as in /limits/cpu; `starling get DOC` shows the document")
             }
-            Code::BadDocumentName if problem.detail.contains("empty segment") => {
+            Code::BadDocumentName => {
                 Some("write a name as in app/web; `starling ls PREFIX` and --prefix select several documents")
             }
             Code::BadTicket => Some(

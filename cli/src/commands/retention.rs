@@ -97,7 +97,7 @@ pub(crate) async fn run(global: &Global, mut args: RetentionArgs, out: &mut Outp
             counted(spaces.len() as u64, "space"),
             across::names(&spaces)
         ));
-        note("release 0.2.0 cannot read a space after its first policy; --dry-run shows the effect in each");
+        note("a space's first policy cannot be rolled back; --dry-run shows the effect in each");
         confirm("changing the retention", "the retention was not changed")?;
         args.yes = true;
     }
@@ -286,7 +286,8 @@ pub(crate) fn short_periods(
 }
 
 /// The notice for a space's first policy or erasure.
-pub(super) const OPT_IN: &str = "this opts the space in to new formats and ends the way back: release 0.2.0 cannot read the space afterwards";
+pub(super) const OPT_IN: &str =
+    "this cannot be rolled back: the space uses the storage formats of retention from now on";
 
 pub(super) fn outdated_line(members: &[Holder]) -> Option<String> {
     (!members.is_empty()).then(|| {

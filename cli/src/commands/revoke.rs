@@ -136,12 +136,7 @@ pub(crate) async fn remove(
     let overdue = Overdue::load(&session, &space).await;
     let mut change = match session.client.revoke(&space, &request).await {
         // A node before 0.4.0 does not know the field.
-        Err(error)
-            if request.all_spaces
-                && error
-                    .problem()
-                    .is_some_and(|problem| problem.status < 500 && problem.detail.contains("all_spaces")) =>
-        {
+        Err(error) if request.all_spaces && error.is_unknown_parameter("all_spaces") => {
             request.all_spaces = false;
             session.client.revoke(&space, &request).await?
         }

@@ -265,6 +265,16 @@ impl Problem {
             .ok()
     }
 
+    /// The parameter or field that the node is too old to know. Released nodes name it only in the detail. The
+    /// compatibility guarantees do not cover this.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unknown_field(&self) -> Option<&str> {
+        let (_, rest) =
+            self.detail.split_once("unknown field `").filter(|_| self.code == Code::BadRequest)?;
+        Some(rest.split_once('`')?.0)
+    }
+
     /// Sets [`Self::line`]. The compatibility guarantees do not cover this.
     #[doc(hidden)]
     #[must_use]

@@ -156,9 +156,6 @@ pub(crate) fn init(args: &InitArgs, out: &mut Output) -> Outcome {
         request.keepers = args.keeper.clone();
         request.expire = Some(args.expire.clone());
         issuer.set_retention(&request)?;
-        note(
-            "a retention ends the way back: release 0.2.0 cannot start on a host that has joined this space",
-        );
         let shortest = request.expire.iter().flatten().map(|rule| rule.age_s).min();
         short_periods(request.period_s, request.grace_s, shortest).for_each(|warning| note(&warning));
     }

@@ -124,7 +124,7 @@ fn a_prune_keeps_values_and_names_the_oldest_version() {
     fleet.admin(&hub, "space retention 4s --yes").expect(2);
     let set = fleet.admin(&hub, "space retention 1h --keeper hub --expire old/=400d --yes").expect(0).stdout;
     assert!(
-        ["ends the way back", "below a day", "running time"].iter().all(|part| set.contains(part)),
+        ["cannot be rolled back", "below a day", "running time"].iter().all(|part| set.contains(part)),
         "{set}"
     );
 

@@ -78,8 +78,6 @@ impl ClientError {
     /// Returns true if the node is too old to know this query parameter.
     #[must_use]
     pub fn is_unknown_parameter(&self, name: &str) -> bool {
-        self.problem().is_some_and(|problem| {
-            problem.code == Code::BadRequest && problem.detail.contains(&format!("unknown field `{name}`"))
-        })
+        self.problem().and_then(crate::Problem::unknown_field) == Some(name)
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use starling_api::status::Warning;
+use starling_api::warning::{self, WarningKind};
 
 use crate::service::warnings::recovery::INCIDENT_WARNINGS;
 
@@ -11,21 +12,46 @@ pub(in crate::service) struct WarningLog {
     /// The first message of each active code.
     codes: BTreeMap<String, String>,
     /// The [`subject`] of each active warning.
-    subjects: BTreeSet<String>,
+    subjects: BTreeSet<Subject>,
 }
 
 fn is_incident(warning: &Warning) -> bool {
     INCIDENT_WARNINGS.iter().any(|kind| kind.code == warning.code)
 }
 
-/// Tells a warning from others of its code. Figures and their units change while it lasts, so only an incident's count.
-fn subject(warning: &Warning) -> String {
-    let is_figure =
-        |word: &str| word.trim_start_matches('(').starts_with(|first: char| first.is_ascii_digit());
-    let words = || warning.message.split(' ');
-    let pairs = [""].into_iter().chain(words()).zip(words());
-    let kept = pairs.filter(|(before, word)| is_incident(warning) || !(is_figure(before) || is_figure(word)));
-    kept.fold(warning.code.clone(), |all, (_, word)| all + " " + word)
+/// The kinds whose message changes only with the files, hosts or spaces that it is about. The others have ages or sizes.
+const KINDS_WITH_FIXED_MESSAGE: [WarningKind; 11] = [
+    warning::BAD_BOOTSTRAP,
+    warning::BAD_TOKEN_FILE,
+    warning::CERTIFICATE_NOT_RELOADED,
+    warning::DUPLICATE_TOKEN,
+    warning::INVALID_PATTERN,
+    warning::MEMBERS_AWAY,
+    warning::NOT_LISTENING,
+    warning::OLD_VERSION,
+    warning::PARTLY_ROTATED,
+    warning::REVOKED,
+    warning::VERSIONS,
+];
+
+/// Tells a warning from the others while it lasts.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Subject {
+    code: String,
+    /// It names the space, member or document.
+    command: String,
+    /// Present if another message means another occurrence.
+    message: Option<String>,
+}
+
+fn subject(warning: &Warning) -> Subject {
+    let is_fixed =
+        is_incident(warning) || KINDS_WITH_FIXED_MESSAGE.iter().any(|kind| kind.code == warning.code);
+    Subject {
+        code: warning.code.clone(),
+        command: warning.command.clone(),
+        message: is_fixed.then(|| warning.message.clone()),
+    }
 }
 
 impl WarningLog {
@@ -69,7 +95,8 @@ mod tests {
     #[test]
     fn a_second_subject_or_incident_is_logged_and_a_changed_figure_is_not() {
         let mut log = WarningLog::default();
-        let [first, second] = ["shop-7", "shop-8"].map(|name| BEHIND.warn(name));
+        let [first, second] = ["shop-7", "shop-8"]
+            .map(|name| Warning { command: format!("starling compare {name}"), ..BEHIND.warn(name) });
         assert_eq!(log.update(&[LOW_ROOM.warn("1 GiB free"), first.clone()]), 2);
         assert_eq!(log.update(&[LOW_ROOM.warn("900 MiB free"), first.clone(), second.clone()]), 1);
         assert_eq!(log.update(&[second.clone(), HIDDEN_CHANGES.warn("2 changes")]), 1);
