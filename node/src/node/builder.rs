@@ -278,6 +278,20 @@ impl NodeBuilder {
     }
 }
 
+impl Node {
+    /// Prepares a node that by default changes nothing process-wide: no limits, signal handlers or logger.
+    pub fn builder(config: Config) -> NodeBuilder {
+        NodeBuilder {
+            config,
+            extras: Extras::default(),
+            api_socket: true,
+            raise_file_limit: false,
+            wait_for_store: None,
+            owner: Owner::Node,
+        }
+    }
+}
+
 /// An open data directory.
 struct Storage {
     store: RedbStore,

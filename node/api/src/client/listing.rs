@@ -6,7 +6,6 @@ use hyper::{Method, body::Bytes};
 
 use super::{Client, ClientError, WriteOptions};
 use crate::{
-    Code,
     document::Written,
     listing::{Listing, ListingQuery},
     route,
