@@ -3,9 +3,9 @@
 #
 #     npm ci && clients/check.sh target/debug/starling
 #
-# Needs python3 with venv, npm and openssl.
+# A second argument, `python` or `javascript`, tests only that client. Needs python3 with venv, npm and openssl.
 set -euo pipefail
-TEST_BINARY=$(realpath "${1:?usage: clients/check.sh BINARY}")
+TEST_BINARY=$(realpath "${1:?usage: clients/check.sh BINARY [python|javascript]}")
 cd "$(dirname "$0")/.."
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
@@ -28,7 +28,7 @@ check_javascript() {
     npm install --loglevel=error --no-audit --no-fund --prefix "$scratch" "$scratch"/starling-client-*.tgz
     npm exec --no --workspace clients/javascript -- tsc --noEmit --strict --target es2022 --module nodenext --skipLibCheck \
         "$scratch/clients/javascript/test/types.mts"
-    for name in client connecting queues writes transactions confirmations follower watch lab; do
+    for name in client connecting retries queues writes transactions confirmations follower watch lab; do
         node "$scratch/clients/javascript/test/$name.mjs" "$TEST_BINARY"
     done
 }
@@ -36,6 +36,10 @@ check_javascript() {
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1 -subj /CN=starling \
     -addext subjectAltName=DNS:localhost,IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE \
     -keyout "$TEST_KEY" -out "$TEST_CERTIFICATE"
+if [[ ${2:-} ]]; then
+    "check_$2"
+    exit
+fi
 # The tests mostly wait for nodes, so the languages run side by side.
 check_python >"$scratch/python.log" 2>&1 &
 python=$!

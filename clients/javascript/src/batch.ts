@@ -3,6 +3,7 @@
 import { connectionLost, Refused } from "./errors.js";
 import { encode, type Json, type Storable, type StorableObject } from "./json.js";
 import { refuseUnknown } from "./options.js";
+import { isUnrepeatable } from "./repeats.js";
 import type { Request, Transport } from "./transport.js";
 
 /** Below nginx's default limit of 1 MB. A longer line is sent alone. */
@@ -40,6 +41,13 @@ export interface BatchResult {
   error?: Refused;
 }
 
+interface LineResponse {
+  doc?: string;
+  heads?: string[];
+  error?: { status: number };
+  replayed?: boolean;
+}
+
 /** Sends a batch that was queued at the given time. */
 type Send = (queuedAt: number) => Promise<BatchResult[]>;
 
@@ -49,13 +57,17 @@ export function prepareBatch(transport: Transport, path: string, lines: object[]
   refuseUnknown("BatchOptions", rest);
   // A value that cannot be encoded must stop the batch before its first write.
   const encoded = lines.map((line) => `${encode(line)}\n`);
+  const unrepeatable = lines.map(isUnrepeatable);
   const headers = { "Content-Type": "application/x-ndjson", "Idempotency-Key": requestId };
   return async (queuedAt) => {
     const results: BatchResult[] = [];
     for (const part of parts(encoded)) {
       const query = { message, always, wins, first: results.length > 0 && results.length + 1 };
-      const request = { method: "POST", path, query, headers, body: part.join(""), queuedAt };
-      results.push(...(await transport.retry(request, (limited) => attempt(transport, limited, part.length))));
+      const marks = unrepeatable.slice(results.length, results.length + part.length);
+      const request = { method: "POST", path, query, headers, body: part.join(""), queuedAt, isUnrepeatable: marks.includes(true) };
+      const isReplay = (answers: LineResponse[]): boolean => answers.every(({ replayed }, index) => replayed || !marks[index]);
+      const answers = await transport.retry(request, (limited) => attempt(transport, limited, part.length), isReplay);
+      results.push(...answers.map(parseResult));
     }
     return results;
   };
@@ -78,11 +90,16 @@ function* parts(lines: string[]): Generator<string[], void> {
   if (part.length > 0) yield part;
 }
 
-async function attempt(transport: Transport, request: Request, count: number): Promise<BatchResult[]> {
+async function attempt(transport: Transport, request: Request, count: number): Promise<LineResponse[]> {
   const lines = (await transport.read(request)).body.split("\n").slice(0, -1);
   if (lines.length !== count) throw connectionLost(`the batch ended with ${lines.length} results for ${count} lines`);
-  return lines.map((line) => {
-    const { doc, heads = [], error } = JSON.parse(line) as { doc?: string; heads?: string[]; error?: { status: number } };
-    return { name: doc, heads, error: error && new Refused(error.status, JSON.stringify(error)) };
-  });
+  const answers = lines.map((line) => JSON.parse(line) as LineResponse);
+  // Another node may have applied this line, so its error is not the line's outcome.
+  const refused = request.replayOnly && answers.find(({ error }) => error);
+  if (refused) throw parseResult(refused).error;
+  return answers;
+}
+
+function parseResult({ doc, heads = [], error }: LineResponse): BatchResult {
+  return { name: doc, heads, error: error && new Refused(error.status, JSON.stringify(error)) };
 }

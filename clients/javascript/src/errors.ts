@@ -6,6 +6,8 @@ const TRANSIENT_STATUSES = [408, 502, 503, 504];
 const TRANSIENT_CODES = /^(ECONN\w+|E(HOST|NET)\w+|E[MN]FILE|EPIPE|ETIMEDOUT|ENOENT|EAGAIN|EADDRNOTAVAIL|ENOTFOUND|EAI_AGAIN)$/;
 /** Those of them that arise only before there is a connection. */
 const UNSENT_CODES = /^(ECONNREFUSED|E[MN]FILE|ENOENT|EADDRNOTAVAIL|ENOTFOUND|EAI_AGAIN)$/;
+/** Errors that arose before their request was sent. A code cannot always tell: a timeout can come at any point. */
+const unsentErrors = new WeakSet<Error>();
 
 interface Problem {
   code?: string;
@@ -31,7 +33,8 @@ export class Refused extends StarlingError {
   /** The prefix of the rule in `.starling-rules` that refused the write. */
   readonly rule?: string;
 
-  constructor(readonly status: number, body: string) {
+  /** @param retryAfter The header `Retry-After`, as it was received. */
+  constructor(readonly status: number, body: string, readonly retryAfter?: string) {
     const { code, detail, hint, joining = false, line, rule } = parseProblem(status, body);
     super(`${code ? `${code}: ` : ""}${detail}${hint ? `; ${hint}` : ""}`);
     this.code = code;
@@ -42,7 +45,10 @@ export class Refused extends StarlingError {
   }
 }
 
-/** The node gave no final answer in time. A write may have been applied: repeat it with this `requestId`. */
+/**
+ * The node gave no final answer. A write may have been applied.
+ * Repeating it with this `requestId` is safe only on the same node. Another node would apply it again.
+ */
 export class Unavailable extends StarlingError {
   override readonly name = "Unavailable";
 
@@ -80,13 +86,27 @@ export const connectionLost = (why: string): Error => Object.assign(new Error(wh
 
 /** Returns true if the same request may succeed later without an operator's help. */
 export function isTransient(error: unknown): boolean {
-  if (error instanceof Refused) return TRANSIENT_STATUSES.includes(error.status) || error.joining;
+  if (error instanceof Refused) return TRANSIENT_STATUSES.includes(error.status) || error.joining || isRateLimit(error) || isProxyFault(error);
   return error instanceof Error && "code" in error && TRANSIENT_CODES.test(String(error.code));
+}
+
+/** Returns true for a proxy's 429. */
+export const isRateLimit = (error: Refused): boolean => !error.code && error.status === 429;
+
+/** Returns true for a proxy's 5xx that does not just mean an unreachable node, such as 500 or 524. */
+export const isProxyFault = (error: unknown): boolean =>
+  error instanceof Refused && !error.code && error.status >= 500 && !TRANSIENT_STATUSES.includes(error.status);
+
+/** Marks an error for `mayHaveApplied`, and returns it. */
+export function unsent(error: Error): Error {
+  unsentErrors.add(error);
+  return error;
 }
 
 /** Returns false if a transient error shows that its attempt wrote nothing. */
 export function mayHaveApplied(error: Error & { code?: string }): boolean {
-  return error instanceof Refused ? error.status >= 500 && !error.joining : !UNSENT_CODES.test(String(error.code));
+  if (error instanceof Refused) return error.status >= 500 && !error.joining && error.code !== "busy";
+  return !unsentErrors.has(error) && !UNSENT_CODES.test(String(error.code));
 }
 
 /** Returns true if a final error can arise before the node looks up the request ID of an earlier attempt. */

@@ -200,7 +200,10 @@ export class Follower {
     if (error instanceof Refused && error.code === "position-of-another-store") {
       this.#replaces = this.#copy.values.size > 0 ? this.#copy.position : undefined;
       this.#copy.position = undefined;
-    } else if (!this.#transport.mayPass(error, { hasBegun: this.#copy.version > 0 })) {
+      // The node's error advises a new watch, which the follower starts by itself. So it is not reported.
+      return true;
+    }
+    if (!this.#transport.mayPass(error, { hasBegun: this.#copy.version > 0 })) {
       this.#failure = error;
       this.#wake();
       return false;

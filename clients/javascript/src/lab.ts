@@ -161,7 +161,7 @@ export class Lab {
   }
 
   /** Returns a client for the lab's space on one node. */
-  async space(node: string, options: Pick<Options, "retryMs" | "onRetry"> = {}): Promise<Space> {
+  async space(node: string, options: Pick<Options, "retryMs" | "atMostOnce" | "onRetry"> = {}): Promise<Space> {
     const { nodes, space } = await this.status();
     const found = nodes.find(({ name }) => name === node);
     if (!found) throw new StarlingError(`unknown node "${node}": expected one of ${nodes.map(({ name }) => name).join(", ")}`);

@@ -4,7 +4,7 @@ import { randomUUID } from "node:crypto";
 import http from "node:http";
 import https from "node:https";
 import { urlToHttpOptions } from "node:url";
-import { connectionLost } from "./errors.js";
+import { connectionLost, unsent } from "./errors.js";
 import { type Exchange, FIRST_CONNECT_MAX_MS, type Platform, SILENCE_MAX_MS } from "./platform.js";
 
 /** Time after which a name's next address is tried (RFC 8305, section 5). It grows with the limit for connecting. */
@@ -17,7 +17,9 @@ export const nodePlatform: Platform = {
       throw new TypeError(`invalid node address "${node}": use unix:PATH, http://HOST:PORT or https://HOST:PORT`);
     }
     const url = new URL(node);
-    return exchange({ ...urlToHttpOptions(url), ca: ca && Buffer.from(ca) }, url.pathname.replace(/\/$/, ""));
+    // Node.js 18 takes a copy of all these options for a URL, and then ignores the request's path.
+    const { protocol, hostname, port, auth } = urlToHttpOptions(url);
+    return exchange({ protocol, hostname, port, auth, ca: ca && Buffer.from(ca) }, url.pathname.replace(/\/$/, ""));
   },
   randomId: () => randomUUID(),
 };
@@ -29,21 +31,30 @@ function exchange(options: https.RequestOptions, root: string): Exchange {
     const connection = { ...options, autoSelectFamily: true, autoSelectFamilyAttemptTimeout: growth * FIRST_ADDRESS_MAX_MS };
     const response = await new Promise<http.IncomingMessage>((resolve, reject) => {
       const request = protocol.request({ ...connection, method, path: root + target, headers, signal, timeout: silenceMaxMs }, resolve);
-      if (connectMaxMs) limitConnecting(request, connectMaxMs);
+      const isConnecting = superviseConnecting(request, connectMaxMs);
       request.on("timeout", () => request.destroy(connectionLost("the node does not answer")));
-      request.on("error", reject).end(body);
+      request.on("error", (error) => reject(isConnecting() ? unsent(error) : error)).end(body);
     });
     return { status: response.statusCode ?? 0, headers: response.headers, body: response.setEncoding("utf8") };
   };
 }
 
-/** Fails a request that has no connection in time, including the TLS handshake. None of it has been sent by then. */
-function limitConnecting(request: http.ClientRequest, connectMaxMs: number): void {
+/**
+ * Fails a request that has no connection in time, including the TLS handshake.
+ * Returns a function that is true until there is one. None of the request has been sent by then.
+ */
+function superviseConnecting(request: http.ClientRequest, connectMaxMs?: number): () => boolean {
+  let isConnecting = false;
   request.once("socket", (socket) => {
     if (!socket.connecting) return;
+    isConnecting = true;
     const fail = () => request.destroy(Object.assign(new Error("the connection attempt timed out"), { code: "ETIMEDOUT" }));
-    const timer = setTimeout(fail, connectMaxMs);
-    socket.once("encrypted" in socket ? "secureConnect" : "connect", () => clearTimeout(timer));
+    const timer = connectMaxMs ? setTimeout(fail, connectMaxMs) : undefined;
+    socket.once("encrypted" in socket ? "secureConnect" : "connect", () => {
+      isConnecting = false;
+      clearTimeout(timer);
+    });
     request.once("close", () => clearTimeout(timer));
   });
+  return () => isConnecting;
 }

@@ -9,6 +9,7 @@ import { encode, isPromise, type Json, type JsonObject, keepFloats, type Storabl
 import { refuseUnknown } from "./options.js";
 import { WriteOrder } from "./queues.js";
 import { register, type Registration } from "./registration.js";
+import { isUnrepeatable } from "./repeats.js";
 import { type Freshness, isReady, readFreshness } from "./replication.js";
 import { parseTransaction, type Transaction, type TransactionLine, type TransactionResponse } from "./transaction.js";
 import type { Request, Transport } from "./transport.js";
@@ -143,7 +144,8 @@ export class SpaceClient {
   /** Applies a JSON Patch (RFC 6902) atomically. */
   async patch<T>(name: string, steps: StorableObject<T>[], options: WriteOptions = {}): Promise<Written> {
     const headers = { "Content-Type": "application/json-patch+json" };
-    return this.#write({ method: "PATCH", path: this.#route("docs", name), headers, body: encode(steps) }, options);
+    const request = { method: "PATCH", path: this.#route("docs", name), headers, body: encode(steps) };
+    return this.#write({ ...request, isUnrepeatable: isUnrepeatable({ op: "patch", patch: steps }) }, options);
   }
 
   /**
@@ -158,14 +160,13 @@ export class SpaceClient {
     value: Json | (T & Storable<T>),
     { always, wins, ...options }: WriteOptions & { always?: boolean; wins?: boolean } = {},
   ): Promise<Written> {
-    const body = encode({ op: "set", pointer, value });
-    return this.#write({ method: "POST", path: this.#route("ops", name), query: { always, wins }, body }, options);
+    return this.#write({ ...this.#operation(name, { op: "set", pointer, value }), query: { always, wins } }, options);
   }
 
   /** Adds to a counter, and creates it if it is absent. */
   async increment(name: string, pointer: string, by = 1, options: WriteOptions = {}): Promise<Written> {
     const increments = options.ifHeads || options.ifAbsent ? undefined : name;
-    return this.#write({ method: "POST", path: this.#route("ops", name), body: encode({ op: "increment", pointer, by }), increments }, options);
+    return this.#write({ ...this.#operation(name, { op: "increment", pointer, by }), increments }, options);
   }
 
   /** Deletes a document. */
@@ -192,7 +193,7 @@ export class SpaceClient {
    */
   async transact<T>(lines: Iterable<TransactionLine<T>>, options: CommitOptions = {}): Promise<Transaction> {
     const writes = [...lines];
-    const request = { method: "POST", path: `${this.#path}/transactions`, body: encode({ writes }) };
+    const request = { method: "POST", path: `${this.#path}/transactions`, body: encode({ writes }), isUnrepeatable: writes.some(isUnrepeatable) };
     const transaction = parseTransaction(await this.#commit<TransactionResponse>(namesIn(writes), request, options, "CommitOptions"));
     for (const { name, heads } of transaction.results) this.#ownWrites.record(name, heads);
     return transaction;
@@ -218,7 +219,7 @@ export class SpaceClient {
 
   /** Ends a conflict with `value`, or with the value that a read shows. */
   async resolve<T>(name: string, pointer: string, value?: Json | (T & Storable<T>), options: WriteOptions = {}): Promise<Written> {
-    return this.#write({ method: "POST", path: this.#route("ops", name), body: encode({ op: "resolve", pointer, value }) }, options);
+    return this.#write(this.#operation(name, { op: "resolve", pointer, value }), options);
   }
 
   /**
@@ -290,6 +291,10 @@ export class SpaceClient {
     return `${this.#path}/${kind}/${encodeURIComponent(name)}`;
   }
 
+  #operation(name: string, operation: object): Request {
+    return { method: "POST", path: this.#route("ops", name), body: encode(operation), isUnrepeatable: isUnrepeatable(operation) };
+  }
+
   #entry(name: string, value: object, ttlMs: number): Request {
     return { method: "PUT", path: this.#route("docs", name), query: { ttl: duration(ttlMs) }, body: encode(value) };
   }
@@ -312,7 +317,8 @@ export class SpaceClient {
     const query = { ...request.query, if_heads: ifHeads?.join() };
     const headers = { ...request.headers, ...(ifAbsent && { "If-None-Match": "*" }) };
     const name = decodeURIComponent(request.path.slice(request.path.lastIndexOf("/") + 1));
-    const body = await this.#commit<Response>([name], { ...request, query, headers }, options, "WriteOptions");
+    const complete = { ...request, query, headers, isUnrepeatable: Boolean(request.isUnrepeatable || ifHeads || ifAbsent) };
+    const body = await this.#commit<Response>([name], complete, options, "WriteOptions");
     const { heads, changed, created = false, conflict = false, confirmed, base } = body;
     this.#ownWrites.record(name, heads);
     return { heads, changed, created, conflict, confirmed: confirmed?.satisfied, ...(base && { base }) };

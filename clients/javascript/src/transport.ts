@@ -1,7 +1,7 @@
 // Requests to a node: tokens, errors and retries. The platform carries them.
 
-import { pauseMs, sleep } from "./backoff.js";
-import { connectionLost, isTransient, mayHaveApplied, precedesRequestId, Refused, Unavailable, Waiting } from "./errors.js";
+import { pauseMs, requestedPauseMs, sleep } from "./backoff.js";
+import { connectionLost, isProxyFault, isTransient, mayHaveApplied, precedesRequestId, Refused, Unavailable, unsent, Waiting } from "./errors.js";
 import { type Exchange, FIRST_CONNECT_MAX_MS, nextConnectMaxMs, type Platform, SILENCE_MAX_MS } from "./platform.js";
 import { Slots } from "./queues.js";
 
@@ -10,16 +10,28 @@ const CALLS_MAX = 64;
 const TOKEN_WAITS_MAX = 64;
 const LOCAL_WAITS_MAX = 384;
 
+const REPEAT_WARNING =
+  "was retried after an attempt that may have been applied, so it may have applied twice, or although it was refused;" +
+  " set atMostOnce if this address can lead to several nodes";
+const NO_REPLAY =
+  "the write may have been applied, and the node that answered its retry did not confirm that; read the document before you write again";
+
 export interface Options {
   /** A function is called for each request, and a 401 is then retried. */
   token?: string | (() => string | Promise<string>);
   /** PEM certificates to trust in place of Node.js's own. */
   ca?: string | Uint8Array;
   /**
-   * Time for which a call retries before it throws `Unavailable`. Default: 60 s. A proxy's 502, 503 and 504 are retried too.
-   * One attempt fails after 45 s of silence, whatever this is.
+   * Time for which a call retries before it throws `Unavailable`. Default: 60 s. A proxy's 429, 502, 503 and 504 are retried too.
+   * After its other 5xx, a read is retried and a write throws `Unavailable`. One attempt fails after 45 s of silence, whatever this is.
    */
   retryMs?: number;
+  /**
+   * Set this if the address can lead to several nodes. A write that is conditional or can apply twice, such as an increment, then throws
+   * `Unavailable` if it may have been applied and the node that gets its retry does not know it. Without this, that node applies it
+   * again, and the client warns on the console.
+   */
+  atMostOnce?: boolean;
   /** Receives the errors of followers, watches and registrations that are retried in the background, and `Waiting`. Default: the console. */
   onRetry?: (error: Error) => void;
 }
@@ -38,6 +50,10 @@ export interface Request {
   connectMaxMs?: number;
   /** When the call began to wait for earlier writes, by `performance.now`. */
   queuedAt?: number;
+  /** True for a write that is conditional or can apply twice. */
+  isUnrepeatable?: boolean;
+  /** Asks for the answer to an earlier attempt. A node that has none writes nothing, and refuses. */
+  replayOnly?: boolean;
 }
 
 export interface Answer<Body> {
@@ -50,6 +66,8 @@ export interface Decoded<Body> extends Answer<Body> {
   text: string;
 }
 
+type Attempt<Result> = (request: Request) => Promise<Result>;
+
 export class Transport {
   readonly retryMs: number;
   readonly onRetry: (error: Error) => void;
@@ -57,15 +75,17 @@ export class Transport {
   readonly #node: string;
   readonly #exchange: Exchange;
   readonly #token: Options["token"];
+  readonly #atMostOnce: boolean;
   readonly #calls = new Slots(CALLS_MAX);
   readonly #waits: Slots;
   /** When and why a call last ran out of retries, unless one has succeeded since. */
   #outage: { failedAt: number; why: Error } | undefined;
 
-  constructor(platform: Platform, node: string, { token, ca, retryMs = 60_000, onRetry }: Options) {
+  constructor(platform: Platform, node: string, { token, ca, retryMs = 60_000, atMostOnce = false, onRetry }: Options) {
     this.#node = node;
     this.#exchange = platform.open(node, ca);
     this.#token = token;
+    this.#atMostOnce = atMostOnce;
     this.#waits = new Slots(token ? TOKEN_WAITS_MAX : LOCAL_WAITS_MAX);
     this.randomId = platform.randomId;
     this.retryMs = retryMs;
@@ -79,7 +99,7 @@ export class Transport {
   /** Makes one attempt, and returns the body of a successful response in pieces. */
   async send(request: Request, signal?: AbortSignal): Promise<Answer<AsyncIterable<string>>> {
     const { method, path, query = {}, body, headers, waitMs = 0, silenceMaxMs = SILENCE_MAX_MS } = request;
-    const given = Object.entries(query).filter(([, value]) => value !== undefined && value !== false);
+    const given = Object.entries({ ...query, replay_only: request.replayOnly }).filter(([, value]) => value !== undefined && value !== false);
     const search = given.map(([name, value]) => `${name}=${encodeURIComponent(String(value))}`).join("&");
     const response = await this.#exchange({
       method,
@@ -90,7 +110,7 @@ export class Transport {
       connectMaxMs: request.connectMaxMs,
       signal,
     });
-    if (response.status >= 300) throw new Refused(response.status, await text(response.body));
+    if (response.status >= 300) throw new Refused(response.status, await text(response.body), response.headers["retry-after"]?.toString());
     return response;
   }
 
@@ -108,11 +128,11 @@ export class Transport {
 
   /** Like `attempt`, with retries. */
   call<Body>(request: Request): Promise<Decoded<Body>> {
-    return this.retry(request, (limited) => this.attempt<Body>(limited));
+    return this.retry(request, (limited) => this.attempt<Body>(limited), ({ headers }) => headers["starling-replayed"] === "true");
   }
 
   /** Waits for a slot, and repeats an idempotent request until it gets a final answer or `retryMs` has passed. */
-  async retry<Result>(request: Request, attempt: (request: Request) => Promise<Result>): Promise<Result> {
+  async retry<Result>(request: Request, attempt: Attempt<Result>, isReplay: (result: Result) => boolean): Promise<Result> {
     const { queuedAt = performance.now() } = request;
     const slots = request.waitMs ? this.#waits : this.#calls;
     return slots.run(async () => {
@@ -120,37 +140,54 @@ export class Transport {
       if (this.#outage && this.#outage.failedAt > queuedAt && performance.now() - queuedAt >= this.retryMs) {
         throw this.unavailable(this.#outage.why, request.headers?.["Idempotency-Key"]);
       }
-      const result = await this.#repeat(request, attempt);
+      const result = await this.#repeat(request, attempt, isReplay);
       this.#outage = undefined;
       return result;
     });
   }
 
-  async #repeat<Result>(request: Request, attempt: (request: Request) => Promise<Result>): Promise<Result> {
-    const requestId = request.headers?.["Idempotency-Key"];
+  async #repeat<Result>(request: Request, attempt: Attempt<Result>, isReplay: (result: Result) => boolean): Promise<Result> {
     let isInDoubt = false;
+    let mayRepeat = false;
     const deadline = performance.now() + this.retryMs;
     let connectMaxMs = FIRST_CONNECT_MAX_MS;
-    for (let failures = 0; ; failures++) {
-      const canRetry = performance.now() + connectMaxMs < deadline;
-      try {
-        return await attempt(canRetry ? { ...request, connectMaxMs } : request);
-      } catch (error) {
-        const why = error as Error;
-        if (!this.isTransient(why)) {
-          if (!(requestId && isInDoubt && precedesRequestId(why))) throw why;
-          throw new Unavailable(`the write may have been applied, and its retry failed: ${describe(why)}`, why, requestId);
+    try {
+      for (let failures = 0; ; failures++) {
+        // A socket always leads to the node that knows the request ID.
+        if (isInDoubt && request.isUnrepeatable && !this.isSocket) {
+          request = { ...request, replayOnly: this.#atMostOnce };
+          mayRepeat = !this.#atMostOnce;
         }
-        isInDoubt ||= mayHaveApplied(why);
-        const remaining = deadline - performance.now();
-        if (remaining <= 0) {
-          this.#outage = { failedAt: performance.now(), why };
-          throw this.unavailable(why, requestId);
+        const canRetry = performance.now() + connectMaxMs < deadline;
+        try {
+          const result = await attempt(canRetry ? { ...request, connectMaxMs } : request);
+          mayRepeat &&= !isReplay(result);
+          return result;
+        } catch (error) {
+          const why = error as Error;
+          this.#throwIfFinal(request, why, { isInDoubt });
+          isInDoubt ||= mayHaveApplied(why);
+          const remaining = deadline - performance.now();
+          if (remaining <= 0) {
+            this.#outage = { failedAt: performance.now(), why };
+            throw this.unavailable(why, request.headers?.["Idempotency-Key"]);
+          }
+          connectMaxMs = nextConnectMaxMs(connectMaxMs, error);
+          await sleep(Math.min(Math.max(pauseMs(failures), requestedPauseMs(why)), remaining));
         }
-        connectMaxMs = nextConnectMaxMs(connectMaxMs, error);
-        await sleep(Math.min(pauseMs(failures), remaining));
       }
+    } finally {
+      if (mayRepeat) console.warn(`${this.#node}: ${request.method} ${request.path} ${REPEAT_WARNING}`);
     }
+  }
+
+  #throwIfFinal(request: Request, why: Error, { isInDoubt }: { isInDoubt: boolean }): void {
+    const requestId = request.headers?.["Idempotency-Key"];
+    if (requestId && isProxyFault(why)) throw new Unavailable(`the write may have been applied: ${describe(why)}`, why, requestId);
+    if (this.isTransient(why)) return;
+    if (request.replayOnly) throw new Unavailable(NO_REPLAY, why, requestId);
+    if (!(requestId && isInDoubt && precedesRequestId(why))) throw why;
+    throw new Unavailable(`the write may have been applied, and its retry failed: ${describe(why)}`, why, requestId);
   }
 
   /** A refused token is worth a retry if a function can supply another. */
@@ -176,7 +213,7 @@ export class Transport {
       if (typeof token === "function") token = await token();
     } catch (error) {
       // The token's source can be away for a while, as the node can.
-      throw connectionLost(`the token function failed: ${error}`);
+      throw unsent(connectionLost(`the token function failed: ${error}`));
     }
     return token ? { Authorization: `Bearer ${token.trim()}` } : {};
   }

@@ -10,7 +10,7 @@ import { describe, it } from "node:test";
 import { fileURLToPath } from "node:url";
 import { Space, Unavailable } from "starling-client";
 import { freePort, Node, until } from "../../../tools/release/web/nodes.mjs";
-import { all, QUIET, shop, start } from "./fixtures.mjs";
+import { all, forward, QUIET, shop, start } from "./fixtures.mjs";
 
 const { TEST_CERTIFICATE, TEST_KEY } = process.env;
 
@@ -95,9 +95,7 @@ describe("the client", { concurrency: true, timeout: 300_000 }, () => {
     const { node, space } = await shop(test);
     const faults = ["drop", 502, 503, 504];
     const proxy = http.createServer(async (request, response) => {
-      const path = `/${request.url.split("/starling/")[1]}`;
-      const options = { socketPath: `${node.directory}/api.sock`, method: request.method, path, headers: request.headers };
-      const [answer] = await once(request.pipe(http.request(options)), "response");
+      const answer = await forward(request, node, `/${request.url.split("/starling/")[1]}`);
       const fault = faults.shift();
       if (!fault) return answer.pipe(response);
       answer.resume();

@@ -1,10 +1,15 @@
 // A node with the space `shop` for each test, and a proxy that fails on request.
 
+import { webcrypto } from "node:crypto";
 import { once } from "node:events";
 import http from "node:http";
 import { pipeline } from "node:stream";
+import { buffer } from "node:stream/consumers";
 import { Space } from "starling-client";
 import { freePort, Node } from "../../../tools/release/web/nodes.mjs";
+
+// The browser's client needs this global, which Node.js 18 lacks.
+globalThis.crypto ??= webcrypto;
 
 export const QUIET = { onRetry() {} };
 let started = 0;
@@ -33,16 +38,25 @@ export async function follow(test, space, options) {
   return follower;
 }
 
+/**
+ * Passes a request on in one write, and returns the answer. A pipe would end with an empty write. On Node.js 18, which asks the node to
+ * close the connection, that fails with EPIPE if the node has already answered.
+ */
+export async function forward(request, node, path = request.url) {
+  const body = await buffer(request);
+  const headers = { ...request.headers, host: "localhost" };
+  const upstream = http.request({ socketPath: `${node.directory}/api.sock`, method: request.method, path, headers });
+  return new Promise((resolve, reject) => upstream.on("response", resolve).on("error", reject).end(body));
+}
+
 /** Relays requests to a node. While its `status` is set, it answers new ones with that error. `open` counts those in progress. */
 export async function startProxy(test, node) {
   const server = http.createServer((request, response) => {
     if (proxy.status) return response.writeHead(proxy.status).end("<html>");
     proxy.open++;
     response.on("close", () => proxy.open--);
-    const { method, url: path, headers } = request;
     const relay = (answer) => pipeline(answer, response.writeHead(answer.statusCode, answer.headers), () => {});
-    const upstream = http.request({ socketPath: `${proxy.node.directory}/api.sock`, method, path, headers }, relay);
-    request.pipe(upstream).on("error", () => response.destroy());
+    forward(request, proxy.node).then(relay, () => response.destroy());
   });
   await once(server.listen(0, "127.0.0.1"), "listening");
   test.after(() => server.close());

@@ -4,10 +4,12 @@ import json
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import compress
 from typing import Any
 
 from .encoding import as_object, encode
 from .errors import Refused
+from .repeats import is_unrepeatable
 from .transport import Request, Transport
 
 # Below nginx's default limit of 1 MB. A longer line is sent alone.
@@ -27,13 +29,19 @@ class BatchResult:
 
 
 def send(transport: Transport, request: Request, lines: Iterable[Mapping[str, Any]]) -> list[BatchResult]:
+    encoded: list[bytes] = []
+    unrepeatable: list[bool] = []
     # A value that cannot be encoded must stop the batch before its first write.
-    encoded = [encode(as_object(line)) + b"\n" for line in lines]
+    for line in map(as_object, lines):
+        encoded.append(encode(line) + b"\n")
+        unrepeatable.append(is_unrepeatable(line))
     results: list[BatchResult] = []
     for part in _parts(encoded):
         query = {**request.query, "first": len(results) + 1 if results else None}
-        numbered = replace(request, query=query, content=b"".join(part))
-        results += transport.retry(numbered, partial(_attempt, transport, len(part)))
+        marks = unrepeatable[len(results) : len(results) + len(part)]
+        numbered = replace(request, query=query, content=b"".join(part), is_unrepeatable=any(marks))
+        answers = transport.retry(numbered, partial(_attempt, transport, len(part)), partial(_is_replay, marks))
+        results += map(_result, answers)
     return results
 
 
@@ -50,11 +58,20 @@ def _parts(lines: list[bytes]) -> Iterator[list[bytes]]:
         yield part
 
 
-def _attempt(transport: Transport, count: int, request: Request) -> list[BatchResult]:
+def _attempt(transport: Transport, count: int, request: Request) -> list[dict[str, Any]]:
     lines = transport.read(request)[0].split(b"\n")[:-1]
     if len(lines) != count:
         raise ConnectionError(f"the batch ended with {len(lines)} results for {count} lines")
-    return [_result(json.loads(line)) for line in lines]
+    answers = [json.loads(line) for line in lines]
+    for answer in answers if request.replay_only else ():
+        # Another node may have applied this line, so its error is not the line's outcome.
+        if error := _result(answer).error:
+            raise error
+    return answers
+
+
+def _is_replay(unrepeatable: list[bool], answers: list[dict[str, Any]]) -> bool:
+    return all(answer.get("replayed") for answer in compress(answers, unrepeatable))
 
 
 def _result(line: dict[str, Any]) -> BatchResult:

@@ -2,8 +2,9 @@
 
 import http.client
 import json
-import socket
 import ssl
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 # A timed-out request, a busy or stopping node, and a proxy that cannot reach the node.
@@ -17,7 +18,7 @@ class StarlingError(Exception):
 class Refused(StarlingError):
     """An error response. Match on `code`, which is None if the response came from a proxy."""
 
-    def __init__(self, status: int, body: bytes) -> None:
+    def __init__(self, status: int, body: bytes, retry_after: str | None = None) -> None:
         super().__init__(status, body)
         try:
             problem = json.loads(body)
@@ -35,13 +36,18 @@ class Refused(StarlingError):
         self.line: int | None = problem.get("line")
         # The prefix of the rule in `.starling-rules` that refused the write.
         self.rule: str | None = problem.get("rule")
+        # The header `Retry-After`, as it was received.
+        self.retry_after = retry_after
 
     def __str__(self) -> str:
         return ": ".join(filter(None, [self.code, self.detail])) + (f"; {self.hint}" if self.hint else "")
 
 
 class Unavailable(StarlingError):
-    """The node gave no final answer in time. A write may have been applied: repeat it with this `request_id`."""
+    """The node gave no final answer. A write may have been applied.
+
+    Repeating it with this `request_id` is safe only on the same node. Another node would apply it again.
+    """
 
     def __init__(self, message: str, request_id: str | None = None) -> None:
         super().__init__(message)
@@ -72,17 +78,39 @@ class Waiting(StarlingError):
 def is_transient(error: BaseException) -> bool:
     """Returns true if the same request may succeed later without an operator's help."""
     if isinstance(error, Refused):
-        return error.status in TRANSIENT_STATUSES or error.joining
+        return error.status in TRANSIENT_STATUSES or error.joining or is_rate_limit(error) or is_proxy_fault(error)
     if isinstance(error, ssl.SSLCertVerificationError | PermissionError):
         return False
     return isinstance(error, OSError | http.client.HTTPException)
 
 
+def is_rate_limit(error: Exception) -> bool:
+    """Returns true for a proxy's 429."""
+    return isinstance(error, Refused) and error.code is None and error.status == 429
+
+
+def is_proxy_fault(error: Exception) -> bool:
+    """Returns true for a proxy's 5xx that does not just mean an unreachable node, such as 500 or 524."""
+    if not isinstance(error, Refused) or error.code is not None:
+        return False
+    return error.status >= 500 and error.status not in TRANSIENT_STATUSES
+
+
+@contextmanager
+def before_sending() -> Iterator[None]:
+    """Marks the block's errors for `may_have_applied`. Their type cannot tell: a timeout can come at any point."""
+    try:
+        yield
+    except OSError as error:
+        vars(error)["_is_unsent"] = True
+        raise
+
+
 def may_have_applied(error: Exception) -> bool:
     """Returns false if a transient error shows that its attempt wrote nothing."""
     if isinstance(error, Refused):
-        return error.status >= 500 and not error.joining
-    return not isinstance(error, ConnectionRefusedError | FileNotFoundError | socket.gaierror)
+        return error.status >= 500 and not error.joining and error.code != "busy"
+    return "_is_unsent" not in vars(error)
 
 
 def precedes_request_id(error: Exception) -> bool:

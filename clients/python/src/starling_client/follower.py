@@ -217,9 +217,10 @@ class Follower:
 
     def _recover(self, error: Exception, pause_s: float) -> None:
         """Pauses before the next connection, or records the error as final."""
+        has_moved = isinstance(error, Refused) and error.code == "position-of-another-store"
         with self._changed:
             self._reason = error
-            if isinstance(error, Refused) and error.code == "position-of-another-store":
+            if has_moved:
                 self._replaces = self._copy.position if self._copy.values else None
                 self._copy.position = None
             elif not self._transport.may_pass(error, has_begun=self._copy.version > 0):
@@ -227,7 +228,9 @@ class Follower:
                 _open.discard(self)
                 self._changed.notify_all()
                 return
-        log.warning("%s: %s; reconnecting", self._transport.node, error)
+        # The node's error advises a new watch, which the follower starts by itself.
+        if not has_moved:
+            log.warning("%s: %s; reconnecting", self._transport.node, error)
         with self._changed:
             self._changed.wait_for(lambda: self._is_closed, pause_s)
 

@@ -149,13 +149,13 @@ class Lab:
             item["node"]: LabCopy(item.get("value"), item.get("conflicts", []), item.get("error")) for item in items
         }
 
-    def space(self, node: str, *, retry_s: float = 60) -> Space:
+    def space(self, node: str, *, retry_s: float = 60, at_most_once: bool = False) -> Space:
         """Returns a client for the lab's space on one node."""
         status = self.status()
         addresses = {each.name: each.api for each in status.nodes}
         if node not in addresses:
             raise StarlingError(f"unknown node {node!r}: expected one of {', '.join(addresses)}")
-        return Space(addresses[node], status.space, retry_s=retry_s)
+        return Space(addresses[node], status.space, retry_s=retry_s, at_most_once=at_most_once)
 
     def _control(self, route: str, **body: object) -> LabStatus:
         return _status(self._send(Request("POST", f"/api/{route}", body=body)))

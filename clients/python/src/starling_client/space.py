@@ -18,6 +18,7 @@ from .encoding import as_object
 from .errors import Refused
 from .follower import HOLD_DEFAULT_S, Follower, FollowOptions
 from .registration import registered
+from .repeats import is_unrepeatable
 from .replication import Freshness, is_ready, read_freshness
 from .transaction import Transaction, parse_transaction
 from .transport import Request, Token, Transport
@@ -91,9 +92,13 @@ class Space:
     system's certificates. A call retries for `retry_s` seconds and then raises `Unavailable`. An error response raises
     `Refused`. A `token` that is a function is called for each request, and a 401 is then retried.
 
-    A proxy's 502, 503 and 504 are retried too. One attempt fails after 45 s of silence, whatever `retry_s` is. Bytes,
-    awaitables and NaN in a value raise an error before anything is sent. If `name` is a pattern such as `site-*`, only
-    `follow` and `watch` work.
+    Set `at_most_once` if `node` can lead to several nodes. A write that is conditional or can apply twice, such as an
+    increment, then raises `Unavailable` if it may have been applied and the node that gets its retry does not know it.
+    Without the option, that node applies it again, and the client logs a warning.
+
+    A proxy's 429, 502, 503 and 504 are retried too. After its other 5xx, a read is retried and a write raises
+    `Unavailable`. One attempt fails after 45 s of silence, whatever `retry_s` is. Bytes, awaitables and NaN in a value
+    raise an error before anything is sent. If `name` is a pattern such as `site-*`, only `follow` and `watch` work.
     """
 
     def __init__(
@@ -104,8 +109,9 @@ class Space:
         token: Token | None = None,
         ca_cert: str | os.PathLike[str] | None = None,
         retry_s: float = 60,
+        at_most_once: bool = False,
     ) -> None:
-        self._transport = Transport(node, token, ca_cert, retry_s)
+        self._transport = Transport(node, token, ca_cert, retry_s, at_most_once=at_most_once)
         self._path = f"/v1/spaces/{quote(name, safe='')}"
         self._own_writes = OwnWrites(self._transport, self._path, partial(self._items, "docs", {}))
 
@@ -152,7 +158,9 @@ class Space:
     def patch(self, name: str, steps: Sequence[Mapping[str, Any]], **options: "Unpack[WriteOptions]") -> Written:
         """Applies a JSON Patch (RFC 6902) atomically."""
         kind = {"Content-Type": "application/json-patch+json"}
-        return self._write(Request("PATCH", self._route("docs", name), body=steps, headers=kind), options)
+        request = Request("PATCH", self._route("docs", name), body=steps, headers=kind)
+        request.is_unrepeatable = is_unrepeatable({"op": "patch", "patch": steps})
+        return self._write(request, options)
 
     def set(
         self,
@@ -171,12 +179,12 @@ class Space:
         """
         operation = {"op": "set", "pointer": pointer, "value": value}
         query = {"always": always, "wins": wins}
-        return self._write(Request("POST", self._route("ops", name), query, operation), options)
+        return self._write(replace(self._operation(name, operation), query=query), options)
 
     def increment(self, name: str, pointer: str, by: int = 1, **options: "Unpack[WriteOptions]") -> Written:
         """Adds to a counter, and creates it if it is absent."""
         operation = {"op": "increment", "pointer": pointer, "by": by}
-        return self._write(Request("POST", self._route("ops", name), body=operation), options)
+        return self._write(self._operation(name, operation), options)
 
     def delete(self, name: str, **options: "Unpack[WriteOptions]") -> Written:
         """Deletes a document."""
@@ -212,7 +220,9 @@ class Space:
         earlier refuses with `unknown-route`.
         """
         _refuse_unknown(CommitOptions, options)
-        request = Request("POST", f"{self._path}/transactions", body={"writes": [as_object(line) for line in lines]})
+        writes = [as_object(line) for line in lines]
+        request = Request("POST", f"{self._path}/transactions", body={"writes": writes})
+        request.is_unrepeatable = any(map(is_unrepeatable, writes))
         transaction = parse_transaction(self._commit(request, options))
         for result in transaction.results:
             self._own_writes.record(result.name, result.heads)
@@ -237,7 +247,7 @@ class Space:
     def resolve(self, name: str, pointer: str, value: object = _SHOWN, **options: "Unpack[WriteOptions]") -> Written:
         """Ends a conflict with `value`, or with the value that a read shows."""
         operation = {"op": "resolve", "pointer": pointer, **({} if value is _SHOWN else {"value": value})}
-        return self._write(Request("POST", self._route("ops", name), body=operation), options)
+        return self._write(self._operation(name, operation), options)
 
     def confirm(
         self,
@@ -325,6 +335,9 @@ class Space:
     def _route(self, kind: str, name: str) -> str:
         return f"{self._path}/{kind}/{quote(name, safe='')}"
 
+    def _operation(self, name: str, operation: Mapping[str, Any]) -> Request:
+        return Request("POST", self._route("ops", name), body=operation, is_unrepeatable=is_unrepeatable(operation))
+
     def _entry(self, name: str, value: Mapping[str, Any], ttl_s: float) -> Request:
         return Request("PUT", self._route("docs", name), {"ttl": _duration(ttl_s)}, as_object(value))
 
@@ -333,6 +346,7 @@ class Space:
         request.query = {**request.query, "if_heads": _joined(options.get("if_heads"))}
         if options.get("if_absent"):
             request.headers = {**request.headers, "If-None-Match": "*"}
+        request.is_unrepeatable |= is_unrepeatable(options)
         answer = self._commit(request, options)
         self._own_writes.record(unquote(request.path.rpartition("/")[2]), answer["heads"])
         return Written(

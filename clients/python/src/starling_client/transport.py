@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import logging
 import math
 import os
 import socket
@@ -13,9 +14,17 @@ from dataclasses import dataclass, field, replace
 from typing import Any, TypeVar
 from urllib.parse import urlencode, urlsplit
 
-from .backoff import pauses
+from .backoff import pauses, requested_pause_s
 from .encoding import encode
-from .errors import Refused, Unavailable, is_transient, may_have_applied, precedes_request_id
+from .errors import (
+    Refused,
+    Unavailable,
+    before_sending,
+    is_proxy_fault,
+    is_transient,
+    may_have_applied,
+    precedes_request_id,
+)
 from .slots import CALLS_MAX, LOCAL_WAITS_MAX, TOKEN_WAITS_MAX, Slots
 
 # Longest silence on a connection. The node answers `busy` after 30 s, and an idle watch sends a comment every 15 s.
@@ -23,8 +32,19 @@ SILENCE_MAX_S = 45.0
 # Allows for two lost SYN packets, which TCP repeats after 1 s and 3 s.
 FIRST_CONNECT_MAX_S = 5.0
 
+REPEAT_WARNING = (
+    "was retried after an attempt that may have been applied, so it may have applied twice, or although it was refused;"
+    " set at_most_once=True if this address can lead to several nodes"
+)
+NO_REPLAY = (
+    "the write may have been applied, and the node that answered its retry did not confirm that;"
+    " read the document before you write again"
+)
+
 Token = str | Callable[[], str]
 Result = TypeVar("Result")
+
+log = logging.getLogger(__package__)
 
 
 @dataclass
@@ -42,9 +62,14 @@ class Request:
     silence_max_s: float = SILENCE_MAX_S
     # A shorter limit for connecting, set by callers that will retry.
     connect_max_s: float = math.inf
+    # True for a write that is conditional or can apply twice.
+    is_unrepeatable: bool = False
+    # Asks for the answer to an earlier attempt. A node that has none writes nothing, and refuses.
+    replay_only: bool = False
 
     def target(self) -> str:
-        given = {name: value for name, value in self.query.items() if value is not None and value is not False}
+        query = {**self.query, "replay_only": self.replay_only}
+        given = {name: value for name, value in query.items() if value is not None and value is not False}
         return f"{self.path}?{urlencode({name: 'true' if value is True else value for name, value in given.items()})}"
 
 
@@ -80,9 +105,18 @@ def next_connect_max_s(last_s: float, error: Exception) -> float:
 
 
 class Transport:
-    def __init__(self, node: str, token: Token | None, ca_cert: str | os.PathLike[str] | None, retry_s: float) -> None:
+    def __init__(
+        self,
+        node: str,
+        token: Token | None,
+        ca_cert: str | os.PathLike[str] | None,
+        retry_s: float,
+        *,
+        at_most_once: bool = False,
+    ) -> None:
         self.node = node
         self.retry_s = retry_s
+        self._at_most_once = at_most_once
         self._url = urlsplit(node)
         self._socket = node.removeprefix("unix:") if node.startswith("unix:") else None
         if not (self._socket or self._url.scheme in ("http", "https") and self._url.hostname):
@@ -104,14 +138,15 @@ class Transport:
     def send(self, connection: http.client.HTTPConnection, request: Request) -> http.client.HTTPResponse:
         """Makes one attempt, and returns a successful response before its body is read."""
         root = "" if self._socket else self._url.path.rstrip("/")
-        headers = {"Content-Type": "application/json", **self._authorization(), **request.headers}
         body = request.content if request.body is None else encode(request.body)
-        if not connection.sock:
-            connect(connection, request.connect_max_s)
+        with before_sending():
+            headers = {"Content-Type": "application/json", **self._authorization(), **request.headers}
+            if not connection.sock:
+                connect(connection, request.connect_max_s)
         connection.request(request.method, root + request.target(), body, headers)
         response = connection.getresponse()
         if response.status >= 300:
-            raise Refused(response.status, response.read())
+            raise Refused(response.status, response.read(), response.headers["Retry-After"])
         return response
 
     def read(self, request: Request) -> tuple[bytes, http.client.HTTPMessage]:
@@ -127,9 +162,11 @@ class Transport:
 
     def call(self, request: Request) -> tuple[Any, http.client.HTTPMessage]:
         """Like `attempt`, with retries."""
-        return self.retry(request, self.attempt)
+        return self.retry(request, self.attempt, lambda answer: answer[1]["Starling-Replayed"] == "true")
 
-    def retry(self, request: Request, attempt: Callable[[Request], Result]) -> Result:
+    def retry(
+        self, request: Request, attempt: Callable[[Request], Result], is_replay: Callable[[Result], bool]
+    ) -> Result:
         """Waits for a slot, and repeats an idempotent request until it gets a final answer or `retry_s` has passed."""
         queued_at = time.monotonic()
         slots = self._waits if request.wait_s else self._calls
@@ -139,32 +176,51 @@ class Transport:
                 failed_at, why = outage
                 if failed_at > queued_at and time.monotonic() - queued_at >= self.retry_s:
                     raise self.unavailable(why, request.headers.get("Idempotency-Key"))
-            result = self._repeat(request, attempt)
+            result = self._repeat(request, attempt, is_replay)
             self._outage = None
             return result
 
-    def _repeat(self, request: Request, attempt: Callable[[Request], Result]) -> Result:
-        request_id = request.headers.get("Idempotency-Key")
-        is_in_doubt = False
+    def _repeat(
+        self, request: Request, attempt: Callable[[Request], Result], is_replay: Callable[[Result], bool]
+    ) -> Result:
+        is_in_doubt = may_repeat = False
         deadline, backoff = time.monotonic() + self.retry_s, pauses()
         connect_max_s = FIRST_CONNECT_MAX_S
-        while True:
-            can_retry = time.monotonic() + connect_max_s < deadline
-            try:
-                return attempt(replace(request, connect_max_s=connect_max_s) if can_retry else request)
-            except Exception as error:
-                if not self.is_transient(error):
-                    if request_id and is_in_doubt and precedes_request_id(error):
-                        message = f"the write may have been applied, and its retry failed: {error}"
-                        raise Unavailable(message, request_id) from error
-                    raise
-                is_in_doubt = is_in_doubt or may_have_applied(error)
-                remaining = deadline - time.monotonic()
-                if remaining <= 0:
-                    self._outage = (time.monotonic(), str(error))
-                    raise self.unavailable(error, request_id) from error
-                connect_max_s = next_connect_max_s(connect_max_s, error)
-                time.sleep(min(next(backoff), remaining))
+        try:
+            while True:
+                # A socket always leads to the node that knows the request ID.
+                if is_in_doubt and request.is_unrepeatable and not self._socket:
+                    request = replace(request, replay_only=self._at_most_once)
+                    may_repeat = not self._at_most_once
+                can_retry = time.monotonic() + connect_max_s < deadline
+                try:
+                    result = attempt(replace(request, connect_max_s=connect_max_s) if can_retry else request)
+                    may_repeat = may_repeat and not is_replay(result)
+                    return result
+                except Exception as error:
+                    self._raise_if_final(request, error, is_in_doubt=is_in_doubt)
+                    is_in_doubt = is_in_doubt or may_have_applied(error)
+                    remaining = deadline - time.monotonic()
+                    if remaining <= 0:
+                        self._outage = (time.monotonic(), str(error))
+                        raise self.unavailable(error, request.headers.get("Idempotency-Key")) from error
+                    connect_max_s = next_connect_max_s(connect_max_s, error)
+                    time.sleep(min(max(next(backoff), requested_pause_s(error)), remaining))
+        finally:
+            if may_repeat:
+                log.warning("%s: %s %s %s", self.node, request.method, request.path, REPEAT_WARNING)
+
+    def _raise_if_final(self, request: Request, error: Exception, *, is_in_doubt: bool) -> None:
+        request_id = request.headers.get("Idempotency-Key")
+        if request_id and is_proxy_fault(error):
+            raise Unavailable(f"the write may have been applied: {error}", request_id) from error
+        if self.is_transient(error):
+            return
+        if request.replay_only:
+            raise Unavailable(NO_REPLAY, request_id) from error
+        if request_id and is_in_doubt and precedes_request_id(error):
+            raise Unavailable(f"the write may have been applied, and its retry failed: {error}", request_id) from error
+        raise error
 
     def is_transient(self, error: Exception) -> bool:
         """A refused token is worth a retry if a function can supply another."""
