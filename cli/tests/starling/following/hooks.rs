@@ -130,7 +130,7 @@ fn a_command_learns_of_each_change_from_its_environment_and_its_input() {
 
 #[test]
 fn the_command_of_the_guide_bears_a_deletion() {
-    let guide = include_str!("../../../../docs/operate/operating.md");
+    let guide = include_str!("../../../../docs/build/applications.md");
     let command =
         guide.split("--exec '").nth(1).and_then(|rest| rest.split('\'').next()).expect("an example");
     let command = command
