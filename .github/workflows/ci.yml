@@ -43,6 +43,7 @@ jobs:
           save-if: ${{ github.ref == 'refs/heads/main' }}
       - run: cargo install --locked mdbook --version 0.5.2
       - run: mdbook build docs
+      - run: mdbook build docs/internals
       - uses: actions/upload-artifact@v4
         with:
           name: manual

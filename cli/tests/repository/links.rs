@@ -47,14 +47,15 @@ fn links_lead_to_a_file_and_a_heading() {
 }
 
 #[test]
-fn the_table_of_contents_has_every_page() {
-    let listed = Vec::from_iter(
-        links(include_str!("../../../docs/SUMMARY.md")).map(|link| Path::new("docs").join(link)),
-    );
+fn the_tables_of_contents_have_every_page() {
+    let manual = links(include_str!("../../../docs/SUMMARY.md")).map(|link| Path::new("docs").join(link));
+    let internals = links(include_str!("../../../docs/internals/SUMMARY.md"))
+        .map(|link| Path::new("docs/internals").join(link));
+    let listed = Vec::from_iter(manual.chain(internals));
     let is_missing =
         |path: &String| path.starts_with("docs/") && !listed.iter().any(|page| page == Path::new(path));
     assert_eq!(
         Vec::from_iter(files("md").into_iter().map(|page| page.path).filter(is_missing)),
-        ["docs/SUMMARY.md"]
+        ["docs/SUMMARY.md", "docs/internals/SUMMARY.md"]
     );
 }
