@@ -15,10 +15,10 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command as ClapCommand, CommandFactory, FromArgMatches, Parser};
 use starling_api::command::is_terminal_control;
 
-use crate::args::Global;
 use crate::dispatch::Command;
-use crate::failure::Failure;
 use crate::help;
+use crate::terminal::args::Global;
+use crate::terminal::failure::Failure;
 
 const AFTER_HELP: &str = "\
 Exit codes:
@@ -73,14 +73,14 @@ pub(crate) fn parse() -> Result<Cli, clap::Error> {
         habits::advise(error, hint.as_deref())
     })?;
     if let Some(warning) = prefix_of(&matches).and_then(|prefix| crate::prefix::warning(prefix)) {
-        crate::output::note(&warning);
+        crate::terminal::output::note(&warning);
     }
-    unclear_switches(&command, &matches).iter().for_each(|warning| crate::output::note(warning));
+    unclear_switches(&command, &matches).iter().for_each(|warning| crate::terminal::output::note(warning));
     let mut cli = Cli::from_arg_matches(&matches)?;
     given(&matches, &mut cli.global.given);
     help::ignored_options(&matches, &cli.global.given)
         .iter()
-        .for_each(|warning| crate::output::note(warning));
+        .for_each(|warning| crate::terminal::output::note(warning));
     // An explicit `--data-dir` selects that directory's node, even if `STARLING_NODE` is set.
     let is_given = |flag: &str| cli.global.given.contains(flag);
     if is_given("data_dir") && !is_given("node") {
@@ -95,7 +95,10 @@ pub(crate) fn print(error: &clap::Error) {
     // clap quotes the argument at fault, and removes only some controls from it.
     let has_control = |word: std::ffi::OsString| word.to_string_lossy().contains(is_terminal_control);
     if error.use_stderr() && std::env::args_os().any(has_control) {
-        let _ = std::io::Write::write_all(&mut std::io::stderr(), crate::escape::lines(&text).as_bytes());
+        let _ = std::io::Write::write_all(
+            &mut std::io::stderr(),
+            crate::terminal::escape::lines(&text).as_bytes(),
+        );
     } else {
         let _ = error.print();
     }

@@ -9,7 +9,7 @@ use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
 use starling_api::Client;
 
-use crate::failure::Failure;
+use crate::terminal::failure::Failure;
 use crate::web::{self, File, HTML, JSON, Reply, SCRIPT, Server, Site, error, response};
 
 const FILES: &[File] = &[

@@ -13,8 +13,8 @@ use starling_api::ExitCode as Exit;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::console::Console;
-use crate::failure::{Failure, Outcome};
-use crate::output::{Output, note};
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::output::{Output, note};
 use cluster::Cluster;
 use report::Report;
 use world::World;

@@ -5,13 +5,14 @@ use std::pin::Pin;
 
 use clap::Subcommand;
 use starling_api::ExitCode as Exit;
-use tokio::runtime::{Builder, Runtime};
 
-use crate::across;
-use crate::args::Global;
 use crate::commands;
-use crate::failure::{Failure, Outcome};
-use crate::output::{Layout, Output};
+use crate::commands::{backup, compact, config, restore, verify};
+use crate::remote::across;
+use crate::signals::runtime;
+use crate::terminal::args::Global;
+use crate::terminal::failure::Outcome;
+use crate::terminal::output::{Layout, Output};
 
 /// Builds the clap definition, for `completions` and `man`.
 type Definition = fn() -> clap::Command;
@@ -25,7 +26,7 @@ pub(crate) enum Command {
     Version(commands::version::VersionArgs),
     Completions(commands::completions::CompletionsArgs),
     Man(commands::man::ManArgs),
-    Config(commands::offline::config::ConfigArgs),
+    Config(config::ConfigArgs),
     LogLevel(commands::log_level::LogLevelArgs),
     Space(commands::space::SpaceArgs),
     Invite(commands::invite::InviteArgs),
@@ -74,10 +75,10 @@ pub(crate) enum Command {
     Compare(commands::compare::CompareArgs),
     Quarantine(commands::quarantine::QuarantineArgs),
     Forks(commands::forks::ForksArgs),
-    Verify(commands::offline::verify::VerifyArgs),
-    Backup(commands::offline::backup::BackupArgs),
-    Compact(commands::offline::compact::CompactArgs),
-    Restore(commands::offline::restore::RestoreArgs),
+    Verify(verify::VerifyArgs),
+    Backup(backup::BackupArgs),
+    Compact(compact::CompactArgs),
+    Restore(restore::RestoreArgs),
     Sim(commands::sim::SimArgs),
     Lab(commands::lab::LabArgs),
 }
@@ -100,7 +101,7 @@ fn dispatch(global: &Global, command: Command, definition: Definition, out: &mut
         Command::Version(_) => commands::version::run(out),
         Command::Completions(args) => commands::completions::run(&args, definition(), out),
         Command::Man(args) => commands::man::run(&args, crate::help::for_manual(definition()), out),
-        Command::Config(args) => commands::offline::config::run(global, &args, out),
+        Command::Config(args) => config::run(global, &args, out),
         Command::LogLevel(args) => interruptible(commands::log_level::run(global, &args, out)),
         Command::Id(args) => interruptible(commands::id::run(global, &args, out)),
         Command::Space(args) => interruptible(commands::space::run(global, args, out)),
@@ -175,10 +176,10 @@ fn dispatch(global: &Global, command: Command, definition: Definition, out: &mut
         Command::Quarantine(args) => interruptible(commands::quarantine::run(global, args, out)),
         Command::Forks(args) => interruptible(commands::forks::run(global, args, out)),
         Command::Wait(args) => interruptible(commands::wait::run(global, args, out)),
-        Command::Verify(args) => interruptible(commands::offline::verify::run(global, &args, out)),
-        Command::Backup(args) => interruptible(commands::offline::backup::run(global, &args, out)),
-        Command::Compact(args) => interruptible(commands::offline::compact::run(global, args, out)),
-        Command::Restore(args) => commands::offline::restore::run(global, &args, out),
+        Command::Verify(args) => interruptible(verify::run(global, &args, out)),
+        Command::Backup(args) => interruptible(backup::run(global, &args, out)),
+        Command::Compact(args) => interruptible(compact::run(global, args, out)),
+        Command::Restore(args) => restore::run(global, &args, out),
         Command::Sim(args) => commands::sim::run(&args, out),
         Command::Lab(args) => commands::lab::run(global, args, out),
     }
@@ -200,11 +201,4 @@ fn run_until_interrupted(command: Pin<Box<dyn Future<Output = Outcome> + '_>>) -
         }
     });
     runtime()?.block_on(command)
-}
-
-pub(crate) fn runtime() -> Result<Runtime, Failure> {
-    Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| Failure::failed("cannot start").caused_by(&error))
 }

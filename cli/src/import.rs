@@ -10,6 +10,7 @@ pub(crate) mod diff;
 mod directory;
 mod env;
 mod files;
+pub(crate) mod formula;
 mod key_value;
 mod lenient;
 mod lines;

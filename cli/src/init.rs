@@ -14,7 +14,7 @@ const SIGNAL_EXIT_BASE: i32 = 128;
 
 /// Runs this program again, and returns its exit code. `None` if it cannot be started.
 pub(crate) fn supervise() -> Option<ExitCode> {
-    crate::dispatch::runtime().ok()?.block_on(async {
+    crate::signals::runtime().ok()?.block_on(async {
         let mut terminations = signal(SignalKind::terminate()).ok()?;
         let mut interrupts = signal(SignalKind::interrupt()).ok()?;
         let mut hangups = signal(SignalKind::hangup()).ok()?;

@@ -1,34 +1,29 @@
 //! The `starling` program: runs a node, and is a client for one.
 //!
-//! Only `commands/up.rs` and `commands/offline/` import the node and the store. They and `import/` also use the core.
-//! All other commands call a running node through `starling-api`, as any other program would.
+//! `commands` has one module for each command. The code that they share lies in the layers below, which
+//! `docs/internals/architecture.md` lists. Most commands call a running node through `starling-api`, as any other
+//! program would.
 
-mod across;
-mod args;
-mod backoff;
 mod bundle;
 mod command_line;
 mod commands;
-mod connect;
 mod console;
+mod copies;
 mod demo;
 mod dispatch;
-mod escape;
-mod failure;
-mod heads;
+mod fleet;
 mod help;
-mod hold;
 mod import;
 mod init;
-mod output;
 mod plain;
 mod prefix;
+mod remote;
 mod replace;
 mod signals;
-mod spelling;
-mod suggest;
+mod stopped;
+mod terminal;
 mod web;
-mod wrap;
+mod writing;
 
 use std::io;
 use std::process::ExitCode;
@@ -36,6 +31,8 @@ use std::thread::{self, JoinHandle};
 
 use mimalloc::MiMalloc;
 use starling_api::ExitCode as Exit;
+
+use crate::terminal::{output, suggest};
 
 /// Nodes and simulations make many small allocations.
 #[global_allocator]

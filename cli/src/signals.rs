@@ -2,7 +2,10 @@
 
 use std::io;
 
+use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use crate::terminal::failure::Failure;
 
 pub(crate) struct Signals {
     interrupt: Signal,
@@ -56,4 +59,11 @@ impl Drop for ParentDeathSignal {
         #[cfg(target_os = "linux")]
         rustix::process::set_parent_process_death_signal(self.0).ok();
     }
+}
+
+pub(crate) fn runtime() -> Result<Runtime, Failure> {
+    Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| Failure::failed("cannot start").caused_by(&error))
 }

@@ -18,7 +18,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::failure::Failure;
+use crate::terminal::failure::Failure;
 
 /// Maximum open connections. Further ones wait, and an idle one is closed after 30 seconds.
 const CONNECTIONS_MAX: usize = 64;

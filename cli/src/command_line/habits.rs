@@ -3,8 +3,8 @@
 use clap::error::{ContextKind, ContextValue};
 use starling_api::command::quote;
 
-use crate::output::Stderr;
-use crate::wrap::hanging;
+use crate::terminal::output::Stderr;
+use crate::terminal::wrap::hanging;
 
 /// Habitual command lines, separated by commas, with a hint. A line is the first words of a command, and optionally the
 /// flag or argument that the error names. The longest match wins. `PREFIX` stands for the next word.
@@ -192,7 +192,7 @@ pub(super) fn advise(mut error: clap::Error, hint: Option<&str>) -> clap::Error 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::suggest::{Part, parts};
+    use crate::terminal::suggest::{Part, parts};
 
     #[test]
     fn no_guess_offers_a_destructive_flag() {

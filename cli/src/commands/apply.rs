@@ -13,16 +13,18 @@ use clap::Args;
 use starling_api::member::Nodes;
 use starling_api::{Client, ClientError, ExitCode as Exit, route};
 
-use super::catch_up::{Agreement, CatchUp};
-use super::unit::Unit;
-use super::write::{few_names, names};
-use super::{bulk, counted, import};
-use crate::args::{ConfirmArgs, Global, MessageArg, confirm_time};
-use crate::backoff::{RECONNECT, random};
-use crate::connect::Session;
-use crate::failure::{Failure, Outcome};
 use crate::import::{BundleSource, Directory, Fault};
-use crate::output::{Output, note};
+use crate::remote::backoff::{RECONNECT, random};
+use crate::remote::connect::Session;
+use crate::terminal::args::{ConfirmArgs, Global, MessageArg, confirm_time};
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::format::counted;
+use crate::terminal::input;
+use crate::terminal::output::{Output, note};
+use crate::writing::bulk;
+use crate::writing::catch_up::{Agreement, CatchUp};
+use crate::writing::unit::Unit;
+use crate::writing::write::{few_names, names};
 use plan::Plan;
 use send::Writes;
 
@@ -145,7 +147,7 @@ fn read(args: &ApplyArgs, prefix: &str) -> Result<Directory, Failure> {
     }
     let directory = Directory::read(&args.directory, prefix);
     check_faults(args, &directory.faults)?;
-    import::report_skipped(&directory.skipped, "not JSON, YAML or TOML");
+    input::report_skipped(&directory.skipped, "not JSON, YAML or TOML");
     directory.warnings.iter().take(NAMED_MAX).for_each(|warning| note(&format!("warning: {warning}")));
     if directory.documents.is_empty() && !args.allow_empty {
         return Err(Failure::usage(format!("{path} has no documents; nothing was written"))

@@ -14,15 +14,17 @@ use starling_api::client::{BatchLines, BatchName, BatchResults};
 use starling_api::document::{BatchLine, BatchResult};
 use tokio::sync::mpsc;
 
-use crate::args::{ConfirmArgs, Global, MessageArg};
-use crate::commands::import::{LargePut, RULES_SKIPPED, accept_unchanged, describe_problem};
-use crate::commands::unit::{Before, Unit};
-use crate::commands::{counted, write};
-use crate::connect::Session;
-use crate::failure::{Failure, Outcome};
 use crate::import::steps::{BODY_BYTES_MAX, large_put};
 use crate::import::{EXPORT_VALUES_MAX, Lines, Size, rules, strict_json};
-use crate::output::{Output, Printed, note};
+use crate::remote::connect::Session;
+use crate::terminal::args::{ConfirmArgs, Global, MessageArg};
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::format::counted;
+use crate::terminal::output::{Output, Printed, note};
+use crate::writing::batches::{RULES_SKIPPED, accept_unchanged, describe_problem};
+use crate::writing::large::LargePut;
+use crate::writing::unit::{Before, Unit};
+use crate::writing::write;
 
 /// Maximum lines read ahead and not yet sent.
 const LINES_READ_MAX: usize = 256;

@@ -12,12 +12,12 @@ use starling_api::command::suggest;
 use starling_api::document::BatchLine;
 use starling_api::{Client, ClientError, ExitCode as Exit};
 
-use crate::args::Global;
-use crate::commands::counted;
-use crate::commands::pages::Pages;
-use crate::connect::Session;
-use crate::failure::{Failure, Outcome};
-use crate::output::{Output, note};
+use crate::remote::connect::Session;
+use crate::remote::pages::Pages;
+use crate::terminal::args::Global;
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::format::counted;
+use crate::terminal::output::{Output, note};
 use histogram::Histogram;
 use workload::Load;
 

@@ -7,13 +7,13 @@ use clap::Args;
 use starling_api::ExitCode as Exit;
 use starling_api::past::{BlameItem, BlameQuery, FullBlamePage, Writer, WrittenValue};
 
-use crate::args::Global;
-use crate::commands::history::name;
-use crate::commands::moment;
-use crate::commands::reader::Reader;
-use crate::commands::when;
-use crate::failure::Outcome;
-use crate::output::{Colour, Output};
+use crate::remote::reader::Reader;
+use crate::terminal::args::Global;
+use crate::terminal::changes::name;
+use crate::terminal::failure::Outcome;
+use crate::terminal::format::when;
+use crate::terminal::moment;
+use crate::terminal::output::{Colour, Output};
 
 /// Values requested per page.
 const PAGE_ITEMS: u32 = 1_000;

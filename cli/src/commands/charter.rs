@@ -4,11 +4,11 @@ use clap::Args;
 use starling_api::ExitCode as Exit;
 use starling_api::charter::{CharterEntry, CharterQuery};
 
-use crate::args::Global;
-use crate::commands::when;
-use crate::connect::Session;
-use crate::failure::Outcome;
-use crate::output::{Colour, Output};
+use crate::remote::connect::Session;
+use crate::terminal::args::Global;
+use crate::terminal::failure::Outcome;
+use crate::terminal::format::when;
+use crate::terminal::output::{Colour, Output};
 
 /// Show the membership log: who invited, admitted and revoked whom.
 ///

@@ -15,13 +15,15 @@ use starling_api::compare::{
 use starling_api::document::ListQuery;
 use starling_api::member::{Holder, Member, MemberState};
 
-use crate::args::{Global, duration};
-use crate::commands::members::health;
-use crate::commands::members::overdue::Overdue;
-use crate::commands::{age, counted, write};
-use crate::connect::Session;
-use crate::failure::{Failure, Outcome};
-use crate::output::{Colour, Output, note};
+use crate::fleet::health;
+use crate::fleet::health::answers_to;
+use crate::fleet::overdue::Overdue;
+use crate::remote::connect::Session;
+use crate::terminal::args::{Global, duration};
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::format::{age, counted};
+use crate::terminal::output::{Colour, Output, note};
+use crate::writing::write;
 
 /// Most members that a node compares with in one request.
 const NODES_AT_ONCE_MAX: usize = 32;
@@ -134,11 +136,6 @@ async fn doc_and_nodes(
         )));
     }
     Ok((None, words))
-}
-
-/// Returns true if `text` is the member's name, or a prefix of its key with at least four digits.
-pub(super) fn answers_to(member: &Member, text: &str) -> bool {
-    member.name == text || (text.len() >= 4 && member.key.starts_with(&text.to_ascii_lowercase()))
 }
 
 async fn is_document(session: &Session, space: &str, name: &str) -> Result<bool, ClientError> {

@@ -2,10 +2,10 @@
 
 use clap::Args;
 use clap_complete::Shell;
-
-use crate::failure::Outcome;
-use crate::output::Output;
 use starling_api::ExitCode as Exit;
+
+use crate::terminal::failure::Outcome;
+use crate::terminal::output::Output;
 
 /// Print a completion script for your shell.
 #[derive(Debug, Args)]

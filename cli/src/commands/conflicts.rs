@@ -1,6 +1,5 @@
 //! `starling conflicts`: lists values with conflicting concurrent writes.
 
-pub(super) mod excerpt;
 mod next_steps;
 
 use std::io;
@@ -10,11 +9,13 @@ use starling_api::ExitCode as Exit;
 use starling_api::document::{Conflict, ListQuery};
 use starling_api::past::{ConflictsQuery, DocumentConflict, WithWins};
 
-use crate::args::Global;
-use crate::commands::{bundle_diff, counted};
-use crate::connect::Session;
-use crate::failure::{Failure, Outcome};
-use crate::output::{Colour, Output, note};
+use crate::remote::connect::Session;
+use crate::terminal::args::Global;
+use crate::terminal::bundle_diff;
+use crate::terminal::excerpt;
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::format::counted;
+use crate::terminal::output::{Colour, Output, note};
 
 /// List values that have conflicting concurrent writes.
 ///

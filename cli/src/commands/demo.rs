@@ -3,8 +3,8 @@
 use clap::Args;
 
 use crate::demo;
-use crate::failure::Outcome;
-use crate::output::Output;
+use crate::terminal::failure::Outcome;
+use crate::terminal::output::Output;
 
 /// Run five local nodes through a partition and a crash.
 ///

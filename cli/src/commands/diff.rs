@@ -1,7 +1,5 @@
 //! `starling diff`: compares two versions of one or many documents.
 
-use std::io;
-
 use clap::Args;
 use serde_json::Value;
 use starling_api::changes::ChangesQuery;
@@ -11,12 +9,15 @@ use starling_api::past::{Diff, DiffQuery, Difference, PatchOp};
 use starling_api::undo::SpaceDiffQuery;
 use starling_api::{Client, Code, ExitCode as Exit};
 
-use crate::args::Global;
-use crate::commands::bulk::{Report, print_difference};
-use crate::commands::{history, moment, when};
-use crate::connect::Session;
-use crate::failure::{Failure, Outcome};
-use crate::output::{Colour, Output};
+use crate::remote::connect::Session;
+use crate::terminal::args::Global;
+use crate::terminal::changes;
+use crate::terminal::differences::print_all;
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::format::when;
+use crate::terminal::moment;
+use crate::terminal::output::{Colour, Output};
+use crate::writing::bulk::Report;
 
 /// Show the differences between two versions of documents.
 ///
@@ -53,7 +54,7 @@ pub(crate) async fn run(global: &Global, args: DiffArgs, out: &mut Output) -> Ou
         let mut query = SpaceDiffQuery::default();
         let mut report = Report::new(None);
         query.prefix = args.prefix;
-        query.from = moment::time(&args.doc).map_err(crate::failure::Failure::usage)?;
+        query.from = moment::time(&args.doc).map_err(crate::terminal::failure::Failure::usage)?;
         query.to = args.from;
         let page = async |after| {
             query.after = after;
@@ -110,7 +111,7 @@ async fn latest(client: &Client, space: &str, doc: &str, out: &mut Output) -> Re
     };
     if out.is_terminal() && !out.is_json() {
         let time = when(last.writer.claimed_time.as_deref().unwrap_or("invalid time"), out);
-        let by = format!("  {}  {time}", history::name(&last.writer, out));
+        let by = format!("  {}  {time}", changes::name(&last.writer, out));
         out.pieces(&[(Some(Colour::Yellow), &out.id(&last.writer.change)), (Some(Colour::Dim), &by)])?;
     }
     let others = listed.heads.hashes().iter().filter(|head| **head != last.writer.change);
@@ -131,13 +132,4 @@ async fn latest(client: &Client, space: &str, doc: &str, out: &mut Output) -> Re
         patch: document.value.as_object().into_iter().flatten().map(added).collect(),
         ..Diff::default()
     })
-}
-
-/// Prints the differences in order, as a JSON Patch if the output is JSON.
-pub(crate) fn print_all(diff: &Diff, out: &mut Output) -> io::Result<()> {
-    if out.is_json() {
-        let patch = diff.patch.iter().map(|found| Difference { before: None, ..found.clone() });
-        return out.json(&patch.collect::<Vec<_>>());
-    }
-    diff.patch.iter().try_for_each(|found| print_difference(found, out))
 }

@@ -7,21 +7,22 @@ use starling_api::ExitCode as Exit;
 use starling_api::member::{Member, MemberState};
 use starling_api::recovery::Dismiss;
 use starling_api::space::Role;
+use starling_api::warning::MEMBERS_AWAY;
 use starling_api::warning::{
     HIDDEN_CHANGES, LATE_CHANGES, NO_KEEPER, NOT_SYNCED, PRUNE_REFUSED, PRUNE_WITHDRAWN, STRUCK,
 };
 
-use crate::across;
-use crate::args::Global;
-use crate::commands::bulk;
-use crate::commands::compare::answers_to;
-use crate::commands::members::{health::is_written_off, overdue::Overdue};
-use crate::commands::offline::admin_key::{AdminKey, AdminKeyArgs, Intent};
-use crate::connect::Session;
-use crate::failure::{Failure, Outcome};
-use crate::output::Layout;
-use crate::output::{Output, hint, note};
-use starling_api::warning::MEMBERS_AWAY;
+use crate::fleet::admin_key::{AdminKey, AdminKeyArgs, Intent};
+use crate::fleet::health::answers_to;
+use crate::fleet::health::is_written_off;
+use crate::fleet::overdue::Overdue;
+use crate::remote::across;
+use crate::remote::connect::Session;
+use crate::terminal::args::Global;
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::output::Layout;
+use crate::terminal::output::{Output, hint, note};
+use crate::terminal::prompt;
 
 /// Clear a warning that you have reviewed.
 ///
@@ -112,7 +113,7 @@ async fn confirm_discarding(session: &Session, space: &str, key: Option<&AdminKe
     let is_admin =
         key.is_some() || members.iter().any(|full| is_own(&full.member) && full.member.role == Role::Admin);
     let overdue = Overdue::of(&members).warn(|member| is_admin || is_own(member));
-    if overdue.is_empty() || bulk::ask("discard these edits, which may exist nowhere else")? == Some(true) {
+    if overdue.is_empty() || prompt::ask("discard these edits, which may exist nowhere else")? == Some(true) {
         return Ok(());
     }
     Err(Failure::usage("nothing was dismissed").next("to keep an edit, run `starling readmit` on its host"))

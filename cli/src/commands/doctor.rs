@@ -5,7 +5,6 @@ mod files;
 mod online;
 mod reach;
 mod remote;
-pub(super) mod targets;
 mod terminal;
 
 use std::io;
@@ -21,15 +20,18 @@ use starling_api::space::Space;
 use starling_api::status::{FullStatus, Network, Status};
 use starling_api::{Client, ClientError, ExitCode as Exit, NodeAddress};
 
-use crate::args::{Global, duration};
-use crate::commands::counted;
-use crate::commands::offline::stopped::{LOCKED, is_locked_by_node};
-use crate::connect::{SOCKET_ACCESS_HINT, Session, data_directory};
-use crate::failure::{Failure, Outcome};
-use crate::output::Output;
+use crate::fleet::targets::Target;
+use crate::fleet::{health, targets};
+use crate::remote::connect::{SOCKET_ACCESS_HINT, Session};
+use crate::stopped::data_directory;
+use crate::stopped::node::{LOCKED, is_locked_by_node};
+use crate::terminal::args::{Global, duration};
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::format::counted;
+use crate::terminal::output::Output;
 use check::{Check, State};
 use files::Directory;
-use reach::{Prober, Target};
+use reach::Prober;
 
 /// Maximum addresses probed. In a large fleet the rest are skipped.
 const TARGETS_MAX: usize = 32;
@@ -149,9 +151,8 @@ async fn running(
     for space in &status.spaces {
         // A space that is still being joined has no member list.
         let members = client.full_expected_members(&space.id).await.unwrap_or_default().items.into_iter();
-        let items = members
-            .map(|full| Member { in_sync: super::members::health::is_in_sync(&full), ..full.member })
-            .collect();
+        let items =
+            members.map(|full| Member { in_sync: health::is_in_sync(&full), ..full.member }).collect();
         spaces.push((space, MemberList { items }));
     }
     let node = RunningNode {
@@ -350,7 +351,7 @@ mod tests {
     use std::path::PathBuf;
 
     use super::*;
-    use crate::output::Format;
+    use crate::terminal::output::Format;
 
     #[test]
     fn denied_socket_access_is_a_failed_check() {

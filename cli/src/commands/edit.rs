@@ -15,11 +15,11 @@ use starling_api::{Code, ExitCode as Exit};
 use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::args::{ConfirmArgs, Global, MessageArg, WriteArgs};
-use crate::commands::write::{Kind, Write};
-use crate::connect::Session;
-use crate::failure::{Failure, Outcome};
-use crate::output::{Output, note};
+use crate::remote::connect::Session;
+use crate::terminal::args::{ConfirmArgs, Global, MessageArg, WriteArgs};
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::output::{Output, note};
+use crate::writing::write::{Kind, Write};
 
 /// Edit a document in your editor.
 ///

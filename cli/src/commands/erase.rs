@@ -8,14 +8,15 @@ use starling_api::ExitCode as Exit;
 use starling_api::member::{Holder, MemberState};
 use starling_api::retention::{Erase, Erasure, ErasureProgress};
 
-use crate::args::{Global, duration};
-use crate::commands::offline::admin_key::Intent;
-use crate::commands::retention::{OPT_IN, outdated_line, progress_fields};
-use crate::commands::revoke::{RemovalArgs, confirm, names};
-use crate::commands::{bulk, counted};
-use crate::connect::Session;
-use crate::failure::{Failure, Outcome};
-use crate::output::{Output, activity_indicator, note};
+use crate::fleet::admin_key::Intent;
+use crate::fleet::removal::{RemovalArgs, confirm, names};
+use crate::fleet::retention::{OPT_IN, outdated_line, progress_fields};
+use crate::remote::connect::Session;
+use crate::terminal::args::{Global, duration};
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::format::counted;
+use crate::terminal::output::{Output, activity_indicator, note};
+use crate::writing::bulk;
 
 /// Interval between requests for the progress.
 const POLL_PERIOD: Duration = Duration::from_millis(200);

@@ -15,15 +15,15 @@ use starling_api::document::BatchLine;
 use starling_api::listing::{Item, ListingQuery};
 use starling_api::{Client, Code};
 
-use crate::across;
-use crate::args::Global;
-use crate::commands::moment;
-use crate::commands::offline::read::StoppedSpace;
-use crate::commands::pages::Pages;
-use crate::commands::reader::Reader;
-use crate::failure::{Failure, Outcome};
 use crate::import::rules::RULES_DOCUMENT;
-use crate::output::{Output, Printed, SpaceLabel, note, progress};
+use crate::remote::across;
+use crate::remote::pages::Pages;
+use crate::remote::reader::Reader;
+use crate::stopped::read::StoppedSpace;
+use crate::terminal::args::Global;
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::moment;
+use crate::terminal::output::{Output, Printed, SpaceLabel, note, progress};
 use csv::Table;
 use files::Directory;
 

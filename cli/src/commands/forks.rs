@@ -9,12 +9,12 @@ use starling_api::ExitCode as Exit;
 use starling_api::command::suggest;
 use starling_api::evidence::{ForkItem, ForksPage, ForksQuery};
 
-use crate::args::Global;
-use crate::commands::counted;
-use crate::commands::reader::Reader;
-use crate::commands::when;
-use crate::failure::{Failure, Outcome};
-use crate::output::{Colour, Output, note};
+use crate::remote::reader::Reader;
+use crate::terminal::args::Global;
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::format::counted;
+use crate::terminal::format::when;
+use crate::terminal::output::{Colour, Output, note};
 
 /// List authors that signed two conflicting histories.
 ///

@@ -9,11 +9,12 @@ use starling_api::command::suggest;
 use starling_api::document::Document;
 use starling_api::{Client, ExitCode as Exit};
 
-use crate::args::Global;
-use crate::commands::reader::Reader;
-use crate::commands::{moment, similar};
-use crate::failure::{Failure, Outcome};
-use crate::output::{Output, hint};
+use crate::remote::reader::Reader;
+use crate::remote::similar;
+use crate::terminal::args::Global;
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::moment;
+use crate::terminal::output::{Output, hint};
 
 /// Names of the special forms of values in documents.
 const FORMS: [&str; 4] = ["$text", "$counter", "$time", "$bytes"];

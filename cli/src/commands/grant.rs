@@ -6,15 +6,15 @@ use starling_api::charter::Grant;
 use starling_api::member::{Holder, Member, MemberState};
 use starling_api::space::Role;
 
-use crate::args::Global;
-use crate::commands::invite::{RoleArg, warn_of_reader_prefix};
-use crate::commands::members::health::is_written_off;
-use crate::commands::offline::admin_key::{AdminKeyArgs, Intent};
-use crate::commands::revoke::outdated_line;
-use crate::commands::write::few_names;
-use crate::connect::Session;
-use crate::failure::Outcome;
-use crate::output::{Output, hint, note};
+use crate::fleet::admin_key::{AdminKeyArgs, Intent};
+use crate::fleet::health::is_written_off;
+use crate::fleet::removal::outdated_line;
+use crate::fleet::role::{RoleArg, warn_of_reader_prefix};
+use crate::remote::connect::Session;
+use crate::terminal::args::Global;
+use crate::terminal::failure::Outcome;
+use crate::terminal::output::{Output, hint, note};
+use crate::writing::write::few_names;
 
 /// Give a member a role, or readmit a revoked key.
 ///

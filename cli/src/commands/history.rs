@@ -9,14 +9,16 @@ use clap::Args;
 use starling_api::ExitCode as Exit;
 use starling_api::changes::{AnnotatedChange, ChangesPage, ChangesQuery};
 use starling_api::charter::{KeptRun, LateChanges, LateQuery};
-use starling_api::past::{ChangeItem, Deed, DeedKind, Writer};
+use starling_api::past::ChangeItem;
 use starling_api::retention::OldestVersion;
 
-use crate::args::Global;
-use crate::commands::reader::Reader;
-use crate::commands::{moment, when};
-use crate::failure::Outcome;
-use crate::output::{Output, note};
+use crate::remote::reader::Reader;
+use crate::terminal::args::Global;
+use crate::terminal::changes::{name, words};
+use crate::terminal::failure::Outcome;
+use crate::terminal::format::when;
+use crate::terminal::moment;
+use crate::terminal::output::{Output, note};
 
 /// Changes requested per page.
 const PAGE_ITEMS: u64 = 1_000;
@@ -192,52 +194,4 @@ fn describe_pruned(oldest: &OldestVersion, out: &Output) -> String {
         "earlier changes were pruned or erased; the oldest available version is {heads}, dated {}",
         when(time, out)
     )
-}
-
-/// Returns the author's name, or its key if it has no name.
-pub(crate) fn name(writer: &Writer, out: &Output) -> String {
-    writer.author_name.clone().unwrap_or_else(|| out.id(&writer.author))
-}
-
-/// Describes a change, one line per edit.
-pub(crate) fn words(item: &ChangeItem) -> impl Iterator<Item = String> + '_ {
-    let deleted = item.deletes.then(|| "delete the document".to_owned());
-    let deeds = item.did.iter().filter(|_| !item.deletes).map(word);
-    let nothing =
-        (!item.deletes && item.did.is_empty() && item.more == 0).then(|| "change no value".to_owned());
-    let more = (item.more > 0).then(|| format!("and {} operations more", item.more));
-    deleted.into_iter().chain(deeds).chain(nothing).chain(more)
-}
-
-fn word(deed: &Deed) -> String {
-    let pointer = if deed.pointer.is_empty() { "the root" } else { &deed.pointer };
-    let text = match &deed.what {
-        DeedKind::Set { value } => format!("set {pointer} to {value}"),
-        DeedKind::Remove => format!("remove {pointer}"),
-        DeedKind::Increment { by } if *by < 0 => format!("subtract {} from {pointer}", by.unsigned_abs()),
-        DeedKind::Increment { by } => format!("add {by} to {pointer}"),
-        DeedKind::Insert { value } => format!("insert {value} into {pointer}"),
-        DeedKind::InsertText { text } => {
-            format!("write {} into {pointer}", serde_json::Value::String(text.clone()))
-        }
-        DeedKind::RemoveText { characters: 1 } => format!("erase 1 character of {pointer}"),
-        DeedKind::RemoveText { characters } => format!("erase {characters} characters of {pointer}"),
-    };
-    if deed.gone { format!("{text} (the place is gone since)") } else { text }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn edits_are_described_in_words() {
-        let describe = |what, gone| word(&Deed { what, pointer: "/a".into(), gone });
-        assert_eq!(describe(DeedKind::Set { value: json!({"b": 1}) }, false), r#"set /a to {"b":1}"#);
-        assert_eq!(describe(DeedKind::Increment { by: -2 }, false), "subtract 2 from /a");
-        assert_eq!(describe(DeedKind::RemoveText { characters: 1 }, false), "erase 1 character of /a");
-        assert_eq!(describe(DeedKind::Remove, true), "remove /a (the place is gone since)");
-    }
 }

@@ -1,16 +1,20 @@
 //! `starling id`: prints the node's key, peer ID and addresses.
 
+mod rotate;
+
 use std::io;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use starling_api::ExitCode as Exit;
 
-use crate::args::Global;
-use crate::commands::offline;
-use crate::connect::{Session, data_directory};
-use crate::failure::Outcome;
-use crate::output::Output;
+use crate::remote::connect::Session;
+use crate::stopped;
+use crate::stopped::data_directory;
+use crate::stopped::id;
+use crate::terminal::args::Global;
+use crate::terminal::failure::Outcome;
+use crate::terminal::output::Output;
 
 /// Print this node's public key, peer ID and addresses.
 ///
@@ -23,7 +27,7 @@ pub(crate) struct IdArgs {
 
 #[derive(Debug, Subcommand)]
 enum IdCommand {
-    Rotate(offline::rotate::RotateArgs),
+    Rotate(rotate::RotateArgs),
 }
 
 /// The output of `starling id`.
@@ -38,7 +42,7 @@ struct Identification {
 
 pub(crate) async fn run(global: &Global, args: &IdArgs, out: &mut Output) -> Outcome {
     if let Some(IdCommand::Rotate(args)) = &args.command {
-        offline::rotate::run(global, args)?;
+        rotate::run(global, args)?;
     }
     let identification = match Session::open(global) {
         Ok(session) => {
@@ -46,19 +50,15 @@ pub(crate) async fn run(global: &Global, args: &IdArgs, out: &mut Output) -> Out
             let addresses = if status.advertise.is_empty() { status.listen } else { status.advertise };
             Identification { key: status.key, peer_id: status.peer_id, addresses }
         }
-        Err(failure) if !offline::none_runs(global, &failure) => return Err(failure),
+        Err(failure) if !stopped::none_runs(global, &failure) => return Err(failure),
         Err(failure) => {
             let directory = data_directory(global)?;
             // A node is running that this user cannot access. Creating a key now would print the wrong identity.
-            if failure.exit() == Exit::NotAllowed && offline::id::known(&directory)?.is_none() {
+            if failure.exit() == Exit::NotAllowed && id::known(&directory)?.is_none() {
                 return Err(failure);
             }
-            let key = offline::id::known_or_made(&directory)?;
-            Identification {
-                peer_id: offline::id::peer_id(&key),
-                key: key.to_string(),
-                addresses: Vec::new(),
-            }
+            let key = id::known_or_made(&directory)?;
+            Identification { peer_id: id::peer_id(&key), key: key.to_string(), addresses: Vec::new() }
         }
     };
     print(&identification, out)?;

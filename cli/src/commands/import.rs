@@ -2,7 +2,6 @@
 //!
 //! `crate::import` parses the input into records. This module sends them to a node in batches and reports the results.
 
-mod large;
 mod preview;
 mod verify;
 
@@ -15,36 +14,28 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
-use starling_api::client::ClientError;
 use starling_api::document::{BatchLine, BatchResult};
-use starling_api::{Client, Code, ExitCode as Exit, Heads, Problem};
+use starling_api::{Code, ExitCode as Exit, Heads, Problem};
 
-use crate::args::{ConfirmArgs, Global, MessageArg};
-use crate::commands::unit::{Before, Unit};
-use crate::commands::{counted, write};
-use crate::connect::Session;
-use crate::failure::{Failure, Outcome};
 use crate::import::rules::RULES_DOCUMENT;
-use crate::import::{Fault, FileFormat, Item, Naming, Origin, Reader, Record, Sources, diff, rules};
-use crate::output::{Output, Printed, note, progress};
-pub(crate) use large::LargePut;
+use crate::import::{Fault, FileFormat, Item, Naming, Origin, Reader, Record, Sources, rules};
+use crate::remote::connect::Session;
+use crate::terminal::args::{ConfirmArgs, Global, MessageArg};
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::format::counted;
+use crate::terminal::input::report_skipped;
+use crate::terminal::output::{Output, Printed, note, progress};
+use crate::writing::batches::{
+    AGAIN, BATCH_RECORDS_MAX, RULES_SKIPPED, accept_unchanged, describe_problem, interrupted, send_lines,
+};
+use crate::writing::large::LargePut;
+use crate::writing::unit::{Before, Unit};
+use crate::writing::write;
 
-/// Maximum records and bytes per batch request. These bound an import's memory.
-pub(super) const BATCH_RECORDS_MAX: usize = 500;
 const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
-
-/// Maximum retries, and the delay between them, for records rejected by a busy node.
-const BUSY_TRIES_MAX: usize = 20;
-const BUSY_PAUSE: Duration = Duration::from_millis(250);
 
 /// Maximum errors printed. The rest are only counted.
 const COMPLAINTS_MAX: usize = 50;
-
-/// The hint after an incomplete import.
-const AGAIN: &str = "run the import again; unchanged documents are not rewritten";
-
-/// Maximum skipped files listed by name. The rest are only counted.
-const SKIPPED_NAMED_MAX: usize = 5;
 
 /// Import documents from files, or a dump of etcd or Consul.
 ///
@@ -169,32 +160,6 @@ fn check_naming(format: Option<FileFormat>, naming: &Naming) -> Result<(), Failu
     Err(Failure::usage("this format names its documents itself").next(format!("remove {option}")))
 }
 
-pub(super) fn report_skipped(paths: &[PathBuf], other_format: &str) {
-    for path in paths.iter().take(SKIPPED_NAMED_MAX) {
-        let is_hidden = path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
-        let why = if path.file_stem().is_some_and(|stem| stem == RULES_DOCUMENT) {
-            "hidden; store the rules with `starling import FILE`"
-        } else if is_hidden {
-            "hidden; name it on the command line to import it"
-        } else if path.is_symlink() {
-            "a symbolic link"
-        } else {
-            other_format
-        };
-        note(&format!("skipped {}: {why}", path.display()));
-    }
-    if paths.len() > SKIPPED_NAMED_MAX {
-        note(&format!("skipped {} files in all", paths.len()));
-    }
-}
-
-fn interrupted(error: ClientError) -> Failure {
-    match error {
-        ClientError::Lost { .. } | ClientError::TimedOut { .. } => Failure::from(error).next(AGAIN),
-        _ => error.into(),
-    }
-}
-
 /// Sends records in batches of bounded size.
 struct Sender<'a> {
     session: &'a Session,
@@ -289,68 +254,6 @@ impl Sender<'_> {
         sent?;
         storage_full.map_or(Ok(()), |problem| Err(tally.stopped(&problem)))
     }
-}
-
-/// The reason for which rules are not stored after a refusal.
-pub(super) const RULES_SKIPPED: &str =
-    "the rules were not stored, because they could refuse a second try of the records that failed";
-
-/// A rule also refuses a value that is already stored, as when an export is loaded again. That counts as success.
-pub(super) async fn accept_unchanged(
-    client: &Client,
-    space: &str,
-    name: &str,
-    value: &Value,
-    result: &mut BatchResult,
-) {
-    if result.outcome.as_ref().is_err_and(|problem| problem.rule().is_some())
-        && let Ok(stored) = client.document(space, name).await
-        && !stored.heads.is_empty()
-        && diff::document(name, Some(&stored.value), value).is_ok_and(|diff| diff.patch.is_empty())
-    {
-        result.outcome = Ok(stored.heads);
-    }
-}
-
-/// Sends one batch, and retries the lines that the node was too busy for. `done` gets each line's index and result.
-pub(super) async fn send_lines(
-    client: &Client,
-    space: &str,
-    lines: &[BatchLine],
-    mut done: impl FnMut(usize, BatchResult),
-) -> Result<(), Failure> {
-    let mut open = Vec::from_iter(0..lines.len());
-    for tries in 0.. {
-        if open.is_empty() {
-            break;
-        }
-        if tries > 0 {
-            tokio::time::sleep(BUSY_PAUSE).await;
-        }
-        let mut results = Vec::with_capacity(open.len());
-        let batch = open.iter().map(|index| lines[*index].clone());
-        client.batch_all(space, batch, |result| results.push(result)).await.map_err(interrupted)?;
-        if results.len() != open.len() {
-            return Err(Failure::failed(format!(
-                "the node answered {} of {} records",
-                results.len(),
-                open.len()
-            ))
-            .next(AGAIN));
-        }
-        for (index, result) in std::mem::take(&mut open).into_iter().zip(results) {
-            let is_busy = result.outcome.as_ref().is_err_and(|problem| problem.status == Code::Busy.status());
-            // Lines with the same name stay in order, so that the last one wins.
-            if (is_busy && tries < BUSY_TRIES_MAX)
-                || open.iter().any(|earlier| lines[*earlier].doc() == lines[index].doc())
-            {
-                open.push(index);
-            } else {
-                done(index, result);
-            }
-        }
-    }
-    Ok(())
 }
 
 /// Totals of the records' results.
@@ -498,11 +401,4 @@ impl Tally {
 
 fn is_storage_full(problem: &Problem) -> bool {
     problem.status == Code::StorageFull.status()
-}
-
-pub(super) fn describe_problem(problem: &Problem) -> String {
-    match &problem.hint {
-        Some(hint) => format!("{problem} ({hint})"),
-        None => problem.to_string(),
-    }
 }

@@ -3,10 +3,10 @@
 use clap::Args;
 use starling_api::document::Operation;
 
-use crate::args::{Global, WriteArgs};
-use crate::commands::write::{Kind, Write};
-use crate::failure::Outcome;
-use crate::output::{Output, note};
+use crate::terminal::args::{Global, WriteArgs};
+use crate::terminal::failure::Outcome;
+use crate::terminal::output::{Output, note};
+use crate::writing::write::{Kind, Write};
 
 /// Add to a counter.
 ///

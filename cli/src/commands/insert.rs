@@ -4,11 +4,11 @@ use clap::Args;
 use starling_api::command::suggest;
 use starling_api::document::Operation;
 
-use crate::args::{Global, WriteArgs};
-use crate::commands::input;
-use crate::commands::write::Write;
-use crate::failure::Outcome;
-use crate::output::Output;
+use crate::terminal::args::{Global, WriteArgs};
+use crate::terminal::failure::Outcome;
+use crate::terminal::input;
+use crate::terminal::output::Output;
+use crate::writing::write::Write;
 
 /// Insert an element into a list.
 ///

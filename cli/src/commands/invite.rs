@@ -4,17 +4,18 @@ mod manage;
 
 use std::time::Duration;
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use starling_api::ExitCode as Exit;
 use starling_api::duration::told;
-use starling_api::space::{CreateInvite, Role};
+use starling_api::space::CreateInvite;
 
-use crate::args::{Global, duration};
-use crate::commands::offline::admin_key::AdminKeyArgs;
-use crate::commands::offline::bootstrap;
-use crate::connect::Session;
-use crate::failure::Outcome;
-use crate::output::{Output, hint, note};
+use crate::fleet::admin_key;
+use crate::fleet::admin_key::AdminKeyArgs;
+use crate::fleet::role::{RoleArg, warn_of_reader_prefix};
+use crate::remote::connect::Session;
+use crate::terminal::args::{Global, duration};
+use crate::terminal::failure::Outcome;
+use crate::terminal::output::{Output, hint};
 
 /// Print a ticket that lets other hosts join the space.
 ///
@@ -41,15 +42,6 @@ pub(crate) struct InviteArgs {
     key: AdminKeyArgs,
 }
 
-/// Warns that a prefix does not keep a reader from any document.
-pub(crate) fn warn_of_reader_prefix(role: Role, prefix: Option<&str>) {
-    if role == Role::Reader && prefix.is_some() {
-        note(
-            "warning: a prefix does not limit reads: every member holds the whole space; use a space of its own instead",
-        );
-    }
-}
-
 /// A ticket's validity period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Lifetime {
@@ -70,26 +62,6 @@ fn lifetime(text: &str) -> Result<Lifetime, String> {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum RoleArg {
-    /// Read documents.
-    Reader,
-    /// Read and write documents.
-    Writer,
-    /// Read, write, and admit or revoke members.
-    Admin,
-}
-
-impl From<RoleArg> for Role {
-    fn from(role: RoleArg) -> Self {
-        match role {
-            RoleArg::Reader => Self::Reader,
-            RoleArg::Writer => Self::Writer,
-            RoleArg::Admin => Self::Admin,
-        }
-    }
-}
-
 pub(crate) async fn run(global: &Global, args: InviteArgs, out: &mut Output) -> Outcome {
     if let Some(command) = args.command {
         return manage::run(global, command, out).await;
@@ -107,7 +79,7 @@ pub(crate) async fn run(global: &Global, args: InviteArgs, out: &mut Output) -> 
         },
     };
     let invite = match args.key.load()? {
-        Some(key) => bootstrap::invite(&session, &space, &key, &wanted).await?,
+        Some(key) => admin_key::invite(&session, &space, &key, &wanted).await?,
         None => session.client.invite(&space, &wanted).await?,
     };
     if out.is_json() {
@@ -139,6 +111,8 @@ fn reach(invite: &CreateInvite) -> String {
 
 #[cfg(test)]
 mod tests {
+    use starling_api::space::Role;
+
     use super::*;
 
     #[test]

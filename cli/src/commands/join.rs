@@ -8,13 +8,14 @@ use starling_api::ExitCode as Exit;
 use starling_api::space::{JoinState, Joined};
 use starling_api::status::{FreshnessState, FullStatus, SyncProgress};
 
-use crate::args::Global;
-use crate::commands::doctor::targets::join_targets;
-use crate::commands::input;
-use crate::commands::status::describe_progress;
-use crate::connect::Session;
-use crate::failure::{Failure, Outcome};
-use crate::output::{Output, activity_indicator, hint, note};
+use crate::fleet::progress;
+use crate::fleet::progress::describe_progress;
+use crate::fleet::targets::join_targets;
+use crate::remote::connect::Session;
+use crate::terminal::args::Global;
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::input;
+use crate::terminal::output::{Output, activity_indicator, hint, note};
 
 /// Longest ticket that is read from standard input.
 const TICKET_BYTES_MAX: u64 = 64 * 1024;
@@ -163,7 +164,7 @@ fn awaited(full: &FullStatus, progress: &SyncProgress) -> String {
     match freshness.filter(|freshness| has_all && freshness.state == FreshnessState::Waiting) {
         Some(freshness) => format!(
             "; waiting for {} to confirm that these are all (warning `not-synced` in `starling status`)",
-            super::status::missing_answers(freshness).unwrap_or_else(|| "a current member".to_owned())
+            progress::missing_answers(freshness).unwrap_or_else(|| "a current member".to_owned())
         ),
         None => String::new(),
     }

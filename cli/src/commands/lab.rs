@@ -5,7 +5,6 @@
 //! (`remote`).
 
 mod api;
-mod directory;
 mod documents;
 mod environment;
 mod host;
@@ -22,11 +21,11 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use self::directory::{Directory, Presence};
 use self::remote::Remote;
-use crate::args::{Global, duration};
-use crate::failure::{Failure, Outcome};
-use crate::output::Output;
+use crate::remote::lab_directory::Directory;
+use crate::terminal::args::{Global, duration};
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::output::Output;
 
 /// Run a local fleet, and cut its links or stop its nodes.
 ///
@@ -152,9 +151,4 @@ fn millis(time: Duration) -> u64 {
 /// The path of this program, which the nodes run too.
 fn program() -> Result<PathBuf, Failure> {
     std::env::current_exe().map_err(|error| Failure::failed("cannot find this program").caused_by(&error))
-}
-
-/// Returns true if the user's default lab is running.
-pub(crate) fn is_running() -> bool {
-    matches!(Directory::choose(None).and_then(|directory| directory.presence()), Ok(Presence::Serving { .. }))
 }

@@ -3,10 +3,10 @@
 use clap::Args;
 use starling_api::ExitCode as Exit;
 
-use crate::args::Global;
-use crate::connect::Session;
-use crate::failure::Outcome;
-use crate::output::Output;
+use crate::remote::connect::Session;
+use crate::terminal::args::Global;
+use crate::terminal::failure::Outcome;
+use crate::terminal::output::Output;
 
 /// Show or change a running node's log filter.
 ///

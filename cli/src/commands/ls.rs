@@ -8,11 +8,11 @@ use starling_api::charter::CharterQuery;
 use starling_api::listing::{Item, ListingQuery};
 use starling_api::{Client, ExitCode as Exit, Position};
 
-use crate::args::Global;
-use crate::commands::pages::Pages;
-use crate::commands::reader::Reader;
-use crate::failure::Outcome;
-use crate::output::Output;
+use crate::remote::pages::Pages;
+use crate::remote::reader::Reader;
+use crate::terminal::args::Global;
+use crate::terminal::failure::Outcome;
+use crate::terminal::output::Output;
 
 /// List documents and expiring entries by name.
 #[derive(Debug, Clone, Args)]
@@ -159,7 +159,9 @@ impl Printer {
         let mut row = vec![document.name];
         if self.long {
             let state = match item.expires_in_ms {
-                Some(ms) => out.wording(&format!("expires in {}", super::about(ms)), "expiring").to_owned(),
+                Some(ms) => out
+                    .wording(&format!("expires in {}", crate::terminal::format::about(ms)), "expiring")
+                    .to_owned(),
                 None if document.deleted => "deleted".to_owned(),
                 None => "present".to_owned(),
             };
@@ -167,7 +169,7 @@ impl Printer {
             row.extend([
                 state,
                 document.changes.to_string(),
-                super::when(&document.modified.unwrap_or_default(), out),
+                crate::terminal::format::when(&document.modified.unwrap_or_default(), out),
                 self.authors.get(&author).cloned().unwrap_or_else(|| out.id(&author)),
                 out.heads(&document.heads),
             ]);

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use clap::Args;
-
-use crate::failure::{Failure, Outcome};
-use crate::output::Output;
 use starling_api::ExitCode as Exit;
+
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::output::Output;
 
 /// Write the manual pages to a directory.
 #[derive(Debug, Args)]

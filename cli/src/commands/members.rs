@@ -4,23 +4,20 @@
 //! ephemeral host that has ended. One is written off if an admin has declared it lost without revoking it.
 
 mod has;
-pub(super) mod health;
-pub(super) mod lag;
-pub(crate) mod overdue;
 
 use std::collections::BTreeSet;
 use std::io;
 
 use clap::Args;
 use starling_api::ExitCode as Exit;
-use starling_api::member::{FullMember, Member, MemberState};
-use starling_api::space::Role;
+use starling_api::member::{FullMember, MemberState};
 
-use crate::args::Global;
-use crate::commands::age;
-use crate::connect::Session;
-use crate::failure::Outcome;
-use crate::output::Output;
+use crate::fleet::table::{print_all_columns, rights};
+use crate::fleet::{health, lag, overdue};
+use crate::remote::connect::Session;
+use crate::terminal::args::Global;
+use crate::terminal::failure::Outcome;
+use crate::terminal::output::Output;
 
 const STATES_HELP: &str = "\
 States, as seen from this node:
@@ -76,7 +73,7 @@ pub(crate) async fn run(global: &Global, args: MembersArgs, out: &mut Output) ->
         if gone > 0 {
             out.sentence(&format!(
                 "{} gone; --state left lists them",
-                super::counted(gone as u64, "member")
+                crate::terminal::format::counted(gone as u64, "member")
             ))?;
         }
     } else {
@@ -106,7 +103,7 @@ fn print_summary(members: &[FullMember], changes: u64, out: &mut Output) -> io::
         let member = &full.member;
         let is_heard = member.age_ms.is_some() && member.state != MemberState::Own;
         let sync = health::sync(full, Some(changes)).or(is_heard.then(|| "unknown".to_owned()));
-        let overdue = full.overdue.map(|edits| super::counted(edits, "overdue edit"));
+        let overdue = full.overdue.map(|edits| crate::terminal::format::counted(edits, "overdue edit"));
         vec![
             format!("{} {}", health::of(full).mark(), member.name),
             rights(full, out),
@@ -124,80 +121,4 @@ fn print_summary(members: &[FullMember], changes: u64, out: &mut Output) -> io::
         if are_names_unique { &["key", "version", "ping"] } else { &["version", "ping", "role"] };
     let rows = Vec::from_iter(members.iter().map(row));
     out.rows_sparing(&["  name", "role", "state", "data", "ping", "version", "key"], rows, spare)
-}
-
-const ALL_COLUMNS: [&str; 14] = [
-    "name",
-    "role",
-    "state",
-    "since",
-    "in sync",
-    "documents",
-    "changes",
-    "behind",
-    "heard",
-    "round trip",
-    "clock",
-    "version",
-    "key",
-    "addresses",
-];
-
-pub(crate) fn print_all_columns(members: &[FullMember], out: &mut Output) -> io::Result<()> {
-    let rows: Vec<_> = members.iter().map(|member| row(member, out)).collect();
-    out.rows(&ALL_COLUMNS, rows)
-}
-
-/// Describes every right of a member, such as `admin of a/, writer of b/, c/`.
-fn rights(FullMember { member, rights, .. }: &FullMember, out: &Output) -> String {
-    let describe = |role: Role, prefixes: Vec<&str>| match prefixes.is_empty() {
-        true => role.to_string(),
-        false => format!("{role} of {}", prefixes.join(", ")),
-    };
-    if member.role == Role::Reader && out.is_terminal() {
-        // A reader's prefix limits nothing.
-        return member.role.to_string();
-    }
-    if rights.len() <= 1 {
-        return describe(member.role, Vec::from_iter(member.prefix.as_deref()));
-    }
-    // Rights are sorted strongest first. Every member can read, so a reader's right beside a stronger one is omitted.
-    let groups = rights
-        .chunk_by(|a, b| a.role == b.role)
-        .filter(|group| group[0].role == member.role || group[0].role > Role::Reader);
-    let described = groups.map(|group| {
-        describe(group[0].role, group.iter().filter_map(|right| right.prefix.as_deref()).collect())
-    });
-    Vec::from_iter(described).join(", ")
-}
-
-fn row(full: &FullMember, out: &Output) -> Vec<String> {
-    let member: &Member = &full.member;
-    let role = rights(full, out);
-    let unknown = if member.age_ms.is_some() { out.wording("unknown", "") } else { "" };
-    let in_sync = if out.is_terminal() { health::is_in_sync(full) } else { member.in_sync };
-    let in_sync = in_sync.map_or(unknown, |in_sync| if in_sync { "yes" } else { "no" });
-    let state = match &member.reason {
-        Some(reason) if out.is_terminal() => {
-            format!("{} ({})", member.state, reason.replace("farewell", "shut down").replace('_', " "))
-        }
-        Some(reason) => format!("{} ({reason})", member.state),
-        None => member.state.to_string(),
-    };
-    vec![
-        member.name.clone(),
-        role,
-        state,
-        member.since_ms.map(age).unwrap_or_default(),
-        in_sync.to_owned(),
-        member.documents.map(|count| count.to_string()).unwrap_or_default(),
-        member.changes.map(|count| count.to_string()).unwrap_or_default(),
-        member.changes_behind.map(|count| count.to_string()).unwrap_or_default(),
-        member.age_ms.map(|ms| format!("{} ago", age(ms))).unwrap_or_default(),
-        member.round_trip_ms.map(age).unwrap_or_default(),
-        member.clock_offset_ms.map(|ms| format!("{ms:+} ms")).unwrap_or_default(),
-        member.version.clone().unwrap_or_default(),
-        member.key.clone(),
-        member.addresses.join(" "),
-    ]
 }

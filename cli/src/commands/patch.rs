@@ -3,11 +3,11 @@
 use clap::{Args, ValueEnum};
 use starling_api::client::PatchKind;
 
-use crate::args::{Global, WriteArgs};
-use crate::commands::input;
-use crate::commands::write::{Kind, Write};
-use crate::failure::{Failure, Outcome};
-use crate::output::Output;
+use crate::terminal::args::{Global, WriteArgs};
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::input;
+use crate::terminal::output::Output;
+use crate::writing::write::{Kind, Write};
 
 /// Change parts of a document atomically.
 ///

@@ -6,11 +6,11 @@ use clap::{Args, Subcommand};
 use starling_api::ExitCode as Exit;
 use starling_api::peer::{BlockPeer, Direction, Peer};
 
-use crate::args::{Global, duration};
-use crate::commands::{age, bytes};
-use crate::connect::Session;
-use crate::failure::{Failure, Outcome};
-use crate::output::{Output, note};
+use crate::remote::connect::Session;
+use crate::terminal::args::{Global, duration};
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::format::{age, bytes};
+use crate::terminal::output::{Output, note};
 
 /// List, add, remove, block or unblock peers.
 #[derive(Debug, Args)]

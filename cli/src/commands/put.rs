@@ -6,12 +6,12 @@ use clap::Args;
 use starling_api::command::suggest;
 use starling_api::{ClientError, Code};
 
-use crate::args::{Global, WriteArgs, duration};
-use crate::commands::input;
-use crate::commands::write::{Kind, Write};
-use crate::failure::{Failure, Outcome};
-use crate::heads::HeadsArg;
-use crate::output::Output;
+use crate::terminal::args::{Global, WriteArgs, duration};
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::heads::HeadsArg;
+use crate::terminal::input;
+use crate::terminal::output::Output;
+use crate::writing::write::{Kind, Write};
 
 /// Create or replace a document.
 ///

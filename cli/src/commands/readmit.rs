@@ -8,13 +8,15 @@ use starling_api::charter::{LateQuery, Readmit};
 use starling_api::recovery::{ReadmitAll, ReadmitPage, Readmitted};
 use starling_api::undo::DocumentDiff;
 
-use crate::across;
-use crate::args::Global;
-use crate::commands::{bulk, counted};
-use crate::connect::Session;
-use crate::failure::{Failure, Outcome};
-use crate::output::Layout;
-use crate::output::{Output, activity_indicator, hint, note};
+use crate::remote::across;
+use crate::remote::connect::Session;
+use crate::terminal::args::Global;
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::format::counted;
+use crate::terminal::output::Layout;
+use crate::terminal::output::{Output, activity_indicator, hint, note};
+use crate::terminal::{differences, prompt};
+use crate::writing::bulk;
 
 /// Errors that are printed. The rest are only counted.
 const ERRORS_MAX: usize = 10;
@@ -64,7 +66,7 @@ pub(crate) struct ReadmitArgs {
 pub(crate) async fn run(global: &Global, mut args: ReadmitArgs, out: &mut Output) -> Outcome {
     let Some(spaces) = across::matching(global).await? else { return run_in_one(global, args, out).await };
     if args.doc.is_none() && !args.dry_run && !args.yes {
-        bulk::confirm(&format!("restore the hidden changes in {}", across::names(&spaces)))?;
+        prompt::confirm(&format!("restore the hidden changes in {}", across::names(&spaces)))?;
         args.yes = true;
     }
     across::each(global, out, Layout::List, &spaces, async |global, out| {
@@ -97,7 +99,7 @@ async fn many(session: &Session, args: ReadmitArgs, out: &mut Output) -> Outcome
     request.dry_run = args.dry_run;
     request.force = args.force;
     if !args.dry_run && !args.yes {
-        bulk::confirm("restore the hidden changes on every node")?;
+        prompt::confirm("restore the hidden changes on every node")?;
     }
     let mut all = ReadmitPage::default();
     let working = activity_indicator("reading");
@@ -150,7 +152,7 @@ async fn many(session: &Session, args: ReadmitArgs, out: &mut Output) -> Outcome
 /// In a pipe, standard output has only the rows.
 fn print_differences(item: &DocumentDiff, out: &mut Output) -> std::io::Result<()> {
     if out.is_terminal() {
-        bulk::print_diff(item, out)?;
+        differences::print_diff(item, out)?;
         return out.flush();
     }
     note(&format!("{}: {}", item.doc, item.effect.name()));

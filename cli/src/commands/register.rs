@@ -13,12 +13,12 @@ use tokio::process::{Child, Command};
 use tokio::runtime::Runtime;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::args::{Global, duration};
-use crate::commands::input;
-use crate::connect::Session;
-use crate::failure::{Failure, Outcome};
-use crate::output::note;
+use crate::remote::connect::Session;
 use crate::signals::Signals;
+use crate::terminal::args::{Global, duration};
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::input;
+use crate::terminal::output::note;
 
 /// Refreshes per TTL. The entry survives the loss of one.
 const REFRESHES: u32 = 3;

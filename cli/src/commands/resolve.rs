@@ -6,11 +6,11 @@ use starling_api::command::quote;
 use starling_api::document::Operation;
 use starling_api::past::{DeedKind, HistoryQuery};
 
-use crate::args::{Global, WriteArgs};
-use crate::commands::input;
-use crate::commands::write::{Kind, Write};
-use crate::failure::{Failure, Outcome};
-use crate::output::{Output, note};
+use crate::terminal::args::{Global, WriteArgs};
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::input;
+use crate::terminal::output::{Output, note};
+use crate::writing::write::{Kind, Write};
 
 /// Resolve a conflict by choosing one value.
 ///

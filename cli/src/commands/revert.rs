@@ -6,14 +6,17 @@ use starling_api::past::DiffQuery;
 use starling_api::undo::Revert;
 use starling_api::{Code, ExitCode as Exit};
 
-use crate::args::{Global, WriteArgs};
-use crate::commands::bulk::{self, Report};
-use crate::commands::unit::Unit;
-use crate::commands::write::{Kind, Write};
-use crate::commands::{diff, moment, write};
-use crate::connect::Session;
-use crate::failure::Outcome;
-use crate::output::{Output, note};
+use crate::remote::connect::Session;
+use crate::terminal::args::{Global, WriteArgs};
+use crate::terminal::failure::Outcome;
+use crate::terminal::moment;
+use crate::terminal::output::{Output, note};
+use crate::terminal::{differences, prompt};
+use crate::writing::bulk;
+use crate::writing::bulk::Report;
+use crate::writing::unit::Unit;
+use crate::writing::write;
+use crate::writing::write::{Kind, Write};
 
 /// Errors of a preview with which the revert would fail too.
 const WRONG_ARGUMENT: [Code; 3] = [Code::BadDocumentName, Code::UnknownDocument, Code::AmbiguousHeads];
@@ -74,7 +77,7 @@ pub(crate) async fn run(global: &Global, args: RevertArgs, out: &mut Output) -> 
         let query = DiffQuery { from: "now".to_owned(), to: Some(args.to) };
         let found = session.client.diff(&space, doc, &query).await?;
         warn();
-        diff::print_all(&found, out)?;
+        differences::print_all(&found, out)?;
         return Ok(Exit::Done);
     }
     let operation = Operation::Revert { to: args.to };
@@ -94,7 +97,7 @@ async fn revert_many(
     let own_writes = write::OwnWrites::begin(&session, space, &args.write.confirm).await?;
     if !args.dry_run && !args.yes {
         let prefix = args.prefix.as_deref().unwrap_or_default();
-        bulk::confirm(&format!("revert every document under {prefix} to {}", args.to))?;
+        prompt::confirm(&format!("revert every document under {prefix} to {}", args.to))?;
     }
     let unit = match args.dry_run {
         true => None,

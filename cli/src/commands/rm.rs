@@ -5,15 +5,17 @@ use serde_json::json;
 use starling_api::document::BatchLine;
 use starling_api::{Code, ExitCode as Exit};
 
-use crate::args::{ConfirmArgs, Global, MessageArg, WriteArgs};
-use crate::commands::pages::Pages;
-use crate::commands::unit::Unit;
-use crate::commands::write::{Kind, Write};
-use crate::commands::{bulk, counted, write};
-use crate::connect::Session;
-use crate::failure::{Failure, Outcome};
-use crate::heads::HeadsArg;
-use crate::output::{Output, Printed, note, progress};
+use crate::remote::connect::Session;
+use crate::remote::pages::Pages;
+use crate::terminal::args::{ConfirmArgs, Global, MessageArg, WriteArgs};
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::format::counted;
+use crate::terminal::heads::HeadsArg;
+use crate::terminal::output::{Output, Printed, note, progress};
+use crate::terminal::prompt;
+use crate::writing::unit::Unit;
+use crate::writing::write;
+use crate::writing::write::{Kind, Write};
 
 /// Delete one or more documents.
 ///
@@ -189,7 +191,7 @@ fn confirm(prefix: &str, count: u64) -> Result<(), Failure> {
         "" => format!("delete everything in the space ({count})"),
         prefix => format!("delete {count} under {prefix}"),
     };
-    match bulk::ask(&question)? {
+    match prompt::ask(&question)? {
         Some(true) => Ok(()),
         Some(false) => refused("nothing was deleted"),
         None => refused("deleting multiple documents without a terminal requires --yes"),

@@ -10,8 +10,8 @@ use starling_simulations::command::{Command, Console, OutputFormat};
 use starling_simulations::report::terminal::Colour;
 
 use self::folded::Folded;
-use crate::failure::{Failure, Outcome};
-use crate::output::Output;
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::output::Output;
 
 /// Simulate partitions, crashes and hostile peers.
 ///

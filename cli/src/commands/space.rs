@@ -1,21 +1,24 @@
 //! `starling space`: creates, lists, shows and leaves spaces.
 
+pub(crate) mod bootstrap;
+pub(crate) mod retention;
+
 use std::io::{self, BufRead, IsTerminal, Write};
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use starling_api::ExitCode as Exit;
 use starling_api::member::{MemberState, Right};
-use starling_api::space::{JoinState, LeaveQuery, Space};
+use starling_api::space::{LeaveQuery, Space};
 
-use crate::args::Global;
-use crate::commands::members::overdue::Overdue;
-use crate::commands::offline::bootstrap;
-use crate::commands::when;
-use crate::commands::{counted, retention};
-use crate::connect::Session;
-use crate::failure::{Failure, Outcome};
-use crate::output::{Output, hint, note};
+use crate::fleet::overdue::Overdue;
+use crate::fleet::progress::state;
+use crate::remote::connect::Session;
+use crate::terminal::args::Global;
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::format::counted;
+use crate::terminal::format::when;
+use crate::terminal::output::{Output, hint, note};
 
 /// Create, list, show or leave spaces, and set their retention.
 ///
@@ -94,7 +97,7 @@ pub(crate) async fn run(global: &Global, args: SpaceArgs, out: &mut Output) -> O
             let (space, is_new) = create(&session, &args).await?;
             // With several spaces, the commands in the hint must name this one.
             if out.is_terminal() && session.client.spaces().await.is_ok_and(|list| list.items.len() > 1) {
-                crate::suggest::select_space(Some(&space.name));
+                crate::terminal::suggest::select_space(Some(&space.name));
             }
             print_created(&space, is_new, out)?;
         }
@@ -199,7 +202,7 @@ fn ask(prompt: &str) -> Result<(), Failure> {
         return refused("leaving a space without a terminal requires --yes");
     }
     let mut err = io::stderr();
-    write!(err, "{} [y/N] ", crate::escape::one_line(prompt))?;
+    write!(err, "{} [y/N] ", crate::terminal::escape::one_line(prompt))?;
     err.flush()?;
     let mut answer = String::new();
     io::stdin().lock().read_line(&mut answer)?;
@@ -267,7 +270,9 @@ fn print_one(space: &Space, rights: &[Right], out: &mut Output) -> io::Result<()
 
 /// Formats the size of a space's history, and its quota if there is one.
 fn bytes(space: &Space, out: &Output) -> String {
-    let size = |count: u64| if out.is_terminal() { super::bytes(count as f64) } else { count.to_string() };
+    let size = |count: u64| {
+        if out.is_terminal() { crate::terminal::format::bytes(count as f64) } else { count.to_string() }
+    };
     let most = space.bytes_max.map(|most| format!(" of {}", size(most)));
     format!("{}{}", size(space.bytes), most.unwrap_or_default())
 }
@@ -275,12 +280,4 @@ fn bytes(space: &Space, out: &Output) -> String {
 fn row(space: &Space, out: &Output) -> Vec<String> {
     let role = space.role.map_or_else(|| state(space).to_owned(), |role| role.to_string());
     vec![space.name.clone(), out.id(&space.id), role, space.documents.to_string(), space.members.to_string()]
-}
-
-pub(super) fn state(space: &Space) -> &'static str {
-    match space.state {
-        JoinState::Joined => "joined",
-        JoinState::Joining if space.is_revoked() => "revoked",
-        JoinState::Joining => "joining",
-    }
 }

@@ -3,10 +3,10 @@
 use clap::Args;
 use starling_api::document::Operation;
 
-use crate::args::{Global, WriteArgs};
-use crate::commands::write::Write;
-use crate::failure::Outcome;
-use crate::output::Output;
+use crate::terminal::args::{Global, WriteArgs};
+use crate::terminal::failure::Outcome;
+use crate::terminal::output::Output;
+use crate::writing::write::Write;
 
 /// Insert or delete characters in a text value.
 ///

@@ -2,31 +2,21 @@
 //!
 //! `sql` answers one query from a temporary database. `sync --sqlite` keeps a database file up to date.
 
-mod copy;
-mod database;
-mod index;
-mod integrity;
-mod lock;
-
-use std::path::Path;
-
 use clap::{Args, ValueEnum};
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Statement};
 use serde_json::{Value, json};
 use starling_api::ExitCode as Exit;
 
-use super::export::csv;
-use crate::args::Global;
-use crate::connect::Session;
-use crate::failure::{Failure, Outcome};
-use crate::hold::HoldArg;
-use crate::output::{Output, note};
-use crate::signals::Signals;
-use copy::Copy;
-pub(crate) use copy::Selection;
-use database::Database;
-pub(crate) use index::Index;
+use crate::copies::sqlite::copy::Copy;
+use crate::copies::sqlite::copy::Selection;
+use crate::copies::sqlite::database::Database;
+use crate::remote::connect::Session;
+use crate::terminal::args::Global;
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::hold::HoldArg;
+use crate::terminal::output::{Output, note};
+use crate::terminal::spreadsheet;
 
 /// Rows that are printed together. On a terminal they form one table.
 const PAGE_ROWS: usize = 10_000;
@@ -127,9 +117,11 @@ fn print(mut statement: Statement<'_>, format: Format, out: &mut Output) -> Resu
             }
             Format::Csv => {
                 if page == 0 {
-                    csv::print_header(header.iter().copied(), out)?;
+                    spreadsheet::print_header(header.iter().copied(), out)?;
                 }
-                found.iter().try_for_each(|row| csv::print_row(row.iter().map(csv::cell), out))?;
+                found
+                    .iter()
+                    .try_for_each(|row| spreadsheet::print_row(row.iter().map(spreadsheet::cell), out))?;
             }
             Format::Json => {
                 if page == 0 {
@@ -173,28 +165,5 @@ fn cell(value: ValueRef<'_>) -> Value {
         ValueRef::Real(number) => number.to_string().into(),
         ValueRef::Text(bytes) => String::from_utf8_lossy(bytes).into(),
         ValueRef::Blob(bytes) => String::from_iter(bytes.iter().map(|byte| format!("{byte:02x}"))).into(),
-    }
-}
-
-/// The options of `sync --sqlite`.
-pub(crate) struct SyncTo<'a> {
-    pub(crate) path: &'a Path,
-    pub(crate) indexes: Vec<Index>,
-    pub(crate) once: bool,
-    pub(crate) adopt: bool,
-}
-
-/// Keeps a SQLite file equal to the selected documents.
-pub(crate) async fn sync(global: &Global, selection: Selection, to: SyncTo<'_>) -> Outcome {
-    let session = Session::open(global)?;
-    let lock = lock::Lock::take(to.path)?;
-    let mut signals = Signals::listen().map_err(|error| Failure::failed("cannot start").caused_by(&error))?;
-    let job = async {
-        let database = Database::open(to.path, lock, to.indexes)?;
-        Copy::open(&session, "sync", selection, database, to.adopt).await?.run(to.once).await
-    };
-    tokio::select! {
-        ended = job => ended.map(|()| Exit::Done),
-        () = signals.received() => Ok(if to.once { Exit::Interrupted } else { Exit::Done }),
     }
 }

@@ -18,15 +18,18 @@ use starling_api::ExitCode as Exit;
 use starling_api::member::{FullMember, MemberState};
 use starling_api::retention::Usage;
 use starling_api::space::Space;
-use starling_api::status::{Distance, FullStatus, Network, Status, StoreStatus, SyncProgress};
-
-use crate::args::Global;
-use crate::commands::offline::read::{self, StoppedStatus};
-use crate::commands::reader::Target;
-use crate::commands::{age, bytes, counted, members, retention};
-use crate::failure::Outcome;
-use crate::output::Output;
+use starling_api::status::{Distance, FullStatus, Network, Status, StoreStatus};
 use starling_api::status::{FreshnessState, SpaceFreshness};
+
+use crate::fleet::progress::{condition, describe_progress, missing_answers};
+use crate::fleet::{progress, table};
+use crate::remote::reader::Target;
+use crate::stopped::read;
+use crate::stopped::read::StoppedStatus;
+use crate::terminal::args::Global;
+use crate::terminal::failure::Outcome;
+use crate::terminal::format::{age, bytes, counted};
+use crate::terminal::output::Output;
 
 /// Bytes of history and deleted documents from which a retention is suggested.
 const PRUNABLE_BYTES_MIN: u64 = 32 * 1024 * 1024;
@@ -65,14 +68,6 @@ struct Fleet {
     name: String,
     /// Sorted by name, then key.
     members: Vec<FullMember>,
-}
-
-/// The text that must accompany a warning's command, if that changes the membership log: when to run it, and who may.
-pub(crate) fn condition(warning: &starling_api::status::Warning) -> Option<&str> {
-    let mut words = warning.command.split(' ');
-    words
-        .any(|word| ["revoke", "dismiss", "close", "--keeper", "--accept-prune"].contains(&word))
-        .then_some(&warning.why)
 }
 
 pub(crate) async fn run(global: &Global, args: StatusArgs, out: &mut Output) -> Outcome {
@@ -121,7 +116,7 @@ pub(crate) async fn run(global: &Global, args: StatusArgs, out: &mut Output) -> 
         } else {
             out.fields([("members of", Some(format!("{} {:.12}", space.name, space.space)))])?;
         }
-        members::print_all_columns(&space.members, out)?;
+        table::print_all_columns(&space.members, out)?;
     }
     Ok(Exit::Done)
 }
@@ -216,7 +211,7 @@ fn print_stopped(status: &StoppedStatus, out: &mut Output) -> io::Result<()> {
 
 fn print_spaces(spaces: &[Space], out: &mut Output) -> io::Result<()> {
     for space in spaces {
-        let role = space.role.map_or(super::space::state(space), |role| role.name());
+        let role = space.role.map_or(progress::state(space), |role| role.name());
         out.fields([(
             "space",
             Some(format!(
@@ -268,17 +263,6 @@ fn print_freshness(full: &FullStatus, all: bool, out: &mut Output) -> io::Result
     Ok(())
 }
 
-/// Names the seeds, or else the members, for which a copy stays assumed.
-pub(super) fn missing_answers(freshness: &SpaceFreshness) -> Option<String> {
-    match (&freshness.missing_seeds[..], &freshness.missing_members[..]) {
-        ([], []) => None,
-        ([], [member]) => Some(format!("{member} or its seeds")),
-        ([], [member, rest @ ..]) => Some(format!("{member} and {} more, or their seeds", rest.len())),
-        ([seed], _) => Some(format!("the seed {seed}")),
-        (seeds, _) => Some(format!("the seeds {}", seeds.join(", "))),
-    }
-}
-
 fn describe_freshness(freshness: &SpaceFreshness) -> String {
     match (freshness.state, freshness.age_ms) {
         (FreshnessState::Assumed, _) => {
@@ -302,18 +286,6 @@ fn print_first_syncs(full: &FullStatus, listed_max: usize, out: &mut Output) -> 
     }
     let more = full.first_syncs.len().saturating_sub(listed_max);
     out.fields([("first sync", (more > 0).then(|| format!("and {more} more; --all lists them")))])
-}
-
-pub(super) fn describe_progress(progress: &SyncProgress) -> String {
-    let Some(total) = progress.total else {
-        return format!("{} so far; waiting for a member", counted(progress.changes, "change"));
-    };
-    let percent = (u128::from(progress.changes) * 100).checked_div(total.into()).unwrap_or(100);
-    let left = progress
-        .left_ms
-        .filter(|_| progress.changes < total)
-        .map(|ms| format!(", about {} left", age(ms.max(1).div_ceil(1_000).saturating_mul(1_000))));
-    format!("{} of {} ({percent}%){}", progress.changes, counted(total, "change"), left.unwrap_or_default())
 }
 
 /// Prints the number of live hosts, and a line for each of the others.
@@ -361,7 +333,7 @@ fn print_usage(full: &FullStatus, out: &mut Output) -> io::Result<()> {
         let hint = format!(
             "{name} is mostly history; if 30 days of it are enough, an admin can run `starling space retention 30d`"
         );
-        out.fields([("stored", Some(format!("{name}: {}", retention::stored(usage))))])?;
+        out.fields([("stored", Some(format!("{name}: {}", crate::fleet::retention::stored(usage))))])?;
         out.fields([("hint", needs_retention(usage).then_some(hint))])?;
     }
     Ok(())
@@ -417,6 +389,8 @@ fn some(text: String) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use starling_api::status::SyncProgress;
+
     use super::*;
 
     #[test]

@@ -24,20 +24,20 @@ use starling_api::internal::follow::{DELIVERIES_MAX, Delivery, Feed, OtherStore,
 use starling_api::member::MemberState;
 use tokio::sync::{mpsc, watch};
 
-use super::sql;
-use super::watch::hook::{Ending, Hook, Input, stopped};
-use super::watch::{subscribe, until};
-use crate::across;
-use crate::args::{Global, duration};
-use crate::backoff::{Backoff, past_proxy, random};
-use crate::connect::{Session, remote_environment};
-use crate::failure::{Failure, Outcome};
-use crate::hold::{HoldArg, PartialStates};
-use crate::output::note;
+use crate::copies::hook::{Ending, Hook, Input, stopped};
+use crate::copies::sqlite;
+use crate::copies::sqlite::{copy, index};
+use crate::remote::across;
+use crate::remote::backoff::{Backoff, past_proxy, random};
+use crate::remote::connect::{Session, remote_environment};
+use crate::remote::subscription::{subscribe, until};
 use crate::signals::Signals;
+use crate::terminal::args::{Global, duration};
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::hold::{HoldArg, PartialStates};
+use crate::terminal::output::note;
 use access::Access;
 use files::{Existing, Files};
-pub(super) use files::{already_running, unusable};
 use mirror::{Layout, Mirror};
 use stamps::Stamps;
 use template::Template;
@@ -87,7 +87,7 @@ pub(crate) struct SyncArgs {
     sqlite: bool,
     /// With --sqlite: add a column and an index for this field, such as /sku. Repeatable.
     #[arg(long, value_name = "POINTER", requires = "sqlite")]
-    index: Vec<sql::Index>,
+    index: Vec<index::Index>,
     /// Only values that match this RFC 9535 filter, such as '@.port == 80'.
     #[arg(long = "where", value_name = "FILTER")]
     filter: Option<String>,
@@ -130,10 +130,10 @@ pub(crate) struct SyncArgs {
 
 pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
     if args.sqlite {
-        let to = sql::SyncTo { path: &args.to, indexes: args.index, once: args.once, adopt: args.adopt };
-        return sql::sync(
+        let to = sqlite::SyncTo { path: &args.to, indexes: args.index, once: args.once, adopt: args.adopt };
+        return sqlite::sync(
             global,
-            sql::Selection { prefix: args.prefix, filter: args.filter, entries: false, hold: args.hold },
+            copy::Selection { prefix: args.prefix, filter: args.filter, entries: false, hold: args.hold },
             to,
         )
         .await;

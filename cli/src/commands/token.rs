@@ -1,5 +1,7 @@
 //! `starling token`: manages bearer tokens for the remote API.
 
+mod token_file;
+
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -7,12 +9,12 @@ use starling_api::ExitCode as Exit;
 use starling_api::space::Role;
 use starling_api::token::{CreateToken, Token};
 
-use crate::args::{Global, duration};
-use crate::commands::offline::token_file;
-use crate::commands::{input, when};
-use crate::connect::{Session, read_token};
-use crate::failure::{Failure, Outcome};
-use crate::output::{Output, hint, note};
+use crate::remote::connect::{Session, read_token};
+use crate::terminal::args::{Global, duration};
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::format::when;
+use crate::terminal::input;
+use crate::terminal::output::{Output, hint, note};
 
 /// Manage bearer tokens for the remote API.
 ///

@@ -22,10 +22,10 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;
 
-use crate::args::Global;
-use crate::connect::Session;
-use crate::failure::{Failure, Outcome};
-use crate::output::Output;
+use crate::remote::connect::Session;
+use crate::terminal::args::Global;
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::output::Output;
 use draw::{Palette, draw};
 use event::{Event, Key};
 use state::State;

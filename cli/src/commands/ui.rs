@@ -3,11 +3,11 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::args::Global;
-use crate::connect::Session;
 use crate::console::Console;
-use crate::failure::Outcome;
-use crate::output::{Output, hint};
+use crate::remote::connect::Session;
+use crate::terminal::args::Global;
+use crate::terminal::failure::Outcome;
+use crate::terminal::output::{Output, hint};
 
 /// Serve a read-only web console for a node.
 ///

@@ -7,15 +7,18 @@ use starling_api::changes::ChangesQuery;
 use starling_api::undo::Undo;
 use starling_api::{Client, ExitCode as Exit};
 
-use crate::across;
-use crate::args::{ConfirmArgs, Global, MessageArg};
-use crate::commands::bulk::{self, Report};
-use crate::commands::unit::Unit;
-use crate::commands::{moment, write};
-use crate::connect::Session;
-use crate::failure::{Failure, Outcome};
-use crate::output::Layout;
-use crate::output::{Output, activity_indicator};
+use crate::remote::across;
+use crate::remote::connect::Session;
+use crate::terminal::args::{ConfirmArgs, Global, MessageArg};
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::moment;
+use crate::terminal::output::Layout;
+use crate::terminal::output::{Output, activity_indicator};
+use crate::terminal::prompt;
+use crate::writing::bulk;
+use crate::writing::bulk::Report;
+use crate::writing::unit::Unit;
+use crate::writing::write;
 
 /// Documents named in the error for an ambiguous change.
 const CANDIDATES_MAX: usize = 8;
@@ -79,7 +82,7 @@ fn changes(text: &str) -> Result<String, &'static str> {
 pub(crate) async fn run(global: &Global, mut args: UndoArgs, out: &mut Output) -> Outcome {
     let Some(spaces) = across::matching(global).await? else { return run_in_one(global, args, out).await };
     if args.author.is_some() && !args.dry_run && !args.yes {
-        bulk::confirm(&format!("undo the changes in {}", across::names(&spaces)))?;
+        prompt::confirm(&format!("undo the changes in {}", across::names(&spaces)))?;
         args.yes = true;
     }
     across::each(global, out, Layout::Lines, &spaces, async |global, out| {
@@ -95,7 +98,7 @@ async fn run_in_one(global: &Global, args: UndoArgs, out: &mut Output) -> Outcom
     let own_writes = write::OwnWrites::begin(&session, &space, &args.confirm).await?;
     let requests = requests(&session.client, &space, &args).await?;
     if let Some(author) = args.author.as_ref().filter(|_| !args.dry_run && !args.yes) {
-        bulk::confirm(&format!(
+        prompt::confirm(&format!(
             "undo the changes by {author} since {}",
             args.since.as_deref().unwrap_or_default()
         ))?;

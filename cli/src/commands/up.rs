@@ -3,6 +3,8 @@
 //! Flags override the environment, which overrides the configuration file. The node stops cleanly on SIGTERM and
 //! Ctrl-C. The node itself is implemented in `starling_node`.
 
+mod announce;
+
 use std::error::Error;
 use std::io;
 
@@ -15,12 +17,12 @@ use starling_node::shutdown::{self, ShutdownTrigger};
 use starling_node::telemetry::{self, LogLevel};
 use starling_store::OpenError;
 
-use crate::args::Global;
-use crate::commands::announce::{BannerDetails, advise_when_alone, announce};
-use crate::commands::offline::config;
-use crate::commands::offline::settings::Settings;
-use crate::failure::{Failure, Outcome};
-use crate::output::Output;
+use self::announce::{BannerDetails, advise_when_alone, announce};
+use crate::stopped::settings;
+use crate::stopped::settings::Settings;
+use crate::terminal::args::Global;
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::output::Output;
 
 /// Run a node on this host.
 ///
@@ -37,9 +39,9 @@ pub(crate) struct UpArgs {
 }
 
 pub(crate) fn run(global: &Global, args: UpArgs, out: &mut Output) -> Outcome {
-    let explained = config::explain(global, &args.settings)?;
+    let explained = settings::explain(global, &args.settings)?;
     starling_node::internal::configure_allocator(&explained);
-    let builder = config::usable(&explained)?;
+    let builder = settings::usable(&explained)?;
     let config = &explained.config;
     let failed = |error: &dyn Error| Failure::failed("the node cannot start").caused_by(error);
     let (level, _log) = telemetry::install_non_blocking(&config.log_level, config.log_format)

@@ -3,10 +3,10 @@
 use std::io;
 
 use clap::Args;
-
-use crate::failure::Outcome;
-use crate::output::Output;
 use starling_api::ExitCode as Exit;
+
+use crate::terminal::failure::Outcome;
+use crate::terminal::output::Output;
 
 /// Print the version.
 #[derive(Debug, Args)]

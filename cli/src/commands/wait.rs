@@ -8,18 +8,16 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, builder::ArgPredicate};
 use futures::{StreamExt as _, stream};
-use starling_api::member::{FullWaited, Holder, Nodes, WAIT_TIME_MAX, Wait, WaitQuery};
-use starling_api::{ExitCode as Exit, NodeAddress};
+use starling_api::ExitCode as Exit;
+use starling_api::member::{FullWaited, Holder, Nodes, Wait, WaitQuery};
 
-use crate::across;
-use crate::args::{Global, duration};
-use crate::commands::write::{few_names, is_final, note_left_out, unconfirmed, undelivered, warn_of_too_few};
-use crate::connect::Session;
-use crate::failure::{Failure, Outcome};
-use crate::output::{Layout, Output};
-
-/// Maximum wait per request over HTTP, so that a lost connection is noticed and no proxy times out.
-const REQUEST_TIME_MAX: Duration = Duration::from_secs(20);
+use crate::remote::across;
+use crate::remote::connect::Session;
+use crate::terminal::args::{Global, duration};
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::output::{Layout, Output};
+use crate::writing::write::delivery::request_time_max;
+use crate::writing::write::{few_names, is_final, note_left_out, unconfirmed, undelivered, warn_of_too_few};
 
 /// Time that a space of a pattern gets even after the timeout, so that its members can respond.
 const SPACE_TIME_MIN: Duration = Duration::from_secs(1);
@@ -82,11 +80,6 @@ pub(crate) async fn run(global: &Global, args: WaitArgs, out: &mut Output) -> Ou
         result.map_or(Ok(Exit::Done), |waited| report(&waited?, args, out))
     })
     .await
-}
-
-/// Each request asks about the changes up to its own start, so a socket gets as few as possible.
-pub(super) fn request_time_max(session: &Session) -> Duration {
-    if matches!(session.address, NodeAddress::Http { .. }) { REQUEST_TIME_MAX } else { WAIT_TIME_MAX }
 }
 
 async fn wait(
@@ -186,6 +179,7 @@ fn print(answer: &FullWaited, out: &mut Output) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::writing::write::delivery::REQUEST_TIME_MAX;
 
     #[test]
     fn no_request_is_left_with_a_remainder_too_short_for_an_answer() {

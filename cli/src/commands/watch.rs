@@ -1,7 +1,6 @@
 //! `starling watch`: prints changes, or runs a command for each.
 
 mod exec;
-pub(super) mod hook;
 mod place;
 mod queue;
 
@@ -11,24 +10,25 @@ use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
+use starling_api::ExitCode as Exit;
+use starling_api::Position;
 use starling_api::feed::{Change, FeedQuery};
 use starling_api::fleet::is_pattern;
 use starling_api::internal::follow::{DELIVERIES_MAX, Delivery, Feed, OtherStore, Subscription};
-use starling_api::{ClientError, Position};
 use tokio::sync::mpsc;
 
-use crate::args::{Global, duration};
-use crate::backoff::past_proxy;
-use crate::connect::Session;
-use crate::failure::Outcome;
-use crate::output::{Output, note};
-use hook::Hook;
+use crate::copies::hook::Hook;
+use crate::remote::backoff::past_proxy;
+use crate::remote::connect::Session;
+use crate::remote::subscription::{subscribe, until};
+use crate::terminal::args::{Global, duration};
+use crate::terminal::failure::Outcome;
+use crate::terminal::output::{Output, note};
 use place::SavedPosition;
 use queue::Bounds;
-use starling_api::ExitCode as Exit;
 
 /// Upper limit of `--jobs`.
 const JOBS_MAX: u16 = 64;
@@ -143,18 +143,13 @@ pub(crate) async fn run(global: &Global, args: WatchArgs, out: &mut Output) -> O
         command,
         time_max: args.exec_timeout,
         node: session.address.clone(),
-        remote: crate::connect::remote_environment(global),
+        remote: crate::remote::connect::remote_environment(global),
         // With JSON output, redirect the command's output to stderr, so that stdout holds only JSON.
         stdout: if out.is_json() { || io::stderr().into() } else { Stdio::inherit },
     };
     let bounds = Bounds { jobs: args.jobs.into(), tries: NonZeroU32::new(args.tries) };
     let marker_space = args.exec_on_synced.then_some(space);
     exec::run(follower, place, &hook, bounds, marker_space, out).await
-}
-
-/// Starts a watch. Waits for a node behind a proxy, and fails without retrying if nothing answers.
-pub(super) async fn subscribe(feed: Feed<'_>) -> Result<Subscription<'_>, ClientError> {
-    past_proxy(feed.command, async || feed.clone().open().await).await
 }
 
 /// Returns the members' names by key.
@@ -196,12 +191,6 @@ async fn print_all(
                 place.as_mut().map_or(Ok(()), SavedPosition::save)?;
             }
         }
-    }
-}
-
-pub(super) async fn until(moment: Option<Instant>) {
-    if let Some(moment) = moment {
-        tokio::time::sleep_until(moment.into()).await;
     }
 }
 

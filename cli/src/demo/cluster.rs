@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
 use super::claim::Refuted;
-use crate::output::note;
+use crate::terminal::output::note;
 
 /// The nodes' names. The first three form one side of the partition.
 pub(super) const NAMES: [&str; 5] = ["oslo", "lima", "cairo", "delhi", "perth"];

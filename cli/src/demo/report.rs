@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use super::acts;
 use super::claim::{Act, Checked};
-use crate::output::Output;
+use crate::terminal::output::Output;
 
 /// The report of one run.
 pub(super) struct Report<'a> {

@@ -11,7 +11,7 @@ use starling_api::document::Operation;
 
 use super::claim::Refuted;
 use super::cluster::{Cluster, DemoNode};
-use crate::commands::pages::Pages;
+use crate::remote::pages::Pages;
 
 /// Polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

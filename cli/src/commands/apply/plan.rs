@@ -13,13 +13,13 @@ use starling_api::{Client, ClientError, ExitCode as Exit};
 
 use super::send::Line;
 use crate::bundle::{Bundle, FileDiff, POINTER};
-use crate::commands::bulk::print_diff;
-use crate::commands::bundle_diff;
-use crate::commands::catch_up::{CatchUp, Documents};
-use crate::commands::unit::Unit;
-use crate::failure::Failure;
 use crate::import::{Directory, Packed, diff};
-use crate::output::{Output, note};
+use crate::terminal::bundle_diff;
+use crate::terminal::differences::print_diff;
+use crate::terminal::failure::Failure;
+use crate::terminal::output::{Output, note};
+use crate::writing::catch_up::{CatchUp, Documents};
+use crate::writing::unit::Unit;
 
 /// Most times that a document's conflicts are listed. A long list is cut, and one conflict can hide another.
 const RESOLVE_ROUNDS_MAX: usize = 16;

@@ -8,12 +8,12 @@ use starling_api::transaction::{BYTES_MAX, WRITES_MAX};
 use starling_api::{Client, ClientError, Code};
 
 use super::{NAMED_MAX, after_writes};
-use crate::commands::batch::atomic::wrote_nothing;
-use crate::commands::catch_up::CatchUp;
-use crate::commands::import::{BATCH_RECORDS_MAX, describe_problem, send_lines};
-use crate::failure::Failure;
 use crate::import::Packed;
-use crate::output::note;
+use crate::terminal::failure::Failure;
+use crate::terminal::output::note;
+use crate::writing::batches::wrote_nothing;
+use crate::writing::batches::{BATCH_RECORDS_MAX, describe_problem, send_lines};
+use crate::writing::catch_up::CatchUp;
 
 const OLDER_NODE: &str = "the node is older than 0.6.0";
 

@@ -5,16 +5,17 @@ use serde_json::value::{RawValue, to_raw_value};
 use starling_api::client::WriteOptions;
 use starling_api::document::{BatchLine, BatchResult};
 use starling_api::transaction::{BYTES_MAX, Line, WRITES_MAX};
-use starling_api::{ClientError, Code, ExitCode as Exit, Problem};
+use starling_api::{ClientError, Code, ExitCode as Exit};
 
 use super::{BatchArgs, Tally, open};
-use crate::args::Global;
-use crate::commands::unit::Unit;
-use crate::commands::write::{OwnWrites, review_rules, undelivered};
-use crate::connect::Session;
-use crate::failure::{Failure, Outcome};
 use crate::import::{EXPORT_VALUES_MAX, Lines, Size, rules, strict_json};
-use crate::output::{Output, note};
+use crate::remote::connect::Session;
+use crate::terminal::args::Global;
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::output::{Output, note};
+use crate::writing::batches::wrote_nothing;
+use crate::writing::unit::Unit;
+use crate::writing::write::{OwnWrites, review_rules, undelivered};
 
 pub(super) async fn run(global: &Global, args: &BatchArgs, out: &mut Output) -> Outcome {
     let Input { lines, origins, names, .. } = Input::read(args)?;
@@ -75,12 +76,6 @@ pub(super) async fn run(global: &Global, args: &BatchArgs, out: &mut Output) -> 
     committed.confirmed.iter().try_for_each(|confirmed| args.confirm.judge(confirmed))?;
     tally.printed.end()?;
     Ok(Exit::Done)
-}
-
-/// Returns true if a transaction that failed with this problem is certainly not stored.
-pub(crate) fn wrote_nothing(problem: &Problem) -> bool {
-    (problem.status < 500 && problem.code != Code::OnlyCopy)
-        || matches!(problem.code, Code::Busy | Code::SpaceFull)
 }
 
 #[derive(Default)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use starling_api::compare::{Compare, Compared, DifferenceKind, DifferingRun, Outcome, Told};
 use starling_api::{Client, ClientError, ExitCode as Exit};
 
-use crate::commands::members::lag;
+use crate::fleet::lag;
 
 /// The pause before each recheck.
 const PAUSES: [Duration; 3] =

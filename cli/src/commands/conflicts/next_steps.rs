@@ -7,8 +7,8 @@ use starling_api::command::{Suggestion, suggest};
 use starling_api::past::DocumentConflict;
 use starling_api::space::{Role, Space};
 
-use crate::args::Global;
-use crate::output::{Colour, Output};
+use crate::terminal::args::Global;
+use crate::terminal::output::{Colour, Output};
 
 /// Most conflicts whose commands are printed.
 const CONFLICTS_MAX: usize = 3;
@@ -75,7 +75,7 @@ pub(super) fn print(
             )?;
             out.next(
                 "    ",
-                &crate::suggest::command(if may_write(doc) {
+                &crate::terminal::suggest::command(if may_write(doc) {
                     on_this_node(command, global)
                 } else {
                     command

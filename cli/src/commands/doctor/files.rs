@@ -15,11 +15,11 @@ use starling_node::network::Egress;
 
 use super::check::{CLOCK, CONFIGURATION, Check, DIRECTORY, IDENTITY, STORE};
 use super::online::{charter, free_space};
-use super::reach::Target;
-use super::targets::join_targets;
-use crate::commands::counted;
-use crate::commands::offline::stopped::StoppedNode;
-use crate::commands::offline::{id, store_path};
+use crate::fleet::targets::Target;
+use crate::fleet::targets::join_targets;
+use crate::stopped::node::StoppedNode;
+use crate::stopped::{id, store_path};
+use crate::terminal::format::counted;
 
 /// Tolerance for a modification time in the future, since a file server has its own clock.
 const CLOCK_LEEWAY: Duration = Duration::from_secs(60);

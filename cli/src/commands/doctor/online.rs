@@ -10,10 +10,10 @@ use starling_api::status::{DialFailure, Network, Status};
 use starling_api::warning::NOT_JOINED;
 
 use super::check::{CHARTER, Check, FREE_SPACE, MEMBERS, PEERS, PORTS, SEED, STORE, State, VERSIONS};
-use super::reach::Target;
-use super::targets::join_targets;
-use crate::commands::members::health::is_written_off;
-use crate::commands::{age, bytes, counted};
+use crate::fleet::health::is_written_off;
+use crate::fleet::targets::Target;
+use crate::fleet::targets::join_targets;
+use crate::terminal::format::{age, bytes, counted};
 
 /// A node's target number of connections.
 const DEGREE: usize = 12;
@@ -361,7 +361,7 @@ pub(super) fn warnings(status: &Status, checks: &[Check]) -> Vec<Check> {
 pub(super) fn warning_check(warning: &starling_api::status::Warning) -> Check {
     let state = if BROKEN.contains(&warning.code.as_str()) { State::Failed } else { State::Warning };
     let condition =
-        crate::commands::status::condition(warning).map(|text| format!(". {text}")).unwrap_or_default();
+        crate::fleet::progress::condition(warning).map(|text| format!(". {text}")).unwrap_or_default();
     Check::new(&warning.code, state, format!("{}{condition}", warning.message)).with_fix(next_step(warning))
 }
 

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::time::Duration;
 
 use futures::stream::{self, StreamExt as _};
@@ -20,6 +20,7 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
 use super::check::{Check, MDNS, PORTS, SEED, State};
+use crate::fleet::targets::{Endpoint, Target};
 
 /// Maximum concurrent probes.
 const TRIES_AT_ONCE: usize = 8;
@@ -43,68 +44,6 @@ const ROUTES_FILE: &str = "/proc/net/route";
 /// A service type enumeration query (RFC 6763, section 9).
 const MDNS_QUERY: &[u8] =
     b"\0\0\0\0\0\x01\0\0\0\0\0\0\x09_services\x07_dns-sd\x04_udp\x05local\0\0\x0c\0\x01";
-
-/// An address to probe.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Target {
-    /// The member's name, if known.
-    pub(crate) name: Option<String>,
-    /// The multiaddr without its `/p2p` part.
-    pub(crate) address: String,
-    /// The PeerId that should answer.
-    pub(crate) peer_id: Option<String>,
-}
-
-/// Host, transport and port of a multiaddr.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Endpoint {
-    host: String,
-    port: u16,
-    tcp: bool,
-    websocket: bool,
-}
-
-impl Endpoint {
-    fn read(address: &str) -> Option<Self> {
-        let mut parts = address.strip_prefix('/')?.split('/');
-        let kind = parts.next()?;
-        let host = parts.next()?;
-        let transport = parts.next()?;
-        let port = parts.next()?.parse().ok()?;
-        let known = ["ip4", "ip6", "dns", "dns4", "dns6"].contains(&kind);
-        let websocket = parts.any(|part| ["ws", "wss", "x-parity-ws", "x-parity-wss"].contains(&part));
-        known.then(|| Self { host: host.to_owned(), port, tcp: transport == "tcp", websocket })
-    }
-
-    fn ip(&self) -> Option<SocketAddr> {
-        self.host.parse::<IpAddr>().ok().map(|ip| SocketAddr::new(ip, self.port))
-    }
-
-    /// Returns true for an IPv6 link-local address. It is unusable without an interface, which a multiaddr lacks.
-    fn is_link_local(&self) -> bool {
-        self.host.parse::<Ipv6Addr>().is_ok_and(|ip| ip.is_unicast_link_local())
-    }
-}
-
-impl Target {
-    /// Labels the target with a member's name.
-    pub(crate) fn of(mut self, name: &str) -> Self {
-        self.name = Some(name.to_owned());
-        self
-    }
-
-    /// Returns true for a TCP or WebSocket address, the kinds that can be probed.
-    pub(crate) fn is_tcp(&self) -> bool {
-        Endpoint::read(&self.address).is_some_and(|spot| spot.tcp)
-    }
-
-    pub(super) fn shown(&self) -> String {
-        match &self.name {
-            Some(name) => format!("{} at {}", name, self.address),
-            None => self.address.clone(),
-        }
-    }
-}
 
 /// The outcome of a probe.
 #[derive(Debug)]

@@ -7,10 +7,11 @@ use starling_api::peer::PeerList;
 use starling_api::status::DialFailure;
 
 use super::check::{CLOCK, CONFIGURATION, Check, DIRECTORY, IDENTITY, MDNS, PORTS, SEED};
-use super::reach::{self, Target};
-use super::targets::join_targets;
+use super::reach;
 use super::{RunningNode, online};
-use crate::commands::counted;
+use crate::fleet::targets::Target;
+use crate::fleet::targets::join_targets;
+use crate::terminal::format::counted;
 
 const NEEDS_HOST: &str = "it can only be checked on the node's host";
 

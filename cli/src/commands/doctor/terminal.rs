@@ -8,9 +8,9 @@ use std::io;
 
 use super::check::{Check, FREE_SPACE, MEMBERS, PEERS, SEED, State};
 use super::{DoctorArgs, Report};
-use crate::commands::counted;
-use crate::output::{Colour, Output};
-use crate::wrap::wrapped;
+use crate::terminal::format::counted;
+use crate::terminal::output::{Colour, Output};
+use crate::terminal::wrap::wrapped;
 
 /// Width of the column of states.
 const STATE_COLUMNS: usize = 9;

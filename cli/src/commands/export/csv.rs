@@ -3,7 +3,6 @@
 //!
 //! The columns are known only after the last document, so the rows wait in a temporary file.
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, BufWriter, Seek as _, Write as _};
@@ -11,14 +10,12 @@ use std::io::{self, BufRead as _, BufReader, BufWriter, Seek as _, Write as _};
 use serde_json::{Map, Value};
 use starling_api::internal::json::Plain;
 
-use crate::failure::Failure;
-use crate::output::Output;
+use crate::terminal::failure::Failure;
+use crate::terminal::output::Output;
+use crate::terminal::spreadsheet::{cell, print_header, print_row, text};
 
 /// Most fields. With the name, these are the 16,384 columns of Excel and LibreOffice.
 const FIELDS_MAX: usize = 16_383;
-
-/// Characters that start a formula, with the full-width forms that East Asian locales accept.
-const FORMULA_SIGNS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
 
 pub(super) struct Table {
     fields: BTreeSet<String>,
@@ -64,52 +61,6 @@ impl Table {
     }
 }
 
-pub(crate) fn print_header<'a>(names: impl Iterator<Item = &'a str>, out: &mut Output) -> io::Result<()> {
-    // Excel reads UTF-8 only after a byte order mark.
-    out.raw(out.wording("", "\u{feff}"))?;
-    print_row(names.map(text), out)
-}
-
-pub(crate) fn print_row(cells: impl Iterator<Item = String>, out: &mut Output) -> io::Result<()> {
-    out.text(&(Vec::from_iter(cells).join(",") + out.wording("", "\r")))
-}
-
-pub(crate) fn cell(value: &Value) -> String {
-    let value = crate::plain::inner(value).unwrap_or(value);
-    match value {
-        Value::Null => String::new(),
-        Value::Bool(_) | Value::Number(_) => value.to_string(),
-        Value::String(string) => text(string),
-        Value::Object(_) | Value::Array(_) => text(&value.to_string()),
-    }
-}
-
-/// A text cell. It is quoted if it has any common separator, because a spreadsheet may split at all of them.
-fn text(string: &str) -> String {
-    let string = if is_formula(string) { Cow::Owned(format!("'{string}")) } else { string.into() };
-    if string.contains([',', ';', '\t', '"', '\r', '\n']) {
-        format!("\"{}\"", string.replace('"', "\"\""))
-    } else {
-        string.into_owned()
-    }
-}
-
-/// Removes the apostrophe that [`text`] adds.
-pub(crate) fn unescape(cell: &str) -> &str {
-    cell.strip_prefix('\'').filter(|rest| is_formula(rest)).unwrap_or(cell)
-}
-
-/// A negative number is not a formula: imported cells are strings, and must still add up. A formula with apostrophes
-/// of its own counts, so that [`unescape`] removes only the added one.
-fn is_formula(string: &str) -> bool {
-    let string = string.trim_start_matches('\'');
-    let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
-    let is_number =
-        string.strip_prefix('-').is_some_and(|number| number.splitn(2, ['.', ',']).all(is_digits));
-    let visible = string.trim_start_matches(|first: char| first.is_whitespace() || first.is_control());
-    string.starts_with(['\t', '\r']) || visible.starts_with(FORMULA_SIGNS) && !is_number
-}
-
 fn spool_failed(error: io::Error) -> Failure {
     Failure::failed("cannot keep the rows in a temporary file")
         .caused_by(&error)
@@ -121,6 +72,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::import::formula::unescape;
 
     #[test]
     fn only_cells_that_look_like_formulas_get_an_apostrophe() {

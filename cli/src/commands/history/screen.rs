@@ -14,13 +14,15 @@ use starling_api::past::{ChangeItem, Deed, DeedKind};
 use starling_api::retention::OldestVersion;
 
 use super::graph::{self, Row};
-use super::{HistoryArgs, PAGE_ITEMS, describe_pruned, name, note_late, words};
-use crate::commands::reader::Reader;
-use crate::commands::{bundle_diff, when};
-use crate::escape::one_line;
-use crate::failure::Failure;
-use crate::output::{Colour, Output};
-use crate::wrap::width;
+use super::{HistoryArgs, PAGE_ITEMS, describe_pruned, note_late};
+use crate::remote::reader::Reader;
+use crate::terminal::bundle_diff;
+use crate::terminal::changes::{name, words};
+use crate::terminal::escape::one_line;
+use crate::terminal::failure::Failure;
+use crate::terminal::format::when;
+use crate::terminal::output::{Colour, Output};
+use crate::terminal::wrap::width;
 
 /// The number of changes that are shown without a filter or a limit.
 const CHANGES_DEFAULT: usize = 30;

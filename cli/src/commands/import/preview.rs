@@ -7,13 +7,13 @@ use starling_api::undo::Effect;
 use starling_api::{Client, Code};
 
 use super::Tally;
-use crate::args::Global;
-use crate::commands::bulk::print_diff;
-use crate::connect::Session;
-use crate::failure::Failure;
 use crate::import::rules::RULES_DOCUMENT;
 use crate::import::{Fault, Item, Record, diff, rules};
-use crate::output::{Output, note, progress};
+use crate::remote::connect::Session;
+use crate::terminal::args::Global;
+use crate::terminal::differences::print_diff;
+use crate::terminal::failure::Failure;
+use crate::terminal::output::{Output, note, progress};
 
 pub(super) async fn print(
     global: &Global,

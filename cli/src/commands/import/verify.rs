@@ -9,12 +9,12 @@ use starling_api::internal::failover::have_one_value;
 use starling_api::member::{DocumentVersion, Nodes};
 use starling_api::{Client, ExitCode as Exit, Heads};
 
-use super::AGAIN;
-use crate::args::ConfirmArgs;
-use crate::commands::catch_up::CatchUp;
-use crate::commands::write::{few_names, note_left_out};
-use crate::failure::Failure;
-use crate::output::hint;
+use crate::terminal::args::ConfirmArgs;
+use crate::terminal::failure::Failure;
+use crate::terminal::output::hint;
+use crate::writing::batches::AGAIN;
+use crate::writing::catch_up::CatchUp;
+use crate::writing::write::{few_names, note_left_out};
 
 /// Fails unless the confirming members show the `written` values, by answers that they gave after `began`.
 pub(super) async fn verify(

@@ -4,12 +4,13 @@ use clap::Subcommand;
 use starling_api::ExitCode as Exit;
 use starling_api::charter::{InviteItem, Revoke};
 
-use crate::args::Global;
-use crate::commands::revoke::{self, Prompt, RemovalArgs};
-use crate::commands::when;
-use crate::connect::Session;
-use crate::failure::Outcome;
-use crate::output::Output;
+use crate::fleet::removal;
+use crate::fleet::removal::{Prompt, RemovalArgs};
+use crate::remote::connect::Session;
+use crate::terminal::args::Global;
+use crate::terminal::failure::Outcome;
+use crate::terminal::format::when;
+use crate::terminal::output::Output;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum InviteCommand {
@@ -34,7 +35,7 @@ pub(super) async fn run(global: &Global, command: InviteCommand, out: &mut Outpu
     let InviteCommand::Close { invites, removal } = command else { return list(global, out).await };
     let mut request = Revoke::default();
     request.invites = invites;
-    revoke::remove(global, request, &removal, Prompt::Skip, out).await
+    removal::remove(global, request, &removal, Prompt::Skip, out).await
 }
 
 async fn list(global: &Global, out: &mut Output) -> Outcome {

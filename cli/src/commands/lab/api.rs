@@ -20,8 +20,8 @@ use tokio::time::timeout;
 use super::documents;
 use super::refusal::Refusal;
 use super::report::Report;
-use crate::failure::Failure;
 use crate::signals::Signals;
+use crate::terminal::failure::Failure;
 use crate::web::{self, File, HTML, JSON, Reply, SCRIPT, STYLE, Server, Site};
 
 /// Twice a node's limit for one write.

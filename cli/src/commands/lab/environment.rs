@@ -6,8 +6,8 @@ use starling_api::ExitCode as Exit;
 use starling_api::command::quote;
 
 use super::report::Report;
-use crate::failure::{Failure, Outcome};
-use crate::output::Output;
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::output::Output;
 
 /// The variables of a lab. `STARLING_NODE` is the address of the node `chosen`, or of the first.
 pub(super) fn variables(report: &Report, chosen: Option<&str>) -> Result<BTreeMap<String, String>, Failure> {

@@ -11,13 +11,13 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 
 use super::api::Api;
-use super::directory::Directory;
 use super::program;
 use super::report::{self, Report};
-use crate::dispatch::runtime;
-use crate::failure::{Failure, Outcome};
-use crate::output::{Output, hint};
+use crate::remote::lab_directory::Directory;
 use crate::signals::Signals;
+use crate::signals::runtime;
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::output::{Output, hint};
 
 /// Start a lab, and return once its nodes are ready.
 ///

@@ -15,10 +15,10 @@ use starling_api::internal::json::Plain;
 use starling_simulations::internal::{NodeState, NodeStatus};
 
 use super::report::Report;
-use crate::args::Global;
-use crate::escape;
-use crate::failure::{Failure, Outcome};
-use crate::output::{Output, note};
+use crate::terminal::args::Global;
+use crate::terminal::escape;
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::output::{Output, note};
 
 /// Output comes in the order of the nodes for this long. After that, commands such as `watch` print side by side.
 const ORDER_TIME: Duration = Duration::from_secs(5);

@@ -6,7 +6,7 @@ use starling_api::command::suggest;
 use starling_api::{ClientError, ExitCode as Exit};
 use starling_simulations::internal::LabError;
 
-use crate::failure::Failure;
+use crate::terminal::failure::Failure;
 
 const NOT_AGREED: &str = "not-agreed";
 const NOT_RUNNING: &str = "not-running";

@@ -13,12 +13,12 @@ use serde_json::Value;
 use starling_api::ExitCode as Exit;
 use tokio::net::TcpStream;
 
-use super::directory::{Directory, Presence};
 use super::refusal::Refusal;
 use super::report::Report;
-use crate::dispatch::runtime;
-use crate::failure::{Failure, Outcome};
-use crate::output::note;
+use crate::remote::lab_directory::{Directory, Presence};
+use crate::signals::runtime;
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::output::note;
 
 /// Timeout of a request, in addition to any wait that it asks for. It allows for a slow start of a node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(90);

@@ -4,9 +4,9 @@ use serde::{Deserialize, Serialize};
 use starling_api::ExitCode as Exit;
 use starling_simulations::internal::{LabError, LinkState, LinkStatus, NodeStatus, Status};
 
-use crate::commands::counted;
-use crate::failure::Outcome;
-use crate::output::{Output, hint, note};
+use crate::terminal::failure::Outcome;
+use crate::terminal::format::counted;
+use crate::terminal::output::{Output, hint, note};
 
 /// A lab's status with its URL.
 #[derive(Serialize, Deserialize)]

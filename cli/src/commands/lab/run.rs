@@ -16,13 +16,13 @@ use starling_simulations::internal::{Judgement, Lab, Plan};
 use tokio::process::{Child, Command};
 
 use super::api::Api;
-use super::directory::{Claim, Directory};
 use super::{environment, program};
-use crate::args::duration;
-use crate::commands::watch::hook;
-use crate::failure::{Failure, Outcome};
-use crate::output::{hint, labelled_note, note};
+use crate::copies::hook;
+use crate::remote::lab_directory::{Claim, Directory};
 use crate::signals::Signals;
+use crate::terminal::args::duration;
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::output::{hint, labelled_note, note};
 
 /// Run a command against a new lab, under the scenario's faults.
 ///

@@ -8,10 +8,13 @@ use starling_api::document::ListQuery;
 use starling_api::member::{FullMember, FullMemberList, MemberQuery, MemberState};
 use starling_api::{Client, ExitCode as Exit};
 
-use super::{ALL_COLUMNS, MembersArgs, health, lag};
-use crate::commands::about;
-use crate::failure::{Failure, Outcome};
-use crate::output::Output;
+use super::MembersArgs;
+use crate::fleet::table;
+use crate::fleet::table::ALL_COLUMNS;
+use crate::fleet::{health, lag};
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::format::about;
+use crate::terminal::output::Output;
 
 pub(super) async fn run(client: &Client, space: &str, args: &MembersArgs, out: &mut Output) -> Outcome {
     let mut list = ask(client, space, args).await?;
@@ -40,7 +43,7 @@ pub(super) async fn run(client: &Client, space: &str, args: &MembersArgs, out: &
         out.sentence(&format!("{has} {verb} it, {had} had it, {unknown} unknown"))?;
     } else {
         let rows = Vec::from_iter(
-            list.items.iter().map(|full| [super::row(full, out), vec![verdict(full)]].concat()),
+            list.items.iter().map(|full| [table::row(full, out), vec![verdict(full)]].concat()),
         );
         out.rows(&[ALL_COLUMNS.as_slice(), &["has it"]].concat(), rows)?;
     }

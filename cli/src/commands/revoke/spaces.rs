@@ -2,106 +2,20 @@
 //!
 //! It serves `--all-spaces` and `--space` patterns, and warns of the spaces in which a revoked host stays a member.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use starling_api::Code;
 use starling_api::charter::Revoke;
-use starling_api::command::suggest;
-use starling_api::member::{Holder, Member, MemberState};
-use starling_api::{Code, Problem};
+use starling_api::member::{Member, MemberState};
 
-use super::{RevokeArgs, advise, confirm, names, run_in_one};
-use crate::across::{self, SPACES_AT_ONCE_MAX};
-use crate::args::Global;
-use crate::commands::counted;
-use crate::commands::members::overdue::Overdue;
-use crate::connect::Session;
-use crate::failure::{Failure, Outcome};
-use crate::output::{Layout, Output, SpaceLabel, note};
-
-/// Fewest digits that select a key.
-const KEY_DIGITS_MIN: usize = 4;
-
-/// The spaces that the caller can see, and the members of each by the space's ID.
-struct Memberships {
-    spaces: Vec<SpaceLabel>,
-    members: BTreeMap<String, Vec<Holder>>,
-}
-
-impl Memberships {
-    async fn load(session: &Session) -> Result<Self, Failure> {
-        let spaces = across::labels(&session.client.spaces().await?.items);
-        let lists = stream::iter(&spaces).map(|space| async move {
-            let members = session.client.members(&space.id).await?.items.into_iter();
-            let holders = members.map(|member| Holder { key: member.key, name: member.name });
-            Ok::<_, Failure>((space.id.clone(), holders.collect()))
-        });
-        let members = lists.buffered(SPACES_AT_ONCE_MAX).try_collect().await?;
-        Ok(Self { spaces, members })
-    }
-
-    fn of(&self, space: &SpaceLabel) -> impl Iterator<Item = &Holder> {
-        self.members.get(&space.id).into_iter().flatten()
-    }
-
-    fn has_any(&self, space: &SpaceLabel, hosts: &[Holder]) -> bool {
-        self.of(space).any(|member| hosts.iter().any(|host| host.key == member.key))
-    }
-
-    /// Resolves a name or a key prefix to one host. Names are not unique, so it must mean the same key everywhere.
-    fn resolve(&self, spaces: &[SpaceLabel], text: &str) -> Result<Holder, Failure> {
-        let is_named = |member: &&Holder| {
-            member.name == text || (text.len() >= KEY_DIGITS_MIN && member.key.starts_with(text))
-        };
-        let named = spaces.iter().flat_map(|space| self.of(space)).filter(is_named);
-        let found = BTreeMap::from_iter(named.map(|member| (member.key.clone(), member)));
-        let problem = match Vec::from_iter(found.values())[..] {
-            [one] => return Ok((*one).clone()),
-            [] => {
-                Problem::new(Code::UnknownPeer, format!("no current member of these spaces matches {text:?}"))
-                    .with_hint("`starling members --space '*'` shows names and keys")
-            }
-            _ => Problem::new(Code::AmbiguousPeer, format!("{} hosts match {text:?}", found.len()))
-                .with_candidates(found.into_keys().collect())
-                .with_hint("give the key instead of the name"),
-        };
-        Err(problem.into())
-    }
-
-    /// Names the spaces besides `done` in which hosts stay members.
-    fn name_others(&self, done: &BTreeSet<&str>, hosts: &[Holder]) {
-        for host in hosts {
-            let others = self.spaces.iter().filter(|space| !done.contains(space.id.as_str()));
-            let others =
-                Vec::from_iter(others.filter(|space| self.has_any(space, std::slice::from_ref(host))));
-            if !others.is_empty() {
-                note(&format!(
-                    "warning: {} is also in {}: {}; if it must lose those too, an admin of them runs `{}`",
-                    host.name,
-                    counted(others.len() as u64, "other space"),
-                    Vec::from_iter(others.iter().map(|space| space.text.as_str())).join(", "),
-                    suggest("revoke").operand(format!("{:.12}", host.key)).flag("--all-spaces"),
-                ));
-            }
-        }
-    }
-}
-
-/// Names the other spaces of hosts that were removed from one. The removal stands even if that fails.
-pub(super) async fn name_others(session: &Session, space: &str, hosts: &[Holder]) {
-    if hosts.is_empty() {
-        return;
-    }
-    let load = async {
-        Ok::<_, Failure>((session.client.space(space).await?.id, Memberships::load(session).await?))
-    };
-    match load.await {
-        Ok((id, memberships)) => memberships.name_others(&BTreeSet::from([id.as_str()]), hosts),
-        Err(failure) => {
-            note(&format!("warning: cannot tell which other spaces they are in: {}", failure.summary()))
-        }
-    }
-}
+use super::{RevokeArgs, run_in_one};
+use crate::fleet::overdue::Overdue;
+use crate::fleet::removal::Memberships;
+use crate::fleet::removal::{advise, confirm, names};
+use crate::remote::across;
+use crate::remote::connect::Session;
+use crate::terminal::args::Global;
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::format::counted;
+use crate::terminal::output::{Layout, Output, SpaceLabel, note};
 
 /// Revokes in the spaces that match a pattern, or with `--all-spaces` in all.
 pub(super) async fn run(

@@ -11,14 +11,15 @@ use starling_api::status::FullStatus;
 use starling_api::{Client, ClientError, Code, ExitCode as Exit, NodeAddress, route, warning};
 
 use super::screen::{follows, own_state};
-use crate::across::{self, SPACES_AT_ONCE_MAX};
-use crate::args::Global;
-use crate::commands::members::health;
-use crate::commands::offline::stopped::{LOCKED, is_locked_by_node};
-use crate::commands::reader::Target;
-use crate::commands::{about, counted};
-use crate::failure::Outcome;
-use crate::output::{Output, note};
+use crate::fleet::health;
+use crate::remote::across;
+use crate::remote::across::SPACES_AT_ONCE_MAX;
+use crate::remote::reader::Target;
+use crate::stopped::node::{LOCKED, is_locked_by_node};
+use crate::terminal::args::Global;
+use crate::terminal::failure::Outcome;
+use crate::terminal::format::{about, counted};
+use crate::terminal::output::{Output, note};
 
 /// A suspicion is usually refuted or confirmed within ten seconds. One that lasts this long is an outage.
 const SUSPICION_MS_MAX: u64 = 30_000;

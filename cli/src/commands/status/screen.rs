@@ -11,13 +11,16 @@ use starling_api::space::{JoinState, Space};
 use starling_api::status::{FreshnessState, FullStatus, SpaceStatus, Warning};
 use starling_api::{Client, ClientError, warning};
 
-use super::{SPACES_LISTED_MAX, describe_progress, needs_retention, unconfirmed};
-use crate::across::{self, SPACES_AT_ONCE_MAX};
-use crate::commands::members::{health, lag};
-use crate::commands::{about, counted, space};
-use crate::failure::Failure;
-use crate::output::{Colour, Health, Output};
-use crate::wrap::width;
+use super::{SPACES_LISTED_MAX, needs_retention, unconfirmed};
+use crate::fleet::progress;
+use crate::fleet::progress::describe_progress;
+use crate::fleet::{health, lag};
+use crate::remote::across;
+use crate::remote::across::SPACES_AT_ONCE_MAX;
+use crate::terminal::failure::Failure;
+use crate::terminal::format::{about, counted};
+use crate::terminal::output::{Colour, Health, Output};
+use crate::terminal::wrap::width;
 
 /// Most members of a space, or hosts, that are listed.
 const MEMBERS_LISTED_MAX: usize = 8;
@@ -165,7 +168,9 @@ pub(super) fn own_state(full: &FullStatus, space: &Space) -> Option<Finding> {
         (JoinState::Joining, _) => (Health::Bad, "not joined yet".to_owned()),
         (_, Some(progress)) => (Health::Doubtful, format!("first sync: {}", describe_progress(progress))),
         _ if freshness?.state == FreshnessState::Waiting => (Health::Doubtful, "not synced yet".to_owned()),
-        _ => (Health::Doubtful, format!("not confirmed: waits for {}", super::missing_answers(freshness?)?)),
+        _ => {
+            (Health::Doubtful, format!("not confirmed: waits for {}", progress::missing_answers(freshness?)?))
+        }
     })
 }
 
@@ -357,7 +362,7 @@ pub(super) fn print_stopped(spaces: &[SpaceStatus], version: &str, out: &mut Out
     out.pieces(&[(Some(Colour::Red), "stopped"), (None, &format!(" · Starling {version}"))])?;
     out.line("")?;
     for SpaceStatus { space, .. } in spaces.iter().take(SPACES_LISTED_MAX) {
-        let role = space.role.map_or(space::state(space), |role| role.name());
+        let role = space.role.map_or(progress::state(space), |role| role.name());
         let facts = format!(
             "{} · {} · {role}",
             counted(space.members, "member"),

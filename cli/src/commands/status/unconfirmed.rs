@@ -6,8 +6,8 @@ use starling_api::member::MemberState;
 use starling_api::status::{FullStatus, SpaceStatus};
 
 use super::SPACES_LISTED_MAX;
-use crate::commands::counted;
-use crate::output::{Colour, Output};
+use crate::terminal::format::counted;
+use crate::terminal::output::{Colour, Output};
 
 /// The shared spaces of a running node in which no member was in sync at its last report. Under steady writes none is
 /// equal, so a live member counts unless it is known to be behind.

@@ -16,15 +16,15 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, openat, statat, unlinkat};
 use serde::{Deserialize, Serialize};
-use starling_api::ExitCode as Exit;
 use starling_api::internal::versions::Versions;
 
 use super::access::Access;
 use crate::bundle::{Content, directories};
-use crate::commands::counted;
-use crate::failure::Failure;
-use crate::output::note;
-use crate::spelling::Spellings;
+use crate::copies::failures::{already_running, unusable};
+use crate::copies::spelling::Spellings;
+use crate::terminal::failure::Failure;
+use crate::terminal::format::counted;
+use crate::terminal::output::note;
 
 /// The end of the record's name. No document's file name starts with a dot.
 const RECORD_SUFFIX: &str = ".starling-sync";
@@ -464,18 +464,6 @@ impl Files {
 fn open(directory: &File, name: &str, flags: OFlags) -> io::Result<File> {
     let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     Ok(openat(directory, name, flags, Mode::from_raw_mode(0o666))?.into())
-}
-
-pub(crate) fn already_running(lock: &Path) -> Failure {
-    Failure::new(Exit::TryLater, "already-watching", "another sync is running")
-        .because(format!("{} is locked", lock.display()))
-        .next("stop it first, or choose another path with --to")
-}
-
-pub(crate) fn unusable(path: &Path, error: &io::Error) -> Failure {
-    Failure::failed(format!("cannot write to {}", path.display()))
-        .caused_by(error)
-        .next("fix the cause, or choose another path with --to")
 }
 
 #[cfg(test)]

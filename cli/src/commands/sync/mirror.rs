@@ -23,9 +23,9 @@ use super::access::with_execute_bits;
 use super::files::{Files, Wanted};
 use super::template::Template;
 use crate::bundle::{Bundle, Content};
-use crate::commands::export::files::components;
-use crate::failure::Failure;
-use crate::output::note;
+use crate::copies::paths::components;
+use crate::terminal::failure::Failure;
+use crate::terminal::output::note;
 
 /// Most repaired files that one pass names.
 const REPAIRS_NAMED_MAX: usize = 20;

@@ -18,7 +18,7 @@ use minijinja::{
 };
 use serde_json::Value as Json;
 
-use crate::failure::Failure;
+use crate::terminal::failure::Failure;
 
 /// Largest template, and largest result.
 const SOURCE_BYTES_MAX: u64 = 16 << 20;

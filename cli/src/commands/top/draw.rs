@@ -15,9 +15,9 @@ use starling_api::peer::{Direction, Peer};
 use starling_api::space::Space;
 
 use super::state::{Line, Open, Pane, State};
-use crate::commands::members::health;
-use crate::commands::{age, bytes, counted};
-use crate::escape;
+use crate::fleet::health;
+use crate::terminal::escape;
+use crate::terminal::format::{age, bytes, counted};
 
 /// Minimum terminal size (columns, rows) for showing all panes at once.
 const ALL_PANES: (u16, u16) = (72, 18);

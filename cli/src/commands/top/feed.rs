@@ -11,8 +11,8 @@ use starling_api::past::HistoryQuery;
 use tokio::sync::{mpsc, watch};
 
 use super::event::{Event, Metrics};
-use crate::backoff::{Backoff, random};
-use crate::commands::members::lag;
+use crate::fleet::lag;
+use crate::remote::backoff::{Backoff, random};
 
 /// Polling interval.
 const ASK_PERIOD: Duration = Duration::from_secs(1);

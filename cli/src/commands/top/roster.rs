@@ -3,8 +3,8 @@
 
 use starling_api::member::{FullMember, MemberState};
 
-use crate::commands::counted;
-use crate::commands::members::health;
+use crate::fleet::health;
+use crate::terminal::format::counted;
 
 /// States that need attention, the most urgent first.
 const TROUBLE: [MemberState; 4] =

@@ -11,7 +11,7 @@ use starling_api::peer::Peer;
 use starling_api::status::Status;
 
 use super::event::{Event, Key, Metrics};
-use crate::commands::history;
+use crate::terminal::changes;
 
 /// Maximum documents tracked. The least active is evicted first.
 const HOT_MAX: usize = 256;
@@ -307,6 +307,6 @@ fn lines(item: &ChangeItem) -> Vec<Line> {
     let by = writer.author_name.clone().unwrap_or_else(|| short(&writer.author));
     let time = writer.claimed_time.clone().unwrap_or_default();
     let mut lines = vec![Line::Change { change: short(&writer.change), by, time }];
-    lines.extend(history::words(item).map(Line::Deed));
+    lines.extend(changes::words(item).map(Line::Deed));
     lines
 }

@@ -11,13 +11,14 @@ use starling_api::member::{
 };
 use starling_api::{Code, ExitCode as Exit, NodeAddress, fleet};
 
-use super::{WaitArgs, divided, request_time_max};
-use crate::commands::counted;
-use crate::commands::members::health::is_written_off;
-use crate::commands::write::{is_final, names, unconfirmed};
-use crate::connect::Session;
-use crate::failure::{Failure, Outcome};
-use crate::output::Output;
+use super::{WaitArgs, divided};
+use crate::fleet::health::is_written_off;
+use crate::remote::connect::Session;
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::format::counted;
+use crate::terminal::output::Output;
+use crate::writing::write::delivery::request_time_max;
+use crate::writing::write::{is_final, names, unconfirmed};
 
 /// Bounds on the pause after a request that ended early and added no confirmation.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));

@@ -16,14 +16,15 @@ use starling_api::feed::Change;
 use starling_api::internal::follow::{DELIVERIES_MAX, Delivery, Subscription};
 use tokio::sync::{mpsc, watch};
 
-use super::hook::{Ending, Hook, Input};
+use super::marker_json;
 use super::place::SavedPosition;
 use super::queue::{Bounds, Queue, Run, Verdict, is_marker, key, marker};
-use super::{marker_json, until};
-use crate::backoff::random;
-use crate::failure::{Failure, Outcome};
-use crate::output::{Output, note};
+use crate::copies::hook::{Ending, Hook, Input};
+use crate::remote::backoff::random;
+use crate::remote::subscription::until;
 use crate::signals::Signals;
+use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::output::{Output, note};
 
 /// A change's result, as printed by `--output json`.
 #[derive(Serialize)]

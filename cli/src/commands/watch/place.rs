@@ -13,8 +13,8 @@ use rustix::fs::Mode;
 use serde::{Deserialize, Serialize};
 use starling_api::{ExitCode as Exit, Position};
 
-use crate::failure::Failure;
 use crate::replace::replace_file;
+use crate::terminal::failure::Failure;
 
 /// Maximum name length, short enough for any file system.
 const NAME_LENGTH_MAX: usize = 64;
@@ -128,7 +128,7 @@ fn replace(path: &Path, kept: &Kept) -> io::Result<()> {
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
     // Processes in different containers can have the same ID.
-    let temporary = format!(".starling-{:016x}", crate::backoff::random());
+    let temporary = format!(".starling-{:016x}", crate::remote::backoff::random());
     replace_file(&File::open(directory)?, (temporary.as_ref(), name), Mode::from_raw_mode(0o600), |file| {
         serde_json::to_writer(&mut *file, kept)?;
         file.write_all(b"\n")?;

@@ -12,7 +12,7 @@ use starling_api::document::WatchEvent;
 use starling_api::feed::Change;
 use starling_api::{Heads, Position};
 
-use crate::backoff::Backoff;
+use crate::remote::backoff::Backoff;
 
 /// Maximum documents waiting or running. At the limit, reading pauses and the node holds further changes.
 const DOCUMENTS_MAX: usize = 1_024;

@@ -162,7 +162,7 @@ impl Header {
 
     /// In an export, removes the apostrophe that keeps a cell from being run as a formula.
     pub(super) fn unescape<'a>(&self, cell: &'a str) -> &'a str {
-        if self.has_export_key() { crate::commands::export::csv::unescape(cell) } else { cell }
+        if self.has_export_key() { crate::import::formula::unescape(cell) } else { cell }
     }
 
     /// Returns true if the header is exactly as `starling export` writes it. Its key is then no field of the documents.
