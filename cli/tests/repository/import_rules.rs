@@ -146,26 +146,37 @@ struct Confined {
 
 /// The parts of the CLI that run a node, dial as one does or read a data directory themselves.
 const CLI_ON_THE_CORE: &[&str] = &[
-    "cli/src/commands/up.rs",
-    "cli/src/commands/demo",
+    "cli/src/commands/backup",
+    "cli/src/commands/compact.rs",
+    "cli/src/commands/config.rs",
     "cli/src/commands/doctor/files.rs",
     "cli/src/commands/doctor/reach.rs",
-    "cli/src/commands/doctor/targets.rs",
-    "cli/src/commands/offline.rs",
-    "cli/src/commands/offline/",
+    "cli/src/commands/id/rotate.rs",
+    "cli/src/commands/restore.rs",
+    "cli/src/commands/space/bootstrap.rs",
+    "cli/src/commands/token/token_file.rs",
+    "cli/src/commands/up.rs",
+    "cli/src/commands/verify.rs",
+    "cli/src/fleet/admin_key",
+    "cli/src/fleet/targets.rs",
+    "cli/src/stopped",
 ];
 
-/// `CLI_ON_THE_CORE` plus the file readers, which check documents by the core's rules without a node.
+/// The parts that use the core: most of those above, and the ones that check documents without a node.
 const CLI_ON_DOCUMENT_RULES: &[&str] = &[
-    "cli/src/commands/up.rs",
-    "cli/src/commands/demo",
-    "cli/src/commands/doctor/files.rs",
-    "cli/src/commands/doctor/targets.rs",
+    "cli/src/commands/backup",
+    "cli/src/commands/compact.rs",
     "cli/src/commands/export/portable.rs",
-    "cli/src/commands/write/wins.rs",
-    "cli/src/commands/offline.rs",
-    "cli/src/commands/offline/",
+    "cli/src/commands/id/rotate.rs",
+    "cli/src/commands/restore.rs",
+    "cli/src/commands/space/bootstrap.rs",
+    "cli/src/commands/token/token_file.rs",
+    "cli/src/commands/verify.rs",
+    "cli/src/fleet/admin_key",
+    "cli/src/fleet/targets.rs",
     "cli/src/import/",
+    "cli/src/stopped",
+    "cli/src/writing/write/wins.rs",
 ];
 
 const CONFINED: [Confined; 9] = [
@@ -248,8 +259,8 @@ fn a_planted_name_is_found() {
             "// libp2p::PeerId\n/* redb:: */ let a = \"axum::x\"; let b = r#\"redb::\"#; let c = '\"';",
         ),
         ("node/src/network/transport.rs", "use libp2p::PeerId;"),
-        ("cli/src/commands/offline/get.rs", "use starling_crdt::id::SpaceId;"),
-        ("cli/src/commands/demo/acts.rs", "use starling_node::Config;"),
+        ("cli/src/stopped/read.rs", "use starling_crdt::id::SpaceId;"),
+        ("cli/src/commands/up.rs", "use starling_node::Config;"),
         ("node/src/config.rs", "struct Paths { redb: PathBuf }"),
         ("simulations/src/run.rs", "use starling_crdt::replica::Replica;"),
         ("cli/tests/kill.rs", "use starling_crdt::id::SpaceId;"),
@@ -307,6 +318,20 @@ const CORE_LAYERS: Layers = &[
     &["limits", "planted", "feature", "locks"],
 ];
 
+const CLI_LAYERS: Layers = &[
+    &["command_line", "init"],
+    &["dispatch"],
+    &["commands", "help"],
+    &["demo"],
+    &["console", "copies", "writing"],
+    &["fleet"],
+    &["remote"],
+    &["stopped", "signals", "web"],
+    &["terminal"],
+    &["import"],
+    &["bundle", "plain", "prefix", "replace"],
+];
+
 /// Returns true for a file of tests, which may import any layer.
 fn is_test(inner: &str) -> bool {
     inner.ends_with("tests.rs") || inner.contains("/tests/")
@@ -321,15 +346,16 @@ fn without_reexports(code: &str) -> String {
 fn upward_imports(sources: &[Source]) -> Vec<String> {
     let mut complaints = Vec::new();
     for Source { path, text } in
-        sources.iter().filter(|source| lies_in(&source.path, &["crdt/src/", "node/src/"]))
+        sources.iter().filter(|source| lies_in(&source.path, &["crdt/src/", "node/src/", "cli/src/"]))
     {
         let code = text::without_tests(&text::code(text));
-        let (inner, layers, code) = match (path.strip_prefix("crdt/src/"), path.strip_prefix("node/src/")) {
-            (Some(inner), _) => (inner, CORE_LAYERS, code),
-            (_, Some(inner)) => (inner, NODE_LAYERS, without_reexports(&code)),
-            _ => continue,
+        let (layers, code) = match path.split('/').next() {
+            Some("crdt") => (CORE_LAYERS, code),
+            Some("node") => (NODE_LAYERS, without_reexports(&code)),
+            _ => (CLI_LAYERS, code),
         };
-        if inner == "lib.rs" || inner.starts_with("bin/") || is_test(inner) {
+        let inner = path.split_once("/src/").map_or("", |(_, inner)| inner);
+        if ["lib.rs", "main.rs"].contains(&inner) || inner.starts_with("bin/") || is_test(inner) {
             continue;
         }
         let layer = |module: &str| layers.iter().position(|layer| layer.contains(&module));
@@ -356,7 +382,7 @@ fn upward_imports(sources: &[Source]) -> Vec<String> {
 }
 
 #[test]
-fn the_core_and_the_node_import_downward_only() {
+fn the_core_the_node_and_the_cli_import_downward_only() {
     let sources = files("rs");
     let id = sources.iter().find(|source| source.path == "crdt/src/id.rs").unwrap();
     assert!(text::first_names(&text::code(&id.text), "crate::").iter().any(|found| found.1 == "limits"));
@@ -380,6 +406,8 @@ fn a_planted_upward_import_is_found() {
         ("node/src/network/nat/relays.rs", "use super::super::super::config::Config;"),
         ("node/src/driver.rs", "use crate::clock::Clock;"),
         ("node/src/novelty.rs", ""),
+        ("cli/src/terminal/output.rs", "use crate::commands::status::state;"),
+        ("cli/src/fleet/health.rs", "use crate::writing::write::Write;"),
     ] {
         assert_eq!(upward_imports(&[Source::planted(path, text)]).len(), 1, "{path}: {text}");
     }
@@ -397,6 +425,36 @@ fn a_planted_upward_import_is_found() {
         ("cli/src/main.rs", "use crate::anything;"),
     ] {
         assert_eq!(upward_imports(&[Source::planted(path, text)]), Vec::<String>::new(), "{path}: {text}");
+    }
+}
+
+/// Finds the places where a command imports another. A command's subcommands count as one with it.
+fn imports_between_commands(sources: &[Source]) -> Vec<String> {
+    let mut complaints = Vec::new();
+    for Source { path, text } in sources {
+        let Some(inner) = path.strip_prefix("cli/src/commands/") else { continue };
+        let own = inner.split(['/', '.']).next().unwrap_or_default();
+        let code = text::without_tests(&text::code(text));
+        let mut names = text::first_names(&code, "crate::commands::");
+        names.extend(text::first_names(&code, &"super::".repeat(inner.split('/').count())));
+        for (line, name) in names.into_iter().filter(|(_, name)| *name != own) {
+            complaints.push(format!("{path}:{line}: move what {own} needs of {name} to a lower layer"));
+        }
+    }
+    complaints
+}
+
+#[test]
+fn no_command_imports_another() {
+    assert_eq!(imports_between_commands(&files("rs")), Vec::<String>::new());
+    for (inner, text, count) in [
+        ("put.rs", "use crate::commands::get::run;", 1),
+        ("put.rs", "use super::{get, ls};", 2),
+        ("space/retention.rs", "use super::super::erase;", 1),
+        ("space/retention.rs", "use super::bootstrap; use crate::commands::space::run;", 0),
+    ] {
+        let planted = Source::planted(&format!("cli/src/commands/{inner}"), text);
+        assert_eq!(imports_between_commands(&[planted]).len(), count, "{inner}: {text}");
     }
 }
 

@@ -21,7 +21,7 @@ fn every_reader_shows_a_reserved_key_and_no_rule_is_passed_by_it() {
                 &["export", "d", "--format", "csv"],
                 &["ls", "d", "--values", "--where", "@.x"],
                 &["sql", "d", "select value from docs"],
-                &["history", "d", "--patch", "-n", "1", "-o", "json"],
+                &["history", "d", "-n", "1", "-o", "json"],
                 &["blame", "d", "-o", "json"],
             ];
             for reader in readers {
