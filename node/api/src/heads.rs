@@ -42,7 +42,9 @@ impl TryFrom<Vec<String>> for Heads {
 
     fn try_from(mut hashes: Vec<String>) -> Result<Self, HeadsError> {
         for hash in &mut hashes {
-            if hash.len() != HASH_HEX_LENGTH || !hash.bytes().all(|b| b.is_ascii_hexdigit()) {
+            // `all` would branch on each digit, which a listing pays for every document.
+            let digits = hash.bytes().filter(u8::is_ascii_hexdigit).count();
+            if hash.len() != HASH_HEX_LENGTH || digits != HASH_HEX_LENGTH {
                 return Err(HeadsError::NotAHash(hash.chars().take(80).collect()));
             }
             hash.make_ascii_lowercase();
