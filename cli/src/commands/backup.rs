@@ -67,8 +67,10 @@ pub(crate) async fn run(global: &Global, args: &BackupArgs, out: &mut Output) ->
     };
     let header = file.header.clone().ok_or_else(|| altered(&BackupError::Truncated))?;
     drop(working);
-    if let Some(why) = unsynced {
-        file.place.iter().try_for_each(|place| unsynced::check_replacement(&place.path, &header, &why))?;
+    if let Some((doubt, place)) = unsynced.as_ref().zip(file.place.as_ref()) {
+        unsynced::check_replacement(&place.path, &header, doubt)?;
+    }
+    if let Some(unsynced::Doubt::Unsynced(why)) = unsynced {
         note(&format!("warning: {why}, so the backup may lack documents"));
     }
     let host = if args.with_identity {

@@ -10,7 +10,7 @@ use crate::terminal::output::note;
 pub(crate) fn time(text: &str) -> Result<String, String> {
     if let Some(utc) = without_offset(text) {
         if text.contains('[') && !text.ends_with("[UTC]") {
-            return Err("a named zone needs its offset too, as in 2026-01-31T12:00:00+01:00".to_owned());
+            return Err("give the offset in place of the zone, as in 2026-01-31T12:00:00+01:00".to_owned());
         }
         let own = Zoned::now().time_zone().to_offset(utc);
         if own != Offset::UTC {
@@ -19,6 +19,10 @@ pub(crate) fn time(text: &str) -> Result<String, String> {
                 "note: {text} has no offset, so it is read as UTC; this host's offset is {offset}"
             ));
         }
+    }
+    if text.contains('[') && text.parse::<Timestamp>().is_ok() {
+        // The node would ignore a zone that contradicts the offset.
+        text.parse::<Zoned>().map_err(|error| format!("{error}; give the offset alone"))?;
     }
     Ok(args::duration(text).ok().and_then(ago).unwrap_or_else(|| text.to_owned()))
 }
@@ -74,7 +78,8 @@ mod tests {
     fn a_named_zone_needs_its_offset() {
         assert!(time("2026-01-31T12:00:00[Europe/Berlin]").is_err());
         assert!(time("2026-01-31[Europe/Berlin]").is_err());
-        assert!(time("2026-01-31T12:00:00+01:00[Europe/Berlin]").is_ok());
+        assert!(time("2026-01-31T12:00:00+09:00[Europe/Berlin]").is_err());
+        assert!(time("2026-01-31T12:00:00+00:00[UTC]").is_ok());
         assert!(time("2026-01-31T12:00:00[UTC]").is_ok());
     }
 

@@ -25,7 +25,7 @@ pub(crate) enum Exception {
     LostWriter,
     /// After a change of keepers during a partition, an edit can be overdue within the grace period.
     WithdrawnPrune,
-    /// A member that was written off is shown as left until its next heartbeat.
+    /// A member that was written off is shown as left, and keepers do not wait for it, until its next heartbeat.
     WrittenOff,
     /// Every copy of a document, an erasure, a baseline or a membership was lost with a disk.
     EveryCopyLost,
@@ -37,8 +37,6 @@ pub(crate) enum Exception {
     UnreachedClone,
     /// A node keeps a revoked keeper's prune, and warns of it, until a keeper is named.
     NoKeeper,
-    /// An erasure on a node that lacks the document, which needs `--force`, leaves it no value.
-    ForcedErasure,
     /// A new host needs the new secret if its own is closed before a member learns of its join.
     ClosedSecret,
     /// A revocation also removes the nodes that its member admitted unknown to the revoking node. They must join again.

@@ -184,7 +184,9 @@ impl Run<'_> {
             // With `true`, the copy must also be current on more than the node's own word.
             let is_late =
                 |node: &usize| self.world.node(*node).copy.is_some_and(|copy| !copy.is_complete(true));
-            if let Some(node) = nodes.into_iter().find(is_late) {
+            // A new node cannot fetch the history that a pending erasure covers, so its first sync waits too.
+            if let Some(node) = nodes.into_iter().filter(is_late).find(|node| !self.awaits_lost_writer(*node))
+            {
                 self.find(Finding::at(
                     CURRENT,
                     node,

@@ -14,7 +14,7 @@ fn scenario(topology: &str, new: &str, more: &str) -> String {
         group = [{{ name = "hub", count = 2, role = "admin" }}, {{ name = "new", count = 1, joins = "10s"{new} }}]
         data = [{{ json = '{{"tariff": {{"v": 1}}}}' }}]
         fault = [{{ kind = "partition", shape = "isolate", sides = ["hub-0"], at = "5s", for = "35s" }}]
-        assert = [{{ name = "has it", on = "new", holds = "@.v == 1", count_min = 1, from = "20s" }}]
+        assert = [{{ name = "has it", on = "new", prefix = "tariff", holds = "@.v == 1", count_min = 1, from = "20s" }}]
         {more}"#
     )
 }
@@ -55,7 +55,7 @@ fn a_join_needs_a_founder_and_time() {
     let text = scenario("{ kind = 'full' }", "", "");
     for (from, to, words) in [
         (r#"joins = "10s""#, r#"joins = "1m""#, "before the end"),
-        (r#"role = "admin""#, r#"role = "admin", joins = "1s""#, "that does not join later"),
+        (r#"role = "admin""#, r#"role = "reader""#, "that does not join later"),
     ] {
         let found = load_text("test", &text.replace(from, to), None).expect_err("a complaint");
         assert!(format!("{found:?}").contains(words), "{found:?}");

@@ -18,43 +18,58 @@ use crate::terminal::failure::Failure;
 /// A backup's header is within this many of its first bytes.
 const HEADER_BYTES_MAX: u64 = 4096;
 
-/// Says why a running node may lack documents.
-pub(super) async fn of_running(client: &Client) -> Option<String> {
+/// Why a node may lack the documents of an earlier backup.
+pub(super) enum Doubt {
+    /// It has not synced; the text says what.
+    Unsynced(String),
+    /// It shares no space, so nothing shows whether it has just been set up again.
+    Alone,
+}
+
+/// Asks a running node.
+pub(super) async fn of_running(client: &Client) -> Option<Doubt> {
     let full = client.full_status().await.ok()?;
-    describe(&full.status.spaces, |id| {
+    of_spaces(&full.status.spaces, |id| {
         full.first_syncs.iter().any(|sync| sync.space == id)
             || full.freshness.iter().any(|it| it.space == id && it.state == FreshnessState::Waiting)
     })
 }
 
-/// Likewise for a stopped node.
-pub(super) fn of_stopped(directory: &Path) -> Option<String> {
+/// Reads a stopped node's data directory.
+pub(super) fn of_stopped(directory: &Path) -> Option<Doubt> {
     let node = StoppedNode::open(directory).ok()?;
     let spaces = node.reports(id::known(directory).ok()?).ok()?;
-    describe(&spaces, |id| {
+    of_spaces(&spaces, |id| {
         id.parse().is_ok_and(|id| starling_node::internal::awaits_sync(directory, &node.reader, id))
     })
 }
 
-fn describe(spaces: &[Space], awaits_sync: impl Fn(&str) -> bool) -> Option<String> {
+fn of_spaces(spaces: &[Space], awaits_sync: impl Fn(&str) -> bool) -> Option<Doubt> {
     if spaces.is_empty() {
-        return Some("this node is in no space, and has not synced".to_owned());
+        return Some(Doubt::Unsynced("this node is in no space, and has not synced".to_owned()));
     }
-    let space = spaces.iter().find(|space| space.state == JoinState::Joining || awaits_sync(&space.id))?;
-    Some(format!("this node has not synced the space {:?}", space.name))
+    match spaces.iter().find(|space| space.state == JoinState::Joining || awaits_sync(&space.id)) {
+        Some(space) => Some(Doubt::Unsynced(format!("this node has not synced the space {:?}", space.name))),
+        None => spaces.iter().all(|space| space.members <= 1).then_some(Doubt::Alone),
+    }
 }
 
-/// Fails if the file is a backup of another key than that of `new`.
-pub(super) fn check_replacement(path: &Path, new: &Header, why: &str) -> Result<(), Failure> {
-    match header(path).filter(|old| old.key != new.key) {
-        None => Ok(()),
-        Some(old) => {
-            let what = format!("{} is kept, and no backup was made", path.display());
-            Err(Failure::new(Exit::Precondition, "not-synced", what)
-                .because(format!("it is a backup of another key, {:.12}, and {why}", old.key.to_string()))
-                .next("name a new file, or wait until `starling status --check` passes"))
-        }
-    }
+/// Fails if the file is a backup of another key and store than those of `new`. `id rotate` keeps the store.
+pub(super) fn check_replacement(path: &Path, new: &Header, doubt: &Doubt) -> Result<(), Failure> {
+    let Some(old) = header(path).filter(|old| old.key != new.key && old.store != new.store) else {
+        return Ok(());
+    };
+    let why = match doubt {
+        Doubt::Unsynced(why) => why,
+        Doubt::Alone => "this node has no other member to have synced with",
+    };
+    Err(Failure::new(
+        Exit::Precondition,
+        "not-synced",
+        format!("{} is kept, and no backup was made", path.display()),
+    )
+    .because(format!("it is a backup of another key, {:.12}, and {why}", old.key.to_string()))
+    .next("name a new file, or remove this one if you no longer need it"))
 }
 
 fn header(path: &Path) -> Option<Header> {

@@ -225,3 +225,19 @@ fn a_start_waits_for_a_command_that_has_the_store_open_and_can_be_stopped_meanwh
     drop(held);
     assert_eq!(node.serving().run(&["--output", "json", "status"]).expect(0).json()["key"], key.to_string());
 }
+
+#[test]
+fn a_host_that_came_back_empty_keeps_the_backup_of_its_old_key() {
+    let (home, old) = crate::support::spaces::node_with_shop("old");
+    let file = format!("{}/nightly", home.path().display());
+    old.run(&["backup", &file]).expect(0);
+    let good = std::fs::read(&file).expect("the backup");
+    let empty = tempfile::tempdir().expect("a directory");
+    let new = Node::start(empty.path(), &[]);
+    new.run(&["backup", &file]).expect(5);
+    assert!(new.run(&["backup", &format!("{file}.new")]).expect(0).stderr.contains("has not synced"));
+    new.run(&["space", "create", "shop"]).expect(0);
+    new.run(&["backup", &file]).expect(5);
+    assert_eq!(std::fs::read(&file).expect("the backup"), good);
+    old.run(&["backup", &file]).expect(0);
+}

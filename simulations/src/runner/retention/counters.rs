@@ -130,7 +130,10 @@ impl Run<'_> {
         let sure: i64 =
             increments.iter().filter(|(number, _)| counted.contains(number)).map(|(_, by)| by).sum();
         // A document that was created again after every copy was lost need not have the counter.
-        let is_bare = !effects.contains(&0) && sure == 0 && self.exceptions.has(Exception::EveryCopyLost);
+        let is_recreated = !effects.contains(&0) && self.exceptions.has(Exception::EveryCopyLost);
+        // Nor need a readmitted value, which replaces the document.
+        let is_set_without = sets.iter().any(|set| count_after(archive, *set, pointer).is_none());
+        let is_bare = sure == 0 && (is_recreated || is_set_without);
         let shown = value.and_then(|value| count_at(value, pointer)).or(is_bare.then_some(0));
         // Any of the values that were forced concurrently may win.
         let starts = forced.chain(sets.is_empty().then_some(if effects.contains(&0) { *initial } else { 0 }));

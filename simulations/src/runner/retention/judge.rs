@@ -141,12 +141,7 @@ impl Run<'_> {
                 .iter()
                 .any(|one| one.rewrite.is_some_and(|it| archive.changes[it].listed.is_some()))
             && archive.erasures.iter().any(has_no_value);
-        is_hidden || is_replaced || self.is_erased_by_force(document)
-    }
-
-    fn is_erased_by_force(&self, document: usize) -> bool {
-        self.retention.archives[document].erasures.iter().any(|erasure| erasure.view.is_empty())
-            && self.exceptions.has(Exception::ForcedErasure)
+        is_hidden || is_replaced
     }
 
     /// Counts a check, and records its failure if there is one.
@@ -269,7 +264,7 @@ impl Run<'_> {
         }
         // A repeated erasure also drops what the first one left to an operator.
         let repeated = archive.erasures.iter().skip(1).rfind(|erasure| erasure.view.is_empty());
-        if let Some(forced) = repeated.filter(|_| self.is_erased_by_force(document)) {
+        if let Some(forced) = repeated.filter(|_| self.exceptions.has(Exception::ErasedOverdue)) {
             held.retain(|number| archive.changes[*number].born > forced.at);
         }
         let view = archive.views.get(&node).cloned().unwrap_or_default();
@@ -339,10 +334,11 @@ impl Run<'_> {
             .filter(|fault| ["wipe", "restore", "bit-rot", "clone"].contains(&fault.kind.name()));
         let destructive = destructive.flat_map(|fault| &fault.spans).map(|span| span.from_us);
         let revocations = self.extensions.revoke.iter().map(|revoke| revoke.at.0);
-        // A former keeper's prune can be withdrawn.
-        let commands = self.extensions.commands.iter().filter(|command| {
-            matches!(command.kind, CommandKind::SetKeepers { .. })
-                && self.exceptions.has(Exception::WithdrawnPrune)
+        let commands = self.extensions.commands.iter().filter(|command| match command.kind {
+            // A former keeper's prune can be withdrawn.
+            CommandKind::SetKeepers { .. } => self.exceptions.has(Exception::WithdrawnPrune),
+            CommandKind::WriteOff { .. } => self.exceptions.has(Exception::WrittenOff),
+            _ => false,
         });
         destructive
             .chain(commands.map(|command| command.at.0))
