@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Bound, Keep, Pruner, paired_with};
 use crate::document::index::{Effect, OpRef};
+use crate::document::merge::Scope;
 
 impl Pruner<'_> {
     /// Keeps the repeats of each kept increment, because they decide whether it counts.
@@ -19,7 +20,7 @@ impl Pruner<'_> {
 
     /// Folds increments within the horizon into later ones that have seen them. Two increments are combined only if
     /// they apply to the same counters and each write at the place has seen both or neither, because setting a counter
-    /// cancels exactly the increments that the writer had seen.
+    /// cancels exactly the increments that the writer had seen. Likewise, both or neither must be dead.
     pub(super) fn sum_increments(&mut self, ops: &[OpRef], bound: &Bound) {
         let kept = ops.iter().filter(|op| self.kept(**op) == Keep::Whole);
         let (mut increments, writes): (Vec<OpRef>, Vec<OpRef>) =
@@ -45,11 +46,13 @@ impl Pruner<'_> {
                 && paired_with(self.predecessor_pairs, *op).all(|value| self.effect(value) == Effect::Counter)
         });
         let clocks: Vec<_> = writes.iter().map(|write| self.scope.clock(self.scope.change(*write))).collect();
+        // The pruner's own scope ignores which operations are dead.
+        let current = Scope::new(self.index, None);
         let mut groups = BTreeMap::<_, Vec<OpRef>>::new();
         for op in increments {
             let seen = Vec::from_iter(clocks.iter().map(|clock| self.covers(clock, op)));
             groups
-                .entry((Vec::from_iter(paired_with(self.predecessor_pairs, op)), seen))
+                .entry((Vec::from_iter(paired_with(self.predecessor_pairs, op)), seen, current.is_dead(op)))
                 .or_default()
                 .push(op);
         }
