@@ -22,7 +22,7 @@ fn every_code_is_documented_with_its_status_and_exit_code() {
     let prose = prose();
     let (_, table) = prose.split_once("| Status | CLI exit code | Codes |").expect("the table of errors");
     let mut documented = BTreeSet::new();
-    for line in table.lines() {
+    for line in table.lines().skip(1).take_while(|line| line.starts_with('|')) {
         if let [status, exit, codes] = line.trim_start_matches("| ").split(" | ").collect::<Vec<_>>()[..] {
             documented
                 .extend(codes.split('`').skip(1).step_by(2).map(|code| format!("{code} {status} {exit}")));
