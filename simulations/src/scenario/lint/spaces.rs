@@ -38,6 +38,12 @@ impl Lint<'_> {
             let spaces = layout::spaces(self.scenario, self.extensions);
             self.layout_limits(&spaces);
             self.expanded_spaces(&spaces);
+        } else if self.found.len() == before
+            && (0..self.scenario.groups.len()).any(|group| self.extensions.joins(group).is_some())
+            && let Some(shared) = layout::spaces(self.scenario, self.extensions).first()
+            && let Some((key, words)) = self.fault_of_space(shared, &[])
+        {
+            self.complain_of(shared, &[key], words);
         }
     }
 
