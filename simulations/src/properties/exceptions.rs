@@ -1,6 +1,7 @@
 //! The documented limits that the checkers of pruning and erasure allow for.
 //!
 //! Each has a scenario in `regressions/exceptions` that violates nothing with the exception, and an invariant without it.
+//! The file's name, up to its first dot, is the exception's.
 
 use clap::ValueEnum;
 
@@ -65,19 +66,23 @@ mod tests {
 
     #[test]
     fn a_checker_fails_without_each_of_its_exceptions() {
-        for exception in Exception::value_variants() {
-            let name = exception.to_possible_value().unwrap().get_name().to_owned();
-            let path =
-                Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("regressions/exceptions/{name}.toml"));
+        let mut untested = Exception::value_variants().to_vec();
+        for entry in Path::new(env!("CARGO_MANIFEST_DIR")).join("regressions/exceptions").read_dir().unwrap()
+        {
+            let path = entry.unwrap().path();
+            let name = path.file_name().unwrap().to_str().unwrap();
+            let exception = Exception::from_str(name.split('.').next().unwrap(), false).unwrap();
+            untested.retain(|other| *other != exception);
             let loaded = load(&path).unwrap_or_else(|complaints| panic!("{name}: {complaints:?}"));
             let mut stage = Stage::load(&loaded).unwrap();
             assert_eq!(stage.run_once(loaded.scenario.seed).unwrap().violations, [], "{name}");
 
-            stage.exceptions.without = Some(*exception);
+            stage.exceptions.without = Some(exception);
             let violations = stage.run_once(loaded.scenario.seed).unwrap().violations;
             let text = std::fs::read_to_string(&path).unwrap();
             let is_expected = |found: &String| text.starts_with(&format!("# Violates {found} without"));
             assert!(violations.iter().map(|found| &found.name).any(is_expected), "{name}: {violations:?}");
         }
+        assert_eq!(untested, []);
     }
 }

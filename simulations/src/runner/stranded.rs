@@ -11,7 +11,8 @@ use crate::properties::exceptions::Exception;
 
 impl Run<'_> {
     pub(super) fn exclude_stranded(&mut self) {
-        if self.is_converged() {
+        // Nodes that show the same values can still differ in the history of a deleted document.
+        if self.is_converged() && self.sound().into_iter().all(|node| self.unexcused(node) == 0) {
             return;
         }
         let causes = [

@@ -102,13 +102,16 @@ impl Run<'_> {
         let Counter { pointer, initial, increments, perhaps } = counter;
         let archive = &self.retention.archives[document];
         let effects = archive.effects(archive.views.get(&node).into_iter().flatten().copied());
-        // Readmitting a replaced base, or the value of a rival erasure, sets the counter.
+        // Readmitting a replaced base, the value of a rival erasure or one that an erasure has missed sets the counter.
         let is_set = |number: &usize| {
             let change = &archive.changes[*number];
             archive.replaced.keys().any(|head| change.repeats.contains(head))
                 || (self.exceptions.has(Exception::RivalErasure)
                     && !change.is_rewrite
                     && change.repeats.iter().any(|other| archive.changes[*other].is_rewrite))
+                || (self.exceptions.has(Exception::TakenOver)
+                    && !change.is_rewrite
+                    && archive.erasures.iter().any(|erasure| !erasure.view.is_disjoint(&change.repeats)))
         };
         // A node that lost its request IDs applies a retry again.
         let may_repeat =
