@@ -104,11 +104,7 @@ pub(super) fn of_version(
     rules: &Rules,
 ) -> Result<OverdueRecord, StoreError> {
     let record = of_value(source, head, value, rules.time)?;
-    Ok(OverdueRecord {
-        change: replaced_base_hash(record.change),
-        erasure: rules.erasures.last(source.name),
-        ..record
-    })
+    Ok(OverdueRecord { erasure: rules.erasures.last(source.name), ..record })
 }
 
 fn of_value(
@@ -118,7 +114,8 @@ fn of_value(
     since: WallTime,
 ) -> Result<OverdueRecord, StoreError> {
     Ok(OverdueRecord {
-        change: tip.hash,
+        // The head may have a record of its own.
+        change: replaced_base_hash(tip.hash),
         id: ChangeId { actor, seq: tip.seq, serial: None },
         author: author(source, source.base()?.as_ref(), actor)?,
         time_seconds: since.0.div_euclid(1_000),
