@@ -53,6 +53,9 @@ pub(crate) fn readmit_all(
     for head in writer.history(document)?.heads_of(&late) {
         endorse(writer, step, document, head)?;
     }
+    // The review makes the changes overdue that build on the new value of a cancelled erasure.
+    review(writer, step, document)?;
+    readmit_overdue(writer, step, document, &late, OnClash::Refuse)?;
     Ok(())
 }
 
