@@ -165,7 +165,7 @@ warnings! {
     REVOKED "revoked"
         "This node's membership in a space was revoked.",
         "It still serves its old copy, but cannot write and receives no changes. An admin can readmit it \
-         with `starling grant`.",
+         with `starling grant`. If it joined with a closed bootstrap secret, give it the current one.",
         "starling charter";
     BAD_BOOTSTRAP "bad-bootstrap"
         "A file in a bootstrap directory cannot be used.",
