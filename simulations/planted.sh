@@ -21,7 +21,7 @@ all=(announce-before-persist write-on-after-failed-commit never-recover skip-sig
     snapshot-often list-often "")
 # The random search must find each of these from fresh seeds, and the drills' model the last one.
 searched=(take-over-erasures erase-without-ancestors accept-receipt-early skip-pruned-deletion sign-during-handover
-    trust-any-heartbeat)
+    prove-only-first-join trust-any-heartbeat)
 modelled=undo-drops-increments
 search_cpu_seconds_max=300
 # Pairs of one defect may take this long together, in seconds: a defect may not hang the search for it.

@@ -38,8 +38,6 @@ pub(crate) enum Exception {
     UnreachedClone,
     /// A node keeps a revoked keeper's prune, and warns of it, until a keeper is named.
     NoKeeper,
-    /// A new host needs the new secret if its own is closed before a member learns of its join.
-    ClosedSecret,
     /// A revocation also removes the nodes that its member admitted unknown to the revoking node. They must join again.
     RevokedWitness,
 }

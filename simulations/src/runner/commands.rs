@@ -97,6 +97,12 @@ impl Run<'_> {
             })
     }
 
+    /// Returns true if a command has begun to replace the bootstrap secret.
+    pub(super) fn has_closed_secret(&self) -> bool {
+        let mut started = self.extensions.commands.iter().filter(|command| command.at.0 <= self.world.now());
+        started.any(|command| matches!(command.kind, CommandKind::Reissue))
+    }
+
     /// Returns true if the keepers have changed once, and nothing else can have kept them apart since shortly before.
     pub(super) fn is_orderly_handover(&self) -> bool {
         let now = self.world.now();

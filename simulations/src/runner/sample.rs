@@ -27,6 +27,7 @@ impl Run<'_> {
         self.sides_agree();
         self.probe_members();
         self.check_held();
+        self.replace_closed_secrets();
         self.samples.lag.at_us.push(at_us);
         let mut missing_all = 0;
         let mut resources =

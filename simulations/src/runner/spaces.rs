@@ -1,6 +1,7 @@
 //! Support for simulated runs with several spaces: finds a document's space, rejoins the spaces that a node lost with
 //! its disk, and checks that no node stores another space's data (property 35).
 
+use starling_crdt::charter::Charter;
 use starling_crdt::id::SpaceId;
 use starling_crdt::internal::{CopyState, WaitReason};
 use starling_crdt::replica::{Command, LocalRequest};
@@ -9,6 +10,7 @@ use super::run::Run;
 use super::workload::PlannedWrite;
 use crate::oracle::separation;
 use crate::properties::separation::NUMBER;
+use crate::scenario::layout::SHARED;
 use crate::world::queue::Time;
 
 impl Run<'_> {
@@ -60,10 +62,39 @@ impl Run<'_> {
     ///   A member must approve the join.
     pub(super) fn rejoin(&mut self, node: usize) {
         let Some(reader) = self.world.node(node).reader() else { return };
-        let own = self.oracle.ledger.spaces_of(node).map(|space| &self.spaces[space]);
-        let lost: Vec<_> = own.filter(|space| reader.space(space.id).is_err()).collect();
+        let own = self.oracle.ledger.spaces_of(node);
+        let lost = Vec::from_iter(own.filter(|space| reader.space(self.spaces[*space].id).is_err()));
+        self.join_spaces(node, &lost);
+    }
+
+    /// Returns true if a late joiner has learned that its join does not count.
+    pub(super) fn is_locked_out(&self, node: usize) -> bool {
+        let key = self.world.node(node).key;
+        let is_removed = |charter: Charter| !charter.is_member(key) && charter.removal_of(key).is_some();
+        self.joins_at(node).is_some() && self.world.charter(self.founding.space, node).is_some_and(is_removed)
+    }
+
+    /// Gives the newest secret to each host whose own was closed before a member learned of its join, as the manual asks.
+    pub(super) fn replace_closed_secrets(&mut self) {
+        let Some(new) = self.commands.secret.clone() else { return };
+        for node in 0..self.plans.len() {
+            let host = self.world.node(node);
+            let has_used = |charter: Charter| {
+                charter.invite(new.ticket.invite).is_some_and(|invite| invite.joined().contains(&host.key))
+            };
+            if host.runs()
+                && self.is_honest(node)
+                && self.is_locked_out(node)
+                && !self.world.charter(new.id, node).is_some_and(has_used)
+            {
+                self.join_spaces(node, &[SHARED]);
+            }
+        }
+    }
+
+    fn join_spaces(&mut self, node: usize, spaces: &[usize]) {
         let reissued = self.commands.secret.clone();
-        for space in lost {
+        for space in spaces.iter().map(|space| &self.spaces[*space]) {
             let space = reissued.as_deref().filter(|new| new.id == space.id).unwrap_or(space);
             let ticket = Box::new(space.ticket_of(self.world.stands_at(node)).clone());
             let host = self.world.node(node);

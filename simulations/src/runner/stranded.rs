@@ -22,7 +22,6 @@ impl Run<'_> {
                 "it waits for the lost writer of an erasure",
             ),
             (self.awaiting_keeper(), "it keeps the prune of a revoked keeper, and no keeper is left"),
-            (self.locked_out(), "the secret was closed before a member knew of its join"),
             (
                 Vec::from_iter(self.sound().into_iter().filter(|node| self.is_revoked_with_witness(*node))),
                 "it was revoked together with the member that admitted it",
@@ -55,33 +54,11 @@ impl Run<'_> {
         sound.into_iter().filter(|node| !largest.contains(node)).collect()
     }
 
-    /// The late joiners that no earlier member has admitted, after the secret was closed.
-    fn locked_out(&self) -> Vec<usize> {
-        let is_closed = self.commands.secret.is_some() && self.exceptions.has(Exception::ClosedSecret);
-        let is_unknown = |node: &usize| {
-            let mut others = self.sound().into_iter().filter(|other| self.joins_at(*other).is_none());
-            others.all(|other| {
-                let charter = self.world.charter(self.founding.space, other);
-                charter.is_none_or(|charter| !charter.is_member(self.world.node(*node).key))
-            })
-        };
-        self.sound()
-            .into_iter()
-            .filter(|node| is_closed && self.joins_at(*node).is_some())
-            .filter(is_unknown)
-            .collect()
-    }
-
     /// Returns true if a late joiner knows that the revocation of another node has removed it too.
     pub(super) fn is_revoked_with_witness(&self, node: usize) -> bool {
-        let key = self.world.node(node).key;
-        self.joins_at(node).is_some()
-            && !self.extensions.revoke.is_empty()
+        !self.extensions.revoke.is_empty()
             && self.exceptions.has(Exception::RevokedWitness)
-            && self
-                .world
-                .charter(self.founding.space, node)
-                .is_some_and(|charter| !charter.is_member(key) && charter.removal_of(key).is_some())
+            && self.is_locked_out(node)
     }
 
     /// The nodes that are no members any more, in a fleet whose every host has lost its disk.

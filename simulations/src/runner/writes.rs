@@ -105,7 +105,9 @@ impl Run<'_> {
             || (matches!(reply, Err(Refusal::Edit(_)))
                 && self.shows_bare_document(node, write.document as usize))
             || (matches!(reply, Err(Refusal::NotAllowed { .. }))
-                && (self.may_forget_members() || self.is_revoked_with_witness(node)));
+                && (self.may_forget_members()
+                    || self.is_revoked_with_witness(node)
+                    || (self.has_closed_secret() && self.is_locked_out(node))));
         self.count_check(13);
         // Exclude a write whose node was impaired while it was pending.
         let fair = fair && !harmed;
