@@ -15,6 +15,7 @@ use starling_crdt::store::Table;
 use super::freshness::Guarded;
 use super::run::{Agenda, Run};
 use super::workload::PlannedWrite;
+use crate::oracle::archive::Change;
 use crate::oracle::chunk::Hash;
 use crate::properties::Finding;
 use crate::properties::authority::{Breach, REVOCATION};
@@ -88,6 +89,13 @@ impl Run<'_> {
             FaultRecord::action("revoke", format!("revoke {member} at {admin}{note}"), span)
         };
         self.revocations.iter().filter(|revocation| revocation.space == SHARED).map(record).collect()
+    }
+
+    /// Returns true if a change's author was revoked by a node that lacked the change.
+    pub(super) fn is_late(&self, change: &Change) -> bool {
+        self.revocations.iter().any(|Revocation { member, admin, at, .. }| {
+            *member == change.author && change.held.get(admin).is_none_or(|since| since > at)
+        })
     }
 
     pub(super) fn is_to_be_revoked(&self, node: usize) -> bool {

@@ -221,6 +221,7 @@ impl Run<'_> {
                 let change = &archive.changes[*number];
                 !change.deletes
                     && !change.held.contains_key(&keeper)
+                    && !self.is_late(change)
                     && change.shown.get(other).is_some_and(|at| *at < due)
             },
         );
