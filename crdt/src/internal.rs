@@ -20,7 +20,7 @@ pub use crate::replica::interface::freshness::{CopyState, FreshnessReport, Ready
 pub use crate::replica::interface::part::Part;
 pub use crate::replica::interface::selection::{Selected, Selection};
 pub use crate::store::incomplete::{Incomplete, Received};
-pub use crate::store::retention::{DECISIONS_SUFFIX, replaced_base_hash};
+pub use crate::store::retention::{DECISIONS_SUFFIX, missed_value_hash, replaced_base_hash};
 pub use crate::view::corrections::StoredMeta;
 pub use crate::view::peek::{is_conflict_free, peek_short};
 pub use crate::view::preview::{Preview, preview_readmission};

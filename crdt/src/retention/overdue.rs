@@ -18,7 +18,9 @@ use crate::document::{Annotations, Base, Document, Json, Matching, ReadError, Re
 use crate::history::{Source, StoredChange};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, StatementId};
 use crate::incarnation::Incarnation;
-use crate::store::retention::{ChangeId, DECISIONS_SUFFIX, OverdueRecord, replaced_base_hash};
+use crate::store::retention::{
+    ChangeId, DECISIONS_SUFFIX, OverdueRecord, missed_value_hash, replaced_base_hash,
+};
 use crate::store::tables::{FrontierRecord, record};
 use crate::store::{StoreError, Table};
 use crate::time::WallTime;
@@ -93,7 +95,8 @@ pub(crate) fn of_missed(
 ) -> Result<Option<OverdueRecord>, StoreError> {
     let Some(last) = source.frontier()?.pop_last() else { return Ok(None) };
     let record = of_value(source, last, value, since)?;
-    Ok(Some(OverdueRecord { erasure: Some(erasure), is_missed: Some(true), ..record }))
+    let change = missed_value_hash(record.change);
+    Ok(Some(OverdueRecord { change, erasure: Some(erasure), is_missed: Some(true), ..record }))
 }
 
 /// Records a version with this head like a replaced base. One without a `value` cannot be readmitted.
@@ -104,7 +107,11 @@ pub(super) fn of_version(
     rules: &Rules,
 ) -> Result<OverdueRecord, StoreError> {
     let record = of_value(source, head, value, rules.time)?;
-    Ok(OverdueRecord { erasure: rules.erasures.last(source.name), ..record })
+    Ok(OverdueRecord {
+        change: replaced_base_hash(record.change),
+        erasure: rules.erasures.last(source.name),
+        ..record
+    })
 }
 
 fn of_value(
@@ -114,8 +121,7 @@ fn of_value(
     since: WallTime,
 ) -> Result<OverdueRecord, StoreError> {
     Ok(OverdueRecord {
-        // The head may have a record of its own.
-        change: replaced_base_hash(tip.hash),
+        change: tip.hash,
         id: ChangeId { actor, seq: tip.seq, serial: None },
         author: author(source, source.base()?.as_ref(), actor)?,
         time_seconds: since.0.div_euclid(1_000),

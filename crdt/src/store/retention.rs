@@ -157,6 +157,13 @@ pub fn replaced_base_hash(head: ChangeHash) -> ChangeHash {
     ChangeHash(Signable::new("starling/replaced-base").bytes(&head.0).hash())
 }
 
+/// The hash under which a value that an erasure has missed is listed. Its `head` may be an overdue edit, with a record
+/// of its own.
+#[must_use]
+pub fn missed_value_hash(head: ChangeHash) -> ChangeHash {
+    ChangeHash(Signable::new("starling/missed-value").bytes(&head.0).hash())
+}
+
 /// An *overdue* edit: a change that no longer applies, because the history that it needs was pruned or erased.
 #[derive(Clone, Debug, Encode, Decode)]
 #[cbor(map)]

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use starling_crdt::chunk::ChangeChunk;
 use starling_crdt::document::{Annotation, Document};
 use starling_crdt::id::{ChangeHash, StatementId};
-use starling_crdt::internal::replaced_base_hash;
+use starling_crdt::internal::{missed_value_hash, replaced_base_hash};
 
 use crate::world::queue::Time;
 
@@ -29,7 +29,7 @@ pub(crate) struct Change {
     pub(crate) born: Time,
     pub(crate) deletes: bool,
     pub(crate) is_expiry: bool,
-    /// True if it is a client's write, and not one that readmits, endorses or follows an erasure.
+    /// True if it is a client's write, and not one that readmits, endorses, repairs or follows an erasure.
     pub(crate) is_write: bool,
     /// True if it is the first change after an erasure, which writes the whole value again.
     pub(crate) is_rewrite: bool,
@@ -141,7 +141,8 @@ impl Archive {
                 erasure.rewrite = Some(self.changes.len());
             }
         }
-        let is_write = originals.is_none() && !is_rewrite && (chunk.ops > 0 || chunk.deletes());
+        let is_repair = Annotation::of(&chunk).message() == Some("drop the values of a deleted document");
+        let is_write = originals.is_none() && !is_rewrite && !is_repair && (chunk.ops > 0 || chunk.deletes());
         let mut change = Change {
             hash: chunk.hash.0,
             bytes: bytes.to_vec(),
@@ -165,7 +166,8 @@ impl Archive {
                 self.changes[unseen].is_contested = true;
             }
         }
-        self.numbers.insert(chunk.hash, self.changes.len());
+        self.numbers
+            .extend([chunk.hash, missed_value_hash(chunk.hash)].map(|hash| (hash, self.changes.len())));
         self.changes.push(change);
         Some(self.changes.len() - 1)
     }
