@@ -22,6 +22,7 @@ impl Run<'_> {
                 "it waits for the lost writer of an erasure",
             ),
             (self.awaiting_keeper(), "it keeps the prune of a revoked keeper, and no keeper is left"),
+            (self.awaiting_acceptance(), "an erasure waits for an admin to accept a former keeper's prune"),
             (
                 Vec::from_iter(self.sound().into_iter().filter(|node| self.is_revoked_with_witness(*node))),
                 "it was revoked together with the member that admitted it",
@@ -79,18 +80,29 @@ impl Run<'_> {
             && self.exceptions.has(Exception::EveryCopyLost)
     }
 
-    /// The nodes that warn of a baseline which their peers ignore, in a space without keepers.
+    /// The nodes that warn of a baseline which their peers ignore, each with whether it knows of a keeper.
+    fn with_ignored_baseline(&self) -> impl Iterator<Item = (usize, bool)> {
+        self.sound().into_iter().filter_map(|node| {
+            let status = self.retention.statuses.get(&(node, self.founding.space))?;
+            (status.invalid_prune.is_some() && !status.differing_members.is_empty())
+                .then_some((node, !status.keepers.is_empty()))
+        })
+    }
+
+    /// Those of them in a space without keepers.
     fn awaiting_keeper(&self) -> Vec<usize> {
-        let is_waiting = |node: &usize| {
-            self.retention.statuses.get(&(*node, self.founding.space)).is_some_and(|status| {
-                status.keepers.is_empty()
-                    && status.invalid_prune.is_some()
-                    && !status.differing_members.is_empty()
-            })
-        };
-        self.sound()
-            .into_iter()
-            .filter(|node| self.exceptions.has(Exception::NoKeeper) && is_waiting(node))
+        self.with_ignored_baseline()
+            .filter(|(_, has_keeper)| !has_keeper && self.exceptions.has(Exception::NoKeeper))
+            .map(|(node, _)| node)
             .collect()
+    }
+
+    /// If one of them has finished an erasure, the nodes that have not.
+    fn awaiting_acceptance(&self) -> Vec<usize> {
+        let is_erasing = |node: &usize| !self.awaited_writers(*node, self.founding.space).is_empty();
+        let has_value =
+            self.with_ignored_baseline().any(|(node, has_keeper)| has_keeper && !is_erasing(&node));
+        let is_waiting = has_value && self.exceptions.has(Exception::UnacceptedPrune);
+        self.sound().into_iter().filter(|node| is_waiting && is_erasing(node)).collect()
     }
 }

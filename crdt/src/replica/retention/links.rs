@@ -231,8 +231,10 @@ impl Retention {
         without_values: &BTreeSet<StatementId>,
         has_unfetched: bool,
     ) {
-        // The value may be in a baseline that needs a merge, and a keeper signs none during an erasure.
-        let is_blocked = self.differing_baselines(peer).is_some();
+        // The value may be in a rival baseline, and a keeper merges none during an erasure. Any other node can wait for
+        // that merge, and every node for an admin to accept a former keeper's baseline.
+        let must_merge = self.keeper.is_some() && !self.rivals.is_empty();
+        let is_blocked = must_merge && self.differing_baselines(peer).is_some();
         let Some(link) = self.links.get_mut(&peer) else { return };
         let is_blocked = is_blocked && link.retry_delay >= BLOCKED_AFTER;
         let is_early = |receipt: &Signed<Receipt>| match receipt.erased.as_slice() {

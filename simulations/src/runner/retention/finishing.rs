@@ -43,7 +43,7 @@ impl Run<'_> {
     }
 
     /// The writers of the erasures that a node has not finished.
-    fn awaited_writers(&self, node: usize, space: SpaceId) -> &[AuthorKey] {
+    pub(in crate::runner) fn awaited_writers(&self, node: usize, space: SpaceId) -> &[AuthorKey] {
         self.status_of(node, space)
             .and_then(|status| status.erasure.as_ref())
             .map_or(&[], |erasure| &erasure.awaited)
