@@ -127,7 +127,12 @@ impl Rules {
         let is_same =
             damaged.is_none() && !names_cancelled && outline.as_ref().map(|base| &base.parts) == listed;
         let prefix = self.select(source, outline.as_ref(), &frontier)?;
-        if is_same && prefix.changes == 0 && !has_rejected_change(source, &frontier)? {
+        // A dormant document without such changes was pruned by a withdrawn baseline, so it stops being dormant.
+        if is_same
+            && prefix.changes == 0
+            && !has_rejected_change(source, &frontier)?
+            && DormantRecord::of(source.store, source.space, name)?.is_none()
+        {
             return Ok(None);
         }
         let old = source.base()?;
