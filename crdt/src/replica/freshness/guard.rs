@@ -80,7 +80,7 @@ impl Guard {
                     return false;
                 }
                 // Expiry skips the documents whose changes could not be stored.
-                (None, Some(Ok(()) | Err(Shortfall::KeptOut | Shortfall::OtherBaseline(_)))) => {
+                (None, Some(Ok(()) | Err(Shortfall::KeptOut))) => {
                     self.passed = Some(std::mem::take(check));
                     self.silent.clear();
                     may_expire = true;

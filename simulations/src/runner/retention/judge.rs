@@ -208,8 +208,19 @@ impl Run<'_> {
             below.filter(|change| !is_prepared(change)).filter_map(|change| change.shown.get(&keeper)).max();
         // The keeper's clock may run fast.
         let due = last.map_or(0, |last| last + age.0 - age.0 / 10);
+        let charter = self.world.charter(self.founding.space, keeper);
+        let is_removed = |other: usize| {
+            self.exceptions.has(Exception::RevokedWitness)
+                && charter
+                    .as_ref()
+                    .is_some_and(|charter| charter.removal_of(self.world.node(other).key).is_some())
+        };
         let is_reached = |other: usize| {
-            self.world.healthy_connections().any(|ends| ends == (keeper, other) || ends == (other, keeper))
+            !is_removed(other)
+                && self
+                    .world
+                    .healthy_connections()
+                    .any(|ends| ends == (keeper, other) || ends == (other, keeper))
                 && self.world.node(keeper).connected().any(|key| key == self.world.node(other).key)
         };
         let shown = archive
