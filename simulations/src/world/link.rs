@@ -72,6 +72,8 @@ pub struct Way {
     last_arrival: Time,
     /// The arrival time of the last large frame. Until then, a transfer makes progress.
     pub(super) busy_until: Time,
+    /// The arrival time of the last frame that an unhealthy link had to resend. Later frames wait behind it.
+    pub(super) resent_until: Time,
     /// Frames remaining in the current loss burst, whether the link or a fault caused it.
     burst_left: u32,
     pub(super) latency_min: Option<Time>,
@@ -179,6 +181,9 @@ impl Link {
             way.burst_left = u64::from(way.burst_left).saturating_sub(resend / BURST_FRAME) as u32;
             arrives += resend;
             resend *= 2;
+            if !self.is_healthy() {
+                way.resent_until = way.resent_until.max(arrives);
+            }
         }
         let reordered = self.share(draws, self.reorder_ppm, &mut fare, |added| match added {
             Added::Reorder(ppm) => Some(ppm),

@@ -111,7 +111,8 @@ impl World {
         let open = self
             .connections
             .iter()
-            .filter(|(number, held)| !self.is_half_open(*number) && !self.awaits_retransmission(held));
+            .filter(|(number, held)| !self.is_half_open(*number) && !self.awaits_retransmission(held))
+            .filter(|(_, held)| held.ways.iter().all(|way| way.resent_until <= self.now));
         open.map(|(_, connection)| (connection.ends[0], connection.ends[1]))
             .filter(|(one, other)| self.reach.is_healthy(*one, *other))
     }
