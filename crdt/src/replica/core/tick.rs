@@ -10,6 +10,7 @@ use crate::replica::freshness;
 use crate::replica::interface::effect::Note;
 use crate::replica::retention;
 use crate::replica::state::space::Space;
+use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
 use crate::store::StoreError;
 use crate::time::Moment;
@@ -123,10 +124,16 @@ impl Core {
         let asks_keepers = self.waits.asks_keepers();
         let is_due = |space: &&Space| space.retention.wakeup(now).is_some_and(|due| due <= now);
         for id in Vec::from_iter(self.spaces.awake().filter(is_due).map(|space| space.id)) {
+            let withdrawn = |spaces: &Spaces| spaces.get(&id)?.retention.withdrawn_baseline();
+            let before = withdrawn(&self.spaces);
             if let Ok(mut writer) = self.document_writer(id)
                 && let Some(peer) = retention::tick(&mut writer, step, asks_keepers)
             {
                 self.sessions().sync_now(now, peer);
+            }
+            // The changes that a withdrawn baseline had pruned are no longer rejected.
+            if withdrawn(&self.spaces) != before {
+                self.sessions().resync(now, id, |_| true);
             }
             let Some(space) = self.spaces.get_mut(&id) else { continue };
             if let Some(keepers) = space.retention.take_keeper_request() {

@@ -451,10 +451,14 @@ impl<'a> Sessions<'a> {
     /// the document's rejected items, because local corruption may have caused the rejections.
     pub(crate) fn resync_document(&mut self, now: Moment, space: SpaceId, document: &DocumentName) {
         let (first, end) = ItemKey::range_of(document);
-        let is_of_document = |item: &ItemKey| *item >= first && end.is_none_or(|end| *item < end);
+        self.resync(now, space, |item| *item >= first && end.is_none_or(|end| *item < end));
+    }
+
+    /// Schedules an immediate sync with every peer, which fetches these items even if they were rejected.
+    pub(crate) fn resync(&mut self, now: Moment, space: SpaceId, is_wanted: impl Fn(&ItemKey) -> bool) {
         for peer in self.state.peers.values_mut() {
             peer.stalls.remove(&space);
-            peer.refused.retain(|(space_id, item), _| *space_id != space || !is_of_document(item));
+            peer.refused.retain(|(space_id, item), _| *space_id != space || !is_wanted(item));
             peer.due = now;
         }
     }
