@@ -60,6 +60,8 @@ pub(crate) struct Rules {
     pub(crate) height: u64,
     /// A base below this height may be a rival's, so its height cannot be compared with another baseline's.
     pub(crate) ordered_from: u64,
+    /// The erasures that the installed baseline's signer had not seen.
+    pub(crate) unseen: BTreeSet<StatementId>,
     pub(crate) deleted: Deleted,
     /// False if an operator has dismissed the changes that removals hide, so that they need not be saved.
     pub(crate) saves_revoked: bool,
@@ -297,7 +299,9 @@ impl Rules {
         let is_unlisted = |id: &ChangeId| id.seq > self.erasures.listed(&base.name, id.actor);
         // The erasure omits the actors that the issuer's base had forgotten, which an older base still has.
         let heights = self.ordered_from..=self.erasures.height(&base.name, &self.pending);
-        let is_older = heights.contains(&base.height) && self.lists_all(&base.name, &base.heads);
+        // A keeper that had not seen the erasure may not have seen the issuer's baseline, whose height then means nothing.
+        let is_seen = self.erasures.last(&base.name).is_none_or(|id| !self.unseen.contains(&id));
+        let is_older = is_seen && heights.contains(&base.height) && self.lists_all(&base.name, &base.heads);
         !is_older && base.heads.iter().any(is_unlisted)
     }
 

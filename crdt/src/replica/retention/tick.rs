@@ -312,6 +312,11 @@ impl Retention {
                 true => self.installed.as_ref().map_or(0, |header| header.last_merge),
                 false => u64::MAX,
             },
+            unseen: self
+                .installed
+                .iter()
+                .flat_map(|header| self.erasures_unseen_by(context.charter, header))
+                .collect(),
             deleted,
             time: now.wall,
         }

@@ -281,9 +281,16 @@ impl Retention {
         Some(Job { space: charter.space(), id, read })
     }
 
-    fn opening(&self, charter: &Charter, header: &Signed<Header>) -> Opening {
+    pub(super) fn erasures_unseen_by(
+        &self,
+        charter: &Charter,
+        header: &Signed<Header>,
+    ) -> BTreeSet<StatementId> {
         let cites = charter.past_of(&header.tips);
-        let is_unseen = |id: &StatementId| cites.as_ref().is_none_or(|cites| !cites(*id));
+        self.terms.erasures.ids().filter(|id| cites.as_ref().is_none_or(|cites| !cites(*id))).collect()
+    }
+
+    fn opening(&self, charter: &Charter, header: &Signed<Header>) -> Opening {
         let installed = self
             .installed
             .as_ref()
@@ -292,13 +299,18 @@ impl Retention {
         let is_given_up = self.incomplete == Some(header.id())
             && self.keeper.is_some()
             && header.context != self.terms.context;
+        let is_concurrent = installed.is_some_and(|old| {
+            old.context != header.context
+                && charter.past_of(&header.tips).is_some_and(|cites| !old.tips.iter().all(|id| cites(*id)))
+        });
         Opening {
+            is_concurrent,
             given_up: is_given_up.then(|| self.terms.cancelled.clone()),
             header: header.clone(),
             installed: installed
                 .zip(self.ledger.clone())
                 .map(|(old, ledger)| (ledger, (old.height, old.id()))),
-            unseen: self.terms.erasures.ids().filter(is_unseen).collect(),
+            unseen: self.erasures_unseen_by(charter, header),
             erasures: self.terms.erasures.clone(),
             skips_missing_bases: self.is_installed(header) && self.progress == Progress::Unfinished,
         }
@@ -317,6 +329,8 @@ struct Opening {
     header: Signed<Header>,
     /// The ledger and the rank of the baseline that it must supersede.
     installed: Option<(Arc<Ledger>, (u64, BaselineId))>,
+    /// True if its signer had not seen the keepers or erasures for which that baseline was signed.
+    is_concurrent: bool,
     erasures: Arc<crate::retention::Erasures>,
     /// The erasures that its signer had not seen. The bases of their documents are void.
     unseen: BTreeSet<StatementId>,
@@ -349,6 +363,9 @@ impl Opening {
         }) {
             return Ok(Output::Ignored);
         }
+        // One that prunes more is then a rival too: only a merge tells the members that the heights are not comparable.
+        let is_rival =
+            self.is_concurrent && self.installed.as_ref().is_some_and(|(old, _)| !old.includes(&ledger));
         manifest.retain(|name, _| self.erasures.last(name).is_none_or(|id| !self.unseen.contains(&id)));
         if let Some(cancelled) = &self.given_up {
             let is_missing = |id: &BlobId| matches!(id.read(store, index), Ok(None));
@@ -357,7 +374,7 @@ impl Opening {
         let bases = missing(&mut manifest.values().flatten().copied())?;
         let baseline = Baseline { ledger: Arc::new(ledger), manifest: Arc::new(manifest) };
         Ok(match bases.is_empty() {
-            true => Output::Opened(baseline, includes),
+            true => Output::Opened(baseline, includes && !is_rival),
             false if self.skips_missing_bases => Output::Damaged(baseline),
             false => Output::Missing(bases),
         })

@@ -286,7 +286,7 @@ fn transition(
     let at = |stage, page| Work { stage, page, ..Work::default() };
     Ok(match (stage, output) {
         (Stage::Open(header), Some(Output::Missing(missing))) => retention.on_missing(header, missing),
-        // `includes` is true if the new ledger includes the installed one.
+        // `includes` is true if the new baseline supersedes the installed one.
         (Stage::Open(header), Some(Output::Opened(baseline, includes))) => {
             let candidate = Candidate { header, baseline };
             if retention.is_installed(&candidate.header) {
