@@ -103,9 +103,11 @@ impl Run<'_> {
         let archive = &self.retention.archives[document];
         let effects = archive.effects(archive.views.get(&node).into_iter().flatten().copied());
         // Readmitting a replaced base, the value of a rival erasure or one that an erasure has missed sets the counter.
+        // So does a creation that an erasure made overdue.
         let is_set = |number: &usize| {
             let change = &archive.changes[*number];
             archive.replaced.keys().any(|head| change.repeats.contains(head))
+                || (!archive.erasures.is_empty() && !change.is_rewrite && change.repeats.contains(&0))
                 || (self.exceptions.has(Exception::RivalErasure)
                     && !change.is_rewrite
                     && change.repeats.iter().any(|other| archive.changes[*other].is_rewrite))
