@@ -285,7 +285,7 @@ impl Run<'_> {
             let gone = &archive.select(|change| self.is_honest(change.author)) - &held;
             self.retention.lost_with_disks += retention::lost(archive, &gone, &view, &listed).len() as u64;
         }
-        let applies = |change: &Change| change.deletes && change.listed.is_none();
+        let applies = |change: &Change| change.deletes && change.listed.is_none() && !self.is_late(change);
         for deletion in &archive.select(applies) & &held {
             if retention::undoes(archive, &view, deletion) {
                 self.retention.undone.entry((document, deletion, node)).or_insert(self.world.now());
