@@ -280,6 +280,7 @@ impl Retention {
             _ => {
                 if self.terms.erasures.ids().any(|id| !charter.stands(id)) {
                     self.refetch_bases(step, index);
+                    self.schedule.must_resync = true;
                 }
                 self.read_erasures(charter)
             }
@@ -296,6 +297,8 @@ impl Retention {
         if !is_saved {
             self.save(step, index);
         }
+        // A removed member may stay connected, but is not asked for what it has offered.
+        self.links.retain(|peer, _| charter.is_member(*peer) || charter.removal_of(*peer).is_none());
         // A baseline may have been ignored for lack of these statements.
         self.ignored.clear();
         if self.terms.context != context {

@@ -10,7 +10,6 @@ use crate::replica::freshness;
 use crate::replica::interface::effect::Note;
 use crate::replica::retention;
 use crate::replica::state::space::Space;
-use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
 use crate::store::StoreError;
 use crate::time::Moment;
@@ -124,18 +123,13 @@ impl Core {
         let asks_keepers = self.waits.asks_keepers();
         let is_due = |space: &&Space| space.retention.wakeup(now).is_some_and(|due| due <= now);
         for id in Vec::from_iter(self.spaces.awake().filter(is_due).map(|space| space.id)) {
-            let withdrawn = |spaces: &Spaces| spaces.get(&id)?.retention.withdrawn_baseline();
-            let before = withdrawn(&self.spaces);
             if let Ok(mut writer) = self.document_writer(id)
                 && let Some(peer) = retention::tick(&mut writer, step, asks_keepers)
             {
                 self.sessions().sync_now(now, peer);
             }
-            // The changes that a withdrawn baseline had pruned are no longer rejected.
-            if withdrawn(&self.spaces) != before {
-                self.sessions().resync(now, id, |_| true);
-            }
             let Some(space) = self.spaces.get_mut(&id) else { continue };
+            let must_resync = space.retention.take_resync();
             if let Some(keepers) = space.retention.take_keeper_request() {
                 self.waits.ask_keepers(now, id, keepers, self.peers.policy());
             }
@@ -146,6 +140,9 @@ impl Core {
                 self.anti_entropy.peers().keys().copied(),
             ) {
                 self.sessions().sync_soon(now, peer);
+            }
+            if must_resync {
+                self.sessions().resync(now, id, |_| true);
             }
         }
     }

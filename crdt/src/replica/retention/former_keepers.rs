@@ -9,7 +9,7 @@ use super::Retention;
 use crate::charter::Charter;
 use crate::exchange::Signed;
 use crate::exchange::confirm::InvalidPrune;
-use crate::exchange::retention::{BaselineId, Receipt};
+use crate::exchange::retention::Receipt;
 use crate::id::AuthorKey;
 use crate::planted::is_planted;
 use crate::retention::Header;
@@ -50,11 +50,6 @@ impl Retention {
     /// The installed baseline, if it no longer counts.
     pub(super) fn invalid_header(&self, charter: &Charter) -> Option<&Signed<Header>> {
         self.installed.as_ref().filter(|header| !self.stands(charter, header))
-    }
-
-    /// The last baseline that was replaced by one that does not include it.
-    pub(crate) fn withdrawn_baseline(&self) -> Option<BaselineId> {
-        self.state.withdrawn.map(|(id, _)| id)
     }
 
     pub(crate) fn own_invalid_prune(&self, charter: &Charter, own: AuthorKey) -> Option<InvalidPrune> {

@@ -57,12 +57,14 @@ pub(super) struct Schedule {
     has_news: bool,
     /// Set if a peer offered a baseline while this node was busy.
     pub(super) missed_header: bool,
-    /// Set on a keeper if a dormant document was created again, and so needs a base.
+    /// Set on a keeper if a dormant document was created again and so needs a base, or if every copy of a base is gone.
     pub(super) needs_repair: bool,
     /// The time at which this keeper signs a baseline outside its period.
     sign_at: Option<Moment>,
     /// Set until unused rows have been removed.
     pub(super) has_garbage: bool,
+    /// Set when a prune is withdrawn or an erasure is cancelled, so that the changes that it kept out are fetched again.
+    pub(super) must_resync: bool,
 }
 
 impl Schedule {
@@ -104,6 +106,10 @@ impl Retention {
     /// Returns the other keepers, once for each time that this one must ask them.
     pub(crate) fn take_keeper_request(&mut self) -> Option<BTreeSet<AuthorKey>> {
         self.keeper.as_mut()?.due.as_mut()?.take_request()
+    }
+
+    pub(crate) fn take_resync(&mut self) -> bool {
+        std::mem::take(&mut self.schedule.must_resync)
     }
 
     pub(crate) fn on_keeper_answers(&mut self, now: Moment, answers: KeeperAnswers) {

@@ -200,6 +200,10 @@ impl Retention {
             self.schedule.wake();
             if !self.links.values().any(|link| link.offers(header.id())) {
                 self.incomplete = Some(header.id());
+                // No peer has the bases that a cancelled erasure took, so the members need a baseline without them.
+                self.schedule.needs_repair |= self.keeper.is_some()
+                    && self.installed.as_ref().is_some_and(|installed| installed.id() == header.id())
+                    && self.terms.cancelled.ids().next().is_some();
             }
         }
         let before = missing.len();

@@ -76,6 +76,7 @@ impl Retention {
                 let id = old.id();
                 if !baseline.ledger.includes(ledger) {
                     self.state.withdrawn = Some((id, old.author()));
+                    self.schedule.must_resync = true;
                 }
                 self.ignore(id);
             }
