@@ -101,11 +101,17 @@ pub(crate) fn drop_cancelled_rewrites(
     }
     writer.flush(step, name)?;
     let source = Source { store: &step.transaction, space: writer.space().index, name };
+    // A revocation never accepts the rewrite of an erasure that it cancels, even while it waits for a baseline.
+    let is_cancelled = writer.space().retention.terms.erasures.last(name).is_none();
     let mut rewriters = Vec::new();
     for actor in source.shown_frontier()?.into_keys() {
         // A rewrite that the revocation accepts is the document's value, whatever an old copy still has.
         if is_rewriter(writer, step, name, actor)?
-            && writer.space_mut().cutoff(source.store, name, actor)?.is_some_and(|cutoff| cutoff.seq == 0)
+            && (is_cancelled
+                || writer
+                    .space_mut()
+                    .cutoff(source.store, name, actor)?
+                    .is_some_and(|cutoff| cutoff.seq == 0))
         {
             rewriters.push(actor);
         }
