@@ -24,7 +24,8 @@ pub(crate) enum Exception {
     ErasedOverdue,
     /// An erasure does not end, and so leaves values in the store, if its writer has lost its disk.
     LostWriter,
-    /// After a change of keepers during a partition, an edit can be overdue within the grace period.
+    /// After a change of keepers during a partition, an edit can be overdue within the grace period, and a node shows
+    /// older versions while it fetches the changes of the withdrawn prune.
     WithdrawnPrune,
     /// A member that was written off is shown as left, and keepers do not wait for it, until its next heartbeat.
     WrittenOff,

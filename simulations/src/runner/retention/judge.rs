@@ -305,16 +305,17 @@ impl Run<'_> {
     /// Reports the undone deletions that no warning explains.
     fn check_resurrections(&mut self) {
         for ((document, deletion, node), since) in std::mem::take(&mut self.retention.undone) {
-            let change = &self.retention.archives[document].changes[deletion];
-            // A withdrawn prune loses only the deletions that its keeper had and another member never got.
+            let archive = &self.retention.archives[document];
+            let change = &archive.changes[deletion];
+            let has_returned = self.exceptions.has(Exception::WithdrawnPrune)
+                && archive.views.get(&node).is_none_or(|view| !retention::undoes(archive, view, deletion));
+            let is_lacked = |other| self.replicates(other, document) && !change.held.contains_key(&other);
+            // A withdrawn prune loses for good only the deletions that its keeper had and another member never got.
             let is_withdrawn = change
                 .held
                 .keys()
                 .any(|holder| self.retention.withdrawn.contains(&self.world.node(*holder).key))
-                && self
-                    .sound()
-                    .into_iter()
-                    .any(|other| self.replicates(other, document) && !change.held.contains_key(&other));
+                && (has_returned || self.sound().into_iter().any(is_lacked));
             if self.is_honest(node) && change.listed.is_none() && !is_withdrawn {
                 let at = figures::time(since);
                 let words =
