@@ -39,7 +39,8 @@ pub(crate) enum Exception {
     UnreachedClone,
     /// A node keeps a revoked keeper's prune, and warns of it, until a keeper is named.
     NoKeeper,
-    /// An erasure whose new value is in a former keeper's prune waits until an admin accepts that prune.
+    /// An erasure whose new value is in a former keeper's prune waits until an admin accepts that prune. A
+    /// revocation that refers to such a prune waits for up to an hour.
     UnacceptedPrune,
     /// A revocation also removes the nodes that its member admitted unknown to the revoking node. They must join again.
     RevokedWitness,

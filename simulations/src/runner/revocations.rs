@@ -27,7 +27,7 @@ pub(super) struct Revocation {
     space: usize,
     statement: StatementId,
     at: Time,
-    admin: usize,
+    pub(super) admin: usize,
     member: usize,
     accepted: BTreeSet<(String, Hash)>,
     /// For each node, the time at which it was first seen to hold the statement.

@@ -22,7 +22,7 @@ impl Run<'_> {
                 "it waits for the lost writer of an erasure",
             ),
             (self.awaiting_keeper(), "it keeps the prune of a revoked keeper, and no keeper is left"),
-            (self.awaiting_acceptance(), "an erasure waits for an admin to accept a former keeper's prune"),
+            (self.awaiting_acceptance(), "it waits for an admin to accept a former keeper's prune"),
             (
                 Vec::from_iter(self.sound().into_iter().filter(|node| self.is_revoked_with_witness(*node))),
                 "it was revoked together with the member that admitted it",
@@ -97,12 +97,18 @@ impl Run<'_> {
             .collect()
     }
 
-    /// If one of them has finished an erasure, the nodes that have not.
+    /// The nodes that wait for the baseline of one of them, because it has finished an erasure or revoked a member.
     fn awaiting_acceptance(&self) -> Vec<usize> {
-        let is_erasing = |node: &usize| !self.awaited_writers(*node, self.founding.space).is_empty();
-        let has_value =
-            self.with_ignored_baseline().any(|(node, has_keeper)| has_keeper && !is_erasing(&node));
-        let is_waiting = has_value && self.exceptions.has(Exception::UnacceptedPrune);
-        self.sound().into_iter().filter(|node| is_waiting && is_erasing(node)).collect()
+        let is_erasing = |node: usize| !self.awaited_writers(node, self.founding.space).is_empty();
+        let holders = Vec::from_iter(
+            self.with_ignored_baseline()
+                .filter(|(_, has_keeper)| *has_keeper && self.exceptions.has(Exception::UnacceptedPrune))
+                .map(|(node, _)| node),
+        );
+        let has_value = holders.iter().any(|node| !is_erasing(*node));
+        let has_revoked = self.revocations.iter().any(|revocation| holders.contains(&revocation.admin));
+        let is_waiting =
+            |node: &usize| (has_value && is_erasing(*node)) || (has_revoked && !holders.contains(node));
+        self.sound().into_iter().filter(is_waiting).collect()
     }
 }
