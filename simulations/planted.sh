@@ -20,9 +20,9 @@ all=(announce-before-persist write-on-after-failed-commit never-recover skip-sig
     prune-past-later-changes prune-without-waiting readmit-twice lose-increments-in-base assumed-host-confirms
     snapshot-often list-often "")
 # The random search must find each of these from fresh seeds, and the drills' model the last one.
-searched=(take-over-erasures erase-without-ancestors accept-receipt-early sign-during-handover)
+searched=(take-over-erasures erase-without-ancestors accept-receipt-early sign-during-handover trust-any-heartbeat)
 # It reaches these too rarely or not at all, so they run only by name. docs/internals/testing.md gives the reasons.
-unreached=(skip-pruned-deletion prove-only-first-join trust-any-heartbeat)
+unreached=(skip-pruned-deletion prove-only-first-join)
 modelled=undo-drops-increments
 search_cpu_seconds_max=300
 # Pairs of one defect may take this long together, in seconds: a defect may not hang the search for it.

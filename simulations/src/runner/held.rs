@@ -46,7 +46,10 @@ impl Run<'_> {
                 .flatten();
             self.claims.insert(node, claims);
             if let Some(what) = lacking {
+                // This part of the property also applies to a run that prunes or erases.
+                let skipped = std::mem::take(&mut self.findings.not_applicable);
                 self.find(confirmation::not_held(node, member, &what));
+                self.findings.not_applicable = skipped;
             }
         }
     }
@@ -83,7 +86,8 @@ impl Run<'_> {
             let may_be_pruned = self.retention.is_on() && (deleted || held.is_empty());
             let mut tips = self.oracle.frontiers(own.store(), &of).ok()?.into_iter();
             let is_lacking = tips.any(|(chain, seq, hash)| {
-                heads.iter().any(|head| head.0 == hash)
+                // An erasure or a prune may have taken the change from the member since.
+                heads.iter().any(|head| head.0 == hash && !self.retention.has_held(member, &name, head))
                     && !held.iter().any(|(other, last, _)| *other == chain && *last >= seq)
             });
             if changed <= commit && is_lacking && !may_be_pruned {

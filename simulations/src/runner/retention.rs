@@ -99,6 +99,13 @@ impl Retention {
         !self.archives.is_empty()
     }
 
+    /// Returns true if a node has stored this change at any time.
+    pub(super) fn has_held(&self, node: usize, name: &DocumentName, change: &ChangeHash) -> bool {
+        self.names.number(name.as_str()).map(|document| &self.archives[document]).is_some_and(|archive| {
+            archive.number(change).is_some_and(|number| archive.changes[number].held.contains_key(&node))
+        })
+    }
+
     /// Records an acknowledged edit of one of the scenario's own documents.
     pub(super) fn note_own_edit(&mut self, name: &DocumentName, heads: &[ChangeHash], edit: &Edit) {
         let written = self.names.number(name.as_str()).zip(heads.first());
