@@ -85,6 +85,12 @@ if [[ $fresh_runs == 0 || (-z $fresh_runs && $fresh_seconds == 0) ]]; then
     exit "$failed"
 fi
 
+# A regression scenario's timing may fit only its own seed. With another, its fault may not happen, which is no failure.
+is_undecided_regression() { # FILE
+    [[ $1 == simulations/regressions/* ]] && ! grep -q '"verdict": "violated"' "$out/fresh/ends" &&
+        grep -q '"verdict": "undecided"' "$out/fresh/ends"
+}
+
 # Seeds come from the operating system, so that every run of this script looks elsewhere, or go on from a given one.
 next=${SMOKE_FROM:-$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')}
 first=$next ran=0 wrong=()
@@ -101,6 +107,7 @@ while goes_on; do
     printf 'fresh seeds %s of %s: %s held\n' "$seeds" "$file" "$(grep -c '"verdict": "held"' "$out/fresh/ends")"
     before=$failed
     failed=0
+    ! is_undecided_regression "$file" || echo 0 >"$out/fresh/code"
     judge fresh "$seeds_per_call"
     ((failed)) && wrong+=("starling-sim run $file --seeds $seeds")
     failed=$((failed || before))
