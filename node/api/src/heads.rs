@@ -8,8 +8,8 @@ pub const HEADS_MAX: usize = 1_024;
 const HASH_HEX_LENGTH: usize = 64;
 
 /// The heads of a document: change hashes in lower-case hex, sorted, without repeats.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(try_from = "Vec<String>", into = "Vec<String>")]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(try_from = "Vec<String>")]
 pub struct Heads(Vec<String>);
 
 /// An error from parsing heads.
@@ -52,6 +52,12 @@ impl TryFrom<Vec<String>> for Heads {
         hashes.sort_unstable();
         hashes.dedup();
         Ok(Self(hashes))
+    }
+}
+
+impl Serialize for Heads {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.0.serialize(serializer)
     }
 }
 

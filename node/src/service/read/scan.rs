@@ -1,7 +1,6 @@
 //! One page of a listing: documents and expiring entries in name order, with bounded work.
 
 use std::{
-    collections::BTreeMap,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -76,8 +75,8 @@ impl TextPage {
 
 enum Row {
     Document(DocumentName, DocumentRecord),
-    /// An expiring entry and its remaining lifetime.
-    Entry(Arc<Entry>, Duration),
+    /// An expiring entry with its name and remaining lifetime.
+    Entry(String, Arc<Entry>, Duration),
 }
 
 impl Scan<'_> {
@@ -95,15 +94,15 @@ impl Scan<'_> {
                 "at cannot be combined with entries, which have no history",
             ));
         }
-        let mut page =
-            TextPage { items: Vec::new(), next: None, position: report::position(position(self.reader)?) };
-        let (mut rows, next) = self.rows(query, if filter.is_some() { SCANNED_MAX } else { limit })?;
-        page.next = next;
+        let position = report::position(position(self.reader)?);
+        let (rows, next) = self.rows(query, if filter.is_some() { SCANNED_MAX } else { limit })?;
+        let mut page = TextPage { items: Vec::with_capacity(rows.len().min(limit)), next, position };
         let access = if filter.is_some() { Access::Filter } else { Access::Scan };
         let values = CurrentValues::new(self.reader, self.cache, self.space, access)?;
         let began = Instant::now();
         let mut bytes = 0;
-        while let Some((name, mut row)) = rows.pop_first() {
+        let mut rows = rows.into_iter();
+        while let Some(mut row) = rows.next() {
             let text = match &mut row {
                 Row::Document(name, record) if at.is_some() => {
                     let (value, heads) = inspector.value_at(name, at).map_err(ServiceError)?;
@@ -113,22 +112,22 @@ impl Scan<'_> {
                 }
                 _ if !query.values && filter.is_none() => None,
                 Row::Document(name, record) => current_text(&values, inspector, name, record)?,
-                Row::Entry(entry, _) => Some(entry.value.as_str().into()),
+                Row::Entry(_, entry, _) => Some(entry.value.as_str().into()),
             };
             let selected = match (&filter, &text) {
-                (Some(filter), Some(text)) => filter.matches(&name, &parse_value(text)?)?,
+                (Some(filter), Some(text)) => filter.matches(row.name(), &parse_value(text)?)?,
                 (Some(_), None) => false,
                 (None, _) => query.deleted || !row.is_deleted(),
             };
             if selected {
                 let text = text.filter(|_| query.values);
                 bytes += text.as_deref().map_or(0, str::len);
-                page.items.push(row.with_value(&name, text.as_deref())?);
+                page.items.push(row.with_value(text.as_deref())?);
             }
-            if !rows.is_empty()
+            if !rows.as_slice().is_empty()
                 && (page.items.len() == limit || bytes > PAGE_BYTES || began.elapsed() > PAGE_TIME)
             {
-                page.next = Some(name);
+                page.next = Some(row.name().to_owned());
                 break;
             }
         }
@@ -141,25 +140,25 @@ impl Scan<'_> {
         &self,
         query: &ListingQuery,
         rows_max: usize,
-    ) -> Result<(BTreeMap<String, Row>, Option<String>), ServiceError> {
+    ) -> Result<(Vec<Row>, Option<String>), ServiceError> {
         let prefix = query.prefix.as_deref().unwrap_or_default();
         let after = query.after.as_deref();
         let stored =
             self.reader.list(self.space, prefix, after, rows_max, query.deleted || query.at.is_some())?;
-        let documents = stored.documents.into_iter();
-        let mut rows: BTreeMap<_, _> =
-            documents.map(|(name, record)| (name.to_string(), Row::Document(name, record))).collect();
+        let mut rows: Vec<_> =
+            stored.documents.into_iter().map(|(name, record)| Row::Document(name, record)).collect();
         let Some((entries, now)) = self.entries else { return Ok((rows, stored.next)) };
         let entries = entries.list(self.space, prefix, after, rows_max);
         let next =
             entries.get(rows_max - 1).map(|(name, _)| name.clone()).into_iter().chain(stored.next).min();
-        for (name, entry) in entries {
-            if rows.get(&name).is_none_or(Row::is_deleted) {
-                let remaining = entry.deadline.since(now);
-                rows.insert(name, Row::Entry(entry, remaining));
-            }
-        }
-        rows.retain(|name, _| next.as_ref().is_none_or(|next| name <= next));
+        rows.extend(entries.into_iter().map(|(name, entry)| {
+            let remaining = entry.deadline.since(now);
+            Row::Entry(name, entry, remaining)
+        }));
+        // A document hides an entry of its name, unless it is deleted. This relies on a stable sort.
+        rows.sort_by(|a, b| (a.name(), a.is_deleted()).cmp(&(b.name(), b.is_deleted())));
+        rows.dedup_by(|a, b| a.name() == b.name());
+        rows.retain(|row| next.as_deref().is_none_or(|next| row.name() <= next));
         Ok((rows, next))
     }
 }
@@ -188,12 +187,19 @@ fn current_text(
 }
 
 impl Row {
+    fn name(&self) -> &str {
+        match self {
+            Self::Document(name, _) => name.as_str(),
+            Self::Entry(name, ..) => name,
+        }
+    }
+
     fn is_deleted(&self) -> bool {
         matches!(self, Self::Document(_, record) if record.deleted)
     }
 
-    fn with_value(&self, name: &str, text: Option<&str>) -> Result<TextItem, ServiceError> {
-        let mut listed = TextItem { item: self.item(name), value: None };
+    fn with_value(&self, text: Option<&str>) -> Result<TextItem, ServiceError> {
+        let mut listed = TextItem { item: self.item(), value: None };
         match (self, text) {
             (Self::Document(..), Some(text)) => {
                 listed.value = Some(RawValue::from_string(text.to_owned()).map_err(invalid_value)?)
@@ -204,12 +210,12 @@ impl Row {
         Ok(listed)
     }
 
-    fn item(&self, name: &str) -> Item {
+    fn item(&self) -> Item {
         match self {
             Self::Document(name, record) => report::document_item(name, record).into(),
-            Self::Entry(entry, remaining) => {
+            Self::Entry(name, entry, remaining) => {
                 let mut item = Item::from(DocumentItem {
-                    name: name.to_owned(),
+                    name: name.clone(),
                     heads: Heads::default(),
                     changes: 0,
                     deleted: false,
