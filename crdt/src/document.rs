@@ -85,7 +85,7 @@ pub use edit::{Commit, Deletion, Edit, EditError, Edited, LocalChange};
 pub use file::{AutomergeFileError, read_automerge_file};
 pub(crate) use index::OP_BYTES;
 pub use json::{Json, JsonError, JsonErrorKind};
-pub(crate) use linear::{is_valid_creation, replayed_value};
+pub(crate) use linear::{Creations, is_valid_creation, replayed_value};
 pub(crate) use origin::{EditId, Origin, repeated_by};
 pub use patch::{Patch, PatchError, PatchStep};
 pub use plain::PlainDocument;

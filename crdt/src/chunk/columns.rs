@@ -158,8 +158,8 @@ fn column_list(reader: &mut Reader<'_>) -> Result<Vec<ListedColumn>, ChunkError>
         if spec & DEFLATED != 0 {
             return Err(ChunkError::CompressedColumn);
         }
-        let column = COLUMNS.into_iter().find(|(known, _, _)| *known == spec);
-        let column = column.ok_or(ChunkError::UnknownColumn { spec })?;
+        let column = COLUMNS.iter().find(|(known, _, _)| *known == spec);
+        let column = *column.ok_or(ChunkError::UnknownColumn { spec })?;
         if length == 0 || list.last().is_some_and(|((last, _, _), _)| *last >= spec) {
             return Err(ChunkError::ColumnOrder);
         }

@@ -537,6 +537,11 @@ impl Index {
             self.names.remove(&name);
             self.name_bytes -= name.len();
         }
+        self.reset_operations(mark);
+    }
+
+    /// Like [`Self::reset`], but keeps the names.
+    pub(super) fn reset_operations(&mut self, mark: Mark) {
         self.ops.truncate(mark.ops);
         self.objects.truncate(mark.objects);
         drop(self.made.split_off(&(mark.ops as OpRef)));

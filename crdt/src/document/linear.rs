@@ -7,18 +7,27 @@ use std::collections::BTreeMap;
 
 use super::index::{ChangeRef, Index, Kind, OpRef};
 use super::json::Json;
-use super::validate;
+use super::validate::{self, Valid};
 use crate::chunk::{Action, ChangeChunk, Key, Operation, Scalar};
 use crate::id::ChangeHash;
 
 /// Maximum number of operations, because key and element lookups are linear in the size of their object.
 const OPS_MAX: u64 = 4_096;
 
+/// Number of documents that share one index. It bounds the names and actors that the index collects.
+const SHARED_READS_MAX: usize = 256;
+
 /// The value that one operation wrote. An object's `value` is empty until `assemble` fills in its contents.
 pub(super) struct WrittenValue<'a> {
     pub(super) value: Json,
     /// For an object, each current field or element, with the number of the operation that wrote its value.
     pub(super) children: Vec<(ChildKey<'a>, usize)>,
+}
+
+impl WrittenValue<'_> {
+    fn root() -> Self {
+        Self { value: Json::Map(BTreeMap::new()), children: Vec::new() }
+    }
 }
 
 /// The key of a value within its object.
@@ -45,7 +54,35 @@ pub(crate) fn replayed_value<'a>(
 pub(crate) fn is_valid_creation(chunk: &ChangeChunk, bytes: &[u8]) -> bool {
     chunk.dependencies.is_empty()
         && can_replay(chunk, 0)
-        && validate::admit(&mut Index::new(), chunk, bytes).is_ok()
+        && validate::check(&mut Index::new(), chunk, bytes, |_, _| ()).is_ok()
+}
+
+/// Reads documents of one change. They share an index, which saves most of their allocations.
+pub(crate) struct Creations {
+    /// It has no changes, only the field names and actors of earlier reads.
+    index: Index,
+    reads_left: usize,
+}
+
+impl Default for Creations {
+    fn default() -> Self {
+        Self { index: Index::new(), reads_left: SHARED_READS_MAX }
+    }
+}
+
+impl Creations {
+    /// Returns what [`replayed_value`] does for this change alone.
+    pub(crate) fn value(&mut self, chunk: &ChangeChunk, bytes: &[u8], heads: &[ChangeHash]) -> Option<Json> {
+        if self.reads_left == 0 {
+            *self = Self::default();
+        }
+        self.reads_left -= 1;
+        let mut values = Vec::with_capacity(1 + chunk.ops.min(OPS_MAX) as usize);
+        values.push(WrittenValue::root());
+        let valid = add_change(&mut self.index, &mut values, chunk, bytes)?;
+        self.index.reset_operations(valid.mark);
+        (heads == [chunk.hash]).then(|| assemble(&mut values, 0))
+    }
 }
 
 fn can_replay(chunk: &ChangeChunk, earlier_ops: OpRef) -> bool {
@@ -60,24 +97,44 @@ pub(super) fn replay<'a>(
     heads: &[ChangeHash],
 ) -> Option<(Index, Vec<WrittenValue<'a>>)> {
     let mut index = Index::new();
-    let mut values = vec![WrittenValue { value: Json::Map(BTreeMap::new()), children: Vec::new() }];
+    let mut values = vec![WrittenValue::root()];
     let mut has_branched = false;
     for (chunk, bytes) in changes {
-        let first = index.next_op();
-        can_replay(chunk, first).then_some(())?;
-        validate::admit(&mut index, chunk, bytes).ok().filter(|()| !index.has_races())?;
-        has_branched |= index.heads_count() > 1;
-        values.reserve(chunk.ops as usize);
-        let mut operations = chunk.operations(bytes).ok()?;
-        while let Some(op) = operations.next().ok()? {
-            apply(&mut values, &index, &op, first)?;
-            values.push(WrittenValue { value: value(op.action)?, children: Vec::new() });
+        add_change(&mut index, &mut values, chunk, bytes)?.commit(&mut index, chunk);
+        if index.has_races() {
+            return None;
         }
+        has_branched |= index.heads_count() > 1;
     }
     // A quarantined change is stored like any other, and shows only as a further head.
     let has_heads = index.heads_count() == heads.len()
         && index.head_changes().all(|head| heads.contains(&index.node(head).hash));
     (has_heads && (!has_branched || is_plain_merge(&index))).then_some((index, values))
+}
+
+/// Validates and applies a change in one pass over its operations. On failure the index is unchanged, but `values` is not.
+fn add_change<'a>(
+    index: &mut Index,
+    values: &mut Vec<WrittenValue<'a>>,
+    chunk: &ChangeChunk,
+    bytes: &'a [u8],
+) -> Option<Valid> {
+    let first = index.next_op();
+    can_replay(chunk, first).then_some(())?;
+    values.reserve(chunk.ops as usize);
+    let mut applied = Some(());
+    let valid = validate::check(index, chunk, bytes, |index, op| {
+        applied = applied.and_then(|()| {
+            apply(values, index, op, first)?;
+            values.push(WrittenValue { value: value(op.action)?, children: Vec::new() });
+            Some(())
+        });
+    });
+    let valid = valid.ok()?;
+    if applied.is_none() {
+        index.reset(valid.mark);
+    }
+    applied.map(|()| valid)
 }
 
 /// Returns true if the document was created once, and no change has a tag or origin that can affect a merge.
@@ -180,12 +237,15 @@ fn value(action: Action<'_>) -> Option<Json> {
 
 #[cfg(test)]
 mod tests {
+    use std::slice;
+
     use super::*;
     use crate::document::{Commit, Document, Edit};
     use crate::id::Actor;
 
     #[test]
     fn it_reads_what_the_built_document_shows() {
+        let mut creations = Creations::default();
         for text in [
             "{}",
             r#"{"a":[1,[2,2,[]],{"b":[null,true]},-0.5],"c":{"d":{},"":"é"},"e":18446744073709551615}"#,
@@ -201,6 +261,38 @@ mod tests {
                 replayed_value([(&change.chunk, change.bytes.as_slice())].into_iter(), &document.heads())
                     .map(|value| value.to_text());
             assert_eq!(read, Some(built), "{text}");
+            let mut alone = |heads| creations.value(&change.chunk, &change.bytes, heads);
+            assert_eq!(alone(&[ChangeHash([0; 32])]), None, "{text}");
+            assert_eq!(
+                alone(slice::from_ref(&change.chunk.hash)).map(|value| value.to_text()),
+                read,
+                "{text}"
+            );
         }
+    }
+
+    #[test]
+    fn earlier_reads_do_not_affect_a_shared_index() {
+        let mut creations = Creations::default();
+        let (mut valid, mut invalid) = (0, 0);
+        for (actor, text) in [
+            (1, r#"{"a":[1,{"b":2}],"c":{"a":{"$counter":3}}}"#),
+            (2, r#"{"c":{"$text":"xy"},"b":[[],null]}"#),
+        ] {
+            let commit = Commit { actor: Actor([actor; 16]), time_seconds: 1, message: None };
+            let put = Edit::Put { value: Json::parse(text).unwrap(), base: None };
+            let change = Document::new().edit(commit, &put).unwrap().changes.remove(0);
+            // The hash is the caller's to check, so one header serves for every variant of the bytes.
+            let heads = [change.chunk.hash];
+            for (at, step) in (0..change.bytes.len()).flat_map(|at| [1, 2, 3, 255].map(|step| (at, step))) {
+                let mut bytes = change.bytes.to_vec();
+                bytes[at] = bytes[at].wrapping_add(step);
+                let fresh = replayed_value([(&change.chunk, bytes.as_slice())].into_iter(), &heads);
+                let shared = creations.value(&change.chunk, &bytes, &heads);
+                assert_eq!(shared, fresh, "{text}: byte {at} plus {step}");
+                *if fresh.is_some() { &mut valid } else { &mut invalid } += 1;
+            }
+        }
+        assert!(valid > 100 && invalid > 100, "{valid} valid, {invalid} invalid");
     }
 }

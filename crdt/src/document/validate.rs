@@ -13,7 +13,8 @@
 use super::apply::PoisonReason;
 use super::digest;
 use super::index::{
-    ActorRef, ChangeRef, Clock, Effect, Index, Kind, NONE, NewChange, Object, ObjectRef, Op, OpRef, ROOT,
+    ActorRef, ChangeRef, Clock, Effect, Index, Kind, Mark, NONE, NewChange, Object, ObjectRef, Op, OpRef,
+    ROOT,
 };
 use super::origin::Origin;
 use super::tag::Tag;
@@ -22,6 +23,24 @@ use crate::limits::{COUNTER_START_MAX, COUNTER_STEP_MAX, DOCUMENT_DEPTH_MAX, OP_
 
 /// Validates a parsed change and adds it to the index. On failure the index is unchanged.
 pub(super) fn admit(index: &mut Index, chunk: &ChangeChunk, bytes: &[u8]) -> Result<(), PoisonReason> {
+    check(index, chunk, bytes, |_, _| ()).map(|valid| valid.commit(index, chunk))
+}
+
+/// A valid change whose operations are in the index, but which is not yet in its graph.
+#[must_use]
+pub(super) struct Valid {
+    pub(super) mark: Mark,
+    clock: Clock,
+    start_op: u32,
+}
+
+/// The first step of [`admit`]. Calls `each` with every operation, as soon as that is the index's last.
+pub(super) fn check<'a>(
+    index: &mut Index,
+    chunk: &ChangeChunk,
+    bytes: &'a [u8],
+    each: impl FnMut(&Index, &Operation<'a, '_>),
+) -> Result<Valid, PoisonReason> {
     let dependencies = &chunk.dependencies;
     if let Some(missing) = dependencies.iter().find(|hash| !index.can_follow(hash)) {
         return Err(PoisonReason::Dependency(*missing));
@@ -39,24 +58,30 @@ pub(super) fn admit(index: &mut Index, chunk: &ChangeChunk, bytes: &[u8]) -> Res
     let actor = index.intern_actor(chunk.actor);
     let actors = operations.actors().iter().map(|actor| index.actor(*actor)).collect();
     let mut checker = Checker { index, clock: &clock, actor, actors, start_op, first: None };
-    if let Err(reason) = checker.all(&mut operations) {
+    if let Err(reason) = checker.all(&mut operations, each) {
         index.reset(mark);
         return Err(reason);
     }
-    let new = NewChange {
-        hash: chunk.hash,
-        actor: chunk.actor,
-        seq: chunk.seq,
-        start_op,
-        dependencies,
-        deletion: chunk.deletes(),
-        origin: Origin::parse(chunk.message.as_deref()),
-        tag: Tag::parse(chunk.message.as_deref()),
-        time: chunk.time,
-        bytes: chunk.bytes,
-    };
-    index.commit(&new, mark, clock);
-    Ok(())
+    Ok(Valid { mark, clock, start_op })
+}
+
+impl Valid {
+    /// The second step of [`admit`].
+    pub(super) fn commit(self, index: &mut Index, chunk: &ChangeChunk) {
+        let new = NewChange {
+            hash: chunk.hash,
+            actor: chunk.actor,
+            seq: chunk.seq,
+            start_op: self.start_op,
+            dependencies: &chunk.dependencies,
+            deletion: chunk.deletes(),
+            origin: Origin::parse(chunk.message.as_deref()),
+            tag: Tag::parse(chunk.message.as_deref()),
+            time: chunk.time,
+            bytes: chunk.bytes,
+        };
+        index.commit(&new, self.mark, self.clock);
+    }
 }
 
 /// Never reached for a change that passed [`super::canonical`].
@@ -100,9 +125,14 @@ struct Checker<'a> {
 }
 
 impl Checker<'_> {
-    fn all(&mut self, operations: &mut Operations<'_>) -> Result<(), PoisonReason> {
+    fn all<'a>(
+        &mut self,
+        operations: &mut Operations<'a>,
+        mut each: impl FnMut(&Index, &Operation<'a, '_>),
+    ) -> Result<(), PoisonReason> {
         while let Some(op) = operations.next().map_err(malformed)? {
             self.op(&op)?;
+            each(self.index, &op);
         }
         Ok(())
     }

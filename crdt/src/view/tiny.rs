@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use super::value_row::ValueRow;
 use crate::chunk::ChangeChunk;
-use crate::document::{Json, replayed_value};
+use crate::document::{Creations, Json};
 use crate::id::DocumentName;
 use crate::store::tables::{DeltaRecord, DocumentRecord, SpaceIndex, record};
 use crate::store::{KeyRange, Row, StoreRead, Table, after_prefix};
@@ -19,6 +19,8 @@ pub struct TinyDocuments {
     ahead: VecDeque<Row>,
     /// Number of consecutive documents that each had the next delta.
     in_order: usize,
+    /// Made on first use, so that reads of other documents do not pay for it.
+    creations: Option<Creations>,
 }
 
 impl TinyDocuments {
@@ -35,7 +37,8 @@ impl TinyDocuments {
         self.in_order = if row.is_some() { self.in_order + 1 } else { 0 };
         let delta: DeltaRecord = record(&row?, "delta record").ok()?;
         let bytes = delta.changes.first()?.as_slice();
-        replayed_value([(&ChangeChunk::parse_stored(bytes).ok()?, bytes)].into_iter(), &document.heads)
+        let chunk = ChangeChunk::parse_stored(bytes).ok()?;
+        self.creations.get_or_insert_default().value(&chunk, bytes, &document.heads)
     }
 
     fn delta(&mut self, store: &dyn StoreRead, space: SpaceIndex, name: &DocumentName) -> Option<Vec<u8>> {
