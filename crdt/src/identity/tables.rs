@@ -6,6 +6,7 @@
 //! time.
 
 use std::collections::BTreeMap;
+use std::hint::black_box;
 use std::sync::{Arc, LazyLock, Mutex};
 
 use curve25519_dalek::constants::{ED25519_BASEPOINT_POINT, EIGHT_TORSION};
@@ -96,20 +97,32 @@ impl Multiples {
 
     /// Adds `scalar` times the point to `sum`.
     fn add_product(&self, sum: &mut EdwardsPoint, scalar: &Scalar) {
-        let radix = 1 << self.digit_bits;
-        let mut carry = 0;
-        let byte = |at: usize| scalar.as_bytes().get(at).copied().map_or(0, usize::from);
-        for (position, multiples) in self.points.chunks(radix / 2).enumerate() {
-            let bit = position * self.digit_bits;
-            let digit = ((byte(bit / 8) | byte(bit / 8 + 1) << 8) >> (bit % 8)) % radix + carry;
-            // A digit above half the radix counts as `digit - radix`, and carries one.
-            carry = usize::from(digit > radix / 2);
-            match digit % radix {
-                0 => {}
-                _ if carry == 0 => *sum += &multiples[digit - 1],
-                _ => *sum -= &multiples[radix - digit - 1],
+        // Two large tables do not fit a core's cache. Reading the terms first overlaps the misses.
+        for (term, _) in self.terms(scalar) {
+            black_box(*term);
+        }
+        for (term, is_negative) in self.terms(scalar) {
+            if is_negative {
+                *sum -= term;
+            } else {
+                *sum += term;
             }
         }
+    }
+
+    /// The multiple for each nonzero digit of `scalar`, and whether the digit is negative.
+    fn terms(&self, scalar: &Scalar) -> impl Iterator<Item = (&EdwardsPoint, bool)> {
+        let radix = 1 << self.digit_bits;
+        let mut carry = false;
+        let byte = |at: usize| scalar.as_bytes().get(at).copied().map_or(0, usize::from);
+        self.points.chunks(radix / 2).enumerate().filter_map(move |(position, multiples)| {
+            let bit = position * self.digit_bits;
+            let bits = (byte(bit / 8) | byte(bit / 8 + 1) << 8) >> (bit % 8);
+            let digit = (bits & (radix - 1)) + usize::from(carry);
+            // A digit above half the radix counts as `digit - radix`, and carries one.
+            carry = digit > radix / 2;
+            Some((&multiples[digit.min(radix - digit).checked_sub(1)?], carry))
+        })
     }
 }
 
