@@ -41,7 +41,11 @@ pub enum CodecError {
 /// # Panics
 /// Never: writing to a `Vec` cannot fail, and our `Encode` implementations return no errors.
 pub fn encode<T: Encode<()>>(value: &T) -> Vec<u8> {
-    minicbor::to_vec(value).expect("a Vec takes every byte and our types encode without error")
+    // Most rows fit, and would otherwise be moved five times while they grow.
+    let mut bytes = Vec::with_capacity(256);
+    minicbor::encode(value, &mut bytes).expect("a Vec takes every byte and our types encode without error");
+    bytes.shrink_to(2 * bytes.len());
+    bytes
 }
 
 /// Decodes exactly one `T` from `bytes`; `what` names it in the error.

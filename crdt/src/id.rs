@@ -5,6 +5,7 @@
 use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
 
@@ -174,9 +175,8 @@ byte_id! {
 /// A document's name within its space, such as `config/web/prod`.
 ///
 /// 1 to 512 bytes of UTF-8, segments separated by `/`, no empty segment, no control character.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Encode)]
-#[cbor(transparent)]
-pub struct DocumentName(#[n(0)] String);
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct DocumentName(Arc<str>);
 
 impl DocumentName {
     /// Validates `name`.
@@ -184,7 +184,10 @@ impl DocumentName {
     /// # Errors
     /// [`IdError::BadName`] naming the broken rule.
     pub fn new(name: impl Into<String>) -> Result<Self, IdError> {
-        let name = name.into();
+        Self::checked(&name.into())
+    }
+
+    fn checked(name: &str) -> Result<Self, IdError> {
         if name.is_empty() {
             return Err(IdError::BadName("is empty"));
         }
@@ -197,7 +200,7 @@ impl DocumentName {
         if name.split('/').any(str::is_empty) {
             return Err(IdError::BadName("has an empty segment (a `/` at the start, at the end or doubled)"));
         }
-        Ok(Self(name))
+        Ok(Self(name.into()))
     }
 
     /// Returns true if a segment is `.` or `..`. Such a name is valid, but unsafe in a URL.
@@ -211,9 +214,19 @@ impl DocumentName {
     }
 }
 
+impl<C> Encode<C> for DocumentName {
+    fn encode<W: minicbor::encode::Write>(
+        &self,
+        e: &mut minicbor::Encoder<W>,
+        _: &mut C,
+    ) -> Result<(), minicbor::encode::Error<W::Error>> {
+        e.str(&self.0)?.ok()
+    }
+}
+
 impl<'b, C> Decode<'b, C> for DocumentName {
     fn decode(d: &mut minicbor::Decoder<'b>, _: &mut C) -> Result<Self, minicbor::decode::Error> {
-        Self::new(d.str()?).map_err(|error| minicbor::decode::Error::message(error.to_string()))
+        Self::checked(d.str()?).map_err(|error| minicbor::decode::Error::message(error.to_string()))
     }
 }
 
@@ -233,7 +246,7 @@ impl FromStr for DocumentName {
     type Err = IdError;
 
     fn from_str(text: &str) -> Result<Self, IdError> {
-        Self::new(text)
+        Self::checked(text)
     }
 }
 
