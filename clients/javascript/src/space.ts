@@ -24,7 +24,7 @@ export interface Document {
 export interface Item {
   name: string;
   heads: string[];
-  /** The newest change's author (a key) and time (RFC 3339, by the author's clock). */
+  /** The author (a key) and time (RFC 3339, by the author's clock) of the last change that the node stored. */
   author?: string;
   modified?: string;
   /** Present if values were requested. */

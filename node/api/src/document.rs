@@ -70,10 +70,10 @@ pub struct DocumentItem {
     /// True if it is deleted.
     #[serde(skip_serializing_if = "is_false", default)]
     pub deleted: bool,
-    /// Time of its newest change by the author's clock, RFC 3339.
+    /// Time of the last change that this node stored, by the author's clock, RFC 3339.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub modified: Option<String>,
-    /// Key of the newest change's author, hex.
+    /// Key of that change's author, hex.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub author: Option<String>,
 }

@@ -43,7 +43,7 @@ class Document:
 class Item:
     name: str
     heads: list[str]
-    # The newest change's author (a key) and time (RFC 3339, by the author's clock).
+    # The author (a key) and time (RFC 3339, by the author's clock) of the last change that the node stored.
     author: str | None
     modified: str | None
     # None unless values were requested.
