@@ -30,7 +30,7 @@ pub(crate) use check::{Check, Checked};
 pub(crate) use erasures::{Coverage, Erasures, check_rewrite, lists_unknown_change, original_entry};
 pub(crate) use garbage::Garbage;
 pub(crate) use ledger::Ledger;
-pub(crate) use overdue::of_missed;
+pub(crate) use overdue::{of_missed, of_missed_change};
 pub(crate) use plan::{Deleted, DocumentPrune, Plan, Rules};
 pub(crate) use prune::{Prune, PrunePage};
 pub(crate) use walk::{Names, Page};

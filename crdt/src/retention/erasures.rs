@@ -137,6 +137,19 @@ impl Erasures {
         self.items.range((item, 0)..=(item, usize::MAX)).map(|(_, seq)| *seq).max().unwrap_or(0)
     }
 
+    /// Returns true if an erasure lists one of an actor's changes up to `seq`, and no erasure that `is_cited` does.
+    pub(crate) fn is_listed_apart(
+        &self,
+        name: &DocumentName,
+        (actor, seq): (Actor, u64),
+        is_cited: impl Fn(StatementId) -> bool,
+    ) -> bool {
+        let item = ItemKey::of(name, actor);
+        let listed = self.listed(name, actor).min(seq);
+        let mut entries = self.items.range((item, 0)..=(item, usize::MAX));
+        listed > 0 && !entries.any(|((_, at), last)| *last >= listed && is_cited(self.all[*at].0))
+    }
+
     /// The changes up to `frontier` that a document's erasures drop: those that they list, and the ancestors of those.
     /// A list omits the actors that its issuer's base had forgotten, which a node with an older baseline still has.
     pub(crate) fn erased_changes(

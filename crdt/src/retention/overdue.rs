@@ -94,9 +94,20 @@ pub(crate) fn of_missed(
     erasure: StatementId,
 ) -> Result<Option<OverdueRecord>, StoreError> {
     let Some(last) = source.frontier()?.pop_last() else { return Ok(None) };
-    let record = of_value(source, last, value, since)?;
+    of_missed_change(source, last, value, since, erasure).map(Some)
+}
+
+/// Like [`of_missed`], if it is known which change the erasure's value lacks.
+pub(crate) fn of_missed_change(
+    source: Source<'_>,
+    missed: (Actor, FrontierRecord),
+    value: Option<&Json>,
+    since: WallTime,
+    erasure: StatementId,
+) -> Result<OverdueRecord, StoreError> {
+    let record = of_value(source, missed, value, since)?;
     let change = missed_value_hash(record.change);
-    Ok(Some(OverdueRecord { change, erasure: Some(erasure), is_missed: Some(true), ..record }))
+    Ok(OverdueRecord { change, erasure: Some(erasure), is_missed: Some(true), ..record })
 }
 
 /// Records a version with this head like a replaced base. One without a `value` cannot be readmitted.

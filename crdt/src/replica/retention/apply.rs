@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::erase::unapplied_erasure;
+use super::erase::{missed_by_last_erasure, unapplied_erasure};
 use crate::document::Annotation;
 use crate::history::{Frontier, Source};
 use crate::id::{Actor, DocumentName};
@@ -63,6 +63,7 @@ fn rewrite(
     let rows = space.index.document_rows(name);
     let source = Source { store: &step.transaction, space: index, name };
     let old = source.frontier()?;
+    let missed = missed_by_last_erasure(space, source, prune, step.now.wall)?;
     let mut new = prune.base.as_ref().map(|base| base.tips()).unwrap_or_default();
     // An actor keeps the changes after its last pruned one (`dropped`) and before its first overdue one
     // (`rejected`).
@@ -141,6 +142,10 @@ fn rewrite(
     // An actor's next change must depend on its last one.
     space.own.take_if(|own| old.get(&own.incarnation.actor()) != new.get(&own.incarnation.actor()));
     space.retention.overdue.add(step, index, name, &prune.overdue);
+    space.retention.overdue.add(step, index, name, missed.as_slice());
+    if !prune.overdue.is_empty() || missed.is_some() {
+        space.retention.schedule.wake();
+    }
     if new.iter().any(|(actor, tip)| old.get(actor).is_none_or(|held| held.seq < tip.seq)) {
         space.freshness.sums.forget(step);
     }
@@ -240,9 +245,6 @@ fn drop_history(
     let frontier = rewrite(space, step, name, prune)?;
     writer.invalidate(name);
     let space = writer.space_mut();
-    if !prune.overdue.is_empty() {
-        space.retention.schedule.wake();
-    }
     match (old, prune.base.as_ref().zip(prune.removed)) {
         (Some(old), _) if frontier.is_empty() => {
             space.review.findings.forget(name);

@@ -26,7 +26,9 @@ use crate::replica::interface::effect::store_error;
 use crate::replica::maintenance::background::run_page;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
-use crate::retention::{Coverage, Deleted, Manifest, Names, Page, of_missed};
+use crate::retention::{
+    Coverage, Deleted, DocumentPrune, Manifest, Names, Page, of_missed, of_missed_change,
+};
 use crate::store::retention::OverdueRecord;
 use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, StoreRead, Table};
@@ -278,6 +280,24 @@ pub(super) fn unapplied_erasure(
         }
     }
     Ok(None)
+}
+
+/// Reports dropped changes that only an erasure concurrent with the document's last one lists. That erasure's new value
+/// has them, but it is void, and may have been lost with its writer. They may hold an erased value, so none is saved.
+pub(super) fn missed_by_last_erasure(
+    space: &Space,
+    source: Source<'_>,
+    prune: &DocumentPrune,
+    now: WallTime,
+) -> Result<Option<OverdueRecord>, StoreError> {
+    let erasures = &space.retention.terms.erasures;
+    let is_covered = prune.value.is_some() || prune.overdue.iter().any(|edit| edit.is_missed.is_some());
+    let Some(last) = erasures.last(source.name).filter(|_| !is_covered) else { return Ok(None) };
+    let is_cited = |id| id == last || space.charter.past_of(&[last]).is_some_and(|cites| cites(id));
+    let mut dropped = prune.dropped.iter().map(|(actor, tip)| (*actor, *tip));
+    let missed =
+        dropped.find(|(actor, tip)| erasures.is_listed_apart(source.name, (*actor, tip.seq), is_cited));
+    missed.map(|missed| of_missed_change(source, missed, None, now, last)).transpose()
 }
 
 /// Applies erasures to one page of documents. The last page also removes their overdue edits.

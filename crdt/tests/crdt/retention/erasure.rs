@@ -348,6 +348,36 @@ fn erasures_of_deleted_documents_on_both_sides_of_a_partition_finish() {
     assert_settled(&mut mesh, &[0, 1], space);
 }
 
+#[test]
+fn a_write_that_only_the_losing_one_of_two_erasures_had_is_reported_without_its_value() {
+    for (writes_on_both_sides, expected) in [(false, 0), (true, 1)] {
+        let (mut mesh, space) = fleet(4, 4, &[]);
+        mesh.grant(0, space, 2, Role::Admin);
+        leak(&mut mesh, space);
+        mesh.put(1, space, "config", CLEAN);
+        wait(&mut mesh, 1);
+        mesh.partition(&[0, 1], &[2, 3]);
+        if writes_on_both_sides {
+            [1, 3].into_iter().for_each(|index| increment(&mut mesh, index, space, "config", 5));
+        }
+        wait(&mut mesh, 1);
+        // Nodes 1 and 3 learn of both erasures at once, so neither gets the value that loses.
+        (0..4).for_each(|index| isolate(&mut mesh, index));
+        [0, 2].into_iter().for_each(|admin| _ = mesh.erase(admin, space, "config"));
+        wait(&mut mesh, 1);
+        mesh.heal();
+        [1, 3].into_iter().for_each(|index| isolate(&mut mesh, index));
+        wait(&mut mesh, 5);
+        mesh.heal();
+        wait(&mut mesh, 10);
+        let listed =
+            Vec::from_iter([1, 3].into_iter().flat_map(|index| mesh.quarantined(index, space, "config")));
+        assert_eq!(listed.len(), expected, "{listed:?}");
+        assert!(listed.iter().all(|edit| edit.reason.contains("check the present value")), "{listed:?}");
+        assert!((0..4).all(|index| !holds(&mesh, index, "hunter2")));
+    }
+}
+
 fn reported_deletions(mesh: &Mesh, name: &str) -> usize {
     let effects = mesh.nodes.iter().flat_map(|node| &node.effects);
     effects
