@@ -16,8 +16,9 @@ fn simulate(command: &str, scenario: &str, exit: i32) -> Value {
     run_with_input(command, "").expect(exit).json()["runs"][0].take()
 }
 
+/// One node makes its writes in order, so the first refusal does not depend on how long confirmations take.
 const SHOP: &str = r#"
-duration = "3s"
+duration = "5s"
 drain = "20s"
 group = [{ name = "shop", count = 1 }, { name = "hub", count = 1, role = "admin" }, { name = "till", count = 1, role = "reader" }]
 data = [{ json = '{".starling-rules": {"stock/": "@.n >= 0", "live/": "@.up"}, "stock/tea": {"n": {"$counter": 5}}, "stock/old": {"n": -1}}' }]
@@ -41,21 +42,21 @@ until = "1400ms"
 op = [{ op = "put", doc = "once", value = { by = "{node}" }, if_absent = true }, { op = "increment", doc = "log", pointer = "/runs", by = 1 }]
 
 [[write]]
-on = "hub"
+on = "shop"
 at = "1s"
 optional = true
 op = { op = "set", doc = "stock/old", pointer = "/sale", value = false }
 
 [[write]]
-on = "hub"
+on = "shop"
 at = "1s"
 optional = true
 ttl = "1m"
-op = { op = "put", doc = "live/hub", value = {} }
+op = { op = "put", doc = "live/shop", value = {} }
 
 [[write]]
 on = "till"
-at = "2s"
+at = "4s"
 optional = true
 op = { op = "put", doc = "price", value = {} }
 "#;
