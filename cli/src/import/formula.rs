@@ -3,7 +3,7 @@
 /// Characters that start a formula, with the full-width forms that East Asian locales accept.
 const FORMULA_SIGNS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
 
-/// Removes the apostrophe that [`text`] adds.
+/// Removes the apostrophe that CSV output adds.
 pub(crate) fn unescape(cell: &str) -> &str {
     cell.strip_prefix('\'').filter(|rest| is_formula(rest)).unwrap_or(cell)
 }

@@ -1,6 +1,6 @@
 //! Reads JSON values in which every key is only a name.
 //!
-//! The `Deserialize` of `serde_json::Value` gives [`RAW_KEY`] a meaning of its own, and a document may have a field of
+//! The `Deserialize` of `serde_json::Value` gives `RAW_KEY` a meaning of its own, and a document may have a field of
 //! that name. Read a user's value with this module, never as a `Value`.
 
 use std::collections::BTreeMap;
