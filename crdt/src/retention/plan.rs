@@ -140,9 +140,14 @@ impl Rules {
         let old = source.base()?;
         // If the old base has changes that the new ledger lacks, it gets an overdue record.
         let is_replaced = old.as_ref().is_some_and(|old| !self.lists_all(name, &old.heads));
+        let was_erased = self.cancelled.lists_any(name, &frontier) && !is_replaced;
+        // A keeper that has dropped the old base for a cancelled erasure can no longer give a revived document a new one.
+        let is_beyond_repair =
+            was_erased && prefix.changes == 0 && prefix.is_built_on() && self.deleted != Deleted::DropUnused;
         if listed.is_none()
             && prefix.is_deleted()
             && !is_replaced
+            && !is_beyond_repair
             && let Some(plan) = self.dormant(source, &prefix)?
         {
             return Ok(Some(plan));
@@ -154,8 +159,12 @@ impl Rules {
         let mut prune =
             self.prune(source, (old.as_ref(), frontier), &prefix, Rest::On(base.map(Box::new)))?;
         prune.removed = prune.removed.filter(|_| damaged.is_none());
-        if self.cancelled.lists_any(name, &prune.frontier) && !is_replaced {
-            self.keep_cancelled_value(source, &prefix, &mut prune)?;
+        if was_erased {
+            // The erasure's new value may include these edits.
+            prune.overdue.iter_mut().for_each(|edit| edit.is_automatic = None);
+            if prune.base.is_none() && !prefix.is_empty() && (!prefix.is_deleted() || is_beyond_repair) {
+                self.keep_cancelled_value(source, &prefix, &mut prune)?;
+            }
             if has_other_start {
                 self.list_copied_edits_as_value(source, &mut prune)?;
             }
@@ -174,11 +183,6 @@ impl Rules {
         prefix: &Prefix,
         prune: &mut DocumentPrune,
     ) -> Result<(), StoreError> {
-        // The erasure's new value may include these edits.
-        prune.overdue.iter_mut().for_each(|edit| edit.is_automatic = None);
-        if prune.base.is_some() || prefix.is_empty() || prefix.is_deleted() {
-            return Ok(());
-        }
         // Other nodes may still list the original of a re-issue, which inside a new value would no longer count once.
         let mut repeats = BTreeSet::new();
         let mut stream = Stream::new(source, &prefix.tips, &prune.frontier)?;
