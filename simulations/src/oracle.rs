@@ -150,11 +150,13 @@ impl Oracle {
     }
 
     /// The index of a space in one store. A node that lost its disk numbers its spaces in the order in which it joins.
+    /// A join whose commit fails uses up a number.
     pub(crate) fn index_of_space(&self, store: &dyn StoreRead, space: usize) -> SpaceIndex {
         let initial = SpaceIndex(space as u32);
-        let Some(id) = self.spaces.get(space).filter(|_| self.spaces.len() > 1) else { return initial };
+        let Some(id) = self.spaces.get(space) else { return initial };
         match store.value(Table::Spaces, &id.0) {
             Ok(Some(row)) => record::<SpaceRecord>(&row, "space record").map_or(initial, |space| space.index),
+            Ok(None) if self.spaces.len() == 1 => initial,
             Ok(None) => NO_SPACE,
             // The caller's own read fails too.
             Err(_) => initial,
