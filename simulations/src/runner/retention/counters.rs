@@ -153,6 +153,7 @@ impl Run<'_> {
                     .listed
                     .zip(readmitted)
                     .is_some_and(|(listed, at)| listed + RECONNECT < at && change.held.get(&node) < Some(&at))
+                && !self.lists_as_missed(node, document, *number)
         };
         let left = self.listed(node, document).into_iter().find(is_left);
         let left = left.map(|number| format!("did not readmit {}", self.describe(document, number)));

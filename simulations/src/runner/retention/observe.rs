@@ -9,6 +9,7 @@
 //! initial documents again, and `unsound` while bit rot may keep its store from opening.
 
 use starling_crdt::id::{ChangeHash, DocumentName};
+use starling_crdt::internal::missed_value_hash;
 use starling_crdt::replica::IncidentKind;
 use starling_crdt::store::Table;
 use starling_crdt::store::tables::{DeltaRecord, OVERDUE, record};
@@ -275,6 +276,17 @@ impl Run<'_> {
         let archive = &self.retention.archives[document];
         let hidden = self.stored(node, &self.name_of(document)).map(|stored| stored.hidden);
         hidden.into_iter().flatten().flat_map(|kept| archive.named_by(&kept.change)).collect()
+    }
+
+    /// Returns true if a node lists a change only as missing from the value that remains of concurrent erasures. Such a
+    /// record has no edit to readmit.
+    pub(super) fn lists_as_missed(&self, node: usize, document: usize, number: usize) -> bool {
+        let archive = &self.retention.archives[document];
+        let hash = ChangeHash(archive.changes[number].hash);
+        let hidden =
+            self.stored(node, &self.name_of(document)).map(|stored| stored.hidden).unwrap_or_default();
+        let mut records = hidden.iter().filter(|kept| archive.named_by(&kept.change).contains(&number));
+        archive.erasures.len() > 1 && records.all(|kept| kept.change == missed_value_hash(hash))
     }
 
     /// Counts the changes made by `until` that a node has never had, although an honest node shows them.
