@@ -12,7 +12,8 @@ pub(crate) enum Exception {
     BareDocument,
     /// An erasure that a revocation has cancelled leaves the history in place.
     CancelledErasure,
-    /// Readmitting the value of a concurrent erasure sets its counters.
+    /// Readmitting the value of a concurrent erasure sets its counters, and a write that only that value had is listed
+    /// without its edit.
     RivalErasure,
     /// An edit in a base from before an erasure cannot be readmitted.
     ErasedBase,

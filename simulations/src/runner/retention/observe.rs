@@ -9,7 +9,7 @@
 //! initial documents again, and `unsound` while bit rot may keep its store from opening.
 
 use starling_crdt::id::{ChangeHash, DocumentName};
-use starling_crdt::internal::missed_value_hash;
+use starling_crdt::internal::{missed_value_hash, preview_readmission};
 use starling_crdt::replica::IncidentKind;
 use starling_crdt::store::Table;
 use starling_crdt::store::tables::{DeltaRecord, OVERDUE, record};
@@ -278,15 +278,23 @@ impl Run<'_> {
         hidden.into_iter().flatten().flat_map(|kept| archive.named_by(&kept.change)).collect()
     }
 
-    /// Returns true if a node lists a change only as missing from the value that remains of concurrent erasures. Such a
-    /// record has no edit to readmit.
+    /// Returns true if a node lists a change only as missing from the value that remains of concurrent erasures, in a
+    /// record that has no value to readmit.
     pub(super) fn lists_as_missed(&self, node: usize, document: usize, number: usize) -> bool {
         let archive = &self.retention.archives[document];
-        let hash = ChangeHash(archive.changes[number].hash);
-        let hidden =
-            self.stored(node, &self.name_of(document)).map(|stored| stored.hidden).unwrap_or_default();
-        let mut records = hidden.iter().filter(|kept| archive.named_by(&kept.change).contains(&number));
-        archive.erasures.len() > 1 && records.all(|kept| kept.change == missed_value_hash(hash))
+        let missed = missed_value_hash(ChangeHash(archive.changes[number].hash));
+        let name = self.name_of(document);
+        let space = self.space_id(name.as_str());
+        let has_no_value = || {
+            let reader = self.world.node(node).reader()?;
+            let records =
+                reader.hidden(space, &name, |it| archive.named_by(&it.change).contains(&number)).ok()?;
+            let forced = preview_readmission(&reader, (space, &name), &records, true).ok()?;
+            Some(records.iter().all(|it| it.change == missed) && forced.remaining.contains(&missed))
+        };
+        self.exceptions.has(Exception::RivalErasure)
+            && archive.erasures.len() > 1
+            && has_no_value() == Some(true)
     }
 
     /// Counts the changes made by `until` that a node has never had, although an honest node shows them.
