@@ -558,6 +558,32 @@ fn a_document_survives_an_erasure_that_a_revocation_cancels() {
 }
 
 #[test]
+fn a_document_that_was_created_again_survives_a_cancelled_erasure() {
+    // The delays cover a deletion that is still in the history, dormant, and dropped, and a prune of the new document.
+    for (deleted_for, exists_for) in [1, 12, 22, 45].into_iter().flat_map(|one| [(one, 1), (one, 12)]) {
+        for keeper in [0, 1] {
+            let case = format!("keeper {keeper}, deleted for {deleted_for} s, created {exists_for} s ago");
+            let (mut mesh, space) = fleet(3, 3, &[keeper]);
+            announce_versions(&mut mesh);
+            mesh.grant(0, space, 2, Role::Admin);
+            leak(&mut mesh, space);
+            remove(&mut mesh, 1, space, "config");
+            wait(&mut mesh, deleted_for);
+            mesh.put(1, space, "config", CLEAN);
+            wait(&mut mesh, exists_for);
+            isolate(&mut mesh, 0);
+            mesh.erase(2, space, "config");
+            mesh.revoke(0, space, 2).unwrap();
+            wait(&mut mesh, 8);
+            mesh.heal();
+            wait(&mut mesh, 6 * PERIOD);
+            let shown = [0, 1].map(|node| mesh.document(node, space, "config").map(|(value, _)| value));
+            assert_eq!(shown.each_ref().map(Option::as_deref), [Some(CLEAN); 2], "{case}");
+        }
+    }
+}
+
+#[test]
 fn an_edit_stays_listed_if_two_erasures_reach_its_node_at_once() {
     let (mut mesh, space) = fleet(2, 2, &[]);
     leak(&mut mesh, space);
