@@ -167,6 +167,8 @@ pub struct ConnectPolicy {
     strangers: strangers::Strangers,
     /// True if this node saves traffic by dialling only its *hubs*: its seeds and the peers that it has reached before.
     is_leaf: bool,
+    /// True if this leaf also redials its hubs rarely.
+    is_metered: bool,
     /// Earliest time for the next dial to bridge a partition or, on a leaf, to find a hub.
     bridge_next: Moment,
     /// Earliest time for the next pruning round.
@@ -194,6 +196,7 @@ impl ConnectPolicy {
             gone: gone::GonePeers::default(),
             strangers: strangers::Strangers::default(),
             is_leaf: false,
+            is_metered: false,
             bridge_next: Moment(0),
             prune_next: Moment(0),
             redial_next: Moment(0),
@@ -205,6 +208,10 @@ impl ConnectPolicy {
 
     pub(crate) fn set_leaf(&mut self) {
         self.is_leaf = true;
+    }
+
+    pub(crate) fn set_metered(&mut self) {
+        self.is_metered = true;
     }
 
     pub(crate) fn is_leaf(&self) -> bool {

@@ -2,12 +2,15 @@
 //! that it has reached before.
 //!
 //! With fewer than two connections it also looks for another hub, by trying one member at a time.
+//!
+//! No heartbeat tells a leaf that a hub is back, so it redials with the short backoff of a stranded node. A metered
+//! leaf saves those bytes.
 
 use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
 
-use super::plan::{Candidate, Need, candidates_among, dial_some};
+use super::plan::{Candidate, Need, candidates_among, dial_some, due_when_stranded};
 use super::{ConnectAction, ConnectPolicy, DialTarget};
 use crate::limits::DIALS_MAX;
 use crate::time::Moment;
@@ -18,7 +21,7 @@ const HUBS_WANTED: usize = 2;
 const SEARCH_SPACING: Duration = Duration::from_secs(30);
 /// Failures after which the backoff of a hub is at its usual maximum.
 const FAILURES_AT_MAX: u32 = 8;
-/// While another hub is connected, each further failure adds this to the backoff.
+/// While another hub is connected, each further failure adds this to a metered leaf's backoff.
 const SPARE_PAUSE_STEP: Duration = Duration::from_secs(60);
 /// Maximum number of such steps, so that a spare hub is found within ten minutes of its return.
 const SPARE_PAUSE_STEPS_MAX: u32 = 9;
@@ -43,6 +46,10 @@ pub(super) fn dial(
                     let is_promising = attempts.is_untried() && policy.wanted.is_present(peer);
                     !attempts.is_behind_nat() && (degree == 0 || (degree < HUBS_WANTED && is_promising))
                 })
+            }
+            _ if !policy.is_metered => {
+                candidate.due = due_when_stranded(policy, &candidate.target).unwrap_or(candidate.due);
+                true
             }
             _ if degree > 0 => {
                 candidate.due = candidate.due + SPARE_PAUSE_STEP * steps;

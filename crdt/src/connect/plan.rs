@@ -292,13 +292,9 @@ fn redial(
     if !is_stranded || policy.dialling.len() >= DIALS_MAX + REDIALS_MAX {
         return None;
     }
-    let urgent = candidates(policy, now, Need::Connections).into_iter().filter_map(|candidate| {
-        let retry = match &candidate.target {
-            DialTarget::Peer(peer) => policy.known.backoff_if_reached(*peer)?,
-            DialTarget::Seed(address) => &policy.seeds.get(address)?.retry,
-        };
-        Some((retry.due_when_stranded(), candidate))
-    });
+    let urgent = candidates(policy, now, Need::Connections)
+        .into_iter()
+        .filter_map(|candidate| Some((due_when_stranded(policy, &candidate.target)?, candidate)));
     let (due, first) = urgent.min_by_key(|(due, _)| *due)?;
     let due = due.max(policy.redial_next);
     if due > now {
@@ -307,6 +303,15 @@ fn redial(
     actions.extend(dial_some(policy, now, rng, vec![first], 1));
     policy.redial_next = now + REDIAL_SPACING;
     Some(policy.redial_next)
+}
+
+/// The time of the next dial with the short backoff, which only seeds and previously reached peers get.
+pub(super) fn due_when_stranded(policy: &ConnectPolicy, target: &DialTarget) -> Option<Moment> {
+    let retry = match target {
+        DialTarget::Peer(peer) => policy.known.backoff_if_reached(*peer)?,
+        DialTarget::Seed(address) => &policy.seeds.get(address)?.retry,
+    };
+    Some(retry.due_when_stranded())
 }
 
 /// Dials at most `dials_max` of the candidates, fewest failures first.

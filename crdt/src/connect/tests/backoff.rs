@@ -90,9 +90,30 @@ fn leaf() -> ConnectPolicy {
     leaf
 }
 
+fn metered_leaf() -> ConnectPolicy {
+    let mut leaf = leaf();
+    leaf.set_metered();
+    leaf
+}
+
 #[test]
-fn a_leaf_without_a_hub_dials_it_every_minute_and_one_other_member_at_a_time() {
-    let dials = failed_dials(&mut leaf(), 0.0, DAY);
+fn a_leaf_redials_a_lost_hub_within_seconds_and_later_every_minute() {
+    for other_hubs in 0..=2 {
+        let mut leaf = leaf();
+        (1..=other_hubs).for_each(|n| connect(&mut leaf, 0.0, n));
+        let mut dials = failed_dials(&mut leaf, 0.0, DAY);
+        dials.retain(|(_, addresses)| addresses[0] == address("hub:1"));
+        for pair in dials.windows(2) {
+            let longest = if pair[0].0 < at(300.0) { Duration::from_secs(3) } else { RETRY_MAX };
+            assert!(pair[1].0.since(pair[0].0) <= longest, "{other_hubs}: {pair:?}");
+        }
+        assert!((1_440..=3_000).contains(&dials.len()), "{other_hubs}: {}", dials.len());
+    }
+}
+
+#[test]
+fn a_metered_leaf_without_a_hub_dials_it_every_minute_and_one_other_member_at_a_time() {
+    let dials = failed_dials(&mut metered_leaf(), 0.0, DAY);
     let (hub, others): (Vec<_>, Vec<_>) =
         dials.iter().partition(|(_, addresses)| addresses[0] == address("hub:1"));
     assert!(hub.windows(2).all(|pair| pair[1].0.since(pair[0].0) <= RETRY_MAX) && hub.len() <= 2_900);
@@ -101,13 +122,13 @@ fn a_leaf_without_a_hub_dials_it_every_minute_and_one_other_member_at_a_time() {
 }
 
 #[test]
-fn a_leaf_with_a_hub_tries_each_live_member_once_and_a_lost_hub_rarely() {
-    let mut leaf = self::leaf();
+fn a_metered_leaf_with_a_hub_tries_each_live_member_once_and_a_lost_hub_rarely() {
+    let mut leaf = metered_leaf();
     connect(&mut leaf, 0.0, 1);
     let dials = failed_dials(&mut leaf, 0.0, DAY);
     assert_eq!(dials.len() - times(&dials, "hub:1"), 9);
     assert!((144..=170).contains(&times(&dials, "hub:1")));
-    let mut leaf = self::leaf();
+    let mut leaf = metered_leaf();
     [1, 2].into_iter().for_each(|n| connect(&mut leaf, 0.0, n));
     let dials = failed_dials(&mut leaf, 0.0, DAY);
     assert_eq!(dials.len(), times(&dials, "hub:1"), "two hubs are enough");

@@ -61,9 +61,10 @@ impl<S: Store> Replica<S> {
         self.core.peers.report_single_members();
     }
 
-    /// Like [`Self::set_leaf`], and also starts periodic syncs less often.
+    /// Like [`Self::set_leaf`], and also starts periodic syncs and redials less often.
     pub fn set_metered(&mut self) {
         self.set_leaf();
+        self.core.peers.set_metered();
         self.core.anti_entropy.set_metered();
     }
 

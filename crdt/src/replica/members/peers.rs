@@ -81,6 +81,10 @@ impl Peers {
         self.connect.set_leaf();
     }
 
+    pub(crate) fn set_metered(&mut self) {
+        self.connect.set_metered();
+    }
+
     pub(crate) fn budget(&self) -> &Budget {
         &self.budget
     }
