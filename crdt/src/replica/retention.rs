@@ -98,6 +98,10 @@ struct State {
     /// The removals that wait for their issuers' baselines.
     #[n(6)]
     delayed: Option<Vec<StatementId>>,
+    /// The generation in which this keeper last dropped a dormant document early, because it was created afresh. It can
+    /// give no base to a member that built on the deletion meanwhile, so it starts the next generation without a prune.
+    #[n(7)]
+    dropped_early: Option<u64>,
 }
 
 /// The parts of the charter that retention depends on.

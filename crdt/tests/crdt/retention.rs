@@ -336,6 +336,51 @@ fn a_name_can_be_reused_at_any_moment_of_a_prune() {
 }
 
 #[test]
+fn nodes_agree_and_lose_nothing_if_two_reuse_a_name_across_a_prune() {
+    for case in 0..8 {
+        let (has_base, restarts, installed) = (case & 1 > 0, case & 2 > 0, [0, 2][case / 4]);
+        let (mut mesh, space) = fleet(3, 3, &[0]);
+        mesh.put(1, space, "doc", r#"{"old":1}"#);
+        mesh.put(1, space, "doc", r#"{"old":2}"#);
+        if has_base {
+            wait(&mut mesh, 3 * PERIOD);
+        }
+        remove(&mut mesh, 1, space, "doc");
+        let before = mesh.retention(0, space).last_prune;
+        while mesh.retention(0, space).last_prune == before {
+            mesh.run(Duration::from_millis(1));
+        }
+        // Node 1 builds on the deletion. The other writer has installed the prune, and so starts afresh.
+        isolate(&mut mesh, 1);
+        wait(&mut mesh, 3);
+        mesh.put(installed, space, "doc", r#"{"fresh":1}"#);
+        mesh.put(1, space, "doc", r#"{"revived":1}"#);
+        wait(&mut mesh, 1);
+        if restarts {
+            mesh.restart(0);
+        }
+        mesh.heal();
+        mesh.connect_all();
+        wait(&mut mesh, 3);
+        mesh.assert_shown(&[0, 1, 2], space, "doc", Some(r#"{"fresh":1}"#));
+        assert_eq!(
+            [0, 1, 2].map(|node| mesh.quarantined(node, space, "doc").len()),
+            [0, 1, 0],
+            "case {case}"
+        );
+        assert!(matches!(incidents(&mut mesh, 0, space)[..], [IncidentKind::Overdue(..)]), "case {case}");
+        mesh.readmit_forced(1, space, "doc");
+        wait(&mut mesh, 1);
+        mesh.assert_shown(&[0, 1, 2], space, "doc", Some(r#"{"fresh":1,"revived":1}"#));
+        wait(&mut mesh, 4 * PERIOD);
+        assert_settled(&mut mesh, &[0, 1, 2], space);
+        let last = mesh.retention(0, space).last_prune;
+        wait(&mut mesh, 4 * PERIOD);
+        assert_eq!(mesh.retention(0, space).last_prune, last, "case {case}");
+    }
+}
+
+#[test]
 fn documents_expire_by_the_keepers_running_time_and_the_longest_prefix() {
     let (mut mesh, space) = fleet(2, 2, &[]);
     let rules = [("sales/", 20), ("sales/kept/", 1_000)]

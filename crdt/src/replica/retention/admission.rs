@@ -128,7 +128,8 @@ impl Retention {
     ) -> Result<bool, StoreError> {
         let own = self.installed.as_ref().map(|header| header.id());
         let theirs = self.links.get(&from).and_then(|link| link.installed);
-        if arrival == Arrival::Fetched && own == theirs {
+        // A dormant document's base is an earlier baseline's, which the sender may have dropped to create it afresh.
+        if arrival == Arrival::Fetched && own == theirs && DormantRecord::of(store, index, name)?.is_none() {
             return Ok(true);
         }
         let source = Source { store, space: index, name };
@@ -252,5 +253,15 @@ fn drop_dormant(
     }
     let rules =
         space.retention.rules(Context::of(space), step.now, writer.own_key(), None, Deleted::DropUnused);
-    install_document(writer, step, name, &rules, None)
+    install_document(writer, step, name, &rules, None)?;
+    let Space { retention, index, .. } = writer.space_mut();
+    let generation = retention.installed.as_ref().map(|header| header.generation);
+    if retention.keeper.is_some()
+        && retention.state.dropped_early != generation
+        && DormantRecord::of(&step.transaction, *index, name)?.is_none()
+    {
+        retention.state.dropped_early = generation;
+        retention.save(step, *index);
+    }
+    Ok(())
 }

@@ -212,7 +212,8 @@ impl Retention {
         if self.schedule.has_garbage { Stage::Collect(BTreeSet::new(), None) } else { Stage::Idle }
     }
 
-    /// Starts a periodic prune, or one that only merges a rival, repairs a document or renews the signature.
+    /// Starts a periodic prune, or one that only merges a rival, repairs a document, ends a generation or renews the
+    /// signature.
     fn next_prune(
         &mut self,
         charter: &Charter,
@@ -224,7 +225,13 @@ impl Retention {
     ) -> Option<Stage> {
         // The context is a digest of the keepers and the erasures.
         let is_outdated = self.installed.as_ref().is_some_and(|header| header.context != self.terms.context);
-        let must_sign = is_outdated || self.schedule.needs_repair || !self.rivals.is_empty();
+        let ends_generation = self.state.dormant.is_none()
+            && self
+                .installed
+                .as_ref()
+                .is_some_and(|header| self.state.dropped_early == Some(header.generation));
+        let must_sign =
+            is_outdated || ends_generation || self.schedule.needs_repair || !self.rivals.is_empty();
         let Some(rank) = self.rank(own).filter(|_| may_prune && (must_sign || is_due)) else {
             self.schedule.sign_at = None;
             return None;
@@ -244,7 +251,7 @@ impl Retention {
         rival.inspect(|rival| ledger.merge(&rival.baseline.ledger));
         let last = self.installed.as_deref().cloned().unwrap_or_default();
         let height = last.height.max(rival.map_or(0, |rival| rival.header.height)).saturating_add(1);
-        // The height increases with every baseline, and the generation only with a periodic prune.
+        // The height increases with every baseline, and the generation only if members may drop the dormant documents.
         let header = Header {
             height,
             mark: mark.map_or(last.mark, |mark| mark.id),
@@ -253,7 +260,7 @@ impl Retention {
             context: self.terms.context,
             generation: rival
                 .map_or(last.generation, |rival| rival.header.generation.max(last.generation))
-                .saturating_add(u64::from(mark.is_some())),
+                .saturating_add(u64::from(mark.is_some() || ends_generation)),
             last_merge: rival.map_or(last.last_merge, |_| height),
             ..Header::default()
         };

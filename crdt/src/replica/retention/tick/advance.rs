@@ -375,7 +375,9 @@ fn sign_prune(
     let (header, blobs) = baseline.paginate(header).ok_or_else(too_large)?;
     let retention = &mut space.retention;
     let is_unchanged = retention.installed.as_ref().map_or(baseline.ledger.is_empty(), |old| {
-        old.context == header.context && old.pages().eq(header.pages())
+        old.context == header.context
+            && old.pages().eq(header.pages())
+            && (old.generation == header.generation || retention.state.dropped_early != Some(old.generation))
     });
     // An arrival number of 0 means that the prune prunes nothing new. Any other prune is signed while documents may be
     // dormant, because the next generation drops them.
