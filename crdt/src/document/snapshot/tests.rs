@@ -8,7 +8,8 @@ use super::*;
 use crate::chunk::ChangeChunk;
 use crate::codec;
 use crate::document::{
-    BlameRange, Commit, Deletion, Edit, Json, LocalChange, PlainDocument, Pointer, bridge, replayed_value,
+    BlameRange, Commit, Conflict, Deletion, Edit, Json, LocalChange, PlainDocument, Pointer, bridge,
+    replayed_value,
 };
 
 mod shortcuts;
@@ -53,8 +54,26 @@ impl Pair {
     fn edit_with_message(&mut self, actor: usize, edit: &Edit, message: Option<&str>) {
         let commit = Commit { message, ..commit(actor) };
         let deletion = if actor % 3 == 2 { Deletion::Clear } else { Deletion::Mark };
-        let edited = self.whole.edit_with(commit, edit, deletion);
-        assert_eq!(self.trimmed.edit_with(commit, edit, deletion), edited, "{edit:?}");
+        let before = self.whole.has_deleted_branch().then(|| self.whole.clone());
+        let expected = self.whole.edit_with(commit, edit, deletion);
+        let edited = self.trimmed.edit_with(commit, edit, deletion);
+        match (before, &edited, &expected) {
+            // The write first records the dead operations, and a snapshot has dropped some that have no effect. Its
+            // changes must then give the whole history the same value and conflicts.
+            (Some(mut whole), Ok(edited), Ok(expected)) if edited != expected => {
+                let changes = Vec::from_iter(edited.changes.iter().map(|change| change.bytes.as_slice()));
+                assert_eq!(whole.apply(&changes), []);
+                let shown = |document: &Document| {
+                    let conflicts = document.conflicts().expect("conflicts").into_iter();
+                    let values =
+                        |it: Conflict| (it.pointer, Vec::from_iter(it.values.into_iter().map(|it| it.value)));
+                    (document.read(None, None), Vec::from_iter(conflicts.map(values)))
+                };
+                assert_eq!(shown(&whole), shown(&self.whole), "{edit:?}");
+                self.whole = whole;
+            }
+            _ => assert_eq!(edited, expected, "{edit:?}"),
+        }
         self.log.extend(edited.into_iter().flat_map(|edited| edited.changes));
         self.compare();
     }
