@@ -289,7 +289,7 @@ impl Run<'_> {
             let reader = self.world.node(node).reader()?;
             let records =
                 reader.hidden(space, &name, |it| archive.named_by(&it.change).contains(&number)).ok()?;
-            let forced = preview_readmission(&reader, (space, &name), &records, true).ok()?;
+            let forced = preview_readmission(reader, (space, &name), &records, true).ok()?;
             Some(records.iter().all(|it| it.change == missed) && forced.remaining.contains(&missed))
         };
         self.exceptions.has(Exception::RivalErasure)
