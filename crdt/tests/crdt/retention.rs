@@ -338,7 +338,9 @@ fn a_name_can_be_reused_at_any_moment_of_a_prune() {
 #[test]
 fn nodes_agree_and_lose_nothing_if_two_reuse_a_name_across_a_prune() {
     for case in 0..8 {
-        let (has_base, restarts, installed) = (case & 1 > 0, case & 2 > 0, [0, 2][case / 4]);
+        let has_base = case & 1 > 0;
+        let restarts = case & 2 > 0;
+        let installed = [0, 2][case / 4];
         let (mut mesh, space) = fleet(3, 3, &[0]);
         mesh.put(1, space, "doc", r#"{"old":1}"#);
         mesh.put(1, space, "doc", r#"{"old":2}"#);
