@@ -25,7 +25,7 @@ use tempfile::TempDir;
 use crate::support::{Node, run, run_with_input};
 
 /// The recorded releases, oldest first.
-const RELEASES: [&str; 7] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"];
+const RELEASES: [&str; 8] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"];
 
 /// A private copy of each release's recording.
 fn releases() -> impl Iterator<Item = TempDir> {

@@ -156,6 +156,17 @@ fn a_part_stays_marked_through_a_restart_and_for_as_long_as_its_writer_is_away()
 }
 
 #[test]
+fn a_stored_part_is_still_known_to_be_one() {
+    let (mut mesh, space) = fleet();
+    // The fixture is the reader's store, and is loaded into the first node.
+    mesh.nodes.swap(0, READER);
+    crate::retention::load_store(&mut mesh, concat!(env!("CARGO_MANIFEST_DIR"), "/tests/partial_store.txt"));
+    let marked = incomplete(&mesh, 0, space);
+    assert_eq!(marked.actors.len(), 1);
+    assert!(marked.actors.values().all(|parts| parts.overlaps("orders/") && !parts.overlaps("flags/")));
+}
+
+#[test]
 fn the_mark_ends_once_the_rest_is_known_to_be_lost() {
     for is_distant in [false, true] {
         let (mut mesh, space) = fleet();
