@@ -1,4 +1,4 @@
-# From the repository's root: docker build -f deploy/container/Dockerfile -t starling:0.8.0 .
+# From the repository's root: docker build -f deploy/container/Dockerfile -t starling:0.9.0 .
 FROM rust:1-bookworm AS build
 WORKDIR /src
 COPY . .

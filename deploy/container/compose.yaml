@@ -2,7 +2,7 @@
 name: starling
 
 x-container: &container
-  image: starling:0.8.0
+  image: starling:0.9.0
   pull_policy: never
   restart: unless-stopped
   read_only: true

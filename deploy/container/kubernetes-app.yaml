@@ -20,7 +20,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: app
-          image: starling:0.8.0 # Replace with the image in your registry.
+          image: starling:0.9.0 # Replace with the image in your registry.
           args:
             - sync
             - app/flags/

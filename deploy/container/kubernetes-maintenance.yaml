@@ -14,7 +14,7 @@ spec:
     seccompProfile: {type: RuntimeDefault}
   containers:
     - name: maintenance
-      image: starling:0.8.0 # Replace with the image in your registry.
+      image: starling:0.9.0 # Replace with the image in your registry.
       command: [sh, -c, "trap 'exit 0' TERM; sleep infinity & wait"]
       securityContext:
         allowPrivilegeEscalation: false

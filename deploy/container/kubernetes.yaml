@@ -76,7 +76,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: "starling"}
       containers:
         - name: starling
-          image: "starling:0.8.0"
+          image: "starling:0.9.0"
           args: [up, --log-format, json, --output, json]
           env:
             - {name: STARLING_BOOTSTRAP, value: /run/secrets/starling/bootstrap}

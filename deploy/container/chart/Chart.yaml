@@ -2,4 +2,4 @@
 apiVersion: v2
 name: starling
 description: A fleet of Starling nodes in one space
-version: 0.8.0
+version: 0.9.0

@@ -3,10 +3,10 @@
 # Names all objects and selectors. Empty selects the release's name. A fleet that changes its name gets empty volumes.
 fullnameOverride: ""
 
-# Replace with the image in your registry. A string such as `starling:0.8.0` works too.
+# Replace with the image in your registry. A string such as `starling:0.9.0` works too.
 image:
   repository: starling
-  tag: "0.8.0"
+  tag: "0.9.0"
 
 replicas: 3
 
