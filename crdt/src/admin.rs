@@ -25,8 +25,8 @@ pub use frontier::{LateRun, late_runs};
 pub use retention::Erased;
 
 use crate::charter::{
-    Accepted, Amendment, Charter, CloseInvite, Draft, Grant, InviteState, Prefix, Revoke, Right, Role,
-    StatementBody, StatementKind, Succession,
+    Accepted, Charter, CloseInvite, Draft, Grant, InviteState, Prefix, Revoke, Right, Role, StatementBody,
+    Succession,
 };
 use crate::id::DocumentName;
 use crate::id::{AuthorKey, StatementId};
@@ -279,12 +279,12 @@ impl<'a> Planner<'a> {
                 drafts.frontier(removal.members.iter().copied().map(Accepted::all_spaces).collect());
             }
             let frontier = drafts.frontier(accepted);
-            acceptance.clone().map(|accepted| drafts.amend(accepted));
+            acceptance.clone().map(|accepted| drafts.push(accepted));
             for &invite in &invites {
                 drafts.push(StatementBody::CloseInvite(CloseInvite { invite }));
             }
             for (member, scope) in revoked.iter().cloned() {
-                drafts.amend(Amendment::Revoke(Revoke { member, scope, frontier }));
+                drafts.push(StatementBody::Revoke(Revoke { member, scope, frontier }));
             }
             drafts.finish()
         };
@@ -319,8 +319,8 @@ impl<'a> Planner<'a> {
         let draft = |accepted| {
             let mut drafts = self.charter.drafts_citing_all(self.issuer, self.time);
             let frontier = drafts.frontier(accepted);
-            acceptance.clone().map(|accepted| drafts.amend(accepted));
-            drafts.amend(Amendment::Succession(Succession { successor, frontier }));
+            acceptance.clone().map(|accepted| drafts.push(accepted));
+            drafts.push(StatementBody::Succession(Succession { successor, frontier }));
             drafts.finish()
         };
         let after = self.charter.trial(draft(Vec::new())).map_err(|_| PlanError::NoSuccession)?;
@@ -424,7 +424,7 @@ impl<'a> Planner<'a> {
         let mut charter = Charter::new(self.charter.genesis().clone());
         let mut unordered = Vec::new();
         for statement in self.charter.statements().filter(|statement| statement.id() != from) {
-            if let StatementKind::Join(join) = statement.kind()
+            if let StatementBody::Join(join) = &statement.body
                 && closed.contains(&join.invite)
                 && concurrent.contains(&statement.id())
                 && !named.contains(&join.member)

@@ -25,7 +25,6 @@ pub(crate) mod ephemeral;
 mod genesis;
 mod graph;
 mod invite;
-mod kind;
 mod label;
 mod markers;
 mod members;
@@ -42,11 +41,10 @@ mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use amendment::{Accepted, Amendment, FrontierPart, Revoke, Succession};
+pub use amendment::{Accepted, FrontierPart, Revoke, Succession};
 pub use draft::{Draft, Drafts};
 pub use genesis::{Genesis, GenesisError, Policy};
 pub use invite::{InviteState, JoinRefused, JoinRequest};
-pub use kind::StatementKind;
 pub use label::{Label, LabelError};
 pub(crate) use markers::{IssuerBaseline, Revocation, WriteOff, WriteOffs};
 pub use members::{Admitted, Member};
@@ -479,26 +477,26 @@ impl Charter {
         if let Some(name) = members::name_in(self, at) {
             self.names.insert((members::name_hash(name.as_str()), at as u32), ());
         }
-        match statement.kind() {
-            StatementKind::Grant(_) => self.admissions.get_or_default(statement.issuer).push(at),
-            StatementKind::Join(join) => {
+        match &statement.body {
+            StatementBody::Grant(_) => self.admissions.get_or_default(statement.issuer).push(at),
+            StatementBody::Join(join) => {
                 let inviter = self.invites.get(&join.invite).map(InviteState::issuer);
                 for key in inviter.into_iter().chain([statement.issuer]) {
                     self.admissions.get_or_default(key).push(at);
                 }
             }
-            StatementKind::Frontier(part) => {
+            StatementBody::Frontier(part) => {
                 self.markers.extend(part.entries.first().is_some_and(|entry| entry.seq == 0).then_some(at));
             }
-            StatementKind::Retention(_) => {
+            StatementBody::Retention(_) => {
                 self.policies.insert(rank, at);
                 self.retention.insert(rank, at);
             }
-            StatementKind::Erasure(_) | StatementKind::AcceptBaseline(_) => self.retention.insert(rank, at),
-            StatementKind::Invite(_)
-            | StatementKind::CloseInvite(_)
-            | StatementKind::Revoke(_)
-            | StatementKind::Succession(_) => {}
+            StatementBody::Erasure(_) | StatementBody::AcceptBaseline(_) => self.retention.insert(rank, at),
+            StatementBody::Invite(_)
+            | StatementBody::CloseInvite(_)
+            | StatementBody::Revoke(_)
+            | StatementBody::Succession(_) => {}
         }
     }
 }

@@ -10,7 +10,6 @@
 
 pub(crate) mod confirm;
 mod message;
-pub(crate) mod notice;
 mod ranges;
 pub(crate) mod retention;
 mod tiles;

@@ -7,29 +7,33 @@
 //! `router` chooses the recipients, and the caller sends to them. Gossip is best effort, and anti-entropy delivers
 //! whatever it misses.
 
-mod compat;
-mod message;
 pub(crate) mod router;
 pub(crate) mod screener;
 
 use minicbor::bytes::ByteVec;
-use minicbor::{Decode, Encode};
+use minicbor::{Decode, Decoder, Encode};
 
-pub(crate) use message::{ExtendedFrame, FRAME_DELTAS_MAX};
-pub use message::{ScreenedMessage, ScreenedNotice};
-pub use screener::Screener;
+pub use screener::{Screener, Spread};
 
 use crate::admission::DeltaRefused;
+use crate::bounded::decode_list;
 use crate::budget::Offence;
 use crate::charter::{StatementError, VerifiedStatement};
 use crate::codec::{self, CodecError};
 use crate::delta::{Announcement, Delta, DeltaFault, VerifiedAnnouncement, VerifiedDelta};
+use crate::entry::Version;
+use crate::exchange::confirm::{Ack, ConfirmRequest, Envelope, Signed};
+use crate::exchange::retention::RetentionAnswer;
 use crate::exchange::{MessageError, Request, Response};
 use crate::history::ItemKey;
 use crate::id::{SpaceId, StatementId};
 use crate::incarnation::{Incarnation, VerifiedIncarnation};
-use crate::presence::{BeaconError, VerifiedBeacon};
+use crate::presence::{BeaconError, Hearsay, VerifiedBeacon};
+use crate::proof::VerifiedFork;
 use crate::seal::{self, EpochKey, OpenError};
+
+/// Maximum deltas in one frame. A frame is admitted in one step, and forwarded only as a whole.
+pub(crate) const FRAME_DELTAS_MAX: usize = 16;
 
 /// One gossip payload, before encryption.
 #[derive(Clone, PartialEq, Debug, Encode, Decode)]
@@ -44,6 +48,9 @@ pub enum Frame {
         #[n(1)]
         delta: Delta,
     },
+    /// Deltas of one step, with their incarnation while it is recent.
+    #[n(17)]
+    Deltas(#[n(0)] Option<Incarnation>, #[cbor(n(1), decode_with = "decode_deltas")] Vec<Delta>),
     /// A delta too large for gossip, to be fetched from the peer that forwards this frame.
     #[n(1)]
     Announcement {
@@ -54,12 +61,22 @@ pub enum Frame {
         #[n(1)]
         announcement: Announcement,
     },
+    /// A signed put of an expiring entry.
+    #[n(24)]
+    Entry(#[n(0)] Envelope),
     /// An encoded charter statement.
     #[n(2)]
     Statement(#[n(0)] ByteVec),
     /// An encoded heartbeat.
     #[n(3)]
     Beacon(#[n(0)] ByteVec),
+    /// A signed request for confirmation.
+    #[n(16)]
+    ConfirmRequest(#[n(0)] Envelope),
+}
+
+fn decode_deltas<C>(d: &mut Decoder<'_>, ctx: &mut C) -> Result<Vec<Delta>, minicbor::decode::Error> {
+    decode_list(d, ctx, FRAME_DELTAS_MAX, "deltas in a frame")
 }
 
 impl Frame {
@@ -214,12 +231,18 @@ pub type ScreenedStatement = Result<VerifiedStatement, StatementError>;
 pub enum ScreenedFrame {
     /// A delta.
     Delta(ScreenedDelta),
+    /// Several deltas of one author, each validated separately.
+    Deltas(Vec<ScreenedDelta>),
     /// A delta to be fetched.
     Announcement(ScreenedAnnouncement),
+    /// A put of an expiring entry.
+    Entry(Signed<Version>),
     /// A charter statement.
     Statement(VerifiedStatement),
     /// A heartbeat.
     Beacon(VerifiedBeacon),
+    /// A request for confirmation.
+    ConfirmRequest(Signed<ConfirmRequest>),
     /// The payload was rejected.
     Refused(Refused),
 }
@@ -250,6 +273,8 @@ pub enum ScreenedAnswer {
     },
     /// The response to a join request: the statements that make this node a member.
     Joined(Vec<ScreenedStatement>),
+    /// Baselines and receipts, or blobs.
+    Retention(RetentionAnswer),
     /// Any other response.
     Plain(Response),
     /// The response could not be decoded.
@@ -267,16 +292,42 @@ pub enum ScreenedRequest {
         /// The statements, each after those it cites.
         statements: Vec<ScreenedStatement>,
     },
-    /// Any other request.
+    /// Acknowledgements, each with its hop count.
+    Acks(SpaceId, Vec<(Signed<Ack>, u8)>),
+    /// Heartbeats that this node has missed.
+    Heartbeats(SpaceId, Vec<Hearsay>),
+    /// Expiring entries, each with its remaining milliseconds.
+    Entries(SpaceId, Vec<(Signed<Version>, u32)>),
+    /// A proven fork.
+    Fork(Box<VerifiedFork>),
+    /// A request without signed content.
     Plain(Request),
+    /// A notice whose signed content is invalid.
+    Refused(Refused),
 }
 
 impl ScreenedRequest {
     /// The space that the request concerns, if any.
     pub fn space(&self) -> Option<SpaceId> {
         match self {
-            Self::TakeStatements { space, .. } => Some(*space),
+            Self::TakeStatements { space, .. }
+            | Self::Acks(space, _)
+            | Self::Heartbeats(space, _)
+            | Self::Entries(space, _) => Some(*space),
+            Self::Fork(verified) => Some(verified.fork.space),
             Self::Plain(request) => request.space(),
+            Self::Refused(_) => None,
+        }
+    }
+
+    /// As [`Request::is_notice`].
+    pub fn is_notice(&self) -> bool {
+        match self {
+            Self::TakeStatements { .. } => false,
+            Self::Acks(..) | Self::Heartbeats(..) | Self::Entries(..) | Self::Fork(_) | Self::Refused(_) => {
+                true
+            }
+            Self::Plain(request) => request.is_notice(),
         }
     }
 }

@@ -161,17 +161,6 @@ pub fn has_bases(
         .is_empty())
 }
 
-/// Like [`Event::answered`](crate::replica::Event::answered), but verifies a large response on the threads of `spread`.
-pub fn answered_on(
-    screener: &crate::gossip::Screener,
-    peer: crate::id::AuthorKey,
-    id: u64,
-    body: &[u8],
-    spread: crate::gossip::screener::Spread<'_>,
-) -> crate::replica::Event {
-    crate::replica::Event::answered_on(screener, peer, id, body, spread)
-}
-
 /// Makes a document write texts as a node does once every member runs this release.
 pub fn write_whole_lines(document: &mut crate::document::Document) {
     document.write_for(crate::document::MergeRules::Marks);

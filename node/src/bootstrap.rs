@@ -152,7 +152,7 @@ pub(crate) fn decode_charter<'a>(
 #[cfg(test)]
 mod tests {
     use starling_api::space::Role as ApiRole;
-    use starling_crdt::charter::{Amendment, OFFLINE_KEY_NAME, Succession};
+    use starling_crdt::charter::{OFFLINE_KEY_NAME, StatementBody, Succession};
 
     use super::*;
 
@@ -212,7 +212,10 @@ mod tests {
             let mut charter = secret.charter.clone();
             let key = secret.ticket.invite_identity();
             let mut drafts = charter.drafts_citing_all(key.key(), WallTime(0));
-            drafts.amend(Amendment::Succession(Succession { successor: AuthorKey([9; 32]), frontier: None }));
+            drafts.push(StatementBody::Succession(Succession {
+                successor: AuthorKey([9; 32]),
+                frontier: None,
+            }));
             let rotation = drafts.finish().into_iter().map(|draft| draft.sign(&key).expect("its own draft"));
             for statement in secret
                 .admit(&host, Label::new("till").expect("a name"), WallTime(0))

@@ -189,10 +189,8 @@ fn kinds(inputs: &[Event]) -> [(&'static str, u64); 4] {
             | Event::Command { .. }
             | Event::Write { .. }
             | Event::Transaction { .. } => 0,
-            Event::Input(Input::Gossip { .. }) | Event::Gossip { .. } => 1,
-            Event::Input(Input::Asked { .. } | Input::Answered { .. })
-            | Event::Notice { .. }
-            | Event::Answer { .. } => 2,
+            Event::Input(Input::Gossip { .. }) => 1,
+            Event::Input(Input::Asked { .. } | Input::Answered { .. }) => 2,
             _ => 3,
         };
         kinds[kind].1 += 1;

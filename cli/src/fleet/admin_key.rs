@@ -16,7 +16,7 @@ use starling_api::retention::{Erase, SetRetention};
 use starling_api::space::{CreateInvite, Invite};
 use starling_api::{Code, Problem};
 use starling_crdt::admin::Erased;
-use starling_crdt::charter::{Charter, Draft, Prefix, RetentionPolicy, StatementKind, VerifiedStatement};
+use starling_crdt::charter::{Charter, Draft, Prefix, RetentionPolicy, StatementBody, VerifiedStatement};
 use starling_crdt::identity::Identity;
 use starling_node::bootstrap::Issuer;
 use starling_node::identity;
@@ -190,11 +190,11 @@ fn unverified() -> Failure {
 impl Intent<'_> {
     /// Returns true if the statements together do what the command asks, and no more.
     fn is_complete(self, signed: &[VerifiedStatement]) -> bool {
-        let count = |is_kind: fn(StatementKind<'_>) -> bool| {
-            signed.iter().filter(|statement| is_kind(statement.kind())).count()
+        let count = |is_kind: fn(&StatementBody) -> bool| {
+            signed.iter().filter(|statement| is_kind(&statement.body)).count()
         };
 
-        count(|kind| matches!(kind, StatementKind::AcceptBaseline(_))) <= 1
+        count(|body| matches!(body, StatementBody::AcceptBaseline(_))) <= 1
             && match self {
                 Self::Erase(request, names) => {
                     let document =
@@ -205,7 +205,7 @@ impl Intent<'_> {
                         .is_some_and(|asked| asked.permits(signed, &names))
                 }
                 Self::Retention(_) => {
-                    signed.is_empty() || count(|kind| matches!(kind, StatementKind::Retention(_))) == 1
+                    signed.is_empty() || count(|body| matches!(body, StatementBody::Retention(_))) == 1
                 }
                 Self::Remove(_) | Self::Grant(_) | Self::Dismiss | Self::AcceptPrune(_) => true,
             }
@@ -213,24 +213,24 @@ impl Intent<'_> {
 
     /// Returns true if the request permits this statement.
     fn covers(self, statement: &VerifiedStatement) -> bool {
-        match (self, statement.kind()) {
+        match (self, &statement.body) {
             // The signing key may revoke itself only if the user named each member unambiguously.
-            (Self::Remove(allowed), StatementKind::Revoke(revoke)) => {
+            (Self::Remove(allowed), StatementBody::Revoke(revoke)) => {
                 (revoke.member != statement.issuer || allowed.is_by_name) && allowed.permits(revoke)
             }
             // A `Frontier` lists the changes that a removal or erasure accepts. An `AcceptBaseline` keeps a baseline
             // valid after its signer stops being a keeper. `is_complete` checks the extent of an erasure.
-            (Self::Remove(_) | Self::Dismiss | Self::Erase(..), StatementKind::Frontier(_))
-            | (Self::Remove(_) | Self::Retention(_), StatementKind::AcceptBaseline(_))
-            | (Self::Erase(..), StatementKind::Erasure(_)) => true,
-            (Self::AcceptPrune(asked), StatementKind::AcceptBaseline(accepted)) => {
+            (Self::Remove(_) | Self::Dismiss | Self::Erase(..), StatementBody::Frontier(_))
+            | (Self::Remove(_) | Self::Retention(_), StatementBody::AcceptBaseline(_))
+            | (Self::Erase(..), StatementBody::Erasure(_)) => true,
+            (Self::AcceptPrune(asked), StatementBody::AcceptBaseline(accepted)) => {
                 asked.parse() == Ok(starling_crdt::id::StatementId(accepted.baseline()))
             }
-            (Self::Retention(asked), StatementKind::Retention(policy)) => asked == policy,
-            (Self::Remove(allowed), StatementKind::CloseInvite(close)) => {
+            (Self::Retention(asked), StatementBody::Retention(policy)) => asked == policy,
+            (Self::Remove(allowed), StatementBody::CloseInvite(close)) => {
                 allowed.invites.contains(&close.invite)
             }
-            (Self::Grant(asked), StatementKind::Grant(grant)) => {
+            (Self::Grant(asked), StatementBody::Grant(grant)) => {
                 asked.member.parse() == Ok(grant.member)
                     && asked.role.is_some_and(|role| role.to_string() == grant.role.name())
                     && asked.prefix.as_deref() == grant.prefix.as_ref().map(Prefix::as_str)
@@ -255,7 +255,7 @@ pub(crate) async fn invite(
 #[cfg(test)]
 mod tests {
     use starling_api::space::Role;
-    use starling_crdt::charter::{self, Amendment, Drafts, StatementBody};
+    use starling_crdt::charter::{self, Drafts, StatementBody};
     use starling_crdt::id::{AuthorKey, SpaceId};
     use starling_crdt::time::WallTime;
 
@@ -293,7 +293,7 @@ mod tests {
         let is_signed = |policies: &[RetentionPolicy], intent| {
             let mut drafts = Drafts::new(SpaceId([0; 32]), key.0.key(), Vec::new(), WallTime(0));
             for policy in policies {
-                drafts.amend(Amendment::Retention(policy.clone()));
+                drafts.push(StatementBody::Retention(policy.clone()));
             }
             let drafts = drafts.finish().iter().map(|draft| STANDARD.encode(draft.to_bytes())).collect();
             key.sign_all(Some(drafts), intent).is_ok()
@@ -321,7 +321,7 @@ mod tests {
             let mut drafts = Drafts::new(SpaceId([0; 32]), key.0.key(), Vec::new(), WallTime(0));
             let frontier = drafts.frontier(Vec::new());
             drafts.push(StatementBody::CloseInvite(charter::CloseInvite { invite }));
-            drafts.amend(Amendment::Revoke(charter::Revoke { member, scope: None, frontier }));
+            drafts.push(StatementBody::Revoke(charter::Revoke { member, scope: None, frontier }));
             let drafts = drafts.finish().into_iter().filter(|draft| !draft.is_frontier());
             drafts
                 .filter_map(|draft| key.sign(&STANDARD.encode(draft.to_bytes()), Intent::Remove(&allowed)))
@@ -347,7 +347,7 @@ mod tests {
         let is_signed = |tips: &Vec<_>, scopes: &[Option<&str>]| {
             let mut drafts = Drafts::new(charter.space(), key.0.key(), tips.clone(), WallTime(0));
             for scope in scopes.iter().map(|scope| scope.map(|scope| Prefix::new(scope).unwrap())) {
-                drafts.amend(Amendment::Revoke(charter::Revoke { member: host, scope, frontier: None }));
+                drafts.push(StatementBody::Revoke(charter::Revoke { member: host, scope, frontier: None }));
             }
             let drafts = drafts.finish().iter().map(|draft| STANDARD.encode(draft.to_bytes())).collect();
             key.sign_all(Some(drafts), Intent::Remove(&allowed)).is_ok_and(|signed| {

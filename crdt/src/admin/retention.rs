@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 use super::frontier::walk_documents;
 use super::{Plan, PlanError, Planner};
 use crate::charter::{
-    AcceptBaseline, Accepted, Amendment, Charter, Drafts, Erasure, IssuerBaseline, RetentionPolicy, Role,
-    StatementKind, VerifiedStatement, covers,
+    AcceptBaseline, Accepted, Charter, Drafts, Erasure, IssuerBaseline, RetentionPolicy, Role, StatementBody,
+    VerifiedStatement, covers,
 };
 use crate::document::repeated_by;
 use crate::exchange::Signed;
@@ -50,10 +50,10 @@ impl Erased {
         let Some((last, parts)) = statements.split_last() else { return false };
         let mut previous = None;
         parts.iter().all(|statement| {
-            matches!(statement.kind(), StatementKind::Frontier(part)
+            matches!(&statement.body, StatementBody::Frontier(part)
                 if part.previous == previous.replace(statement.id())
                     && part.entries.iter().all(|entry| asked.contains(&entry.item.document())))
-        }) && matches!(last.kind(), StatementKind::Erasure(erasure) if Some(erasure.frontier) == previous)
+        }) && matches!(&last.body, StatementBody::Erasure(erasure) if Some(erasure.frontier) == previous)
     }
 }
 
@@ -66,14 +66,14 @@ impl Planner<'_> {
     pub(super) fn acceptance(
         &self,
         may_lose_role: impl Fn(AuthorKey) -> bool,
-    ) -> Result<Option<Amendment>, StoreError> {
+    ) -> Result<Option<StatementBody>, StoreError> {
         let is_needed = |header: &Signed<Header>| {
             self.charter.keepers().contains(&header.author()) && may_lose_role(header.author())
         };
         Ok(self
             .installed()?
             .filter(is_needed)
-            .map(|header| Amendment::AcceptBaseline(AcceptBaseline { baseline: header.digest() })))
+            .map(|header| StatementBody::AcceptBaseline(AcceptBaseline { baseline: header.digest() })))
     }
 
     /// The frontier entry that makes other nodes wait for this node's baseline, if that is still valid in `after`.
@@ -111,8 +111,8 @@ impl Planner<'_> {
             return Ok(Plan::default());
         }
         let mut drafts = self.drafts();
-        self.acceptance(|signer| !policy.keepers().contains(&signer))?.map(|accepted| drafts.amend(accepted));
-        drafts.amend(Amendment::Retention(policy));
+        self.acceptance(|signer| !policy.keepers().contains(&signer))?.map(|accepted| drafts.push(accepted));
+        drafts.push(StatementBody::Retention(policy));
         Ok(Plan { drafts: drafts.finish(), ..Plan::default() })
     }
 
@@ -126,7 +126,7 @@ impl Planner<'_> {
             return Err(PlanError::NotAdmin);
         }
         let mut drafts = self.drafts();
-        drafts.amend(Amendment::AcceptBaseline(AcceptBaseline { baseline }));
+        drafts.push(StatementBody::AcceptBaseline(AcceptBaseline { baseline }));
         Ok(Plan { drafts: drafts.finish(), ..Plan::default() })
     }
 
@@ -178,7 +178,7 @@ impl Planner<'_> {
         let frontier = drafts.frontier(entries).ok_or(PlanError::NothingToErase)?;
         // The height increases with each baseline. It is recorded because the frontier omits what was already pruned.
         let height = installed.map_or(0, |header| header.height);
-        drafts.amend(Amendment::Erasure(Erasure { frontier, height, writer: node }));
+        drafts.push(StatementBody::Erasure(Erasure { frontier, height, writer: node }));
         plan.documents = names.len() as u64;
         names.extend(absent);
         Ok(Plan { drafts: drafts.finish(), erased: names, ..plan })

@@ -12,7 +12,7 @@
 use std::collections::BTreeSet;
 
 use super::graph::Graph;
-use super::{Charter, InsertError, Statement, StatementKind, VerifiedStatement};
+use super::{Charter, InsertError, Statement, StatementBody, VerifiedStatement};
 use crate::id::{AuthorKey, StatementId};
 use crate::limits::{
     REMOVALS_MAX, STATEMENTS_JOINS_MAX, STATEMENTS_MAX, STATEMENTS_RESERVE, STATEMENTS_STRUCK_MAX,
@@ -168,16 +168,16 @@ impl Charter {
     /// Returns true if the statement counts towards the bound on joins. Frontier parts by non-admins do, because any
     /// member can issue them.
     fn counts_as_join(&self, statement: &VerifiedStatement) -> bool {
-        match statement.kind() {
-            StatementKind::Frontier(_) | StatementKind::AcceptBaseline(_) => !self.is_admin(statement.issuer),
-            StatementKind::Join(_) => true,
-            StatementKind::Grant(_)
-            | StatementKind::Invite(_)
-            | StatementKind::CloseInvite(_)
-            | StatementKind::Revoke(_)
-            | StatementKind::Succession(_)
-            | StatementKind::Retention(_)
-            | StatementKind::Erasure(_) => false,
+        match &statement.body {
+            StatementBody::Frontier(_) | StatementBody::AcceptBaseline(_) => !self.is_admin(statement.issuer),
+            StatementBody::Join(_) => true,
+            StatementBody::Grant(_)
+            | StatementBody::Invite(_)
+            | StatementBody::CloseInvite(_)
+            | StatementBody::Revoke(_)
+            | StatementBody::Succession(_)
+            | StatementBody::Retention(_)
+            | StatementBody::Erasure(_) => false,
         }
     }
 
@@ -193,29 +193,29 @@ impl Charter {
 }
 
 fn may_use_reserve(statement: &VerifiedStatement) -> bool {
-    match statement.kind() {
-        StatementKind::CloseInvite(_)
-        | StatementKind::Revoke(_)
-        | StatementKind::Frontier(_)
-        | StatementKind::AcceptBaseline(_) => true,
-        StatementKind::Grant(_)
-        | StatementKind::Invite(_)
-        | StatementKind::Join(_)
-        | StatementKind::Succession(_)
-        | StatementKind::Retention(_)
-        | StatementKind::Erasure(_) => false,
+    match &statement.body {
+        StatementBody::CloseInvite(_)
+        | StatementBody::Revoke(_)
+        | StatementBody::Frontier(_)
+        | StatementBody::AcceptBaseline(_) => true,
+        StatementBody::Grant(_)
+        | StatementBody::Invite(_)
+        | StatementBody::Join(_)
+        | StatementBody::Succession(_)
+        | StatementBody::Retention(_)
+        | StatementBody::Erasure(_) => false,
     }
 }
 
 fn is_removal(statement: &VerifiedStatement) -> bool {
-    match statement.kind() {
-        StatementKind::CloseInvite(_) | StatementKind::Revoke(_) | StatementKind::Succession(_) => true,
-        StatementKind::Grant(_)
-        | StatementKind::Invite(_)
-        | StatementKind::Join(_)
-        | StatementKind::Frontier(_)
-        | StatementKind::Retention(_)
-        | StatementKind::Erasure(_)
-        | StatementKind::AcceptBaseline(_) => false,
+    match &statement.body {
+        StatementBody::CloseInvite(_) | StatementBody::Revoke(_) | StatementBody::Succession(_) => true,
+        StatementBody::Grant(_)
+        | StatementBody::Invite(_)
+        | StatementBody::Join(_)
+        | StatementBody::Frontier(_)
+        | StatementBody::Retention(_)
+        | StatementBody::Erasure(_)
+        | StatementBody::AcceptBaseline(_) => false,
     }
 }

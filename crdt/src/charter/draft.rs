@@ -3,12 +3,9 @@
 //! A statement's ID does not depend on its signature, so a node can prepare a whole chain for a key that it does not
 //! hold.
 
-use super::statement::Content;
-use super::{
-    Accepted, Amendment, FrontierPart, StatementBody, StatementError, StatementKind, VerifiedStatement,
-};
+use super::{Accepted, FrontierPart, Statement, StatementBody, StatementError, VerifiedStatement};
 use crate::id::{AuthorKey, SpaceId, StatementId};
-use crate::identity::{BadSignature, Identity};
+use crate::identity::{BadSignature, Identity, Signature};
 use crate::limits::{FRONTIER_PART_ENTRIES_MAX, TIPS_MAX};
 use crate::time::WallTime;
 
@@ -17,19 +14,19 @@ const FIRST_PART_ENTRIES_MAX: usize = 24;
 
 /// A statement that lacks only its issuer's signature.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Draft(pub(super) Content);
+pub struct Draft(pub(super) Statement);
 
 impl Draft {
     /// The ID that the signed statement will have.
     #[must_use]
     pub fn id(&self) -> StatementId {
-        StatementId(self.0.signable().hash())
+        self.0.id()
     }
 
     /// Returns true for a frontier part, which has no effect by itself.
     #[must_use]
     pub fn is_frontier(&self) -> bool {
-        matches!(self.0.kind(), StatementKind::Frontier(_))
+        matches!(&self.0.body, StatementBody::Frontier(_))
     }
 
     /// The encoded statement, with a zero signature.
@@ -43,7 +40,7 @@ impl Draft {
     /// # Errors
     /// [`StatementError`] if the bytes are not a statement.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, StatementError> {
-        Content::from_bytes(bytes).map(Self)
+        Statement::from_bytes(bytes).map(Self)
     }
 
     /// Signs the draft.
@@ -51,7 +48,7 @@ impl Draft {
     /// # Errors
     /// [`BadSignature`] if it was drafted for another issuer, or is a join that contains an invalid signature.
     pub fn sign(mut self, issuer: &Identity) -> Result<VerifiedStatement, BadSignature> {
-        self.0.statement.signature = issuer.sign(&self.0.signable());
+        self.0.signature = issuer.sign(&self.0.signable());
         self.0.verify()
     }
 }
@@ -76,14 +73,15 @@ impl Drafts {
         Self { space, issuer, time, tips, drafts: Vec::new() }
     }
 
-    /// Appends a grant, an invite, a close or a join.
+    /// Appends a statement.
     pub fn push(&mut self, body: StatementBody) -> StatementId {
-        self.append(body, None)
-    }
-
-    /// Appends an amendment.
-    pub fn amend(&mut self, amendment: Amendment) -> StatementId {
-        self.append(StatementBody::INERT, Some(Box::new(amendment)))
+        let Self { space, issuer, time, .. } = *self;
+        let tips = std::mem::take(&mut self.tips);
+        let draft = Draft(Statement { space, issuer, tips, time, body, signature: Signature([0; 64]) });
+        let id = draft.id();
+        self.tips.push(id);
+        self.drafts.push(draft);
+        id
     }
 
     /// Appends the parts of a frontier. Returns the last one, for a removal to name.
@@ -94,8 +92,9 @@ impl Drafts {
         let parts = first.chunks(FIRST_PART_ENTRIES_MAX).chain(rest.chunks(FRONTIER_PART_ENTRIES_MAX));
         let mut previous = None;
         for entries in parts {
-            previous =
-                Some(self.amend(Amendment::Frontier(FrontierPart { previous, entries: entries.to_vec() })));
+            previous = Some(
+                self.push(StatementBody::Frontier(FrontierPart { previous, entries: entries.to_vec() })),
+            );
         }
         previous
     }
@@ -110,17 +109,5 @@ impl Drafts {
     #[must_use]
     pub fn finish(self) -> Vec<Draft> {
         self.drafts
-    }
-
-    fn append(&mut self, body: StatementBody, amendment: Option<Box<Amendment>>) -> StatementId {
-        let Self { space, issuer, time, .. } = *self;
-        let tips = std::mem::take(&mut self.tips);
-        let signature = crate::identity::Signature([0; 64]);
-        let statement = super::Statement { space, issuer, tips, time, body, signature };
-        let draft = Draft(Content { statement, amendment });
-        let id = draft.id();
-        self.tips.push(id);
-        self.drafts.push(draft);
-        id
     }
 }

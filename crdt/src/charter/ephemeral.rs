@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Accepted, Charter, Draft, Drafts, InviteState, StatementKind};
+use super::{Accepted, Charter, Draft, Drafts, InviteState, StatementBody};
 use crate::id::AuthorKey;
 use crate::limits::TIPS_MAX;
 use crate::time::WallTime;
@@ -48,7 +48,7 @@ impl EphemeralSecrets {
         }
         let terms = charter.authority.live(member).iter().map(|title| {
             let statement = charter.graph.statement(charter.authority.title(*title).chain[0].link?);
-            let StatementKind::Join(join) = statement.kind() else { return None };
+            let StatementBody::Join(join) = &statement.body else { return None };
             Some(Terms { gone_after: *self.gone_after.get(&join.invite_key)?, joined: statement.time })
         });
         terms.collect::<Option<Vec<_>>>()?.into_iter().max_by_key(|terms| terms.joined)

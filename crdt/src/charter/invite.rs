@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use minicbor::{Decode, Encode};
 
 use super::graph::Closure;
-use super::{Charter, Invite, Join, Label, StatementBody, StatementKind, Ticket, covers};
+use super::{Charter, Invite, Join, Label, StatementBody, Ticket, covers};
 use crate::id::{AuthorKey, SpaceId, StatementId};
 use crate::identity::{Identity, Signature};
 use crate::time::WallTime;
@@ -84,8 +84,8 @@ impl InviteState {
 /// Updates the invite states for the statement at `position`.
 pub(super) fn apply(charter: &mut Charter, position: usize) {
     let statement = charter.graph.statement(position);
-    match statement.kind() {
-        StatementKind::Invite(invite) => {
+    match &statement.body {
+        StatementBody::Invite(invite) => {
             let state = InviteState {
                 statement: statement.id(),
                 issuer: statement.issuer,
@@ -96,20 +96,20 @@ pub(super) fn apply(charter: &mut Charter, position: usize) {
             };
             charter.invites.insert(state.statement, state);
         }
-        StatementKind::Join(join) => {
+        StatementBody::Join(join) => {
             if let Some(state) = charter.invites.get_mut(&join.invite) {
                 state.joins.push((position, join.member));
             }
         }
-        StatementKind::CloseInvite(close) => update_invite(charter, close.invite),
-        StatementKind::Revoke(revoke) if charter.authority.was_admin(revoke.member) => update_closed(charter),
-        StatementKind::Grant(_)
-        | StatementKind::Revoke(_)
-        | StatementKind::Succession(_)
-        | StatementKind::Frontier(_)
-        | StatementKind::Retention(_)
-        | StatementKind::Erasure(_)
-        | StatementKind::AcceptBaseline(_) => {}
+        StatementBody::CloseInvite(close) => update_invite(charter, close.invite),
+        StatementBody::Revoke(revoke) if charter.authority.was_admin(revoke.member) => update_closed(charter),
+        StatementBody::Grant(_)
+        | StatementBody::Revoke(_)
+        | StatementBody::Succession(_)
+        | StatementBody::Frontier(_)
+        | StatementBody::Retention(_)
+        | StatementBody::Erasure(_)
+        | StatementBody::AcceptBaseline(_) => {}
     }
 }
 
@@ -230,8 +230,8 @@ impl Charter {
 
     /// The invites by which `key` has joined, including by joins that are struck.
     pub(crate) fn invites_used_by(&self, key: AuthorKey) -> impl Iterator<Item = StatementId> {
-        self.authority.links_of(key).filter_map(|at| match self.graph.statement(at).kind() {
-            StatementKind::Join(join) => Some(join.invite),
+        self.authority.links_of(key).filter_map(|at| match &self.graph.statement(at).body {
+            StatementBody::Join(join) => Some(join.invite),
             _ => None,
         })
     }

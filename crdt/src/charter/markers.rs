@@ -17,7 +17,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::StatementKind;
+use super::StatementBody;
 use super::{Accepted, Charter, Drafts};
 use crate::codec::Signable;
 use crate::history::ItemKey;
@@ -185,7 +185,7 @@ impl Charter {
             return Vec::new();
         }
         let read = |at| {
-            let StatementKind::Revoke(revoke) = self.graph.statement(at).kind() else { return None };
+            let StatementBody::Revoke(revoke) = &self.graph.statement(at).body else { return None };
             let (issuer, time) = plan(at);
             marked.contains(&((issuer, time), marker_id(ALL_SPACES, revoke.member))).then(|| Revocation {
                 member: revoke.member,
@@ -203,8 +203,8 @@ impl Charter {
         let mut later = self
             .statements()
             .filter(|statement| statement.time > revocation.time && self.stands(statement.id()));
-        let is_granted = later.any(|statement| match statement.kind() {
-            StatementKind::Grant(grant) => grant.member == revocation.member,
+        let is_granted = later.any(|statement| match &statement.body {
+            StatementBody::Grant(grant) => grant.member == revocation.member,
             _ => false,
         });
         !is_granted && !self.is_admin(revocation.member) && admins.any(|key| revocation.admins.contains(&key))

@@ -6,7 +6,7 @@
 //! force.
 
 use super::authority::TitleId;
-use super::{Charter, Label, Right, StatementKind, covers};
+use super::{Charter, Label, Right, StatementBody, covers};
 use crate::codec::Signable;
 use crate::id::{AuthorKey, StatementId};
 use crate::time::WallTime;
@@ -151,17 +151,17 @@ impl Charter {
 
     /// Returns the key that a grant or join in effect admits, or `None` for any other statement.
     pub(crate) fn admitted_by(&self, statement: StatementId) -> Option<AuthorKey> {
-        match self.statement(statement)?.kind() {
-            StatementKind::Grant(grant) => Some(grant.member),
-            StatementKind::Join(join) => Some(join.member),
-            StatementKind::Invite(_)
-            | StatementKind::CloseInvite(_)
-            | StatementKind::Revoke(_)
-            | StatementKind::Succession(_)
-            | StatementKind::Frontier(_)
-            | StatementKind::Retention(_)
-            | StatementKind::Erasure(_)
-            | StatementKind::AcceptBaseline(_) => None,
+        match &self.statement(statement)?.body {
+            StatementBody::Grant(grant) => Some(grant.member),
+            StatementBody::Join(join) => Some(join.member),
+            StatementBody::Invite(_)
+            | StatementBody::CloseInvite(_)
+            | StatementBody::Revoke(_)
+            | StatementBody::Succession(_)
+            | StatementBody::Frontier(_)
+            | StatementBody::Retention(_)
+            | StatementBody::Erasure(_)
+            | StatementBody::AcceptBaseline(_) => None,
         }
     }
 }
@@ -185,17 +185,17 @@ pub(super) fn name_hash(name: &str) -> u32 {
 }
 
 pub(super) fn name_in(charter: &Charter, position: usize) -> Option<Label> {
-    match charter.graph.statement(position).kind() {
-        StatementKind::Grant(grant) => grant.name.clone(),
-        StatementKind::Join(join) => Some(join.name.clone()),
-        StatementKind::Invite(_)
-        | StatementKind::CloseInvite(_)
-        | StatementKind::Revoke(_)
-        | StatementKind::Succession(_)
-        | StatementKind::Frontier(_)
-        | StatementKind::Retention(_)
-        | StatementKind::Erasure(_)
-        | StatementKind::AcceptBaseline(_) => None,
+    match &charter.graph.statement(position).body {
+        StatementBody::Grant(grant) => grant.name.clone(),
+        StatementBody::Join(join) => Some(join.name.clone()),
+        StatementBody::Invite(_)
+        | StatementBody::CloseInvite(_)
+        | StatementBody::Revoke(_)
+        | StatementBody::Succession(_)
+        | StatementBody::Frontier(_)
+        | StatementBody::Retention(_)
+        | StatementBody::Erasure(_)
+        | StatementBody::AcceptBaseline(_) => None,
     }
 }
 
@@ -203,8 +203,8 @@ fn admission(charter: &Charter, position: usize) -> (Admitted, WallTime) {
     let statement = charter.graph.statement(position);
     let id = statement.id();
     let by = statement.issuer;
-    let invite = match statement.kind() {
-        StatementKind::Join(join) => charter.invite(join.invite),
+    let invite = match &statement.body {
+        StatementBody::Join(join) => charter.invite(join.invite),
         _ => None,
     };
     let admitted = match invite {

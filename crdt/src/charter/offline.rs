@@ -13,7 +13,7 @@
 //! except that a bootstrap secret's key cannot be rotated.
 
 use super::authority::TitleId;
-use super::{Charter, Grant, Member, Role, StatementKind, VerifiedStatement};
+use super::{Charter, Grant, Member, Role, StatementBody, VerifiedStatement};
 use crate::id::{AuthorKey, StatementId};
 
 /// A grant on the whole space with this name marks its key as offline. Only an admin can issue one.
@@ -23,7 +23,7 @@ pub const OFFLINE_KEY_NAME: &str = "(offline key)";
 const INTRODUCTION_STATEMENTS_MAX: usize = 16;
 
 pub(super) fn marked_by(statement: &VerifiedStatement) -> Option<AuthorKey> {
-    let StatementKind::Grant(Grant { member, prefix: None, name: Some(name), .. }) = statement.kind() else {
+    let StatementBody::Grant(Grant { member, prefix: None, name: Some(name), .. }) = &statement.body else {
         return None;
     };
     (name.as_str() == OFFLINE_KEY_NAME).then_some(*member)
@@ -31,7 +31,7 @@ pub(super) fn marked_by(statement: &VerifiedStatement) -> Option<AuthorKey> {
 
 /// Returns true for a mark, and for the grant of a prefix to a bootstrap secret's key.
 fn has_offline_name(statement: &VerifiedStatement) -> bool {
-    matches!(statement.kind(), StatementKind::Grant(Grant { name: Some(name), .. }) if name.as_str() == OFFLINE_KEY_NAME)
+    matches!(&statement.body, StatementBody::Grant(Grant { name: Some(name), .. }) if name.as_str() == OFFLINE_KEY_NAME)
 }
 
 impl Charter {
@@ -60,14 +60,14 @@ impl Charter {
     pub(crate) fn introduction(&self, member: AuthorKey) -> Vec<StatementId> {
         let is_own_join = |at: &usize| {
             let statement = self.graph.statement(*at);
-            matches!(statement.kind(), StatementKind::Join(join) if join.member == member && join.invite_key == statement.issuer)
+            matches!(&statement.body, StatementBody::Join(join) if join.member == member && join.invite_key == statement.issuer)
         };
         let Some(join) = (0..self.len()).rev().find(is_own_join) else { return Vec::new() };
         let past = self.graph.closure_bits(self.graph.parents(join));
         let markers = self.ephemeral_markers();
         let issues_secret = |at: &usize| {
             let statement = self.graph.statement(*at);
-            let is_secrets_invite = matches!(statement.kind(), StatementKind::Invite(invite) if self.is_offline_key(invite.invite_key));
+            let is_secrets_invite = matches!(&statement.body, StatementBody::Invite(invite) if self.is_offline_key(invite.invite_key));
             past.contains(*at) && (is_secrets_invite || markers.contains(at) || has_offline_name(statement))
         };
         let secrets = Vec::from_iter((0..join).rev().filter(issues_secret).take(INTRODUCTION_STATEMENTS_MAX));

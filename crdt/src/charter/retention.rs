@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use minicbor::{Decode, Encode};
 
-use super::{Accepted, Charter, Prefix, Role, StatementKind, covers};
+use super::{Accepted, Charter, Prefix, Role, StatementBody, covers};
 use crate::id::DocumentName;
 use crate::id::{AuthorKey, StatementId};
 
@@ -172,9 +172,9 @@ impl Charter {
     }
 
     /// The standing statements about retention, in the order of [`Charter::log`].
-    fn retention_log(&self) -> impl DoubleEndedIterator<Item = (usize, StatementKind<'_>)> {
+    fn retention_log(&self) -> impl DoubleEndedIterator<Item = (usize, &StatementBody)> {
         let standing = self.retention.values().filter(|at| self.authority.stands(**at));
-        standing.map(|at| (*at, self.graph.statement(*at).kind()))
+        standing.map(|at| (*at, &self.graph.statement(*at).body))
     }
 
     /// The latest standing policy.
@@ -185,8 +185,8 @@ impl Charter {
 
     fn standing_policies(&self) -> impl DoubleEndedIterator<Item = &RetentionPolicy> {
         let standing = self.policies.values().filter(|at| self.authority.stands(**at));
-        standing.filter_map(|at| match self.graph.statement(*at).kind() {
-            StatementKind::Retention(policy) => Some(policy),
+        standing.filter_map(|at| match &self.graph.statement(*at).body {
+            StatementBody::Retention(policy) => Some(policy),
             _ => None,
         })
     }
@@ -239,8 +239,8 @@ impl Charter {
 
     /// Returns true if an admin, or the signer before it rotated its key, has accepted a baseline.
     pub(crate) fn accepts_baseline(&self, id: [u8; 32], signer: AuthorKey) -> bool {
-        self.retention_log().any(|(at, kind)| {
-            matches!(kind, StatementKind::AcceptBaseline(accepted) if accepted.baseline == id)
+        self.retention_log().any(|(at, body)| {
+            matches!(body, StatementBody::AcceptBaseline(accepted) if accepted.baseline == id)
                 && (self.authority.is_by_admin(at)
                     || (self.graph.statement(at).issuer == signer && self.was_named_keeper(signer)))
         })
@@ -270,7 +270,7 @@ impl Charter {
         stands: bool,
     ) -> impl DoubleEndedIterator<Item = (StatementId, &Erasure, impl Iterator<Item = &Accepted>)> {
         self.retention.values().filter(move |at| self.authority.stands(**at) == stands).filter_map(|&at| {
-            let StatementKind::Erasure(erasure) = self.graph.statement(at).kind() else { return None };
+            let StatementBody::Erasure(erasure) = &self.graph.statement(at).body else { return None };
             let entries = self.frontiers.get(&at)?.iter().flat_map(|part| self.entries(*part));
             Some((self.graph.statement(at).id(), erasure, entries))
         })

@@ -11,7 +11,7 @@
 use std::collections::BTreeSet;
 
 use super::authority::TitleId;
-use super::{Accepted, Charter, MissingTips, Role, StatementKind, VerifiedStatement};
+use super::{Accepted, Charter, MissingTips, Role, StatementBody, VerifiedStatement};
 use crate::history::ItemKey;
 use crate::id::{AuthorKey, DocumentName, StatementId};
 use crate::time::WallTime;
@@ -76,8 +76,8 @@ impl Charter {
     /// exclude changes up to it. If revocations name different changes, the highest sequence number wins, then the
     /// highest hash.
     pub(crate) fn pin(&self, document: &DocumentName, item: ItemKey) -> Option<Accepted> {
-        let covers = |at: &usize| match self.graph.statement(*at).kind() {
-            StatementKind::Revoke(revoke) => {
+        let covers = |at: &usize| match &self.graph.statement(*at).body {
+            StatementBody::Revoke(revoke) => {
                 revoke.scope.as_ref().is_none_or(|scope| document.as_str().starts_with(scope.as_str()))
             }
             _ => false,
@@ -91,7 +91,7 @@ impl Charter {
         let pins_all = |at: &usize| {
             *at < prior_len
                 && self.authority.stands(*at)
-                && matches!(self.graph.statement(*at).kind(), StatementKind::Revoke(revoke) if revoke.scope.is_none())
+                && matches!(&self.graph.statement(*at).body, StatementBody::Revoke(revoke) if revoke.scope.is_none())
         };
         let parts = self.frontiers.iter().filter(|(at, _)| pins_all(at)).flat_map(|(_, parts)| parts);
         parts.flat_map(|part| self.entries(*part)).map(Accepted::identity).collect()
@@ -100,14 +100,14 @@ impl Charter {
     /// Returns true if any revocation stands.
     pub(crate) fn has_revocation(&self) -> bool {
         let mut standing = self.authority.removals().filter(|at| self.authority.stands(*at));
-        standing.any(|at| matches!(self.graph.statement(at).kind(), StatementKind::Revoke(_)))
+        standing.any(|at| matches!(&self.graph.statement(at).body, StatementBody::Revoke(_)))
     }
 
     /// Returns true if another revocation of `key` by `issuer` would add nothing: one from an equally or more senior
     /// admin stands.
     pub(crate) fn is_revoked_for(&self, issuer: AuthorKey, key: AuthorKey) -> bool {
-        let removal = self.removal_of(key).map(VerifiedStatement::kind);
-        matches!(removal, Some(StatementKind::Revoke(revoke)) if revoke.member == key)
+        let removal = self.removal_of(key).map(|removal| &removal.body);
+        matches!(removal, Some(StatementBody::Revoke(revoke)) if revoke.member == key)
             && !self.authority.outranks_removals_of(issuer, key)
     }
 
@@ -150,8 +150,8 @@ impl Charter {
     /// The keys that a standing revocation left without any right, each with the time that it claims.
     pub(crate) fn revoked_keys(&self) -> impl Iterator<Item = (AuthorKey, WallTime)> {
         let standing = self.authority.removals().filter(|at| self.authority.stands(*at));
-        standing.map(|at| self.graph.statement(at)).filter_map(|statement| match statement.kind() {
-            StatementKind::Revoke(revoke) if self.is_removed(revoke.member) => {
+        standing.map(|at| self.graph.statement(at)).filter_map(|statement| match &statement.body {
+            StatementBody::Revoke(revoke) if self.is_removed(revoke.member) => {
                 Some((revoke.member, statement.time))
             }
             _ => None,
@@ -166,7 +166,7 @@ impl Charter {
             .filter(|at| self.authority.stands(*at))
             .map(|at| self.graph.statement(at));
         standing
-            .filter(|statement| matches!(statement.kind(), StatementKind::Succession(_)))
+            .filter(|statement| matches!(&statement.body, StatementBody::Succession(_)))
             .map(|statement| statement.issuer)
     }
 
@@ -246,20 +246,20 @@ impl Charter {
     /// Indexes the frontier of the statement at `at`, if it has one.
     pub(super) fn index_frontier(&mut self, at: usize) {
         if !matches!(
-            self.graph.statement(at).kind(),
-            StatementKind::Revoke(_) | StatementKind::Succession(_) | StatementKind::Erasure(_)
+            &self.graph.statement(at).body,
+            StatementBody::Revoke(_) | StatementBody::Succession(_) | StatementBody::Erasure(_)
         ) {
             return;
         }
-        let previous = |at: &usize| self.graph.position(self.graph.statement(*at).kind().part()?);
+        let previous = |at: &usize| self.graph.position(self.graph.statement(*at).body.part()?);
         let parts = std::iter::successors(previous(&at), previous).collect();
         self.frontiers.insert(at, parts);
     }
 
     /// The entries of a frontier part; none for any other statement.
     pub(super) fn entries(&self, at: usize) -> &[Accepted] {
-        match self.graph.statement(at).kind() {
-            StatementKind::Frontier(part) => &part.entries,
+        match &self.graph.statement(at).body {
+            StatementBody::Frontier(part) => &part.entries,
             _ => &[],
         }
     }

@@ -5,7 +5,9 @@ use std::ops::Deref;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Decoder, Encode};
 
-use super::{Amendment, Label, Prefix, Role, StatementKind};
+use super::{
+    AcceptBaseline, Erasure, FrontierPart, Label, Prefix, RetentionPolicy, Revoke, Role, Succession,
+};
 use crate::bounded::decode_sorted;
 use crate::codec::{CodecError, Signable, decode, encode};
 use crate::id::{AuthorKey, SpaceId, StatementId};
@@ -121,56 +123,117 @@ pub enum StatementBody {
     CloseInvite(CloseInvite),
     /// Admits a member by an invite.
     Join(Join),
+    /// Ends a member's rights.
+    Revoke(Revoke),
+    /// Passes the issuer's rights to a new key.
+    Succession(Succession),
+    /// Lists accepted changes for a removal that follows.
+    Frontier(FrontierPart),
+    /// Sets the retention policy.
+    Retention(RetentionPolicy),
+    /// Erases the history of some documents.
+    Erasure(Erasure),
+    /// Keeps a baseline valid after its signer stops being a keeper.
+    AcceptBaseline(AcceptBaseline),
 }
 
 impl StatementBody {
-    /// Placeholder body for an [`Amendment`]: the close of an invite that cannot exist.
-    pub(super) const INERT: Self = Self::CloseInvite(CloseInvite { invite: StatementId([0; 32]) });
-
     /// Stable name of the kind, for display and logs.
     pub fn kind(&self) -> &'static str {
         match self {
-            StatementBody::Grant(_) => "grant",
-            StatementBody::Invite(_) => "invite",
-            StatementBody::CloseInvite(_) => "close_invite",
-            StatementBody::Join(_) => "join",
+            Self::Grant(_) => "grant",
+            Self::Invite(_) => "invite",
+            Self::CloseInvite(_) => "close_invite",
+            Self::Join(_) => "join",
+            Self::Revoke(_) => "revoke",
+            Self::Succession(_) => "succession",
+            Self::Frontier(_) => "frontier",
+            Self::Retention(_) => "retention",
+            Self::Erasure(_) => "erasure",
+            Self::AcceptBaseline(_) => "accept_baseline",
         }
     }
 
     /// The invite that the statement references, which must be in its causal past.
     pub(super) fn invite(&self) -> Option<StatementId> {
         match self {
-            StatementBody::CloseInvite(close) => Some(close.invite),
-            StatementBody::Join(join) => Some(join.invite),
-            StatementBody::Grant(_) | StatementBody::Invite(_) => None,
+            Self::CloseInvite(close) => Some(close.invite),
+            Self::Join(join) => Some(join.invite),
+            Self::Grant(_)
+            | Self::Invite(_)
+            | Self::Revoke(_)
+            | Self::Succession(_)
+            | Self::Frontier(_)
+            | Self::Retention(_)
+            | Self::Erasure(_)
+            | Self::AcceptBaseline(_) => None,
+        }
+    }
+
+    /// The frontier part that the statement references, which must be in its causal past.
+    pub(super) fn part(&self) -> Option<StatementId> {
+        match self {
+            Self::Revoke(revoke) => revoke.frontier,
+            Self::Succession(succession) => succession.frontier,
+            Self::Frontier(part) => part.previous,
+            Self::Erasure(erasure) => Some(erasure.frontier),
+            Self::Grant(_)
+            | Self::Invite(_)
+            | Self::CloseInvite(_)
+            | Self::Join(_)
+            | Self::Retention(_)
+            | Self::AcceptBaseline(_) => None,
         }
     }
 
     /// Number of the kind in messages and signed bytes.
     fn number(&self) -> u32 {
         match self {
-            StatementBody::Grant(_) => 0,
-            StatementBody::Invite(_) => 1,
-            StatementBody::CloseInvite(_) => 2,
-            StatementBody::Join(_) => 3,
+            Self::Grant(_) => 0,
+            Self::Invite(_) => 1,
+            Self::CloseInvite(_) => 2,
+            Self::Join(_) => 3,
+            Self::Revoke(_) => 4,
+            Self::Succession(_) => 5,
+            Self::Frontier(_) => 6,
+            Self::Retention(_) => 7,
+            Self::Erasure(_) => 8,
+            Self::AcceptBaseline(_) => 9,
         }
     }
 
     fn to_bytes(&self) -> Vec<u8> {
         match self {
-            StatementBody::Grant(grant) => encode(grant),
-            StatementBody::Invite(invite) => encode(invite),
-            StatementBody::CloseInvite(close) => encode(close),
-            StatementBody::Join(join) => encode(join),
+            Self::Grant(grant) => encode(grant),
+            Self::Invite(invite) => encode(invite),
+            Self::CloseInvite(close) => encode(close),
+            Self::Join(join) => encode(join),
+            Self::Revoke(revoke) => encode(revoke),
+            Self::Succession(succession) => encode(succession),
+            Self::Frontier(part) => encode(part),
+            Self::Retention(policy) => encode(policy),
+            Self::Erasure(erasure) => encode(erasure),
+            Self::AcceptBaseline(accepted) => encode(accepted),
         }
     }
 
     fn from_bytes(kind: u32, bytes: &[u8]) -> Result<Self, StatementError> {
         Ok(match kind {
-            0 => StatementBody::Grant(decode(bytes, "grant")?),
-            1 => StatementBody::Invite(decode(bytes, "invite")?),
-            2 => StatementBody::CloseInvite(decode(bytes, "close of an invite")?),
-            3 => StatementBody::Join(decode(bytes, "join")?),
+            0 => Self::Grant(decode(bytes, "grant")?),
+            1 => Self::Invite(decode(bytes, "invite")?),
+            2 => Self::CloseInvite(decode(bytes, "close of an invite")?),
+            3 => Self::Join(decode(bytes, "join")?),
+            4 => Self::Revoke(decode(bytes, "revocation")?),
+            5 => Self::Succession(decode(bytes, "succession")?),
+            6 => Self::Frontier(decode(bytes, "frontier part")?),
+            7 => {
+                let what = "retention policy";
+                let why = "it exceeds a limit".to_owned();
+                let policy = Some(decode(bytes, what)?).filter(RetentionPolicy::is_valid);
+                Self::Retention(policy.ok_or(CodecError::Malformed { what, why })?)
+            }
+            8 => Self::Erasure(decode(bytes, "erasure")?),
+            9 => Self::AcceptBaseline(decode(bytes, "acceptance of a baseline")?),
             unknown => return Err(StatementError::UnknownKind(unknown)),
         })
     }
@@ -178,26 +241,44 @@ impl StatementBody {
     fn sign_into(&self, signable: Signable) -> Signable {
         let signable = signable.number(u64::from(self.number()));
         match self {
-            StatementBody::Grant(grant) => {
+            Self::Grant(grant) => {
                 let signable = sign_right(signable.bytes(&grant.member.0), grant.role, &grant.prefix);
                 sign_option(signable, grant.name.as_ref().map(|name| name.as_str().as_bytes()))
             }
-            StatementBody::Invite(invite) => {
+            Self::Invite(invite) => {
                 let signable = sign_right(signable.bytes(&invite.invite_key.0), invite.role, &invite.prefix);
                 let uses = invite.uses.map(|uses| u64::from(uses).to_be_bytes());
                 let expires = invite.expires.map(|time| time.0.to_be_bytes());
                 let signable = sign_option(signable, uses.as_ref().map(<[u8; 8]>::as_slice));
                 sign_option(signable, expires.as_ref().map(<[u8; 8]>::as_slice))
             }
-            StatementBody::CloseInvite(close) => signable.bytes(&close.invite.0),
-            StatementBody::Join(join) => signable
+            Self::CloseInvite(close) => signable.bytes(&close.invite.0),
+            Self::Join(join) => signable
                 .bytes(&join.invite.0)
                 .bytes(&join.invite_key.0)
                 .bytes(&join.member.0)
                 .bytes(join.name.as_str().as_bytes())
                 .bytes(&join.invite_signature.0)
                 .bytes(&join.member_signature.0),
+            Self::Revoke(Revoke { member, scope, .. }) => {
+                let signable = self.sign_part(signable).bytes(&member.0);
+                sign_option(signable, scope.as_ref().map(|scope| scope.as_str().as_bytes()))
+            }
+            Self::Succession(succession) => self.sign_part(signable).bytes(&succession.successor.0),
+            Self::Frontier(FrontierPart { entries, .. }) => {
+                let signable = self.sign_part(signable).number(entries.len() as u64);
+                entries.iter().fold(signable, |signable, entry| {
+                    signable.bytes(&entry.item.0).number(entry.seq).bytes(&entry.hash)
+                })
+            }
+            Self::Retention(_) | Self::Erasure(_) | Self::AcceptBaseline(_) => {
+                self.sign_part(signable).bytes(&self.to_bytes())
+            }
         }
+    }
+
+    fn sign_part(&self, signable: Signable) -> Signable {
+        sign_option(signable, self.part().as_ref().map(|part| part.0.as_slice()))
     }
 }
 
@@ -207,7 +288,7 @@ fn sign_right(signable: Signable, role: Role, prefix: &Option<Prefix>) -> Signab
 }
 
 /// Appends an optional field as a count, 0 or 1, followed by the field.
-pub(super) fn sign_option(signable: Signable, field: Option<&[u8]>) -> Signable {
+fn sign_option(signable: Signable, field: Option<&[u8]>) -> Signable {
     match field {
         None => signable.number(0),
         Some(field) => signable.number(1).bytes(field),
@@ -314,16 +395,12 @@ impl Statement {
 
     /// The bytes that the issuer signs. Their hash is the statement ID.
     pub fn signable(&self) -> Signable {
-        self.body.sign_into(self.signable_head())
-    }
-
-    fn signable_head(&self) -> Signable {
         let head = Signable::new("starling/statement")
             .bytes(self.space.as_bytes())
             .bytes(self.issuer.as_bytes())
             .number(self.tips.len() as u64);
         let tips = self.tips.iter().fold(head, |signable, tip| signable.bytes(&tip.0));
-        tips.number(self.time.0.cast_unsigned())
+        self.body.sign_into(tips.number(self.time.0.cast_unsigned()))
     }
 
     /// The statement ID: the hash of the signed bytes.
@@ -333,29 +410,34 @@ impl Statement {
 
     /// Encodes the statement for the wire and the store.
     pub fn to_bytes(&self) -> Vec<u8> {
-        self.encode_with(self.body.number(), self.body.to_bytes())
-    }
-
-    fn encode_with(&self, kind: u32, body: Vec<u8>) -> Vec<u8> {
         encode(&Envelope {
             space: self.space,
             issuer: self.issuer,
             tips: self.tips.clone(),
             time: self.time,
-            kind,
-            body: body.into(),
+            kind: self.body.number(),
+            body: self.body.to_bytes().into(),
             signature: self.signature,
         })
     }
 
     /// Decodes a statement without checking signatures. Unknown fields are skipped. An unknown kind is a distinct
-    /// error, and so is an [`Amendment`], which only [`VerifiedStatement::from_bytes`] decodes.
+    /// error.
     ///
     /// # Errors
     /// [`StatementError`], but never for a signature.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, StatementError> {
-        let Content { statement, amendment } = Content::from_bytes(bytes)?;
-        amendment.map_or(Ok(statement), |amendment| Err(StatementError::UnknownKind(amendment.number())))
+        if bytes.len() > STATEMENT_BYTES_MAX {
+            return Err(StatementError::TooLong(bytes.len()));
+        }
+        let Envelope { space, issuer, tips, time, kind, body, signature } = decode(bytes, "statement")?;
+        let body = StatementBody::from_bytes(kind, &body)?;
+        let statement = Self { space, issuer, tips, time, body, signature };
+        // The sender's encoding can be shorter than this node's, which must also fit the limit to be readable later.
+        match statement.to_bytes().len() {
+            stored if stored > STATEMENT_BYTES_MAX => Err(StatementError::TooLong(stored)),
+            _ => Ok(statement),
+        }
     }
 
     /// Checks every signature: the issuer's, and those inside a join.
@@ -363,104 +445,34 @@ impl Statement {
     /// # Errors
     /// [`BadSignature`] if one is invalid.
     pub fn verify(self) -> Result<VerifiedStatement, BadSignature> {
-        Content { statement: self, amendment: None }.verify()
-    }
-}
-
-/// A statement of any kind. With an amendment, the body is [`StatementBody::INERT`].
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Content {
-    pub(super) statement: Statement,
-    pub(super) amendment: Option<Box<Amendment>>,
-}
-
-impl Content {
-    pub(super) fn from_bytes(bytes: &[u8]) -> Result<Self, StatementError> {
-        if bytes.len() > STATEMENT_BYTES_MAX {
-            return Err(StatementError::TooLong(bytes.len()));
-        }
-        let Envelope { space, issuer, tips, time, kind, body, signature } = decode(bytes, "statement")?;
-        let amendment = Amendment::from_bytes(kind, &body)?.map(Box::new);
-        let body =
-            if amendment.is_some() { StatementBody::INERT } else { StatementBody::from_bytes(kind, &body)? };
-        let content = Self { statement: Statement { space, issuer, tips, time, body, signature }, amendment };
-        // The sender's encoding can be shorter than this node's, which must also fit the limit to be readable later.
-        match content.amendment.as_ref().map(|_| content.to_bytes().len()) {
-            Some(stored) if stored > STATEMENT_BYTES_MAX => Err(StatementError::TooLong(stored)),
-            _ => Ok(content),
-        }
-    }
-
-    pub(super) fn to_bytes(&self) -> Vec<u8> {
-        match &self.amendment {
-            Some(amendment) => self.statement.encode_with(amendment.number(), amendment.to_bytes()),
-            None => self.statement.to_bytes(),
-        }
-    }
-
-    pub(super) fn signable(&self) -> Signable {
-        match &self.amendment {
-            Some(amendment) => amendment.sign_into(self.statement.signable_head()),
-            None => self.statement.signable(),
-        }
-    }
-
-    pub(super) fn verify(self) -> Result<VerifiedStatement, BadSignature> {
-        let statement = &self.statement;
         let signable = self.signable();
-        verify(statement.issuer, &signable, &statement.signature)?;
-        if let StatementKind::Join(join) = self.kind() {
-            join.verify(statement.space)?;
+        verify(self.issuer, &signable, &self.signature)?;
+        if let StatementBody::Join(join) = &self.body {
+            join.verify(self.space)?;
         }
-        Ok(VerifiedStatement { id: StatementId(signable.hash()), content: self })
+        Ok(VerifiedStatement { id: StatementId(signable.hash()), statement: self })
     }
 
     /// Skips the signature check. Only for a trial on a copy of the charter that is then discarded.
     pub(super) fn for_trial(self) -> VerifiedStatement {
-        VerifiedStatement { id: StatementId(self.signable().hash()), content: self }
+        VerifiedStatement { id: self.id(), statement: self }
     }
 }
 
 /// A statement whose signatures were checked.
-///
-/// Match on [`Self::kind`], not on `body`, which is a placeholder for an [`Amendment`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VerifiedStatement {
     id: StatementId,
-    content: Content,
+    statement: Statement,
 }
 
 impl VerifiedStatement {
-    /// The statement's kind and content.
-    #[must_use]
-    pub fn kind(&self) -> StatementKind<'_> {
-        self.content.kind()
-    }
-
-    /// The content, if [`StatementBody`] does not list its kind.
-    #[must_use]
-    pub fn amendment(&self) -> Option<&Amendment> {
-        self.content.amendment.as_deref()
-    }
-
-    /// Encodes the statement for the wire and the store.
-    #[must_use]
-    pub fn to_bytes(&self) -> Vec<u8> {
-        self.content.to_bytes()
-    }
-
-    /// The bytes that the issuer signed.
-    #[must_use]
-    pub fn signable(&self) -> Signable {
-        self.content.signable()
-    }
-
     /// Decodes a statement and checks its signatures.
     ///
     /// # Errors
     /// [`StatementError`] if the encoding or a signature is invalid.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, StatementError> {
-        Ok(Content::from_bytes(bytes)?.verify()?)
+        Ok(Statement::from_bytes(bytes)?.verify()?)
     }
 
     /// The statement ID.
@@ -473,6 +485,6 @@ impl Deref for VerifiedStatement {
     type Target = Statement;
 
     fn deref(&self) -> &Statement {
-        &self.content.statement
+        &self.statement
     }
 }

@@ -1,7 +1,7 @@
 //! Finds the memberships and removals that a concurrent removal has *struck* (cancelled), so that the node can warn of
 //! them. It lists only those whose loss still matters: a right that is gone, or a removal that is undone.
 
-use super::{Charter, InviteState, StatementKind, covers};
+use super::{Charter, InviteState, StatementBody, covers};
 use crate::id::{AuthorKey, StatementId};
 
 /// The lasting effect of a struck statement.
@@ -24,27 +24,27 @@ impl Charter {
     }
 
     fn effect_of_striking(&self, at: usize) -> Option<Struck> {
-        let (key, has_right) = match self.graph.statement(at).kind() {
+        let (key, has_right) = match &self.graph.statement(at).body {
             _ if self.authority.gives(at) => return None,
-            StatementKind::Grant(grant) => {
+            StatementBody::Grant(grant) => {
                 (grant.member, covers(&self.rights_of(grant.member), grant.role, grant.prefix.as_ref()))
             }
-            StatementKind::Join(join) => (join.member, self.has_joined(join.member, join.invite)),
-            StatementKind::Succession(next) => (next.successor, self.is_member(next.successor)),
+            StatementBody::Join(join) => (join.member, self.has_joined(join.member, join.invite)),
+            StatementBody::Succession(next) => (next.successor, self.is_member(next.successor)),
             _ if self.authority.stands(at) => return None,
-            StatementKind::Revoke(revoke) => {
+            StatementBody::Revoke(revoke) => {
                 let is_back = self.authority.has_title_within(revoke.member, revoke.scope.as_ref());
                 return is_back.then_some(Struck::Revocation(revoke.member));
             }
-            StatementKind::CloseInvite(close) => {
+            StatementBody::CloseInvite(close) => {
                 let is_closed = self.invite(close.invite).is_none_or(InviteState::is_closed);
                 return (!is_closed).then_some(Struck::Close(close.invite));
             }
-            StatementKind::Invite(_)
-            | StatementKind::Frontier(_)
-            | StatementKind::Retention(_)
-            | StatementKind::Erasure(_)
-            | StatementKind::AcceptBaseline(_) => return None,
+            StatementBody::Invite(_)
+            | StatementBody::Frontier(_)
+            | StatementBody::Retention(_)
+            | StatementBody::Erasure(_)
+            | StatementBody::AcceptBaseline(_) => return None,
         };
         // A key that was revoked by name, or admitted again and then retired, is out on purpose.
         let is_settled = has_right

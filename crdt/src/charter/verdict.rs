@@ -10,7 +10,7 @@ use super::authority::{Act, Authorised, TitleId};
 use super::graph::Closure;
 use super::{
     Accepted, Charter, CloseInvite, Grant, Invite, InviteState, Join, MissingTips, Prefix, Revoke, Right,
-    Role, StatementKind, Succession, VerifiedStatement,
+    Role, StatementBody, Succession, VerifiedStatement,
 };
 use crate::id::{AuthorKey, StatementId};
 use crate::limits::TITLE_KEYS_MAX;
@@ -66,30 +66,30 @@ impl Charter {
     pub(super) fn authorise(&self, statement: &VerifiedStatement) -> Result<Authorised, VoidReason> {
         let cited = self.cited(&statement.tips).map_err(|_| VoidReason::CitesVoid)?;
         let issuer = statement.issuer;
-        let before = self.last_cited_entry(statement.kind(), &cited)?;
-        let (act, prefix) = match statement.kind() {
-            StatementKind::Grant(Grant { member, role, prefix, .. }) => {
+        let before = self.last_cited_entry(&statement.body, &cited)?;
+        let (act, prefix) = match &statement.body {
+            StatementBody::Grant(Grant { member, role, prefix, .. }) => {
                 (Act::Grant { member: *member, right: Right { role: *role, prefix: prefix.clone() } }, prefix)
             }
-            StatementKind::Invite(Invite { role, prefix, .. }) => (Act::Invite { role: *role }, prefix),
-            StatementKind::CloseInvite(CloseInvite { invite }) => {
+            StatementBody::Invite(Invite { role, prefix, .. }) => (Act::Invite { role: *role }, prefix),
+            StatementBody::CloseInvite(CloseInvite { invite }) => {
                 let (invite, state) = self.invite_within(*invite, &cited)?;
                 (Act::Close { invite }, &state.invite().prefix)
             }
-            StatementKind::Join(join) => return self.authorise_join(issuer, join, &cited),
-            StatementKind::Revoke(Revoke { member, scope, .. }) => {
+            StatementBody::Join(join) => return self.authorise_join(issuer, join, &cited),
+            StatementBody::Revoke(Revoke { member, scope, .. }) => {
                 (Act::Revoke { member: *member, scope: scope.clone() }, scope)
             }
-            StatementKind::Succession(succession) => {
+            StatementBody::Succession(succession) => {
                 return self.authorise_succession(issuer, succession, &cited);
             }
-            StatementKind::Retention(_) | StatementKind::Erasure(_) => (Act::Record, &None),
-            StatementKind::AcceptBaseline(_) => {
+            StatementBody::Retention(_) | StatementBody::Erasure(_) => (Act::Record, &None),
+            StatementBody::AcceptBaseline(_) => {
                 // Older releases stall on this kind, so it must not be a way for any member to opt in.
                 let has_opted_in = self.retention.values().any(|at| cited.contains(*at));
                 return Authorised::by(Act::Record, self.authority.support(issuer, &cited, |_| has_opted_in));
             }
-            StatementKind::Frontier(part) => {
+            StatementBody::Frontier(part) => {
                 // Items must ascend from one part to the next.
                 if before.zip(part.entries.first()).is_some_and(|(before, first)| before.item >= first.item) {
                     return Err(VoidReason::CitesVoid);
@@ -103,14 +103,14 @@ impl Charter {
     /// Checks that the frontier part which a statement references is in its causal past, and returns its last entry.
     fn last_cited_entry(
         &self,
-        kind: StatementKind<'_>,
+        body: &StatementBody,
         cited: &Closure,
     ) -> Result<Option<&Accepted>, VoidReason> {
         let last_entry = |part| {
             let part = self.graph.position(part).filter(|part| cited.contains(*part));
             part.and_then(|part| self.entries(part).last()).ok_or(VoidReason::CitesVoid)
         };
-        kind.part().map(last_entry).transpose()
+        body.part().map(last_entry).transpose()
     }
 
     /// Authorises a succession. The new key must have no title in the statement's past.

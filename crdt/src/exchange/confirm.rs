@@ -151,7 +151,7 @@ impl Body for Ack {
 
 /// The wire format of a signed message. The body is signed as bytes, so newer versions can add fields to it.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
-pub(crate) struct Envelope {
+pub struct Envelope {
     #[n(0)]
     pub(crate) author: AuthorKey,
     #[n(1)]

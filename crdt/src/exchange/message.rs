@@ -1,8 +1,13 @@
 //! The wire format of anti-entropy requests and responses. Each request gets exactly one response.
+//!
+//! A *notice* is a request to a neighbour about anything but statements and differing items, such as a membership view,
+//! expiring entries or a gossip key. Most are one-way, and are acknowledged with `Done`.
 
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Decoder, Encode};
 
+use super::confirm::Envelope;
+use super::retention::{self, RetentionRequest, Summary};
 use super::tiles::Tiles;
 use crate::bounded::decode_list;
 use crate::codec::{self, CodecError, Signable};
@@ -10,6 +15,9 @@ use crate::history::ItemKey;
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, Position, SpaceId, StatementId};
 use crate::incarnation::Incarnation;
 use crate::limits::EXCHANGE_FRAME_BYTES_MAX;
+use crate::presence::{Liveness, Progress, Roster, View};
+use crate::proof::ForkProof;
+use crate::seal::EpochKey;
 
 /// Version of the anti-entropy protocol that this node implements.
 #[doc(alias = "anti-entropy version")]
@@ -20,6 +28,10 @@ pub const EXCHANGE_VERSION: u32 = 0;
 /// Two million such elements fit in a frame, and each can take 500 bytes of memory. No honest list reaches the limit: a
 /// statement or delta takes at least 128 bytes, and other lists are shorter.
 const LISTED_MAX: usize = EXCHANGE_FRAME_BYTES_MAX / 128;
+/// Maximum signed items in one notice. This many heartbeats of maximum size fit in a frame.
+pub(crate) const NOTICE_ITEMS_MAX: usize = 128;
+/// Maximum items in the response to a [`Request::List`].
+pub(crate) const LISTED_ITEMS_MAX: u64 = 4_096;
 /// Maximum characters decoded from a refusal reason, which is untrusted text shown to users.
 const REASON_CHARS_MAX: usize = 256;
 
@@ -28,6 +40,13 @@ fn decode_listed<'b, C, T: Decode<'b, C>>(
     ctx: &mut C,
 ) -> Result<Vec<T>, minicbor::decode::Error> {
     decode_list(d, ctx, LISTED_MAX, "elements in one list")
+}
+
+fn decode_items<'b, C, T: Decode<'b, C>>(
+    d: &mut Decoder<'b>,
+    ctx: &mut C,
+) -> Result<Vec<T>, minicbor::decode::Error> {
+    decode_list(d, ctx, NOTICE_ITEMS_MAX, "items in a notice")
 }
 
 fn decode_reason<C>(d: &mut Decoder<'_>, _: &mut C) -> Result<String, minicbor::decode::Error> {
@@ -120,6 +139,108 @@ pub enum Request {
     /// Requests the responder's sync status and the names of some items.
     #[n(8)]
     Look(#[n(0)] Look),
+    /// Asks for the items that follow one in the order of document names and actors. It is answered with
+    /// [`Response::Ranges`] that hold one list, which is empty at the end or if `after` is unknown.
+    #[n(41)]
+    List {
+        /// The space.
+        #[n(0)]
+        space: SpaceId,
+        /// The last item that the requester has listed.
+        #[n(1)]
+        after: Option<ItemKey>,
+        /// Maximum number of items.
+        #[n(2)]
+        limit: u64,
+    },
+    /// Asks for baselines and receipts, or for blobs.
+    #[n(40)]
+    Retention(#[n(0)] SpaceId, #[n(1)] RetentionRequest),
+    /// The sender's progress after fetching changes by anti-entropy, which gossip will not deliver.
+    #[n(20)]
+    Fetched(#[n(0)] SpaceId, #[n(1)] Progress),
+    /// Acknowledgements being forwarded to the requester.
+    #[n(16)]
+    Acks {
+        /// The space.
+        #[n(0)]
+        space: SpaceId,
+        /// The signed acknowledgements, each with its hop count.
+        #[cbor(n(1), decode_with = "decode_items")]
+        acks: Vec<(Envelope, u8)>,
+    },
+    /// The sender's membership view.
+    #[n(17)]
+    View {
+        /// The space.
+        #[n(0)]
+        space: SpaceId,
+        /// The view.
+        #[n(1)]
+        view: View,
+    },
+    /// Heartbeats that the receiver's membership view lacked.
+    #[n(18)]
+    Heartbeats {
+        /// The space.
+        #[n(0)]
+        space: SpaceId,
+        /// The encoded heartbeats, each with its age in milliseconds and the member's liveness according to the sender.
+        #[cbor(n(1), decode_with = "decode_items")]
+        heartbeats: Vec<(ByteVec, u64, Liveness)>,
+    },
+    /// The sender's roster. It goes only to a leaf whose greeting showed another.
+    #[n(42)]
+    Roster(#[n(0)] SpaceId, #[n(1)] Roster),
+    /// True if the sender can spare this connection.
+    #[n(19)]
+    WellConnected(#[n(0)] bool),
+    /// A digest of the sender's expiring entries. A receiver that differs replies with its own.
+    #[n(24)]
+    EntryDigest {
+        /// The space.
+        #[n(0)]
+        space: SpaceId,
+        /// The digest.
+        #[n(1)]
+        digest: Box<[u64; 32]>,
+        /// True if this is a reply to the receiver's digest.
+        #[n(2)]
+        is_reply: bool,
+    },
+    /// Expiring entries.
+    #[n(25)]
+    Entries {
+        /// The space.
+        #[n(0)]
+        space: SpaceId,
+        /// The signed entries, each with its remaining milliseconds.
+        #[cbor(n(1), decode_with = "decode_items")]
+        entries: Vec<(Envelope, u32)>,
+    },
+    /// The sender's epoch key.
+    #[n(32)]
+    GossipKey {
+        /// The space.
+        #[n(0)]
+        space: SpaceId,
+        /// The hash of the removals that were in effect when the key was generated.
+        #[cbor(n(1), with = "minicbor::bytes")]
+        covers: [u8; 32],
+        /// The key.
+        #[n(2)]
+        key: EpochKey,
+    },
+    /// A fork proof that the receiver may lack.
+    #[n(33)]
+    Fork {
+        /// The space.
+        #[n(0)]
+        space: SpaceId,
+        /// The proof.
+        #[n(1)]
+        proof: Box<ForkProof>,
+    },
 }
 
 impl Request {
@@ -132,8 +253,46 @@ impl Request {
             | Self::Fetch { space, .. }
             | Self::Offer { space, .. }
             | Self::Confirm { space, .. }
-            | Self::Look(Look { space, .. }) => Some(*space),
-            Self::Hello(_) | Self::Join(_) => None,
+            | Self::Look(Look { space, .. })
+            | Self::List { space, .. }
+            | Self::Retention(space, _)
+            | Self::Fetched(space, _)
+            | Self::Acks { space, .. }
+            | Self::View { space, .. }
+            | Self::Heartbeats { space, .. }
+            | Self::Roster(space, _)
+            | Self::EntryDigest { space, .. }
+            | Self::Entries { space, .. }
+            | Self::GossipKey { space, .. }
+            | Self::Fork { space, .. } => Some(*space),
+            Self::Hello(_) | Self::Join(_) | Self::WellConnected(_) => None,
+        }
+    }
+
+    /// Returns true for a notice.
+    pub fn is_notice(&self) -> bool {
+        match self {
+            Self::Hello(_)
+            | Self::Statements { .. }
+            | Self::TakeStatements { .. }
+            | Self::Reconcile { .. }
+            | Self::Fetch { .. }
+            | Self::Offer { .. }
+            | Self::Join(_)
+            | Self::Confirm { .. }
+            | Self::Look(_) => false,
+            Self::List { .. }
+            | Self::Retention(..)
+            | Self::Fetched(..)
+            | Self::Acks { .. }
+            | Self::View { .. }
+            | Self::Heartbeats { .. }
+            | Self::Roster(..)
+            | Self::WellConnected(_)
+            | Self::EntryDigest { .. }
+            | Self::Entries { .. }
+            | Self::GossipKey { .. }
+            | Self::Fork { .. } => true,
         }
     }
 }
@@ -160,7 +319,7 @@ pub enum Response {
         #[n(3)]
         tips: Vec<StatementId>,
     },
-    /// Response to `TakeStatements` and `Offer`.
+    /// Response to `TakeStatements`, `Offer` and the one-way notices.
     #[n(2)]
     Done,
     /// Response to `Reconcile`: one entry per range, in order; `None` if the fingerprints are equal.
@@ -188,6 +347,28 @@ pub enum Response {
     /// Response to `Look`.
     #[n(9)]
     Looked(#[n(0)] Standing),
+    /// Response to a `Retention` request for the status.
+    #[n(40)]
+    Retention {
+        /// The space.
+        #[n(0)]
+        space: SpaceId,
+        /// The responder's baselines and receipts.
+        #[n(1)]
+        summary: Summary,
+        /// The signed headers of the baselines that the requester has not processed.
+        #[cbor(n(2), decode_with = "retention::decode_listed")]
+        headers: Vec<Envelope>,
+        /// The signed receipts after the requester's cursor.
+        #[cbor(n(3), decode_with = "retention::decode_listed")]
+        receipts: Vec<Envelope>,
+        /// The cursor after these receipts, and true if more follow.
+        #[n(4)]
+        next: (u64, bool),
+    },
+    /// Response to a `Retention` request for blobs.
+    #[n(41)]
+    Blobs(#[cbor(n(0), decode_with = "retention::decode_listed")] Vec<ByteVec>),
     /// A temporary refusal.
     #[n(7)]
     Busy {
@@ -378,4 +559,21 @@ pub fn decode_message<'b, T: Decode<'b, ()>>(bytes: &'b [u8]) -> Result<T, Messa
     }
     let rest = bytes.get(decoder.position()..).unwrap_or_default();
     Ok(codec::decode(rest, "exchange message")?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::encode;
+    use crate::gossip::Frame;
+
+    #[test]
+    fn listings_and_combined_deltas_have_their_documented_encoding() {
+        let list = Request::List { space: SpaceId([1; 32]), after: Some(ItemKey([2; 16])), limit: 3 };
+        assert_eq!(
+            encode(&list),
+            [&[0x82, 24, 41, 0x83, 0x58, 32][..], &[1; 32], &[0x50], &[2; 16], &[3]].concat()
+        );
+        assert_eq!(encode(&Frame::Deltas(None, Vec::new())), [0x82, 17, 0x82, 0xf6, 0x80]);
+    }
 }

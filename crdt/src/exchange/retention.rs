@@ -6,8 +6,8 @@
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Decoder, Encode};
 
+use super::MessageError;
 use super::confirm::{Body, Envelope, Signed};
-use super::{MessageError, decode_message};
 use crate::bounded::decode_list;
 use crate::codec::CodecError;
 use crate::id::{SpaceId, StatementId};
@@ -117,7 +117,7 @@ fn decode_ids<C>(d: &mut Decoder<'_>, ctx: &mut C) -> Result<Vec<BaselineId>, mi
     decode_list(d, ctx, OFFERED_MAX + PROCESSED_MAX, "baselines")
 }
 
-fn decode_listed<'b, C, T: Decode<'b, C>>(
+pub(super) fn decode_listed<'b, C, T: Decode<'b, C>>(
     d: &mut Decoder<'b>,
     ctx: &mut C,
 ) -> Result<Vec<T>, minicbor::decode::Error> {
@@ -135,39 +135,18 @@ pub enum RetentionRequest {
     Blobs(#[cbor(n(0), decode_with = "decode_listed")] Vec<BlobId>, #[n(1)] Option<u64>),
 }
 
-/// Further kinds of [`super::Response`], in the same numbering.
-#[derive(Clone, PartialEq, Debug, Encode, Decode)]
-pub(crate) enum RetentionResponse {
-    #[n(40)]
-    Status {
-        #[n(0)]
-        space: SpaceId,
-        #[n(1)]
-        summary: Summary,
-        #[cbor(n(2), decode_with = "decode_listed")]
-        headers: Vec<Envelope>,
-        #[cbor(n(3), decode_with = "decode_listed")]
-        receipts: Vec<Envelope>,
-        /// The cursor after these receipts, and true if more follow.
-        #[n(4)]
-        next: (u64, bool),
-    },
-    #[n(41)]
-    Blobs(#[cbor(n(0), decode_with = "decode_listed")] Vec<ByteVec>),
-}
-
 /// A response about retention, with its signatures and hashes checked.
 #[derive(Clone, Debug)]
-pub struct RetentionAnswer(pub(crate) Screened);
-
-#[derive(Clone, Debug)]
-pub(crate) enum Screened {
+pub enum RetentionAnswer {
+    /// The responder's baselines and receipts.
     Status(SpaceId, Status),
+    /// Blobs, each with its hash.
     Blobs(Vec<(BlobId, Vec<u8>)>),
 }
 
+/// A peer's baselines and receipts in one space.
 #[derive(Clone, Debug)]
-pub(crate) struct Status {
+pub struct Status {
     pub(crate) summary: Summary,
     pub(crate) headers: Vec<Signed<Header>>,
     pub(crate) receipts: Vec<Signed<Receipt>>,
@@ -175,33 +154,29 @@ pub(crate) struct Status {
 }
 
 impl RetentionAnswer {
-    pub(crate) fn screen(body: &[u8]) -> Result<Self, MessageError> {
+    /// Verifies the fields of a [`Response::Retention`](super::Response::Retention).
+    pub(crate) fn status(
+        space: SpaceId,
+        summary: Summary,
+        headers: Vec<Envelope>,
+        receipts: Vec<Envelope>,
+        next: (u64, bool),
+    ) -> Result<Self, MessageError> {
         let malformed = |error: BeaconError| CodecError::Malformed {
             what: "baseline or receipt",
             why: error.to_string(),
         };
-        Ok(decode_message::<RetentionResponse>(body)?.screen().map_err(malformed)?)
+        let receipts = receipts.into_iter().filter(|receipt| receipt.body.len() <= RECEIPT_BYTES_MAX);
+        let receipts = receipts.map(|receipt| Signed::verify(space, receipt));
+        let receipts = receipts.collect::<Result<_, _>>().map_err(malformed)?;
+        let headers = headers.into_iter().take(OFFERED_MAX).map(|header| Signed::verify(space, header));
+        let headers = headers.collect::<Result<_, _>>().map_err(malformed)?;
+        Ok(Self::Status(space, Status { summary, headers, receipts, next }))
     }
-}
 
-impl RetentionResponse {
-    fn screen(self) -> Result<RetentionAnswer, BeaconError> {
-        Ok(RetentionAnswer(match self {
-            Self::Status { space, summary, headers, receipts, next } => {
-                let headers =
-                    headers.into_iter().take(OFFERED_MAX).map(|header| Signed::verify(space, header));
-                let receipts = receipts.into_iter().filter(|receipt| receipt.body.len() <= RECEIPT_BYTES_MAX);
-                let receipts =
-                    receipts.map(|receipt| Signed::verify(space, receipt)).collect::<Result<_, _>>()?;
-                Screened::Status(
-                    space,
-                    Status { summary, headers: headers.collect::<Result<_, _>>()?, receipts, next },
-                )
-            }
-            Self::Blobs(blobs) => {
-                let blobs = blobs.into_iter().filter(|blob| blob.len() <= BLOB_BYTES_MAX);
-                Screened::Blobs(blobs.map(|blob| (BlobId::of(&blob), blob.into())).collect())
-            }
-        }))
+    /// Hashes the blobs of a response, and drops those that are too long.
+    pub(crate) fn blobs(blobs: Vec<ByteVec>) -> Self {
+        let blobs = blobs.into_iter().filter(|blob| blob.len() <= BLOB_BYTES_MAX);
+        Self::Blobs(blobs.map(|blob| (BlobId::of(&blob), blob.into())).collect())
     }
 }

@@ -3,22 +3,25 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, RwLock};
+use std::time::Duration;
 
 use minicbor::bytes::ByteVec;
 
 use super::{
-    ExtendedFrame, Frame, Refused, ScreenedAnnouncement, ScreenedAnswer, ScreenedDelta, ScreenedFrame,
-    ScreenedMessage, ScreenedNotice, ScreenedRequest, ScreenedStatement,
+    Frame, Refused, ScreenedAnnouncement, ScreenedAnswer, ScreenedDelta, ScreenedFrame, ScreenedRequest,
+    ScreenedStatement,
 };
 use crate::admission::{screen_deltas, screen_encoded_delta};
 use crate::charter::VerifiedStatement;
 use crate::codec::{self, CodecError};
 use crate::delta::{Delta, VerifiedAnnouncement};
+use crate::exchange::confirm::{ACK_BYTES_MAX, Signed};
+use crate::exchange::retention::RetentionAnswer;
 use crate::exchange::{MessageError, Request, Response, decode_message};
 use crate::id::{Actor, SpaceId, Topic};
 use crate::incarnation::{Incarnation, IncarnationFault, VerifiedIncarnation};
 use crate::locks::unpoisoned;
-use crate::presence::VerifiedBeacon;
+use crate::presence::{BeaconError, Hearsay, VerifiedBeacon};
 use crate::seal::{self, EpochKey};
 
 /// The keys and incarnations that the replica shares with its screener.
@@ -98,21 +101,16 @@ impl Screener {
     }
 
     /// Decrypts and validates a gossip payload.
-    #[doc(alias = "validate_message")]
-    pub fn screen_message(&self, topic: Topic, payload: &[u8]) -> (Option<SpaceId>, ScreenedMessage) {
-        let refused = |why| ScreenedMessage::Frame(ScreenedFrame::Refused(why));
-        let Some((space, key)) = self.space(topic) else { return (None, refused(Refused::UnknownTopic)) };
-        (Some(space), self.open(space, &key, payload).unwrap_or_else(refused))
+    #[doc(alias = "validate_gossip")]
+    pub fn screen_gossip(&self, topic: Topic, payload: &[u8]) -> (Option<SpaceId>, ScreenedFrame) {
+        let Some((space, key)) = self.space(topic) else {
+            return (None, ScreenedFrame::Refused(Refused::UnknownTopic));
+        };
+        (Some(space), self.open(space, &key, payload).unwrap_or_else(ScreenedFrame::Refused))
     }
 
-    fn open(&self, space: SpaceId, key: &EpochKey, payload: &[u8]) -> Result<ScreenedMessage, Refused> {
-        let plain = seal::open(key, payload)?;
-        match codec::decode(&plain, "gossip frame") {
-            Err(CodecError::UnknownKind { .. }) => {
-                codec::decode::<ExtendedFrame>(&plain, "gossip frame")?.screen(self, space)
-            }
-            frame => self.screen_frame(space, frame?).map(ScreenedMessage::Frame),
-        }
+    fn open(&self, space: SpaceId, key: &EpochKey, payload: &[u8]) -> Result<ScreenedFrame, Refused> {
+        self.screen_frame(space, codec::decode(&seal::open(key, payload)?, "gossip frame")?)
     }
 
     fn screen_frame(&self, space: SpaceId, frame: Frame) -> Result<ScreenedFrame, Refused> {
@@ -125,6 +123,14 @@ impl Screener {
                 let screened = self.screen_deltas([Ok((delta, incarnation))].into_iter()).pop();
                 screened.map(ScreenedFrame::Delta).ok_or(Refused::Crash)
             }
+            Frame::Deltas(incarnation, deltas) => {
+                let incarnation = incarnation.map(|attached| self.verified(attached)).transpose()?;
+                if deltas.iter().any(|delta| delta.space != space) {
+                    return Err(Refused::ForeignSpace);
+                }
+                let deltas = deltas.into_iter().map(|delta| Ok((delta, incarnation.clone())));
+                Ok(ScreenedFrame::Deltas(self.screen_deltas(deltas)))
+            }
             Frame::Announcement { incarnation, announcement } => {
                 let attached = incarnation.map(|attached| self.verified(attached)).transpose()?;
                 let known = attached.clone().or_else(|| self.incarnation(announcement.actor));
@@ -136,6 +142,7 @@ impl Screener {
                     }
                 }))
             }
+            Frame::Entry(envelope) => Ok(ScreenedFrame::Entry(Signed::verify(space, envelope)?)),
             Frame::Statement(bytes) => {
                 let statement = VerifiedStatement::from_bytes(&bytes)?;
                 if statement.space != space {
@@ -150,11 +157,14 @@ impl Screener {
                 }
                 Ok(ScreenedFrame::Beacon(beacon))
             }
+            Frame::ConfirmRequest(envelope) => {
+                Ok(ScreenedFrame::ConfirmRequest(Signed::verify(space, envelope)?))
+            }
         }
     }
 
     /// Returns one result for each delta, which comes with the incarnation that was attached to it.
-    pub(super) fn screen_deltas(
+    fn screen_deltas(
         &self,
         deltas: impl Iterator<Item = Result<(Delta, Option<VerifiedIncarnation>), Refused>>,
     ) -> Vec<ScreenedDelta> {
@@ -213,7 +223,8 @@ impl Screener {
         self.screen_answer_on(bytes, &|work| work())
     }
 
-    pub(crate) fn screen_answer_on(&self, bytes: &[u8], spread: Spread<'_>) -> ScreenedAnswer {
+    /// Like [`Self::screen_answer`], but verifies a large response on the threads of `spread`.
+    pub fn screen_answer_on(&self, bytes: &[u8], spread: Spread<'_>) -> ScreenedAnswer {
         match decode_message(bytes) {
             Ok(Response::Deltas { incarnations, deltas, more }) => {
                 let incarnations: BTreeMap<Actor, VerifiedIncarnation> = incarnations
@@ -228,6 +239,11 @@ impl Screener {
                 ScreenedAnswer::Statements { statements: screened(&statements), lacking, more, tips }
             }
             Ok(Response::Joined(statements)) => ScreenedAnswer::Joined(screened(&statements)),
+            Ok(Response::Retention { space, summary, headers, receipts, next }) => {
+                RetentionAnswer::status(space, summary, headers, receipts, next)
+                    .map_or_else(ScreenedAnswer::Malformed, ScreenedAnswer::Retention)
+            }
+            Ok(Response::Blobs(blobs)) => ScreenedAnswer::Retention(RetentionAnswer::blobs(blobs)),
             Ok(response) => ScreenedAnswer::Plain(response),
             Err(error) => ScreenedAnswer::Malformed(error),
         }
@@ -242,23 +258,47 @@ impl Screener {
         Ok(self.screen(decode_message(bytes)?))
     }
 
-    /// Decodes and validates a notice.
-    pub(crate) fn screen_notice(&self, bytes: &[u8]) -> Result<ScreenedNotice, MessageError> {
-        let screened = ScreenedNotice::screen(decode_message(bytes)?, |space| self.has_space(space));
-        Ok(screened.unwrap_or_else(ScreenedNotice::Refused))
-    }
-
     /// Validates a decoded request.
     #[doc(alias = "validate")]
     pub fn screen(&self, request: Request) -> ScreenedRequest {
-        match request {
-            // Check signatures only for this node's spaces, so that requests for other spaces cost nothing.
+        self.verify_request(request).unwrap_or_else(ScreenedRequest::Refused)
+    }
+
+    /// Checks signatures only for this node's spaces, so that requests for other spaces cost nothing. Their signed
+    /// content is dropped.
+    fn verify_request(&self, request: Request) -> Result<ScreenedRequest, Refused> {
+        let is_held = request.space().is_some_and(|space| self.has_space(space));
+        Ok(match request {
             Request::TakeStatements { space, statements } => ScreenedRequest::TakeStatements {
                 space,
-                statements: if self.has_space(space) { screened(&statements) } else { Vec::new() },
+                statements: if is_held { screened(&statements) } else { Vec::new() },
             },
+            Request::Acks { space, acks } => {
+                let acks = acks.into_iter().filter(|(ack, _)| is_held && ack.body.len() <= ACK_BYTES_MAX);
+                let acks = acks.map(|(ack, hops)| Ok((Signed::verify(space, ack)?, hops)));
+                ScreenedRequest::Acks(space, acks.collect::<Result<_, BeaconError>>()?)
+            }
+            Request::Heartbeats { space, heartbeats } => {
+                let heard = heartbeats.into_iter().filter(|_| is_held).map(|(bytes, age, liveness)| {
+                    let beacon = VerifiedBeacon::from_bytes(&bytes)?;
+                    Ok(Hearsay { beacon, age: Duration::from_millis(age), liveness })
+                });
+                ScreenedRequest::Heartbeats(space, heard.collect::<Result<_, BeaconError>>()?)
+            }
+            Request::Entries { space, entries } => {
+                let entries = entries.into_iter().filter(|_| is_held);
+                let entries = entries.map(|(entry, left)| Ok((Signed::verify(space, entry)?, left)));
+                ScreenedRequest::Entries(space, entries.collect::<Result<_, BeaconError>>()?)
+            }
+            Request::Fork { .. } if !is_held => return Err(Refused::UnknownTopic),
+            Request::Fork { proof, .. } => {
+                let verified = proof
+                    .into_verified()
+                    .map_err(|fault| CodecError::Malformed { what: "fork proof", why: fault.to_string() })?;
+                ScreenedRequest::Fork(Box::new(verified))
+            }
             request => ScreenedRequest::Plain(request),
-        }
+        })
     }
 
     fn has_space(&self, space: SpaceId) -> bool {

@@ -48,7 +48,7 @@ impl ShortKey {
 /// A member's liveness according to one node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(index_only)]
-pub(crate) enum Liveness {
+pub enum Liveness {
     #[n(0)]
     Unknown,
     #[n(1)]

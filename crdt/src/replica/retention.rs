@@ -61,7 +61,7 @@ use self::receipts::Receipts;
 pub(super) use self::tick::tick;
 use self::work::{Candidate, Work};
 use super::state::step::Step;
-use crate::charter::{Charter, RetentionPolicy, StatementKind};
+use crate::charter::{Charter, RetentionPolicy, StatementBody};
 use crate::codec::Signable;
 use crate::exchange::Signed;
 use crate::exchange::retention::BaselineId;
@@ -260,17 +260,17 @@ impl Retention {
         let keeps_state = |id: &StatementId| {
             charter.statement(*id).is_some_and(|new| {
                 matches!(
-                    new.kind(),
-                    StatementKind::Grant(_)
-                        | StatementKind::Invite(_)
-                        | StatementKind::Join(_)
-                        | StatementKind::Frontier(_)
+                    &new.body,
+                    StatementBody::Grant(_)
+                        | StatementBody::Invite(_)
+                        | StatementBody::Join(_)
+                        | StatementBody::Frontier(_)
                 )
             })
         };
         let is_saved = self.pending.is_empty() && added.is_some_and(|added| added.iter().all(keeps_state));
         let is_erasure = |id: &&StatementId| {
-            charter.statement(**id).is_some_and(|new| matches!(new.kind(), StatementKind::Erasure(_)))
+            charter.statement(**id).is_some_and(|new| matches!(&new.body, StatementBody::Erasure(_)))
         };
         let added = added.map(|added| Vec::from_iter(added.iter().filter(is_erasure).copied()));
         // A single new erasure that sorts last is appended, which avoids indexing all of them again.

@@ -17,7 +17,7 @@ use super::state::space::Space;
 use super::state::spaces::Spaces;
 use super::sync::sessions::Connected;
 use super::sync::sessions::failures::SyncFailures;
-use crate::charter::{InviteState, Label, Member, StatementKind};
+use crate::charter::{InviteState, Label, Member, StatementBody};
 use crate::codec;
 use crate::id::{AuthorKey, Position, SpaceId};
 use crate::presence::{Beacon, Progress, Reason, Sighting, SightingRecord, State};
@@ -81,10 +81,10 @@ impl Reporter<'_> {
         let own = self.own;
         let removal = space.charter.removal_of(own).filter(|_| space.ticket.is_none())?;
         let by = self.name_of(removal.issuer).unwrap_or_else(|| format!("{:.8}", removal.issuer));
-        let how = match removal.kind() {
-            StatementKind::Revoke(revoke) if revoke.member == own => format!("by {by}"),
-            StatementKind::Succession(_) if removal.issuer == own => "by a key rotation".to_owned(),
-            StatementKind::CloseInvite(_) => {
+        let how = match &removal.body {
+            StatementBody::Revoke(revoke) if revoke.member == own => format!("by {by}"),
+            StatementBody::Succession(_) if removal.issuer == own => "by a key rotation".to_owned(),
+            StatementBody::CloseInvite(_) => {
                 format!("by {by}, who closed its ticket without knowing of this node")
             }
             _ => format!("by {by}, together with the key that admitted it"),

@@ -14,7 +14,7 @@ use std::time::Duration;
 use sha2::{Digest, Sha256};
 use starling_crdt::address::Address;
 use starling_crdt::exchange::{MessageError, RefusalCode, Request, Response, decode_message};
-use starling_crdt::gossip::{ScreenedAnswer, ScreenedMessage};
+use starling_crdt::gossip::ScreenedAnswer;
 use starling_crdt::id::{AuthorKey, Topic};
 use starling_crdt::replica::{Action, Effect, Event, Input, MessageToken, Verdict};
 use starling_crdt::time::{Moment, Now, WallTime};
@@ -43,8 +43,6 @@ pub struct Mesh {
     /// Number of requests sent to each scripted peer.
     pub asked_rogues: BTreeMap<AuthorKey, usize>,
     pub nodes: Vec<Node>,
-    /// Nodes that understand only the messages of 0.1.
-    pub released: BTreeSet<usize>,
     pub now: u64,
     pub draws: Draws,
     /// Every payload any node published.
@@ -80,7 +78,7 @@ impl Mesh {
             rogue_latency: LATENCY,
             asked_rogues: BTreeMap::new(),
             nodes,
-            released: BTreeSet::new(),
+
             now: 1_000_000,
             draws: Draws(seed),
             published: Vec::new(),
@@ -361,13 +359,7 @@ impl Mesh {
                 continue;
             }
             self.nodes[to].exchanged.bytes_received += payload.len();
-            let screener = self.nodes[to].replica.screener();
-            let screened = if self.released.contains(&to) {
-                let (space, frame) = screener.screen_gossip(topic, payload);
-                (space, ScreenedMessage::Frame(frame))
-            } else {
-                screener.screen_message(topic, payload)
-            };
+            let screened = self.nodes[to].replica.screener().screen_gossip(topic, payload);
             self.sequence += 1;
             let token = MessageToken(self.sequence);
             self.held.insert((to, token.0), (topic, payload.to_vec(), index));
@@ -378,15 +370,15 @@ impl Mesh {
 
     fn ask(&mut self, index: usize, peer: AuthorKey, id: u64, body: &[u8]) {
         if let Some(rogue) = self.rogues.get_mut(&peer) {
-            let screener = self.nodes[index].replica.screener();
-            if matches!(Event::asked(&screener, peer, id, body), Event::Notice { .. }) {
-                // A rogue speaks the protocol of 0.1.
+            let request = decode_message(body);
+            if request.as_ref().is_ok_and(Request::is_notice) {
+                // A script sees only the requests of a sync session.
                 let refusal = Response::Refused { code: RefusalCode::Unsupported, reason: String::new() };
                 return self
                     .send(index, Input::Answered { peer, id, answer: Ok(ScreenedAnswer::Plain(refusal)) });
             }
             *self.asked_rogues.entry(peer).or_default() += 1;
-            let (delay, answer) = match rogue(decode_message(body)) {
+            let (delay, answer) = match rogue(request) {
                 Some(bytes) => {
                     (self.rogue_latency, Ok(self.nodes[index].replica.screener().screen_answer(&bytes)))
                 }
@@ -402,11 +394,7 @@ impl Mesh {
                 self.nodes[to].exchanged.bytes_received += body.len();
                 let peer = self.nodes[index].key;
                 let screener = self.nodes[to].replica.screener();
-                if self.released.contains(&to) {
-                    self.send(to, Input::Asked { peer, id, request: screener.screen_request(body) });
-                } else {
-                    self.send(to, Event::asked(&screener, peer, id, body));
-                }
+                self.send(to, Event::asked(&screener, peer, id, body));
             }
             None => self.send(index, Input::Answered { peer, id, answer: Err("not connected".into()) }),
         }

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use starling_crdt::address::Address;
 use starling_crdt::charter::{
-    Accepted, Amendment, Charter, CloseInvite, Drafts, Genesis, Grant, Invite, JoinRequest, Label, Prefix,
-    Revoke, Role, Statement, StatementBody, Succession, Ticket, VerifiedStatement,
+    Accepted, Charter, CloseInvite, Drafts, Genesis, Grant, Invite, JoinRequest, Label, Prefix, Revoke, Role,
+    Statement, StatementBody, Succession, Ticket, VerifiedStatement,
 };
 use starling_crdt::codec::{decode, encode};
 use starling_crdt::connect::PeerRecord;
@@ -190,12 +190,12 @@ fn removals_have_their_known_bytes() {
     let mut drafts = Drafts::new(charter.space(), who(1).key(), charter.tips(), TIME);
     let frontier =
         drafts.frontier(vec![Accepted::new(&"a/b".parse().unwrap(), Actor([1; 16]), 7, ChangeHash([2; 32]))]);
-    drafts.amend(Amendment::Revoke(Revoke {
+    drafts.push(StatementBody::Revoke(Revoke {
         member: who(2).key(),
         scope: Some(Prefix::new("a/").unwrap()),
         frontier,
     }));
-    drafts.amend(Amendment::Succession(Succession { successor: who(4).key(), frontier }));
+    drafts.push(StatementBody::Succession(Succession { successor: who(4).key(), frontier }));
     let mut found = Vec::new();
     for (kind, draft) in ["frontier", "revoke", "succession"].into_iter().zip(drafts.finish()) {
         let statement = draft.sign(&who(1)).unwrap();

@@ -56,16 +56,14 @@ fn a_heal_spreads_puts_and_removals_beyond_the_healed_link() {
 }
 
 #[test]
-fn lost_gossip_is_repaired_and_a_released_node_is_not_disturbed() {
+fn lost_gossip_is_repaired() {
     let mut mesh = Mesh::new(3, 3);
-    mesh.released.insert(2);
     let space = mesh.shared_space();
     put(&mut mesh, 0, space, "a", 3_600);
-    assert_eq!(counts_after(&mut mesh, 100), [1, 1, 0]);
+    assert_eq!(counts_after(&mut mesh, 100), [1, 1, 1]);
     mesh.gossip_loss = 100;
     put(&mut mesh, 0, space, "b", 3_600);
-    assert_eq!(counts_after(&mut mesh, 31), [2, 2, 0]);
-    assert!(mesh.linked(0, 2));
+    assert_eq!(counts_after(&mut mesh, 31), [2, 2, 2]);
 }
 
 #[test]

@@ -113,15 +113,6 @@ fn a_remote_member_does_not_acknowledge_what_may_not_be_durable() {
 }
 
 #[test]
-fn a_hub_on_the_first_release_blames_nobody_and_heartbeats_confirm() {
-    let mut mesh = Mesh::new(8, 3);
-    mesh.released.insert(0);
-    let (mut mesh, space) = fleet(mesh, |a, _| a == 0);
-    assert_eq!(confirmed_write(&mut mesh, 1, space, 3 * SECOND).holders.len(), 7);
-    assert!(!mesh.nodes[0].effects.iter().any(|effect| effect.starts_with("Offence")));
-}
-
-#[test]
 fn everybody_is_alive_soon_after_a_short_or_a_long_partition() {
     let (mut mesh, space) = chain(8);
     for seconds in [20, 2_000] {

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use starling_crdt::admin::Removal;
 use starling_crdt::charter::{
-    Amendment, Charter, Draft, Grant, JoinRequest, Label, OFFLINE_KEY_NAME, Role, StatementBody, Struck,
-    Succession, Ticket, VerifiedStatement,
+    Charter, Draft, Grant, JoinRequest, Label, OFFLINE_KEY_NAME, Role, StatementBody, Struck, Succession,
+    Ticket, VerifiedStatement,
 };
 use starling_crdt::document::Edit;
 use starling_crdt::id::SpaceId;
@@ -124,7 +124,7 @@ fn a_senior_admin_reinforces_a_revocation_between_equals() {
 
 fn rotation(charter: &Charter, old: &Identity, new: &Identity) -> Vec<VerifiedStatement> {
     let mut drafts = charter.drafts_citing_all(old.key(), WallTime(0));
-    drafts.amend(Amendment::Succession(Succession { successor: new.key(), frontier: None }));
+    drafts.push(StatementBody::Succession(Succession { successor: new.key(), frontier: None }));
     drafts.finish().into_iter().map(|draft| draft.sign(old).unwrap()).collect()
 }
 

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use starling_crdt::admin::{PlanError, Removal, late_runs};
 use starling_crdt::charter::{
-    Amendment, Drafts, Grant, Invite, Prefix, Revoke, Role, StatementBody, Succession, Ticket,
-    VerifiedStatement,
+    Drafts, Grant, Invite, Prefix, Revoke, Role, StatementBody, Succession, Ticket, VerifiedStatement,
 };
 use starling_crdt::document::Edit;
 use starling_crdt::exchange::Request;
@@ -285,7 +284,7 @@ fn revocations_without_authority_or_a_remaining_admin_change_nothing() {
     assert_eq!(mesh.revoke(1, space, 0).unwrap_err(), PlanError::Senior(founder));
     let before = mesh.charter(0, space);
     let mut drafts = Drafts::new(space, mesh.nodes[2].key, before.tips(), mesh.clock().wall);
-    drafts.amend(Amendment::Revoke(Revoke { member: founder, scope: None, frontier: None }));
+    drafts.push(StatementBody::Revoke(Revoke { member: founder, scope: None, frontier: None }));
     let forged = drafts.finish().remove(0).sign(&mesh.nodes[2].identity()).unwrap();
     let statements = vec![forged.to_bytes().into()];
     mesh.ask_node(0, mesh.nodes[2].key, 1, Request::TakeStatements { space, statements });
@@ -320,7 +319,7 @@ fn succession(
 ) -> VerifiedStatement {
     let mut drafts = Drafts::new(space, mesh.nodes[index].key, tips.to_vec(), mesh.clock().wall);
     let successor = Identity::from_seed(&[seed; 32]).key();
-    drafts.amend(Amendment::Succession(Succession { successor, frontier: None }));
+    drafts.push(StatementBody::Succession(Succession { successor, frontier: None }));
     drafts.finish().remove(0).sign(&mesh.nodes[index].identity()).unwrap()
 }
 

@@ -11,10 +11,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
-use starling_crdt::gossip::ScreenedMessage;
+use starling_crdt::gossip::ScreenedFrame;
 use starling_crdt::id::SpaceId;
 use starling_crdt::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
-use starling_crdt::replica::Event;
+use starling_crdt::replica::{Event, Input};
 
 use super::precedence::{ACTIVE_PERIOD, Precedence, Throttle};
 
@@ -34,7 +34,7 @@ const SHORT_LANE_BYTES: usize = 1024 * 1024;
 /// The number of inputs that an event counts as: one for each delta of a gossip message, or write of a transaction.
 pub(super) fn weight(event: &Event) -> usize {
     match event {
-        Event::Gossip { message: ScreenedMessage::Deltas(deltas), .. } => deltas.len().max(1),
+        Event::Input(Input::Gossip { frame: ScreenedFrame::Deltas(deltas), .. }) => deltas.len().max(1),
         Event::Transaction { writes, .. } => writes.len().max(1),
         _ => 1,
     }
@@ -295,7 +295,7 @@ mod tests {
         let now = Instant::now();
         let mut lanes = Lanes::default();
         for _ in 0..2 {
-            let message = ScreenedMessage::Deltas(vec![ScreenedDelta::Refused(Refused::Crash); LANE_SHARE]);
+            let message = ScreenedFrame::Deltas(vec![ScreenedDelta::Refused(Refused::Crash); LANE_SHARE]);
             let from = AuthorKey([1; 32]);
             let token = MessageToken(1);
             lanes.push(space, Event::gossip(from, token, (space, message)), 0, now);

@@ -15,7 +15,6 @@ use std::thread::JoinHandle;
 
 use starling_crdt::gossip::{Refused, ScreenedFrame, Screener};
 use starling_crdt::id::AuthorKey;
-use starling_crdt::internal::answered_on;
 use starling_crdt::limits::INBOX_INPUTS_MAX;
 use starling_crdt::replica::{self, Input, MessageToken};
 
@@ -187,11 +186,12 @@ fn validate(
 ) -> Option<replica::Event> {
     match event {
         Event::Gossip { topic, from, payload, .. } => {
-            Some(replica::Event::gossip(from, token, screener.screen_message(topic, &payload)))
+            Some(replica::Event::gossip(from, token, screener.screen_gossip(topic, &payload)))
         }
         Event::Request { peer, id, body } => Some(replica::Event::asked(screener, peer, id, &body)),
         Event::Response { peer, id, result: Ok(body) } => {
-            Some(answered_on(screener, peer, id, &body, &|work| run_on(threads, work)))
+            let answer = Ok(screener.screen_answer_on(&body, &|work| run_on(threads, work)));
+            Some(Input::Answered { peer, id, answer }.into())
         }
         _ => None,
     }

@@ -8,7 +8,7 @@ use futures::{StreamExt as _, stream};
 use starling_api::{charter::CharterExport, space::Role};
 use starling_crdt::{
     address::Address,
-    charter::{Charter, InviteState, Label, StatementKind, Ticket, VerifiedStatement},
+    charter::{Charter, InviteState, Label, StatementBody, Ticket, VerifiedStatement},
     id::StatementId,
     identity::Identity,
     internal::{CheckRequest, Need, Shortfall},
@@ -196,7 +196,7 @@ impl Backend {
         }
         let statements = secret.admit(identity, name.clone(), self.host.clock.now().wall);
         let has_join = statements.last().is_some_and(|last| {
-            matches!(last.kind(), StatementKind::Join(join) if join.member == own && join.invite == ticket.invite)
+            matches!(&last.body, StatementBody::Join(join) if join.member == own && join.invite == ticket.invite)
         });
         Ok((has_join || !charter.is_member(own)).then(|| {
             let awaited = Some(self.freshness().record().add_secret(secret, self.reader(), own));

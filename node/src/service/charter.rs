@@ -271,7 +271,10 @@ fn plan_grant(planner: &Planner<'_>, roster: &Roster, request: Grant) -> Planned
     // Older releases understand a grant, unless it cites a revocation or a rotation.
     let stalls_old_releases = !plan.drafts.is_empty()
         && roster.outdated().next().is_some()
-        && planner.charter().statements().any(|statement| statement.amendment().is_some());
+        && planner
+            .charter()
+            .statements()
+            .any(|statement| !matches!(statement.body.kind(), "grant" | "invite" | "close_invite" | "join"));
     change.outdated = roster.holders(roster.outdated().filter(|_| stalls_old_releases));
     if change.outdated.is_empty() || request.force || request.dry_run {
         return Ok((change, plan.drafts));

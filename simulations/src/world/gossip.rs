@@ -257,7 +257,7 @@ impl World {
             return;
         }
         let screened = if self.keys_differ {
-            process.screener.screen_message(message.topic, &message.payload)
+            process.screener.screen_gossip(message.topic, &message.payload)
         } else {
             message.screened_by(&process.screener)
         };

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
 use starling_crdt::delta::VerifiedDelta;
-use starling_crdt::gossip::ScreenedMessage::{Deltas, Frame};
-use starling_crdt::gossip::{ScreenedAnnouncement, ScreenedDelta, ScreenedFrame, ScreenedMessage, Screener};
+use starling_crdt::gossip::{ScreenedAnnouncement, ScreenedDelta, ScreenedFrame, Screener};
 use starling_crdt::id::{SpaceId, Topic};
 
 use super::queue::{SECOND, Time};
@@ -21,7 +20,7 @@ pub(super) struct Message {
     hash: [u8; 16],
     published: Time,
     /// The cached result of validation with the fleet-wide screener, which knows every gossiped incarnation.
-    screened: Option<(Option<SpaceId>, ScreenedMessage)>,
+    screened: Option<(Option<SpaceId>, ScreenedFrame)>,
     /// True if it carries changes.
     pub(super) is_data: bool,
 }
@@ -29,7 +28,7 @@ pub(super) struct Message {
 impl Message {
     /// Returns the result that a node's own screener would give. It equals the cached result unless the node does not
     /// know the delta's incarnation.
-    pub(super) fn screened_by(&self, screener: &Screener) -> (Option<SpaceId>, ScreenedMessage) {
+    pub(super) fn screened_by(&self, screener: &Screener) -> (Option<SpaceId>, ScreenedFrame) {
         let as_seen = |screened: &ScreenedDelta| match screened {
             ScreenedDelta::Verified(delta, None) if screener.incarnation(delta.delta().actor).is_none() => {
                 ScreenedDelta::Unverified(delta.delta().clone())
@@ -37,12 +36,12 @@ impl Message {
             screened => screened.clone(),
         };
         match &self.screened {
-            Some((space, Frame(ScreenedFrame::Delta(delta)))) => {
-                (*space, Frame(ScreenedFrame::Delta(as_seen(delta))))
+            Some((space, ScreenedFrame::Delta(delta))) => (*space, ScreenedFrame::Delta(as_seen(delta))),
+            Some((space, ScreenedFrame::Deltas(deltas))) => {
+                (*space, ScreenedFrame::Deltas(deltas.iter().map(as_seen).collect()))
             }
-            Some((space, Deltas(deltas))) => (*space, Deltas(deltas.iter().map(as_seen).collect())),
             Some((space, frame)) => (*space, frame.clone()),
-            None => screener.screen_message(self.topic, &self.payload),
+            None => screener.screen_gossip(self.topic, &self.payload),
         }
     }
 
@@ -55,10 +54,10 @@ impl Message {
     }
 }
 
-fn deltas_in(message: &ScreenedMessage) -> &[ScreenedDelta] {
+fn deltas_in(message: &ScreenedFrame) -> &[ScreenedDelta] {
     match message {
-        Frame(ScreenedFrame::Delta(delta)) => std::slice::from_ref(delta),
-        Deltas(deltas) => deltas,
+        ScreenedFrame::Delta(delta) => std::slice::from_ref(delta),
+        ScreenedFrame::Deltas(deltas) => deltas,
         _ => &[],
     }
 }
@@ -81,7 +80,7 @@ impl Messages {
         if let Some(number) = self.by_hash.get(&hash) {
             return *number;
         }
-        let (space, frame) = all.screen_message(topic, &payload);
+        let (space, frame) = all.screen_gossip(topic, &payload);
         let deltas = deltas_in(&frame);
         if let Some(ScreenedDelta::Verified(_, Some(incarnation))) = deltas.first() {
             all.learn_incarnation(incarnation.clone());
@@ -89,7 +88,7 @@ impl Messages {
         let is_data = !deltas.is_empty();
         // If even the fleet-wide screener cannot verify it, each node validates it separately.
         let judged = !deltas.iter().any(|delta| matches!(delta, ScreenedDelta::Unverified(_)))
-            && !matches!(frame, Frame(ScreenedFrame::Announcement(ScreenedAnnouncement::Unverified(_))));
+            && !matches!(frame, ScreenedFrame::Announcement(ScreenedAnnouncement::Unverified(_)));
         let screened = judged.then_some((space, frame));
         let payload = Arc::from(payload);
         let number = self.first + self.held.len() as u32;

@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use starling_crdt::gossip::{ScreenedAnswer, ScreenedNotice, ScreenedRequest};
+use starling_crdt::gossip::{ScreenedAnswer, ScreenedRequest};
 use starling_crdt::id::AuthorKey;
 use starling_crdt::limits::INBOX_INPUTS_MAX;
 use starling_crdt::replica::{self, Input};
@@ -170,14 +170,12 @@ impl World {
         let Some(process) = self.nodes[to].process.as_ref() else { return };
         let event = replica::Event::asked(&process.screener, peer, id, body);
         let signatures = match &event {
-            replica::Event::Input(Input::Asked {
-                request: Ok(ScreenedRequest::TakeStatements { statements, .. }),
-                ..
-            }) => statements.len(),
-            replica::Event::Notice { notice: ScreenedNotice::Acks(_, acks), .. } => acks.len(),
-            replica::Event::Notice { notice: ScreenedNotice::Heartbeats(_, heartbeats), .. } => {
-                heartbeats.len()
-            }
+            replica::Event::Input(Input::Asked { request: Ok(request), .. }) => match request {
+                ScreenedRequest::TakeStatements { statements, .. } => statements.len(),
+                ScreenedRequest::Acks(_, acks) => acks.len(),
+                ScreenedRequest::Heartbeats(_, heartbeats) => heartbeats.len(),
+                _ => 0,
+            },
             _ => 0,
         };
         self.deliver(to, event, signatures as u64);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use starling_crdt::charter::{self as real, Amendment, Inserted, StatementBody, VerifiedStatement};
+use starling_crdt::charter::{self as real, Inserted, StatementBody, VerifiedStatement};
 use starling_crdt::history::ItemKey;
 use starling_crdt::id::{Actor, ChangeHash, DocumentName, StatementId};
 use starling_crdt::identity::Identity;
@@ -142,7 +142,7 @@ impl Twin {
             }
             Kind::Revoke { of, scope, frontier, .. } => {
                 let frontier = drafts.frontier(frontier.iter().map(accept).collect());
-                drafts.amend(Amendment::Revoke(real::Revoke {
+                drafts.push(StatementBody::Revoke(real::Revoke {
                     member: self.keys[of].key(),
                     scope: prefix(scope),
                     frontier,
@@ -150,7 +150,7 @@ impl Twin {
             }
             Kind::Succession { to, frontier, .. } => {
                 let frontier = drafts.frontier(frontier.iter().map(accept).collect());
-                drafts.amend(Amendment::Succession(real::Succession {
+                drafts.push(StatementBody::Succession(real::Succession {
                     successor: self.keys[to].key(),
                     frontier,
                 }))

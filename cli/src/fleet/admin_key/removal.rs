@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use starling_api::charter::{CharterChange, Revoke};
-use starling_crdt::charter::{self, Charter, InviteState, Member, Prefix, StatementKind, VerifiedStatement};
+use starling_crdt::charter::{self, Charter, InviteState, Member, Prefix, StatementBody, VerifiedStatement};
 use starling_crdt::id::{AuthorKey, StatementId};
 
 /// The keys that may be revoked and the invites that may be closed.
@@ -67,7 +67,7 @@ impl Removable {
                 .ok_or("a statement has no effect in the node's own membership log")?;
         }
         let is_removal = |statement: &&VerifiedStatement| {
-            !matches!(statement.kind(), StatementKind::Frontier(_) | StatementKind::AcceptBaseline(_))
+            !matches!(&statement.body, StatementBody::Frontier(_) | StatementBody::AcceptBaseline(_))
         };
         let omits = |removal: &VerifiedStatement| {
             after.beyond(&[removal.id()]).any(|omitted| before.statement(omitted.id()).is_some())

@@ -202,6 +202,7 @@ impl Model<'_> {
                     && i.invite_key == j.invite_key
                     && self.holds(issuer, i.role, &text(&i.prefix), &seen)
             }),
+            other => panic!("the model has no rule for {other:?}"),
         }
     }
 }

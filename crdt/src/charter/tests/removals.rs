@@ -13,7 +13,7 @@ fn entries(count: u64) -> Vec<Accepted> {
 fn revocation(space: SpaceId, tips: Vec<StatementId>, accepted: u64) -> Vec<VerifiedStatement> {
     let mut drafts = Drafts::new(space, who(1).key(), tips, TIME);
     let frontier = drafts.frontier(entries(accepted));
-    drafts.amend(Amendment::Revoke(Revoke { member: who(2).key(), scope: None, frontier }));
+    drafts.push(StatementBody::Revoke(Revoke { member: who(2).key(), scope: None, frontier }));
     drafts.finish().into_iter().map(|draft| draft.sign(&who(1)).unwrap()).collect()
 }
 
@@ -34,12 +34,11 @@ fn a_revocation_waits_for_its_whole_frontier_and_finds_every_entry() {
 }
 
 #[test]
-fn the_largest_parts_fit_and_are_an_unknown_kind_to_the_released_decoder() {
+fn the_largest_parts_fit() {
     let tips = (0..=255).map(|n| StatementId([n; 32])).collect();
     for statement in revocation(charter().space(), tips, 500) {
         let bytes = statement.to_bytes();
         assert_eq!(VerifiedStatement::from_bytes(&bytes), Ok(statement));
-        assert!(matches!(Statement::from_bytes(&bytes), Err(StatementError::UnknownKind(4 | 6))));
     }
 }
 
@@ -65,7 +64,7 @@ fn a_frontier_outside_the_past_or_of_another_kind_is_void() {
     charter.insert(part.clone()).unwrap();
     for frontier in [part.id(), granted, StatementId([7; 32])].map(Some) {
         let mut drafts = Drafts::new(charter.space(), who(1).key(), vec![granted], TIME);
-        drafts.amend(Amendment::Revoke(Revoke { member: who(2).key(), scope: None, frontier }));
+        drafts.push(StatementBody::Revoke(Revoke { member: who(2).key(), scope: None, frontier }));
         let statement = drafts.finish().remove(0).sign(&who(1)).unwrap();
         assert_eq!(void_reason(&mut charter, statement), VoidReason::CitesVoid);
     }
@@ -143,7 +142,7 @@ fn a_struck_grant_does_not_mark_a_node_as_offline() {
 
 fn succession(space: SpaceId, tip: StatementId, from: u8, to: u8) -> VerifiedStatement {
     let mut drafts = Drafts::new(space, who(from).key(), vec![tip], TIME);
-    drafts.amend(Amendment::Succession(Succession { successor: who(to).key(), frontier: None }));
+    drafts.push(StatementBody::Succession(Succession { successor: who(to).key(), frontier: None }));
     drafts.finish().remove(0).sign(&who(from)).unwrap()
 }
 
@@ -203,7 +202,7 @@ fn a_revocation_that_cites_everything_changes_only_its_key_and_successors() {
     }
     let revoked = |charter: &Charter, member| {
         let mut drafts = charter.drafts_citing_all(who(1).key(), TIME);
-        drafts.amend(Amendment::Revoke(Revoke { member: who(member).key(), scope: None, frontier: None }));
+        drafts.push(StatementBody::Revoke(Revoke { member: who(member).key(), scope: None, frontier: None }));
         charter.trial(drafts.finish()).unwrap()
     };
     let after = revoked(&charter, 2);

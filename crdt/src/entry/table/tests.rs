@@ -1,9 +1,9 @@
 use super::*;
 use crate::codec::encode;
 use crate::document::Json;
+use crate::exchange::Request;
 use crate::exchange::encode_message;
-use crate::exchange::notice::Notice;
-use crate::gossip::ExtendedFrame;
+use crate::gossip::Frame;
 use crate::id::SpaceId;
 use crate::identity::Identity;
 
@@ -132,11 +132,11 @@ fn messages_match_the_documented_vectors() {
     let space = SpaceId([1; 32]);
     put(&mut table, at(1_699_999_990), 1, 60);
     let envelope = put(&mut table, at(1_700_000_000), 1, 30).into_envelope();
-    let digest = Notice::EntryDigest { space, digest: Box::new(table.digest()), is_reply: true };
+    let digest = Request::EntryDigest { space, digest: Box::new(table.digest()), is_reply: true };
     for (name, bytes) in [
-        ("frame", encode(&ExtendedFrame::Entry(envelope.clone()))),
+        ("frame", encode(&Frame::Entry(envelope.clone()))),
         ("digest", encode_message(&digest)),
-        ("page", encode_message(&Notice::Entries { space, entries: vec![(envelope, 30_000)] })),
+        ("page", encode_message(&Request::Entries { space, entries: vec![(envelope, 30_000)] })),
     ] {
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         let line = format!("entry {name} = {hex}\n");

@@ -29,7 +29,7 @@ use self::state::StoredProof;
 use crate::codec;
 use crate::delta::VerifiedDelta;
 use crate::document::Fit;
-use crate::exchange::notice::Notice;
+use crate::exchange::Request;
 use crate::id::{Actor, AuthorKey, DocumentName};
 use crate::limits::PROOF_BYTES_WITHOUT_ROOM_MAX;
 use crate::proof::ForkProof;
@@ -112,7 +112,7 @@ impl Space {
             {
                 let ForkRecord { first, second, .. } = record(&row, "fork record")?;
                 let proof = Box::new(ForkProof::new(incarnation.certificate().clone(), first, second));
-                notices.push(peer, Notice::Fork { space: self.id, proof });
+                notices.push(peer, Request::Fork { space: self.id, proof });
             }
         }
         Ok(())

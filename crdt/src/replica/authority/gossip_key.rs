@@ -15,7 +15,7 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::charter::Charter;
 use crate::codec::Signable;
-use crate::exchange::notice::Notice;
+use crate::exchange::Request;
 use crate::id::{AuthorKey, SpaceId};
 use crate::planted::is_planted;
 use crate::replica::state::step::Step;
@@ -133,7 +133,7 @@ impl GossipKey {
             self.sent.entry(*peer).or_insert_with(|| {
                 outbox.push(
                     *peer,
-                    Notice::GossipKey { space: charter.space(), covers, key: self.current.clone() },
+                    Request::GossipKey { space: charter.space(), covers, key: self.current.clone() },
                 );
                 now
             });

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::writing::increments;
 use super::{Core, NonceSource};
+use crate::gossip::ScreenedRequest;
 use crate::identity::Identity;
 use crate::planted::is_planted;
 use crate::replica::Replica;
@@ -101,9 +102,11 @@ impl<S: Store> Replica<S> {
         // remaining inputs are handled, because they are never resent. Nothing is committed in the meantime.
         let is_behind = std::mem::take(&mut self.stale);
         // A failed step loses its responses, and on a full disk many inputs fail their step. Handle peer requests
-        // separately.
+        // other than notices separately.
         let (asked, others): (Vec<Event>, Vec<Event>) =
-            inputs.into_iter().partition(|input| matches!(input, Event::Input(Input::Asked { .. })));
+            inputs.into_iter().partition(|input| {
+matches!(input, Event::Input(Input::Asked { request, .. }) if !request.as_ref().is_ok_and(ScreenedRequest::is_notice))
+});
         // The same applies to queued fetches. No new ones can arrive while the queue is set aside.
         let fetches = self.core.server.replace_fetches(Default::default());
         let handled = self.handle(now, others);

@@ -5,7 +5,7 @@ use super::writing::increments::Work;
 use crate::address::Address;
 use crate::charter::IssueError;
 use crate::document::{Annotation, OnClash};
-use crate::gossip::{ScreenedFrame, ScreenedMessage};
+use crate::gossip::ScreenedFrame;
 use crate::id::{AuthorKey, SpaceId};
 use crate::replica::authority::readmit::{readmit, readmit_all};
 use crate::replica::interface::command::{Command, Subject, WaitRequest};
@@ -34,26 +34,6 @@ impl Core {
     fn handle(&mut self, step: &mut Step<'_>, event: Event) -> Result<(), StoreError> {
         match event {
             Event::Input(input) => return self.handle_input(step, input),
-            Event::Gossip { from, token, space, message } => {
-                self.on_peer_message(step, from);
-                let verdict = match message {
-                    ScreenedMessage::Frame(frame) => {
-                        return self.handle_input(step, Input::Gossip { from, token, space, frame });
-                    }
-                    ScreenedMessage::Deltas(deltas) => self.gossiped_deltas(step, from, space, deltas),
-                    ScreenedMessage::Entry(version) => match space.and_then(|id| self.spaces.get(&id)) {
-                        Some(space) if !space.all_spaces.refused().contains(&from) => {
-                            step.actions.push(Action::Urgent(token));
-                            self.entries.on_gossip(step.now, space, version)
-                        }
-                        _ => Verdict::Ignore,
-                    },
-                    ScreenedMessage::ConfirmRequest(request) => {
-                        self.receive_confirm_request(step.now.monotonic, from, space, request)
-                    }
-                };
-                step.effects.push(Effect::Verdict { token, verdict });
-            }
             Event::Write { ticket, write, annotation } => self.write(step, ticket, &write, &annotation),
             Event::Transaction { ticket, writes, annotation } => {
                 self.transact(step, ticket, &writes, &annotation, 0)
@@ -65,14 +45,6 @@ impl Core {
                 if let Some(reply) = self.command(step, ticket, space, command).transpose() {
                     step.reply(ticket, reply);
                 }
-            }
-            Event::Notice { peer, id, notice } => {
-                self.on_peer_message(step, peer);
-                self.receive_notice(step, peer, id, notice);
-            }
-            Event::Answer { peer, id, answer } => {
-                self.on_peer_message(step, peer);
-                return self.on_retention_response(step, peer, id, answer);
             }
         }
         Ok(())
@@ -98,7 +70,10 @@ impl Core {
                     let except = held.leaves.withheld_from(&held.presence, heartbeat);
                     step.actions.extend((!except.is_empty()).then(|| Action::Withhold(token, except)));
                 }
-                if matches!(frame, ScreenedFrame::Beacon(_) | ScreenedFrame::Statement(_)) {
+                if matches!(
+                    frame,
+                    ScreenedFrame::Beacon(_) | ScreenedFrame::Statement(_) | ScreenedFrame::Entry(_)
+                ) {
                     step.actions.push(Action::Urgent(token));
                 }
                 let outcome = self.gossip(step, from, space, frame);

@@ -76,30 +76,40 @@ impl Core {
                     }
                 }
             }
+            (Some(space), ScreenedFrame::Deltas(deltas)) => self.gossiped_deltas(step, from, space, deltas),
             (Some(space), ScreenedFrame::Announcement(announced)) => {
                 self.receive_announcement(step, space, from, announced)?
             }
+            (Some(space), ScreenedFrame::Entry(version)) => match self.spaces.get(&space) {
+                Some(space) if !space.all_spaces.refused().contains(&from) => {
+                    self.entries.on_gossip(step.now, space, version)
+                }
+                _ => Verdict::Ignore,
+            },
             (Some(space), ScreenedFrame::Statement(statement)) => {
                 self.receive_statement(step, space, from, statement)
             }
             (Some(space), ScreenedFrame::Beacon(beacon)) => {
                 self.on_gossiped_heartbeat(step, space, from, beacon)
             }
+            (space, ScreenedFrame::ConfirmRequest(request)) => {
+                self.receive_confirm_request(step.now.monotonic, from, space, request)
+            }
         };
         Ok(if replayed && verdict == Verdict::Accept { Verdict::Ignore } else { verdict })
     }
 
     /// Handles a gossip message with several deltas. It gets the worst of their verdicts.
-    pub(crate) fn gossiped_deltas(
+    fn gossiped_deltas(
         &mut self,
         step: &mut Step<'_>,
         from: AuthorKey,
-        space: Option<SpaceId>,
+        space: SpaceId,
         deltas: Vec<ScreenedDelta>,
     ) -> Verdict {
         let mut worst = if deltas.is_empty() { Verdict::Ignore } else { Verdict::Accept };
         for delta in deltas {
-            match self.gossip(step, from, space, ScreenedFrame::Delta(delta)) {
+            match self.gossip(step, from, Some(space), ScreenedFrame::Delta(delta)) {
                 Ok(Verdict::Accept) => {}
                 Ok(Verdict::Reject) => return Verdict::Reject,
                 Ok(Verdict::Ignore) | Err(_) => worst = Verdict::Ignore,

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use self::space::SpaceEntries;
 use crate::entry::{Digest, Put, Rejection, Saved, Source, Version};
 use crate::exchange::confirm::Signed;
-use crate::gossip::ExtendedFrame;
+use crate::gossip::Frame;
 use crate::gossip::router::Routing;
 use crate::id::{AuthorKey, SpaceId};
 use crate::identity::Identity;
@@ -39,7 +39,7 @@ impl Entries {
         let own = identity.key();
         let table = &mut self.0.entry(id).or_default().table;
         let version = Signed::sign(identity, id, table.next_version(step.now.wall, own, put));
-        let payload = ExtendedFrame::Entry(version.envelope().clone()).seal(space.key.current());
+        let payload = Frame::Entry(version.envelope().clone()).seal(space.key.current());
         table.insert(step.now, version, Source::Local).map_err(|rejection| match rejection {
             Rejection::TooManyNames => RefusalCause::TooManyEntries.into(),
             Rejection::TooManyPuts => RefusalCause::TooManyEntryPuts.into(),

@@ -12,14 +12,10 @@ use super::recovery::Recovery;
 use super::retention::{Prune, RetentionStatus};
 use super::selection::Selected;
 use crate::address::Address;
-use crate::codec::CodecError;
 use crate::document::Annotation;
 use crate::entry::Entry;
-use crate::exchange::MessageError;
-use crate::exchange::retention::RetentionAnswer;
 use crate::gossip::router::Routing;
-use crate::gossip::screener::Spread;
-use crate::gossip::{ScreenedAnswer, ScreenedMessage, ScreenedNotice, Screener};
+use crate::gossip::{ScreenedFrame, Screener};
 use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId, Topic};
 
 /// An input to a step.
@@ -50,38 +46,6 @@ pub enum Event {
     Snapshot(crate::view::SnapshotOffer),
     /// The result of a background load, from [`crate::replica::Load::run`].
     Loaded(LoadResult),
-    /// A gossip message of a kind added after 0.1. Created by [`Event::gossip`].
-    #[non_exhaustive]
-    Gossip {
-        /// The neighbour that forwarded it.
-        from: AuthorKey,
-        /// Identifies the message in its verdict.
-        token: MessageToken,
-        /// The space of its topic.
-        space: Option<SpaceId>,
-        /// The screened message.
-        message: ScreenedMessage,
-    },
-    /// A peer's one-way request. Created by [`Event::asked`].
-    #[non_exhaustive]
-    Notice {
-        /// The sender.
-        peer: AuthorKey,
-        /// Identifies the request in its response.
-        id: u64,
-        /// The screened notice.
-        notice: ScreenedNotice,
-    },
-    /// A peer's response of a kind added after 0.2. Created by [`Event::answered`].
-    #[non_exhaustive]
-    Answer {
-        /// The sender.
-        peer: AuthorKey,
-        /// The request's ID.
-        id: u64,
-        /// The screened response.
-        answer: RetentionAnswer,
-    },
     /// The shell has dropped gossip that was queued for this neighbour, which is told to sync.
     GossipDropped(AuthorKey),
     /// Writes to different documents of one space, which are stored together or not at all. The first has the request
@@ -91,54 +55,25 @@ pub enum Event {
 }
 
 impl Event {
-    /// The event for a result of [`Screener::screen_message`].
+    /// The event for a result of [`Screener::screen_gossip`].
     pub fn gossip(
         from: AuthorKey,
         token: MessageToken,
-        (space, message): (Option<SpaceId>, ScreenedMessage),
+        (space, frame): (Option<SpaceId>, ScreenedFrame),
     ) -> Self {
-        match message {
-            ScreenedMessage::Frame(frame) => Input::Gossip { from, token, space, frame }.into(),
-            message => Self::Gossip { from, token, space, message },
-        }
+        Input::Gossip { from, token, space, frame }.into()
     }
 
-    /// Screens a request or notice from a peer and returns its event.
+    /// Screens a peer's request and returns its event.
     #[doc(alias = "request")]
     pub fn asked(screener: &Screener, peer: AuthorKey, id: u64, body: &[u8]) -> Self {
-        let request = match screener.screen_request(body) {
-            Err(MessageError::Codec(CodecError::UnknownKind { .. })) => match screener.screen_notice(body) {
-                Ok(notice) => return Self::Notice { peer, id, notice },
-                Err(error) => Err(error),
-            },
-            request => request,
-        };
-        Input::Asked { peer, id, request }.into()
+        Input::Asked { peer, id, request: screener.screen_request(body) }.into()
     }
 
     /// Screens a peer's response and returns its event.
     #[doc(alias = "response")]
     pub fn answered(screener: &Screener, peer: AuthorKey, id: u64, body: &[u8]) -> Self {
-        Self::answered_on(screener, peer, id, body, &|work| work())
-    }
-
-    pub(crate) fn answered_on(
-        screener: &Screener,
-        peer: AuthorKey,
-        id: u64,
-        body: &[u8],
-        spread: Spread<'_>,
-    ) -> Self {
-        let answer = match screener.screen_answer_on(body, spread) {
-            ScreenedAnswer::Malformed(MessageError::Codec(CodecError::UnknownKind { .. })) => {
-                match RetentionAnswer::screen(body) {
-                    Ok(answer) => return Self::Answer { peer, id, answer },
-                    Err(error) => ScreenedAnswer::Malformed(error),
-                }
-            }
-            answer => answer,
-        };
-        Input::Answered { peer, id, answer: Ok(answer) }.into()
+        Input::Answered { peer, id, answer: Ok(screener.screen_answer(body)) }.into()
     }
 
     /// Returns the event's space, if it names one. Queues use it for fairness between spaces.
@@ -148,9 +83,7 @@ impl Event {
             Self::Command { space, .. } => Some(*space),
             Self::Write { write, .. } => Some(write.space),
             Self::Transaction { writes, .. } => writes.first().map(|part| part.outline.space),
-            Self::Snapshot(_) | Self::Loaded(_) | Self::Answer { .. } | Self::GossipDropped(_) => None,
-            Self::Gossip { space, .. } => *space,
-            Self::Notice { notice, .. } => notice.space(),
+            Self::Snapshot(_) | Self::Loaded(_) | Self::GossipDropped(_) => None,
         }
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::heartbeats::Membership;
 use crate::codec::Signable;
 use crate::exchange::Greeting;
-use crate::exchange::notice::Notice;
+use crate::exchange::Request;
 use crate::feature::Feature;
 use crate::id::{AuthorKey, SpaceId};
 use crate::presence::{Beacon, Holdings, Presence, Roster, View, own_beacon_period};
@@ -115,20 +115,20 @@ impl Membership<'_> {
         }
         let roster = [held.presence.roster_digest(peer), theirs.items];
         if roster[0] != roster[1] && sent.roster.replace(roster) != Some(roster) {
-            self.notices.push(peer, Notice::Roster(space, held.presence.roster()));
+            self.notices.push(peer, Request::Roster(space, held.presence.roster()));
         }
         let departures = [held.presence.departures_digest(), theirs.statements];
         if departures[0] != departures[1]
             && held.presence.lacking(Feature::RELEASE_0_7).all(|older| older != peer)
             && sent.departures.replace(departures) != Some(departures)
         {
-            self.notices.push(peer, Notice::View { space, view: held.presence.view().into_reply() });
+            self.notices.push(peer, Request::View { space, view: held.presence.view().into_reply() });
         }
     }
 
     pub(crate) fn receive_roster(&mut self, space: SpaceId, hub: AuthorKey, roster: &Roster) {
         if let Some(view) = self.spaces.get(&space).and_then(|held| held.presence.request_differing(roster)) {
-            self.notices.push(hub, Notice::View { space, view });
+            self.notices.push(hub, Request::View { space, view });
         }
     }
 
@@ -141,7 +141,7 @@ impl Membership<'_> {
         let hubs = Vec::from_iter(hubs);
         let able = Vec::from_iter(hubs.iter().filter(|hub| self.notices.queued(**hub).is_some()));
         let Some(hub) = turn.checked_rem(able.len()).map(|at| able[at]) else { return hubs.is_empty() };
-        self.notices.push(*hub, Notice::View { space, view: held.presence.request_liveness() });
+        self.notices.push(*hub, Request::View { space, view: held.presence.request_liveness() });
         true
     }
 
@@ -152,7 +152,7 @@ impl Membership<'_> {
         if !view.is_reply() {
             self.request_heartbeats(space, hub, view);
         } else if let Some(view) = held.presence.request_departures(view) {
-            self.notices.push(hub, Notice::View { space, view });
+            self.notices.push(hub, Request::View { space, view });
         }
         self.member_changes(step, space, changes);
     }
@@ -161,7 +161,7 @@ impl Membership<'_> {
     pub(crate) fn request_heartbeats(&mut self, space: SpaceId, hub: AuthorKey, view: &View) {
         let held = self.spaces.get(&space).filter(|_| self.peers.policy().is_leaf());
         if let Some(view) = held.and_then(|held| held.presence.request_newer(view)) {
-            self.notices.push(hub, Notice::View { space, view });
+            self.notices.push(hub, Request::View { space, view });
         }
     }
 }

@@ -11,7 +11,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::heartbeats::Membership;
 use crate::connect::AddressSource;
-use crate::exchange::notice::{NOTICE_ITEMS_MAX, Notice};
+use crate::exchange::{NOTICE_ITEMS_MAX, Request};
 use crate::feature::Feature;
 use crate::id::{AuthorKey, SpaceId};
 use crate::presence::{Hearsay, State, StateChange, View};
@@ -32,13 +32,13 @@ impl Membership<'_> {
             if let Some(neighbours) = space.views.take_fetched(step.now.monotonic) {
                 let all = neighbours.into_iter().chain(space.leaves.keys());
                 for peer in all.filter(|peer| space.charter.is_member(*peer)) {
-                    self.notices.push(peer, Notice::Fetched(space.id, space.progress()));
+                    self.notices.push(peer, Request::Fetched(space.id, space.progress()));
                 }
             }
             let due = space.views.take_due(step.now.monotonic, self.rng, &space.presence);
             let due = due.filter(|_| !self.peers.policy().is_leaf());
             if let Some(peer) = due.filter(|peer| space.charter.is_member(*peer)) {
-                self.notices.push(peer, Notice::View { space: space.id, view: space.presence.view() });
+                self.notices.push(peer, Request::View { space: space.id, view: space.presence.view() });
             }
         });
     }
@@ -46,7 +46,7 @@ impl Membership<'_> {
     /// Tells a neighbour the progress of the spaces that it shares, so that it syncs if it lacks changes.
     pub(crate) fn report_progress(&mut self, peer: AuthorKey) {
         for space in self.spaces.values().filter(|space| space.charter.is_member(peer)) {
-            self.notices.push(peer, Notice::Fetched(space.id, space.progress()));
+            self.notices.push(peer, Request::Fetched(space.id, space.progress()));
         }
     }
 
@@ -88,12 +88,12 @@ impl Membership<'_> {
             // It asks for liveness.
             return self
                 .notices
-                .push(peer, Notice::View { space, view: space_state.presence.view().into_reply() });
+                .push(peer, Request::View { space, view: space_state.presence.view().into_reply() });
         }
         let merged = space_state.presence.merge(step.now.monotonic, peer, view);
         self.send_heartbeats(space, peer, &merged.newer);
         if let Some(view) = merged.reply {
-            self.notices.push(peer, Notice::View { space, view });
+            self.notices.push(peer, Request::View { space, view });
         }
         self.apply_corrections(step, space, peer, merged.changes);
     }
@@ -153,11 +153,11 @@ impl Membership<'_> {
     }
 }
 
-fn heartbeats(space: SpaceId, page: &[Hearsay]) -> Notice {
+fn heartbeats(space: SpaceId, page: &[Hearsay]) -> Request {
     let heartbeats = page.iter().map(|Hearsay { beacon, age, liveness }| {
         (beacon.to_bytes().into(), u64::try_from(age.as_millis()).unwrap_or(u64::MAX), *liveness)
     });
-    Notice::Heartbeats { space, heartbeats: heartbeats.collect() }
+    Request::Heartbeats { space, heartbeats: heartbeats.collect() }
 }
 
 fn has_room(notices: &Outbox, peer: AuthorKey) -> bool {
@@ -180,7 +180,7 @@ fn introduce(now: Moment, space: &mut Space, peer: AuthorKey, notices: &mut Outb
         space.presence.speak_soon(now, rng);
     }
     if let Some(view) = space.presence.request_unknown().filter(|_| may_ask) {
-        notices.push(peer, Notice::View { space: space.id, view });
+        notices.push(peer, Request::View { space: space.id, view });
     }
 }
 

@@ -7,7 +7,7 @@
 use super::apply::{IfEmpty, apply_prune};
 use super::erase::writer_of;
 use super::{Context, Progress, Retention};
-use crate::charter::{Charter, StatementKind, VerifiedStatement};
+use crate::charter::{Charter, StatementBody, VerifiedStatement};
 use crate::document::Annotation;
 use crate::history::Source;
 use crate::id::{Actor, AuthorKey, DocumentName};
@@ -34,7 +34,7 @@ impl Retention {
     /// hide the rewrite, and leave no copy of the document. It refuses only once, so that no member can put it off.
     pub(crate) fn check_revocations(&mut self, plan: &[VerifiedStatement]) -> Result<(), Refusal> {
         for statement in plan {
-            if let StatementKind::Revoke(revoke) = statement.kind()
+            if let StatementBody::Revoke(revoke) = &statement.body
                 && let Some(rewritten) = self.rewritten_at.get_mut(&revoke.member)
                 && rewritten.take_if(|at| statement.time <= *at).is_some()
             {

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use super::Context;
 use super::Retention;
 use super::apply::{IfEmpty, apply_prune};
-use crate::charter::{Accepted, Charter, Role, StatementKind, VerifiedStatement, covers};
+use crate::charter::{Accepted, Charter, Role, StatementBody, VerifiedStatement, covers};
 use crate::document::Json;
 use crate::exchange::retention::ERASED_MAX;
 use crate::history::{ItemKey, Items, Source};
@@ -41,14 +41,14 @@ const ERASE_WRITES: u64 = 32;
 impl Retention {
     /// Records that a statement is being submitted on this node.
     pub(crate) fn on_submit(&mut self, own: AuthorKey, statement: &VerifiedStatement) {
-        match statement.kind() {
-            StatementKind::Erasure(erasure) if erasure.writer == own => {
+        match &statement.body {
+            StatementBody::Erasure(erasure) if erasure.writer == own => {
                 self.state.own.insert(statement.id());
                 if is_planted("take-over-erasures") {
                     self.state.own.extend(&self.pending);
                 }
             }
-            StatementKind::Revoke(revoke) if revoke.scope.is_none() => {
+            StatementBody::Revoke(revoke) if revoke.scope.is_none() => {
                 self.state.revoked.get_or_insert_default().insert(revoke.member);
             }
             _ => {}
@@ -146,8 +146,8 @@ impl Retention {
         own: AuthorKey,
         plan: &[VerifiedStatement],
     ) -> Result<(), Refusal> {
-        let is_outdated = |statement: &VerifiedStatement| match statement.kind() {
-            StatementKind::Erasure(erasure) if erasure.writer == own => {
+        let is_outdated = |statement: &VerifiedStatement| match &statement.body {
+            StatementBody::Erasure(erasure) if erasure.writer == own => {
                 charter.statement(statement.id()).is_none()
                     && self.is_replaced(charter, items, erasure.frontier, plan)
             }
@@ -165,8 +165,8 @@ impl Retention {
         plan: &[VerifiedStatement],
     ) -> bool {
         let find = |id| plan.iter().find(|statement| statement.id() == id).or_else(|| charter.statement(id));
-        let part = |id| match find(id)?.kind() {
-            StatementKind::Frontier(part) => Some(part),
+        let part = |id| match &find(id)?.body {
+            StatementBody::Frontier(part) => Some(part),
             _ => None,
         };
         let parts = std::iter::successors(part(frontier), |later| part(later.previous?));
@@ -220,8 +220,8 @@ impl Retention {
 }
 
 pub(super) fn writer_of(charter: &Charter, erasure: StatementId) -> Option<AuthorKey> {
-    match charter.statement(erasure)?.kind() {
-        StatementKind::Erasure(erasure) => Some(erasure.writer),
+    match &charter.statement(erasure)?.body {
+        StatementBody::Erasure(erasure) => Some(erasure.writer),
         _ => None,
     }
 }

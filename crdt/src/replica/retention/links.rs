@@ -15,8 +15,9 @@ use minicbor::bytes::ByteVec;
 use super::{Progress, Retention};
 
 use crate::charter::Charter;
+use crate::exchange::Response;
 use crate::exchange::Signed;
-use crate::exchange::retention::{BaselineId, Receipt, RetentionRequest, RetentionResponse, Status, Summary};
+use crate::exchange::retention::{BaselineId, Receipt, RetentionRequest, Status, Summary};
 use crate::history::ItemKey;
 use crate::id::{AuthorKey, SpaceId, StatementId};
 use crate::planted::is_planted;
@@ -277,14 +278,14 @@ impl Retention {
         (store, index): (&dyn StoreRead, SpaceIndex),
         space: SpaceId,
         request: &RetentionRequest,
-    ) -> Result<RetentionResponse, StoreError> {
+    ) -> Result<Response, StoreError> {
         Ok(match request {
             RetentionRequest::Status(theirs, cursor) => {
                 let offered = self.installed.iter().chain(self.rivals.iter().map(|rival| &rival.header));
                 let headers = offered.filter(|header| !theirs.processed.contains(&header.id()));
                 let headers = headers.map(|header| header.envelope().clone()).collect();
                 let (receipts, next) = self.receipts.after(*cursor, theirs.receipts);
-                RetentionResponse::Status { space, summary: self.summary(), headers, receipts, next }
+                Response::Retention { space, summary: self.summary(), headers, receipts, next }
             }
             RetentionRequest::Blobs(ids, bytes_max) => {
                 let mut blobs = Vec::new();
@@ -297,7 +298,7 @@ impl Retention {
                     left = left.saturating_sub(blob.len() as u64);
                     blobs.push(ByteVec::from(blob));
                 }
-                RetentionResponse::Blobs(blobs)
+                Response::Blobs(blobs)
             }
         })
     }

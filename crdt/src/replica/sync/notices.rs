@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::sessions::{InFlight, Sessions};
 use crate::exchange::confirm::Envelope;
-use crate::exchange::notice::{NOTICE_ITEMS_MAX, Notice};
+use crate::exchange::{NOTICE_ITEMS_MAX, Request};
 use crate::exchange::{RefusalCode, Response};
 use crate::gossip::ScreenedAnswer;
 use crate::id::{AuthorKey, SpaceId};
@@ -32,7 +32,7 @@ pub(crate) struct Outbox(BTreeMap<AuthorKey, Queue>);
 
 #[derive(Default)]
 struct Queue {
-    notices: VecDeque<Notice>,
+    notices: VecDeque<Request>,
     /// Number of spaces that the peer shares.
     spaces: usize,
     in_flight: bool,
@@ -56,12 +56,12 @@ impl Outbox {
         self.0.remove(&peer);
     }
 
-    pub(crate) fn push(&mut self, peer: AuthorKey, notice: Notice) {
+    pub(crate) fn push(&mut self, peer: AuthorKey, notice: Request) {
         let has_room =
             |queue: &&mut Queue| queue.notices.len() < QUEUED_MAX.max(queue.spaces * QUEUED_PER_SPACE_MAX);
         // Each wait on a leaf asks for a membership view, and one answer serves them all.
         if let Some(queue) = self.0.get_mut(&peer).filter(has_room)
-            && !(matches!(notice, Notice::View { .. }) && queue.notices.contains(&notice))
+            && !(matches!(notice, Request::View { .. }) && queue.notices.contains(&notice))
         {
             queue.notices.push_back(notice);
         }
@@ -76,12 +76,12 @@ impl Outbox {
     pub(crate) fn push_ack(&mut self, peer: AuthorKey, space: SpaceId, ack: Envelope, hops: u8) {
         let mut queued = self.0.get_mut(&peer).into_iter().flat_map(|queue| &mut queue.notices);
         let open = queued.find_map(|notice| match notice {
-            Notice::Acks { space: id, acks } if *id == space && acks.len() < NOTICE_ITEMS_MAX => Some(acks),
+            Request::Acks { space: id, acks } if *id == space && acks.len() < NOTICE_ITEMS_MAX => Some(acks),
             _ => None,
         });
         match open {
             Some(acks) => acks.push((ack, hops)),
-            None => self.push(peer, Notice::Acks { space, acks: vec![(ack, hops)] }),
+            None => self.push(peer, Request::Acks { space, acks: vec![(ack, hops)] }),
         }
     }
 
@@ -90,7 +90,7 @@ impl Outbox {
         if let Some(queue) = self.0.get_mut(&peer) {
             queue
                 .notices
-                .retain(|notice| !matches!(notice, Notice::Heartbeats { space, .. } if *space == space_id));
+                .retain(|notice| !matches!(notice, Request::Heartbeats { space, .. } if *space == space_id));
         }
     }
 
@@ -123,7 +123,7 @@ impl Outbox {
     }
 
     /// Returns the next notice for each peer with none in flight. A changed "well connected" status goes first.
-    fn take_ready(&mut self, well_connected: bool) -> Vec<(AuthorKey, Notice)> {
+    fn take_ready(&mut self, well_connected: bool) -> Vec<(AuthorKey, Request)> {
         let idle = self.0.iter_mut().filter(|(_, queue)| !queue.in_flight);
         idle.filter_map(|(peer, queue)| {
             let has_changed = std::mem::replace(&mut queue.well_connected, well_connected) != well_connected;
@@ -131,7 +131,7 @@ impl Outbox {
                 queue.sends_left = WELL_CONNECTED_SENDS_MAX;
             }
             let notice = if queue.sends_left > 0 {
-                Notice::WellConnected(well_connected)
+                Request::WellConnected(well_connected)
             } else {
                 queue.notices.pop_front()?
             };

@@ -14,7 +14,7 @@ use minicbor::bytes::ByteVec;
 use self::chunk::deltas;
 use self::queue::{Fetch, Fetches};
 use crate::budget::{OverBudget, Usage};
-use crate::exchange::notice::LISTED_ITEMS_MAX;
+use crate::exchange::LISTED_ITEMS_MAX;
 use crate::exchange::{
     ItemName, OfferedItem, RangeAnswer, RefusalCode, Response, Standing, Tiles, answer_counting,
     encode_message, offered,

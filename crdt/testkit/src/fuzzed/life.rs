@@ -13,7 +13,7 @@ use std::sync::LazyLock;
 use starling_crdt::charter::Label;
 use starling_crdt::document::PoisonReason;
 use starling_crdt::exchange::{Response, decode_message};
-use starling_crdt::gossip::{ScreenedFrame, ScreenedMessage};
+use starling_crdt::gossip::ScreenedFrame;
 use starling_crdt::id::{AuthorKey, ChangeHash, DocumentName, SpaceId, StatementId, StoreId};
 use starling_crdt::identity::{Identity, remembering};
 use starling_crdt::replica::{Effect, Event, Input, Options, Replica, Reply, Written};
@@ -164,11 +164,8 @@ impl<'b> Life<'b> {
                 decode_message::<Response>(&body).expect("a replica's answer is readable");
             }
             Effect::Publish { topic, payload } => {
-                let (_, frame) = self.replica.screener().screen_message(topic, &payload);
-                assert!(
-                    !matches!(frame, ScreenedMessage::Frame(ScreenedFrame::Refused(_))),
-                    "its own gossip is refused: {frame:?}"
-                );
+                let (_, frame) = self.replica.screener().screen_gossip(topic, &payload);
+                assert!(!matches!(frame, ScreenedFrame::Refused(_)), "its own gossip is refused: {frame:?}");
                 self.payloads.push(payload);
             }
             Effect::Reply { ticket, reply } => {

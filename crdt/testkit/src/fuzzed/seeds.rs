@@ -3,17 +3,16 @@
 
 use minicbor::bytes::ByteArray;
 use starling_crdt::charter::{
-    Amendment, Drafts, Genesis, Label, Prefix, RetentionPolicy, Revoke, Succession, Ticket,
+    Drafts, Genesis, Label, Prefix, RetentionPolicy, Revoke, StatementBody, Succession, Ticket,
 };
 use starling_crdt::codec::encode;
 use starling_crdt::document::{Commit, Document, Edit, Json, Patch, Pointer};
-use starling_crdt::exchange::{Response, encode_message};
+use starling_crdt::exchange::{Request, Response, decode_message, encode_message};
 use starling_crdt::gossip::Frame;
 use starling_crdt::id::StatementId;
 use starling_crdt::identity::Signature;
 use starling_crdt::presence::{Beacon, Facts, Lost};
 use starling_crdt::proof::ForkProof;
-use starling_crdt::replica::Event;
 use starling_crdt::seal::EpochKey;
 use starling_crdt::store::{Table, tables::walk_prefix};
 use starling_crdt::time::WallTime;
@@ -127,16 +126,16 @@ fn statements() -> Vec<Vec<u8>> {
     let member = super::author().key();
     let successor = mesh.nodes[1].key;
     let mut found = Vec::new();
-    for amendment in [
-        Amendment::Revoke(Revoke { member, scope: None, frontier: None }),
-        Amendment::Succession(Succession { successor, frontier: None }),
-        Amendment::Retention(
+    for body in [
+        StatementBody::Revoke(Revoke { member, scope: None, frontier: None }),
+        StatementBody::Succession(Succession { successor, frontier: None }),
+        StatementBody::Retention(
             RetentionPolicy::new(DAY, DAY, vec![member], vec![(Prefix::new("a/").expect("a prefix"), DAY)])
                 .expect("a policy"),
         ),
     ] {
         let mut drafts = Drafts::new(super::genesis().space_id(), member, Vec::new(), mesh.clock().wall);
-        drafts.amend(amendment);
+        drafts.push(body);
         found.push(drafts.finish()[0].to_bytes());
     }
     walk_prefix(mesh.nodes[0].store(), Table::Statements, &[], |_, value| {
@@ -198,8 +197,8 @@ fn notices() -> [Vec<u8>; 2] {
     let bytes = ByteArray::from([9; 32]);
     let proof = ForkProof::new(messages::incarnation().certificate().clone(), delta.clone(), delta);
     let key = encode_message(&(32, (super::SPACE, bytes, bytes)));
-    let read = Event::asked(&super::SCREENER.0, super::author().key(), 0, &key);
-    assert!(matches!(read, Event::Notice { .. }), "the layout of notices changed");
+    let read = decode_message(&key);
+    assert!(matches!(read, Ok(Request::GossipKey { .. })), "the layout of notices changed");
     [key, encode_message(&(33, (super::SPACE, proof)))]
 }
 

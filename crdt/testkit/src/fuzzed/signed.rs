@@ -74,6 +74,8 @@ pub fn frame(frame: Frame) {
             let verdict = screened(&Frame::Beacon(signed.into()));
             assert!(!fits || matches!(verdict, ScreenedFrame::Beacon(_)), "{verdict:?}");
         }
+        // These are screened as they are, and `entry` signs an entry.
+        Frame::Deltas(..) | Frame::Entry(_) | Frame::ConfirmRequest(_) => {}
     }
 }
 
@@ -83,7 +85,7 @@ pub fn entry(bytes: &[u8]) {
     let signable = Signable::new("starling/entry").bytes(&SPACE.0).bytes(&author().key().0).bytes(&body);
     let frame = encode(&(24, [(author().key(), body, author().sign(&signable))]));
     let (screener, topic) = &*SCREENER;
-    screener.screen_message(*topic, &seal(&epoch(), &frame));
+    screener.screen_gossip(*topic, &seal(&epoch(), &frame));
 }
 
 /// Signs the deltas of a response and asserts that each gets its own verdict.

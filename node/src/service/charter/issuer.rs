@@ -16,8 +16,8 @@ use starling_api::{
 use starling_crdt::{
     address::Address,
     charter::{
-        Amendment, Charter, Genesis, Grant, Invite, InviteState, Label, OFFLINE_KEY_NAME, Prefix, Revoke,
-        StatementBody, Succession, Ticket, VerifiedStatement,
+        Charter, Genesis, Grant, Invite, InviteState, Label, OFFLINE_KEY_NAME, Prefix, Revoke, StatementBody,
+        Succession, Ticket, VerifiedStatement,
     },
     id::{AuthorKey, StatementId},
     identity::Identity,
@@ -31,7 +31,7 @@ use crate::process::clock::Clock;
 use crate::service::report::role_for_core;
 use crate::service::{ServiceError, refused, requested_policy};
 use crate::storage::identity;
-use starling_crdt::charter::{Draft, StatementKind};
+use starling_crdt::charter::Draft;
 
 /// An admin key and a copy of its space's charter. It signs only statements that it builds or checks itself.
 pub struct Issuer<'a> {
@@ -110,7 +110,7 @@ impl<'a> Issuer<'a> {
             return Err(problem.with_hint("stop that node and run `starling id rotate` on its host").into());
         }
         let mut drafts = self.charter.drafts_citing_all(self.admin.key(), self.now);
-        drafts.amend(Amendment::Succession(Succession { successor: successor.key(), frontier: None }));
+        drafts.push(StatementBody::Succession(Succession { successor: successor.key(), frontier: None }));
         self.rotate_with(successor, drafts.finish())
     }
 
@@ -125,9 +125,9 @@ impl<'a> Issuer<'a> {
         let mut closed = Vec::from_iter(open.map(InviteState::statement));
         for draft in drafts {
             let statement = draft.sign(self.admin).map_err(internal)?;
-            let is_succession = match statement.kind() {
-                StatementKind::Succession(succession) if succession.successor == successor.key() => true,
-                StatementKind::Frontier(_) | StatementKind::AcceptBaseline(_) => false,
+            let is_succession = match &statement.body {
+                StatementBody::Succession(succession) if succession.successor == successor.key() => true,
+                StatementBody::Frontier(_) | StatementBody::AcceptBaseline(_) => false,
                 _ => return Err(internal("the node prepared something other than this rotation")),
             };
             let id = self.add(statement)?;
@@ -147,7 +147,7 @@ impl<'a> Issuer<'a> {
                     && !self.charter.is_admin(*key)
             };
             if let Some(member) = key.filter(is_secret) {
-                self.amend(Amendment::Revoke(Revoke { member, scope: None, frontier: None }))?;
+                self.amend(StatementBody::Revoke(Revoke { member, scope: None, frontier: None }))?;
             }
         }
         Ok(closed)
@@ -271,7 +271,7 @@ impl<'a> Issuer<'a> {
         };
         let keeper = |text: &str| text.parse().map_err(|_| ServiceError::from(invalid(text)));
         let first = keeper(request.keepers.first().map_or("", String::as_str))?;
-        self.amend(Amendment::Retention(requested_policy(&self.charter, request, first, keeper)?))
+        self.amend(StatementBody::Retention(requested_policy(&self.charter, request, first, keeper)?))
     }
 
     /// The space's charter, with every signature checked.
@@ -295,9 +295,10 @@ impl<'a> Issuer<'a> {
         self.add(self.charter.issue(self.admin, self.now, body).map_err(|_| not_admin())?)
     }
 
-    fn amend(&mut self, amendment: Amendment) -> Result<(), ServiceError> {
+    /// Issues a statement that cites the whole log.
+    fn amend(&mut self, body: StatementBody) -> Result<(), ServiceError> {
         let mut drafts = self.charter.drafts_citing_all(self.admin.key(), self.now);
-        drafts.amend(amendment);
+        drafts.push(body);
         let mut drafts = drafts.finish().into_iter();
         drafts.try_for_each(|draft| self.add(draft.sign(self.admin).map_err(internal)?).map(drop))
     }

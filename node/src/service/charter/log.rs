@@ -9,7 +9,7 @@ use starling_api::{
     duration::exact,
     space::Role,
 };
-use starling_crdt::charter::StatementKind;
+use starling_crdt::charter::StatementBody;
 use starling_crdt::{
     admin::first_seen,
     charter::{Charter, InviteState, Prefix, RetentionPolicy, VerifiedStatement},
@@ -92,28 +92,28 @@ fn entry(charter: &Charter, roster: &Roster, statement: &VerifiedStatement) -> O
     let under = |prefix: &Option<Prefix>| {
         prefix.as_ref().map_or_else(String::new, |prefix| format!(" under {prefix}"))
     };
-    let (kind, member, summary) = match statement.kind() {
-        StatementKind::Revoke(revoke) => {
+    let (kind, member, summary) = match &statement.body {
+        StatementBody::Revoke(revoke) => {
             ("revoke", Some(revoke.member), format!("revoked {}{}", who(revoke.member), under(&revoke.scope)))
         }
-        StatementKind::Succession(next) => (
+        StatementBody::Succession(next) => (
             "rotate",
             Some(next.successor),
             format!("rotated key {:.8} to {:.8}", statement.issuer, next.successor),
         ),
 
-        StatementKind::Grant(grant) => (
+        StatementBody::Grant(grant) => (
             "grant",
             Some(grant.member),
             format!("granted {}{} to {}", grant.role, under(&grant.prefix), who(grant.member)),
         ),
-        StatementKind::Invite(invite) => {
+        StatementBody::Invite(invite) => {
             let is_overrun = charter.invite(statement.id()).is_some_and(InviteState::is_overrun);
             let overrun = if is_overrun { " (more joined than allowed)" } else { "" };
             ("invite", None, format!("invited {}s{}{overrun}", invite.role, under(&invite.prefix)))
         }
-        StatementKind::CloseInvite(close) => ("close", None, format!("closed invite {:.12}", close.invite)),
-        StatementKind::Join(join) => {
+        StatementBody::CloseInvite(close) => ("close", None, format!("closed invite {:.12}", close.invite)),
+        StatementBody::Join(join) => {
             let name = join.name.as_str();
             (
                 "join",
@@ -121,9 +121,9 @@ fn entry(charter: &Charter, roster: &Roster, statement: &VerifiedStatement) -> O
                 format!("admitted {name} ({:.8}) by invite {:.12}", join.member, join.invite),
             )
         }
-        StatementKind::Retention(policy) => ("retention", None, describe_policy(policy, who)),
-        StatementKind::Erasure(_) => ("erase", None, "erased the history of documents".to_owned()),
-        StatementKind::AcceptBaseline(_) => {
+        StatementBody::Retention(policy) => ("retention", None, describe_policy(policy, who)),
+        StatementBody::Erasure(_) => ("erase", None, "erased the history of documents".to_owned()),
+        StatementBody::AcceptBaseline(_) => {
             ("accept", None, "accepted the last prune, so that it outlasts its keeper".to_owned())
         }
         // Frontier parts have no effect of their own.

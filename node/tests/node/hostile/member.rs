@@ -9,7 +9,7 @@ use starling_api::Client;
 use starling_api::space::{CreateInvite, Role};
 use starling_crdt::charter::{JoinRequest, Label, StatementBody, Ticket, VerifiedStatement};
 use starling_crdt::codec::{self, CodecError};
-use starling_crdt::exchange::{MessageError, OfferedItem, Request, Response, decode_message, encode_message};
+use starling_crdt::exchange::{OfferedItem, Request, Response, decode_message, encode_message};
 use starling_crdt::history::ItemKey;
 use starling_crdt::id::{AuthorKey, Topic};
 use starling_crdt::identity::Identity;
@@ -130,8 +130,7 @@ fn answer(question: &[u8], fetch_answer: &FetchAnswer) -> Vec<u8> {
         }
         Ok(Request::Hello(_)) => Response::Hello(vec![]),
         Ok(Request::Statements { .. }) => none(),
-        // Notices, such as a fork proof, are not among the public kinds of request.
-        Ok(_) | Err(MessageError::Codec(CodecError::UnknownKind { .. })) => Response::Done,
+        Ok(_) => Response::Done,
         Err(error) => panic!("the node asks what cannot be read: {error}"),
     };
     encode_message(&answer)

@@ -11,8 +11,9 @@ use crate::exchange::retention::RetentionRequest;
 use crate::exchange::{
     Greeting, Look, MessageError, RefusalCode, Request, Response, encode_message, greeting_tag,
 };
-use crate::gossip::{ScreenedNotice, ScreenedRequest};
+use crate::gossip::ScreenedRequest;
 use crate::id::{AuthorKey, SpaceId};
+use crate::presence::View;
 use crate::replica::core::Core;
 use crate::replica::core::governing::admission::WitnessFault;
 use crate::replica::core::governing::statements::LOG_FULL;
@@ -21,9 +22,7 @@ use crate::replica::interface::cause::JOIN_OF_REVOKED_KEY;
 use crate::replica::interface::effect::{Counted, Effect, Note};
 use crate::replica::state::step::Step;
 use crate::replica::sync::server::queue::Fetch;
-use crate::replica::sync::server::{
-    FAULT_RETRY_MS, Server, busy, not_admitted, refused, store_failing_response,
-};
+use crate::replica::sync::server::{FAULT_RETRY_MS, Server, busy, not_admitted, refused};
 use crate::replica::sync::sessions::discovery::tagged;
 use crate::replica::sync::sessions::greetings::greetings_for;
 use crate::replica::sync::sessions::listing::size_greeting;
@@ -48,6 +47,8 @@ impl Core {
             Ok(ScreenedRequest::Plain(Request::Confirm { documents, .. })) => {
                 Usage::Confirm(documents.len() as u64)
             }
+            Ok(ScreenedRequest::Acks(_, acks)) => Usage::Confirm(acks.len() as u64),
+            Ok(ScreenedRequest::Heartbeats(_, relayed)) => Usage::Confirm(relayed.len() as u64),
             _ => self.request_usage(peer),
         };
         let response = match self.peers.charge_request(step, peer, usage) {
@@ -74,78 +75,6 @@ impl Core {
         Ok(())
     }
 
-    /// Handles a notice, a one-way request.
-    pub(crate) fn receive_notice(
-        &mut self,
-        step: &mut Step<'_>,
-        peer: AuthorKey,
-        id: u64,
-        notice: ScreenedNotice,
-    ) {
-        let now = step.now.monotonic;
-        let usage = match &notice {
-            ScreenedNotice::Acks(_, acks) => Usage::Confirm(acks.len() as u64),
-            ScreenedNotice::Heartbeats(_, relayed) => Usage::Confirm(relayed.len() as u64),
-            _ => self.request_usage(peer),
-        };
-        let response = if let Err(over) = self.peers.charge_request(step, peer, usage) {
-            busy(over)
-        } else if notice.space().is_some_and(|space| self.spaces.shared_with(peer, space).is_none()) {
-            not_admitted()
-        } else {
-            match notice {
-                ScreenedNotice::Retention(space, request) => {
-                    let body = self.answer_retention(step, peer, space, request);
-                    return step.effects.push(Effect::Answer { peer, id, body });
-                }
-                ScreenedNotice::List(space, after, limit) => {
-                    let response = self.spaces.get(&space).map_or_else(not_admitted, |space| {
-                        self.server
-                            .list(step, &mut self.peers, peer, space, (after, limit))
-                            .unwrap_or_else(busy)
-                    });
-                    return step.effects.push(Effect::Answer { peer, id, body: encode_message(&response) });
-                }
-                ScreenedNotice::Acks(space, acks) => self.receive_acks(now, space, acks),
-                ScreenedNotice::Fetched(space, progress) => {
-                    self.spaces.entry(space).and_modify(|space_state| {
-                        space_state.note_fingerprint(now, peer, progress.fingerprint)
-                    });
-                    self.sessions().on_fetched(space, peer, progress);
-                }
-                ScreenedNotice::EntryDigest(space, digest, is_reply) => {
-                    self.entries.on_digest(space, peer, &digest, is_reply)
-                }
-                ScreenedNotice::Entries(space, page) => {
-                    self.entries.on_page(step.now, &self.spaces, space, page)
-                }
-                ScreenedNotice::View(space, view) => {
-                    self.membership().receive_membership_view(step, space, peer, &view);
-                    if !view.is_request_by(peer) {
-                        self.waits.on_liveness(space);
-                    }
-                    if self.waits.awaits_heartbeats(space) {
-                        self.membership().request_heartbeats(space, peer, &view);
-                    }
-                }
-                ScreenedNotice::Roster(space, roster) => {
-                    self.membership().receive_roster(space, peer, &roster)
-                }
-                ScreenedNotice::Heartbeats(space, relayed) => {
-                    self.membership().receive_relayed_heartbeats(step, space, peer, relayed)
-                }
-                ScreenedNotice::WellConnected(is) => self.peers.on_connectivity(now, peer, is),
-                ScreenedNotice::GossipKey(space, covers, key) => {
-                    self.receive_gossip_key(space, peer, covers, key)
-                }
-                ScreenedNotice::Fork(verified) => step.attempt(|step| self.receive_proof(step, *verified)),
-                ScreenedNotice::Refused(why) => self.peers.refuse(step, peer, why.offence(), why.code()),
-            }
-            Response::Done
-        };
-        step.effects.push(Effect::Answer { peer, id, body: encode_message(&response) });
-    }
-
     /// A session with a hub takes several requests for each of its spaces, so they count against the higher limit.
     fn request_usage(&self, peer: AuthorKey) -> Usage {
         let is_hub = self.anti_entropy.peers().get(&peer).is_some_and(|peer| peer.discovery.is_hub());
@@ -167,41 +96,68 @@ impl Core {
         peer: AuthorKey,
         request: ScreenedRequest,
     ) -> Result<Response, StoreError> {
-        let request = match request {
-            // Statements are signed, so a non-member may push them. A new member presents its own join this way.
+        // Statements are signed, so a non-member may push them. A new member presents its own join this way. A `Look`
+        // is charged before it is refused.
+        let is_for_members = !matches!(
+            request,
+            ScreenedRequest::TakeStatements { .. } | ScreenedRequest::Plain(Request::Look(_))
+        );
+        if is_for_members
+            && request.space().is_some_and(|space| self.spaces.shared_with(peer, space).is_none())
+        {
+            return Ok(not_admitted());
+        }
+        match request {
+            ScreenedRequest::Plain(request) => return self.respond_to_plain(step, peer, request),
             ScreenedRequest::TakeStatements { space, statements } if self.spaces.contains_key(&space) => {
                 return Ok(self.receive_pushed_statements(step, space, peer, statements));
             }
             ScreenedRequest::TakeStatements { .. } => return Ok(not_admitted()),
-            ScreenedRequest::Plain(request) => request,
-        };
+            ScreenedRequest::Acks(space, acks) => self.receive_acks(step.now.monotonic, space, acks),
+            ScreenedRequest::Heartbeats(space, relayed) => {
+                self.membership().receive_relayed_heartbeats(step, space, peer, relayed)
+            }
+            ScreenedRequest::Entries(space, page) => {
+                self.entries.on_page(step.now, &self.spaces, space, page)
+            }
+            ScreenedRequest::Fork(verified) => step.attempt(|step| self.receive_proof(step, *verified)),
+            ScreenedRequest::Refused(why) => self.peers.refuse(step, peer, why.offence(), why.code()),
+        }
+        Ok(Response::Done)
+    }
+
+    /// Answers a request without signed content. The caller has checked the peer's membership.
+    fn respond_to_plain(
+        &mut self,
+        step: &mut Step<'_>,
+        peer: AuthorKey,
+        request: Request,
+    ) -> Result<Response, StoreError> {
         let now = step.now.monotonic;
         Ok(match request {
             Request::Hello(greetings) => self.greet(step, peer, &greetings),
             Request::Join(request) => self.answer_join(step, peer, &request),
-            // Unreachable: this arrives as `ScreenedRequest::TakeStatements`.
-            Request::TakeStatements { .. } => not_admitted(),
             Request::Statements { space, tips, after } => {
-                self.spaces.shared_with(peer, space).map_or_else(not_admitted, |space| {
+                self.spaces.get(&space).map_or_else(not_admitted, |space| {
                     self.server
                         .statements(now, &mut self.peers, peer, space, &tips, after)
                         .unwrap_or_else(busy)
                 })
             }
             Request::Reconcile { space, salt, ranges } => {
-                self.spaces.shared_with(peer, space).map_or_else(not_admitted, |space| {
+                self.spaces.get(&space).map_or_else(not_admitted, |space| {
                     self.server
                         .reconcile(now, &mut self.peers, peer, space, salt, &ranges)
                         .unwrap_or_else(busy)
                 })
             }
-            // Fetches from members were queued by the caller.
-            Request::Fetch { .. } => not_admitted(),
+            Request::List { space, after, limit } => {
+                self.spaces.get(&space).map_or_else(not_admitted, |space| {
+                    self.server.list(step, &mut self.peers, peer, space, (after, limit)).unwrap_or_else(busy)
+                })
+            }
             Request::Offer { space, items } => {
-                if self.spaces.shared_with(peer, space).is_none() {
-                    return Ok(not_admitted());
-                }
-                self.sessions().receive_offer(step.now.monotonic, peer, space, &items);
+                self.sessions().receive_offer(now, peer, space, &items);
                 Response::Done
             }
             Request::Look(Look { space, items }) => {
@@ -210,9 +166,6 @@ impl Core {
                 Server::look(now, &mut self.peers, peer, space, position, &items).unwrap_or_else(busy)
             }
             Request::Confirm { space, documents, items } => {
-                if self.spaces.shared_with(peer, space).is_none() {
-                    return Ok(not_admitted());
-                }
                 // The last request of a wait for the space names no heads.
                 let is_whole = matches!(&documents[..], [only] if only.heads.is_empty());
                 let held = is_whole.then(|| self.spaces.get_mut(&space)).flatten();
@@ -221,7 +174,52 @@ impl Core {
                 }
                 self.confirm(step, peer, space, &documents, items)?
             }
+            Request::Retention(space, request) => self.answer_retention(step, peer, space, request),
+            Request::Fetched(space, progress) => {
+                self.spaces
+                    .entry(space)
+                    .and_modify(|held| held.note_fingerprint(now, peer, progress.fingerprint));
+                self.sessions().on_fetched(space, peer, progress);
+                Response::Done
+            }
+            Request::View { space, view } => {
+                self.receive_view(step, space, peer, &view);
+                Response::Done
+            }
+            Request::Roster(space, roster) => {
+                self.membership().receive_roster(space, peer, &roster);
+                Response::Done
+            }
+            Request::WellConnected(is) => {
+                self.peers.on_connectivity(now, peer, is);
+                Response::Done
+            }
+            Request::EntryDigest { space, digest, is_reply } => {
+                self.entries.on_digest(space, peer, &digest, is_reply);
+                Response::Done
+            }
+            Request::GossipKey { space, covers, key } => {
+                self.receive_gossip_key(space, peer, covers, key);
+                Response::Done
+            }
+            // Unreachable: a member's fetch was queued, and screening gives signed content variants of its own.
+            Request::Fetch { .. }
+            | Request::TakeStatements { .. }
+            | Request::Acks { .. }
+            | Request::Heartbeats { .. }
+            | Request::Entries { .. }
+            | Request::Fork { .. } => not_admitted(),
         })
+    }
+
+    fn receive_view(&mut self, step: &mut Step<'_>, space: SpaceId, peer: AuthorKey, view: &View) {
+        self.membership().receive_membership_view(step, space, peer, view);
+        if !view.is_request_by(peer) {
+            self.waits.on_liveness(space);
+        }
+        if self.waits.awaits_heartbeats(space) {
+            self.membership().request_heartbeats(space, peer, view);
+        }
     }
 
     /// Answers a `Hello`, which has one *greeting* with fingerprints for each space. Extra greetings carry the sender's
@@ -289,27 +287,27 @@ impl Core {
         }
     }
 
-    /// Answers a member's retention request, and returns the encoded response.
+    /// Answers a member's retention request.
     fn answer_retention(
         &mut self,
         step: &mut Step<'_>,
         peer: AuthorKey,
         id: SpaceId,
         request: RetentionRequest,
-    ) -> Vec<u8> {
+    ) -> Response {
         let now = step.now.monotonic;
         let Some(space) = self.spaces.get_mut(&id).filter(|space| space.serves(peer)) else {
-            return encode_message(&not_admitted());
+            return not_admitted();
         };
         if let Err(over) = self.server.check_budget(now, peer) {
-            return encode_message(&busy(over));
+            return busy(over);
         }
-        let body = match space.retention.respond((&step.transaction, space.index), id, &request) {
-            Ok(response) => encode_message(&response),
-            Err(_) => return store_failing_response(),
+        let Ok(response) = space.retention.respond((&step.transaction, space.index), id, &request) else {
+            return Response::Busy { retry_after_ms: FAULT_RETRY_MS };
         };
-        if let Err(over) = self.server.charge(now, &mut self.peers, peer, body.len() as u64) {
-            return encode_message(&busy(over));
+        let bytes = encode_message(&response).len() as u64;
+        if let Err(over) = self.server.charge(now, &mut self.peers, peer, bytes) {
+            return busy(over);
         }
         if let RetentionRequest::Status(theirs, _) = request
             && self.anti_entropy.peers().contains_key(&peer)
@@ -317,6 +315,6 @@ impl Core {
         {
             self.sessions().sync_soon(now, peer);
         }
-        body
+        response
     }
 }

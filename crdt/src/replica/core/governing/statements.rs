@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::admin::FirstSeen;
 use crate::budget::{Offence, Usage};
-use crate::charter::{InsertError, Inserted, IssueError, StatementKind, VerifiedStatement, VoidReason};
+use crate::charter::{InsertError, Inserted, IssueError, StatementBody, VerifiedStatement, VoidReason};
 use crate::exchange::{RefusalCode, Response};
 use crate::gossip::router::Routing;
 use crate::gossip::{Frame, ScreenedStatement, statement_offence};
@@ -177,7 +177,7 @@ impl Core {
         };
         for statement in effective.iter().filter_map(|id| space.charter.statement(*id)) {
             let key = space.index.statement(statement.id());
-            if !space.freshness.is_awaited() && !matches!(statement.kind(), StatementKind::Frontier(_)) {
+            if !space.freshness.is_awaited() && !matches!(&statement.body, StatementBody::Frontier(_)) {
                 let seen = FirstSeen { commit: step.commit, time: step.now.wall };
                 step.transaction.put(Table::Meta, first_seen_key(&key), &seen);
             }
@@ -204,15 +204,15 @@ impl Core {
         // A *marker* is a record that changes no right, such as the dismissal of a warning. It is encoded as frontier
         // entries with sequence number 0, which accept no change.
         let has_marker = statements.iter().any(|statement| {
-            matches!(statement.kind(), StatementKind::Frontier(part) if part.entries.iter().all(|entry| entry.seq == 0))
+            matches!(&statement.body, StatementBody::Frontier(part) if part.entries.iter().all(|entry| entry.seq == 0))
         });
-        let revoked = Vec::from_iter(statements.iter().filter_map(|statement| match statement.kind() {
-            StatementKind::Revoke(revoke) => Some(revoke.member),
+        let revoked = Vec::from_iter(statements.iter().filter_map(|statement| match &statement.body {
+            StatementBody::Revoke(revoke) => Some(revoke.member),
             _ => None,
         }));
         let named_keepers = space.charter.retention_policy().map_or(&[][..], |policy| policy.keepers());
         let may_change_keepers = admitted.iter().any(|key| named_keepers.contains(key))
-            || statements.iter().any(|statement| matches!(statement.kind(), StatementKind::Retention(_)));
+            || statements.iter().any(|statement| matches!(&statement.body, StatementBody::Retention(_)));
         // Unless the charter was evaluated again, the statements affect only the keys and invites that they name.
         let is_reevaluated = space.charter.evaluations() != evaluations;
         if is_reevaluated {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::budget::Offence;
 use crate::charter::VerifiedStatement;
-use crate::exchange::retention::{RetentionAnswer, Screened};
+use crate::exchange::retention::RetentionAnswer;
 use crate::exchange::{Greeting, RangeAnswer, RefusalCode, Response};
 use crate::gossip::{ScreenedAnswer, ScreenedDelta};
 use crate::history::ItemKey;
@@ -40,6 +40,9 @@ impl Core {
         id: u64,
         answer: Result<ScreenedAnswer, String>,
     ) -> Result<(), StoreError> {
+        if let Ok(ScreenedAnswer::Retention(answer)) = answer {
+            return self.on_retention_response(step, key, id, answer);
+        }
         let Some(in_flight) = self.anti_entropy.take_in_flight(key, id) else {
             return Ok(());
         };
@@ -133,7 +136,7 @@ impl Core {
     }
 
     /// Handles the response to a request about retention.
-    pub(crate) fn on_retention_response(
+    fn on_retention_response(
         &mut self,
         step: &mut Step<'_>,
         key: AuthorKey,
@@ -437,8 +440,8 @@ impl Core {
         answer: RetentionAnswer,
     ) -> bool {
         let quota = self.options.space_bytes_max;
-        let next = match (task, answer.0) {
-            (Task::Retention { space }, Screened::Status(id, status)) if id == *space => {
+        let next = match (task, answer) {
+            (Task::Retention { space }, RetentionAnswer::Status(id, status)) if id == *space => {
                 let Some(space) = self.spaces.get_mut(&id).filter(|space| space.charter.is_member(peer))
                 else {
                     return true;
@@ -452,9 +455,11 @@ impl Core {
                 }
                 follow_up.task
             }
-            (Task::Blobs { space }, Screened::Blobs(blobs)) => self.spaces.get_mut(space).and_then(|space| {
-                space.retention.on_blobs_response(space.id, space.index, step, peer, blobs, quota)
-            }),
+            (Task::Blobs { space }, RetentionAnswer::Blobs(blobs)) => {
+                self.spaces.get_mut(space).and_then(|space| {
+                    space.retention.on_blobs_response(space.id, space.index, step, peer, blobs, quota)
+                })
+            }
             _ => return false,
         };
         if let Some(task) = next {

@@ -7,7 +7,7 @@ use minicbor::bytes::ByteVec;
 
 use crate::delta::{Delta, VerifiedDelta};
 use crate::feature::Feature;
-use crate::gossip::{ExtendedFrame, FRAME_DELTAS_MAX, Frame, ScreenedDelta};
+use crate::gossip::{FRAME_DELTAS_MAX, Frame, ScreenedDelta};
 use crate::history::{ItemKey, stored_delta};
 use crate::id::{ChangeHash, DocumentName, SpaceId};
 use crate::incarnation::{Incarnation, VerifiedIncarnation};
@@ -74,7 +74,7 @@ impl Space {
             let is_small = deltas.iter().map(VerifiedDelta::bytes).sum::<usize>() < GOSSIP_BYTES_MAX;
             let payload = (may_combine && is_small).then(|| {
                 let deltas = deltas.iter().map(|delta| delta.delta().clone()).collect();
-                ExtendedFrame::Deltas(incarnation.cloned(), deltas).seal(self.key.current())
+                Frame::Deltas(incarnation.cloned(), deltas).seal(self.key.current())
             });
             match payload.filter(|payload| payload.len() <= GOSSIP_BYTES_MAX) {
                 Some(payload) => step.effects.push(Effect::Publish { topic: self.topic, payload }),

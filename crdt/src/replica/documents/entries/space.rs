@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::backoff::Backoff;
 use crate::entry::{Digest, SlotKey, Table};
-use crate::exchange::notice::{NOTICE_ITEMS_MAX, Notice};
+use crate::exchange::{NOTICE_ITEMS_MAX, Request};
 use crate::id::{AuthorKey, SpaceId};
 use crate::replica::state::space::Space;
 use crate::replica::sync::notices::Outbox;
@@ -109,21 +109,21 @@ impl SpaceEntries {
 }
 
 impl Neighbour {
-    fn digest(&mut self, now: Moment, space: SpaceId, table: &Table) -> Option<Notice> {
+    fn digest(&mut self, now: Moment, space: SpaceId, table: &Table) -> Option<Request> {
         let is_due = self.digest_at <= now && !table.is_empty();
         if is_due {
             self.digest_at = now + self.period;
             self.period = Backoff::new(PERIOD_MIN, PERIOD_MAX).after(self.period);
         }
         let is_reply = std::mem::take(&mut self.wants_reply);
-        (is_due || is_reply).then(|| Notice::EntryDigest {
+        (is_due || is_reply).then(|| Request::EntryDigest {
             space,
             digest: Box::new(table.digest()),
             is_reply,
         })
     }
 
-    fn page(&mut self, now: Moment, space: SpaceId, table: &Table) -> Option<Notice> {
+    fn page(&mut self, now: Moment, space: SpaceId, table: &Table) -> Option<Request> {
         let Transfer { difference, after } = self.transfer.take()?;
         let mut entries = Vec::new();
         let mut bytes = 0;
@@ -135,6 +135,6 @@ impl Neighbour {
                 break;
             }
         }
-        (!entries.is_empty()).then_some(Notice::Entries { space, entries })
+        (!entries.is_empty()).then_some(Request::Entries { space, entries })
     }
 }

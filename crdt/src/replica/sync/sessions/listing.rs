@@ -14,8 +14,8 @@ use super::fetch::OFFERED_ITEMS_MAX;
 use super::stall::Fingerprints;
 use super::{Goal, Goals, InFlight, Sessions, Task};
 use crate::codec::Signable;
-use crate::exchange::notice::{LISTED_ITEMS_MAX, Notice};
 use crate::exchange::{Greeting, OfferedItem, offered};
+use crate::exchange::{LISTED_ITEMS_MAX, Request};
 use crate::history::{ItemKey, Items};
 use crate::id::{AuthorKey, SpaceId};
 use crate::limits::FETCH_WANTS_MAX;
@@ -181,7 +181,7 @@ impl Sessions<'_> {
     }
 
     /// Builds the request for the next page. Plans the reconciliation instead if the listing is over.
-    pub(super) fn list_request(&mut self, key: AuthorKey, task: ListTask) -> Option<(InFlight, Notice)> {
+    pub(super) fn list_request(&mut self, key: AuthorKey, task: ListTask) -> Option<(InFlight, Request)> {
         let may_list = self.may_reconcile(key, task.space) && !self.is_quota_exhausted(task.space);
         let Some(&Listing { after, is_done: false, .. }) =
             self.state.listings.get(&task.space).filter(|_| may_list)
@@ -196,7 +196,7 @@ impl Sessions<'_> {
             return None;
         }
         let limit = peer.pace.bytes_max().map_or(LISTED_ITEMS_MAX, |bytes| bytes / BYTES_PER_ITEM);
-        let request = Notice::List {
+        let request = Request::List {
             space: task.space,
             after,
             limit: if is_planted("list-often") { 3 } else { limit },

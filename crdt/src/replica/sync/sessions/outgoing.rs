@@ -9,7 +9,6 @@ use super::fetch::OFFERED_ITEMS_MAX;
 use super::{InFlight, Sessions, Task};
 use crate::charter::JoinRequest;
 use crate::codec;
-use crate::exchange::notice::Notice;
 use crate::exchange::{Request, encode_message};
 use crate::id::{AuthorKey, SpaceId, StatementId};
 use crate::limits::EXCHANGE_CHUNK_BYTES;
@@ -38,7 +37,7 @@ impl Sessions<'_> {
         step: &mut Step<'_>,
         key: AuthorKey,
         in_flight: InFlight,
-        request: &impl minicbor::Encode<()>,
+        request: &Request,
     ) {
         let Some(peer) = self.state.peers.get_mut(&key) else { return };
         self.state.last_request_id += 1;
@@ -48,7 +47,7 @@ impl Sessions<'_> {
     }
 
     /// Builds the request for a task about retention. Returns `None` for any other, or if there is nothing to request.
-    pub(super) fn retention_request(&self, peer: AuthorKey, task: &Task) -> Option<(InFlight, Notice)> {
+    pub(super) fn retention_request(&self, peer: AuthorKey, task: &Task) -> Option<(InFlight, Request)> {
         let (&Task::Retention { space } | &Task::Blobs { space }) = task else { return None };
         let held = self.context.spaces.shared_with(peer, space).filter(|held| !held.withholds_from(peer))?;
         let retention = Some(&held.retention).filter(|retention| retention.is_enabled())?;
@@ -59,7 +58,7 @@ impl Sessions<'_> {
                 retention.blobs_request(peer, self.state.peers.get(&peer)?.pace.bytes_max())?,
             ),
         };
-        Some((InFlight::Task(task), Notice::Retention(space, request)))
+        Some((InFlight::Task(task), Request::Retention(space, request)))
     }
 
     /// Returns true if nothing keeps this node from comparing a space's items with the peer's.

@@ -14,7 +14,7 @@ use super::waiter::Waiter;
 use crate::exchange::confirm::{Ack, ConfirmRequest, Signed};
 use crate::exchange::versions::{DocumentSet, Versions};
 use crate::feature::Feature;
-use crate::gossip::ExtendedFrame;
+use crate::gossip::Frame;
 use crate::gossip::router::Routing;
 use crate::id::{AuthorKey, SpaceId};
 use crate::identity::Identity;
@@ -134,7 +134,7 @@ impl Polls {
         step.publish(
             Routing::BULK.flooded(),
             space.topic,
-            ExtendedFrame::ConfirmRequest(request.into_envelope()).seal(space.key.current()),
+            Frame::ConfirmRequest(request.into_envelope()).seal(space.key.current()),
         );
         prompted
     }
