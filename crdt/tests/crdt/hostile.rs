@@ -653,7 +653,6 @@ fn an_invalid_creation_is_stored_and_then_quarantined_without_a_read() {
 #[test]
 fn a_large_response_gets_each_deltas_own_verdict_on_any_number_of_threads() {
     use starling_crdt::gossip::{ScreenedAnswer, ScreenedDelta};
-    use starling_crdt::replica::{Event, Input};
 
     let (mesh, _, rogue) = scene(15);
     let is_signed = |number: usize| number % 7 != 3;
@@ -672,17 +671,8 @@ fn a_large_response_gets_each_deltas_own_verdict_on_any_number_of_threads() {
         let spread = |work: &(dyn Fn() + Sync)| {
             std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))))
         };
-        let event = starling_crdt::internal::answered_on(
-            &mesh.nodes[0].replica.screener(),
-            rogue.key(),
-            1,
-            &body,
-            &spread,
-        );
-        let Event::Input(Input::Answered { answer: Ok(ScreenedAnswer::Deltas { deltas, .. }), .. }) = event
-        else {
-            panic!()
-        };
+        let answer = mesh.nodes[0].replica.screener().screen_answer_on(&body, &spread);
+        let ScreenedAnswer::Deltas { deltas, .. } = answer else { panic!() };
         let verified = deltas.iter().map(|screened| match screened {
             ScreenedDelta::Verified(delta, _) => Some(delta.delta().document.to_string()),
             _ => None,

@@ -1,8 +1,7 @@
 use super::*;
 use crate::codec::encode;
 use crate::document::Json;
-use crate::exchange::Request;
-use crate::exchange::encode_message;
+use crate::exchange::{Request, encode_message};
 use crate::gossip::Frame;
 use crate::id::SpaceId;
 use crate::identity::Identity;

@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use super::heartbeats::Membership;
 use crate::codec::Signable;
-use crate::exchange::Greeting;
-use crate::exchange::Request;
+use crate::exchange::{Greeting, Request};
 use crate::feature::Feature;
 use crate::id::{AuthorKey, SpaceId};
 use crate::presence::{Beacon, Holdings, Presence, Roster, View, own_beacon_period};

@@ -15,9 +15,8 @@ use minicbor::bytes::ByteVec;
 use super::{Progress, Retention};
 
 use crate::charter::Charter;
-use crate::exchange::Response;
-use crate::exchange::Signed;
 use crate::exchange::retention::{BaselineId, Receipt, RetentionRequest, Status, Summary};
+use crate::exchange::{Response, Signed};
 use crate::history::ItemKey;
 use crate::id::{AuthorKey, SpaceId, StatementId};
 use crate::planted::is_planted;

@@ -10,8 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::sessions::{InFlight, Sessions};
 use crate::exchange::confirm::Envelope;
-use crate::exchange::{NOTICE_ITEMS_MAX, Request};
-use crate::exchange::{RefusalCode, Response};
+use crate::exchange::{NOTICE_ITEMS_MAX, RefusalCode, Request, Response};
 use crate::gossip::ScreenedAnswer;
 use crate::id::{AuthorKey, SpaceId};
 use crate::limits::SPACES_PER_PEER_BASE;

@@ -14,10 +14,9 @@ use minicbor::bytes::ByteVec;
 use self::chunk::deltas;
 use self::queue::{Fetch, Fetches};
 use crate::budget::{OverBudget, Usage};
-use crate::exchange::LISTED_ITEMS_MAX;
 use crate::exchange::{
-    ItemName, OfferedItem, RangeAnswer, RefusalCode, Response, Standing, Tiles, answer_counting,
-    encode_message, offered,
+    ItemName, LISTED_ITEMS_MAX, OfferedItem, RangeAnswer, RefusalCode, Response, Standing, Tiles,
+    answer_counting, encode_message, offered,
 };
 use crate::gossip::Screener;
 use crate::history::{ItemKey, Items};

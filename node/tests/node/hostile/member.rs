@@ -8,7 +8,7 @@ use minicbor::bytes::ByteVec;
 use starling_api::Client;
 use starling_api::space::{CreateInvite, Role};
 use starling_crdt::charter::{JoinRequest, Label, StatementBody, Ticket, VerifiedStatement};
-use starling_crdt::codec::{self, CodecError};
+use starling_crdt::codec;
 use starling_crdt::exchange::{OfferedItem, Request, Response, decode_message, encode_message};
 use starling_crdt::history::ItemKey;
 use starling_crdt::id::{AuthorKey, Topic};
