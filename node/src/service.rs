@@ -43,14 +43,13 @@ mod transaction;
 mod undo;
 mod verify;
 mod watch;
-mod winning;
 mod write;
 
 pub use access::{Scope, Service};
 pub(crate) use batch::LineAnswer;
 pub use batch::{Batch, BatchItem, BatchOptions};
 pub(crate) use charter::issuer;
-pub use charter::{retention::requested_policy, would_stall};
+pub use charter::retention::requested_policy;
 pub use confirm::Confirm;
 pub use error::ServiceError;
 pub(crate) use error::refused;

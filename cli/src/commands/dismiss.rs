@@ -43,8 +43,7 @@ pub(crate) struct DismissArgs {
     /// until it is heard from. Repeatable.
     #[arg(long, value_name = "MEMBER", required_if_eq("code", MEMBERS_AWAY.code))]
     member: Vec<String>,
-    /// Proceed although members on an older release will stall until they are upgraded. A member that is written off then no
-    /// longer holds back the features of newer releases.
+    /// With members-away: the member also no longer holds back the features of newer releases.
     #[arg(long)]
     force: bool,
     /// Do not ask on a terminal before overdue edits are discarded.

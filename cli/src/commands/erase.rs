@@ -10,7 +10,7 @@ use starling_api::retention::{Erase, Erasure, ErasureProgress};
 
 use crate::fleet::admin_key::Intent;
 use crate::fleet::removal::{RemovalArgs, confirm, names};
-use crate::fleet::retention::{OPT_IN, outdated_line, progress_fields};
+use crate::fleet::retention::{OPT_IN, progress_fields};
 use crate::remote::connect::Session;
 use crate::terminal::args::{Global, duration};
 use crate::terminal::failure::{Failure, Outcome};
@@ -38,7 +38,7 @@ const CONSEQUENCES: [&str; 4] = [
 /// applies them again. Each node removes the bytes from its store file when it next starts.
 ///
 /// Old backups and exports, revoked hosts, hosts that never return, and the disk blocks of a replaced store file are
-/// out of reach. After the first erasure or retention policy, no member can downgrade to 0.2.0.
+/// out of reach.
 #[derive(Debug, Args)]
 pub(crate) struct EraseArgs {
     /// The document's name. It may be deleted.
@@ -55,6 +55,9 @@ pub(crate) struct EraseArgs {
     /// Do not ask.
     #[arg(long)]
     yes: bool,
+    /// Erase a document that was already deleted and pruned.
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     admin: RemovalArgs,
 }
@@ -104,7 +107,7 @@ async fn submit((session, space): (&Session, &str), args: EraseArgs) -> Result<E
     request.doc = args.doc;
     request.prefix = args.prefix;
     request.issuer = key.as_ref().map(|key| key.public());
-    request.force = args.admin.force;
+    request.force = args.force;
     request.allow_stale = args.admin.allow_stale;
     request.dry_run = args.admin.dry_run || !args.yes;
     let mut erasure = session.client.erase(space, &request).await?;
@@ -194,6 +197,5 @@ fn lines(erasure: &Erasure) -> Vec<String> {
     lines.push(format!("{verb} {changes} of {documents}"));
     lines.extend(CONSEQUENCES.map(str::to_owned));
     lines.extend(erasure.opts_in.then(|| OPT_IN.to_owned()));
-    lines.extend(outdated_line(&erasure.outdated));
     lines
 }

@@ -3,18 +3,14 @@
 use clap::Args;
 use starling_api::ExitCode as Exit;
 use starling_api::charter::Grant;
-use starling_api::member::{Holder, Member, MemberState};
 use starling_api::space::Role;
 
 use crate::fleet::admin_key::{AdminKeyArgs, Intent};
-use crate::fleet::health::is_written_off;
-use crate::fleet::removal::outdated_line;
 use crate::fleet::role::{RoleArg, warn_of_reader_prefix};
 use crate::remote::connect::Session;
 use crate::terminal::args::Global;
 use crate::terminal::failure::Outcome;
-use crate::terminal::output::{Output, hint, note};
-use crate::writing::write::few_names;
+use crate::terminal::output::{Output, hint};
 
 /// Give a member a role, or readmit a revoked key.
 ///
@@ -35,9 +31,6 @@ pub(crate) struct GrantArgs {
     /// Only show the effect.
     #[arg(long)]
     dry_run: bool,
-    /// Proceed although members on an older release will stall until they are upgraded.
-    #[arg(long)]
-    force: bool,
     #[command(flatten)]
     key: AdminKeyArgs,
 }
@@ -55,13 +48,9 @@ pub(crate) async fn run(global: &Global, args: GrantArgs, out: &mut Output) -> O
     request.name = args.name;
     request.dry_run = args.dry_run;
     request.issuer = key.as_ref().map(|key| key.public());
-    request.force = args.force;
     let mut change = session.client.grant(&space, &request).await?;
     if let Some(key) = key.filter(|_| !args.dry_run) {
         change.applied = key.submit(&session, &space, change.drafts.take(), Intent::Grant(&request)).await?;
-    }
-    if change.applied {
-        warn_of_older_rules(&session, &space).await;
     }
     if change.statements.is_empty() {
         out.nothing_done("nothing was granted: the member already has this role or a higher one");
@@ -86,28 +75,5 @@ pub(crate) async fn run(global: &Global, args: GrantArgs, out: &mut Output) -> O
             ))?;
         }
     }
-    if let Some(line) = outdated_line(&change) {
-        out.sentence(&line)?;
-    }
     Ok(Exit::Done)
-}
-
-/// A host that has not started yet counts as the oldest release. The grant is made, so a failure here is ignored.
-async fn warn_of_older_rules(session: &Session, space: &str) {
-    let members = session.client.expected_members(space).await.unwrap_or_default().items;
-    let is_unknown = |member: &Member| {
-        member.version.is_none()
-            && !member.connected
-            && member.state != MemberState::Own
-            && !is_written_off(member)
-    };
-    let unknown = Vec::from_iter(
-        members.into_iter().filter(is_unknown).map(|member| Holder { key: member.key, name: member.name }),
-    );
-    if !unknown.is_empty() {
-        note(&format!(
-            "warning: older merge rules apply, and `set --wins` is refused, until this node hears from {}; start that host soon, or revoke it if it is not needed",
-            few_names(&unknown)
-        ));
-    }
 }

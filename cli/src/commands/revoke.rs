@@ -55,6 +55,9 @@ pub(crate) struct RevokeArgs {
     yes: bool,
     #[command(flatten)]
     removal: RemovalArgs,
+    // Only for 0.8.0: its manual shows this flag, which has no effect.
+    #[arg(long, hide = true)]
+    force: bool,
 }
 
 pub(crate) async fn run(global: &Global, args: RevokeArgs, out: &mut Output) -> Outcome {

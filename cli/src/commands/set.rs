@@ -30,7 +30,7 @@ pub(crate) struct SetArgs {
     /// Like --always, and beat concurrent ordinary writes. Between two such writes, the later wins.
     ///
     /// The loser is listed as a conflict, and any write that has seen this one replaces it. It still loses if a map around
-    /// it is removed or replaced. Exits with 5 and writes nothing while a member may be older than 0.7.0.
+    /// it is removed or replaced.
     #[arg(long)]
     wins: bool,
     #[command(flatten)]

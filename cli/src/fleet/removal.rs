@@ -28,9 +28,6 @@ pub(crate) struct RemovalArgs {
     /// Only show the effect.
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Proceed although members on an older release will stall until they are upgraded.
-    #[arg(long)]
-    pub(crate) force: bool,
     /// Proceed although this node may be out of date.
     #[arg(long)]
     pub(crate) allow_stale: bool,
@@ -58,7 +55,6 @@ pub(crate) async fn remove(
     let key = args.key.load()?;
     let session = Session::open(global)?;
     let space = session.space().await?;
-    request.force = args.force;
     request.issuer = key.as_ref().map(|key| key.public());
     request.dry_run = args.dry_run || prompt == Prompt::Ask;
     request.allow_stale = args.allow_stale;
@@ -212,19 +208,7 @@ fn lines(change: &CharterChange, keeps_invites: bool, out: &Output) -> Vec<Strin
             false => format!("no longer a keeper: {keepers}; the other keepers continue to prune"),
         });
     }
-    lines.extend(outdated_line(change));
-    if !change.outdated_absent.is_empty() {
-        let absent = names(&change.outdated_absent);
-        lines.push(format!("these absent members receive no documents until they are upgraded: {absent}"));
-    }
     lines
-}
-
-/// Names the members on an older release, if there are any.
-pub(crate) fn outdated_line(change: &CharterChange) -> Option<String> {
-    let force = if change.applied { "" } else { " (needs --force)" };
-    (!change.outdated.is_empty())
-        .then(|| format!("these members stall until they are upgraded{force}: {}", names(&change.outdated)))
 }
 
 pub(crate) fn names(members: &[Holder]) -> String {

@@ -40,15 +40,6 @@ pub(crate) fn short_periods(
 pub(crate) const OPT_IN: &str =
     "this cannot be rolled back: the space uses the storage formats of retention from now on";
 
-pub(crate) fn outdated_line(members: &[Holder]) -> Option<String> {
-    (!members.is_empty()).then(|| {
-        format!(
-            "these members are too old or were never heard from, and stall until upgraded (needs --force): {}",
-            names(members)
-        )
-    })
-}
-
 pub(crate) fn progress_fields(progress: &ErasureProgress) -> [(&'static str, Option<String>); 4] {
     let awaited = |nodes| format!("an unfinished erasure by {nodes}");
     let restart = |members| format!("{members} (erased, but the bytes stay in the store file until then)");

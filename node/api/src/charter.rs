@@ -2,8 +2,7 @@
 //!
 //! These types can gain fields. Build one from `default()` and set what you need.
 //!
-//! An admin is *senior* to another if fewer grants separate it from a founder, and a junior admin cannot revoke it. A
-//! member *stalls* if its release is too old to understand a new statement, and catches up once it is upgraded.
+//! An admin is *senior* to another if fewer grants separate it from a founder, and a junior admin cannot revoke it.
 
 use serde::{Deserialize, Serialize};
 
@@ -43,7 +42,8 @@ pub struct Revoke {
     /// Proceed although this node may be out of date.
     #[serde(skip_serializing_if = "std::ops::Not::not", default)]
     pub allow_stale: bool,
-    /// Proceed although live members run a release that would stall.
+    // Only for 0.8.0: its clients always send this field.
+    /// Has no effect.
     #[serde(default)]
     pub force: bool,
     /// Only report the effect.
@@ -71,7 +71,8 @@ pub struct Grant {
     /// A name for a new member.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub name: Option<String>,
-    /// Proceed although live members run a release that would stall.
+    // Only for 0.8.0: its clients always send this field.
+    /// Has no effect.
     #[serde(default)]
     pub force: bool,
     /// Only report the effect.
@@ -113,9 +114,11 @@ pub struct CharterChange {
     pub accepted_changes: u64,
     /// Number of documents that contain those changes.
     pub accepted_documents: u64,
-    /// Live members that stall until they are upgraded.
+    // Only for 0.8.0: its clients require this field.
+    /// Always empty.
     pub outdated: Vec<Holder>,
-    /// Members that are away or have left, and stall when they return until they are upgraded.
+    // Only for 0.8.0: its published schema has this field.
+    /// Always absent.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub outdated_absent: Vec<Holder>,
     /// Revoked admins that are as senior as the signer, and can still revoke it in turn.

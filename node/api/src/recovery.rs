@@ -77,10 +77,10 @@ pub struct Dismiss {
     /// The warning: `hidden-changes`, `late-changes`, `struck`, `prune-refused`, `prune-withdrawn`, `not-synced` or
     /// `members-away`.
     pub code: String,
-    /// For `members-away`, the members to write off. With `force`, they no longer hold back newer features.
+    /// For `members-away`, the members to write off.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub members: Vec<String>,
-    /// Proceed although live members run a release that would stall.
+    /// For `members-away`: the members also no longer hold back newer features.
     #[serde(default)]
     pub force: bool,
     /// An admin's public key. The node changes nothing and returns `drafts` for that key to sign.

@@ -47,7 +47,8 @@ pub struct SetRetention {
     /// Proceed although this node may be out of date.
     #[serde(default)]
     pub allow_stale: bool,
-    /// Opt in although members run a release before 0.3.0, or were never heard from.
+    // Only for 0.8.0: its clients always send this field.
+    /// Has no effect.
     #[serde(default)]
     pub force: bool,
     /// Only report the effect.
@@ -95,9 +96,10 @@ pub struct RetentionChange {
     /// The resulting policy; absent if nothing is pruned.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub policy: Option<Policy>,
-    /// True for the space's first policy or erasure, after which releases before 0.3.0 cannot read it.
+    /// True for the space's first policy or erasure, which cannot be rolled back.
     pub opts_in: bool,
-    /// With `opts_in`: the members that run such a release, or were never heard from.
+    // Only for 0.8.0: its clients require this field.
+    /// Always empty.
     pub outdated: Vec<Holder>,
     /// With `issuer`: the unsigned statements, in base64 and in order.
     #[serde(skip_serializing_if = "Option::is_none", default)]
@@ -119,8 +121,7 @@ pub struct Erase {
     /// Proceed although this node may be out of date.
     #[serde(default)]
     pub allow_stale: bool,
-    /// Opt in although members run a release before 0.3.0, or were never heard from. Erase a document that is already
-    /// pruned.
+    /// Erase a document that is already pruned.
     #[serde(default)]
     pub force: bool,
     /// Only report the effect.
@@ -144,9 +145,10 @@ pub struct Erasure {
     pub documents: u64,
     /// Number of their changes on this node.
     pub changes: u64,
-    /// True for the space's first policy or erasure, after which releases before 0.3.0 cannot read it.
+    /// True for the space's first policy or erasure, which cannot be rolled back.
     pub opts_in: bool,
-    /// With `opts_in`: the members that run such a release, or were never heard from.
+    // Only for 0.8.0: its clients require this field.
+    /// Always empty.
     pub outdated: Vec<Holder>,
     /// With `issuer`: the unsigned statements, in base64 and in order.
     #[serde(skip_serializing_if = "Option::is_none", default)]

@@ -302,10 +302,6 @@ warnings! {
         "A validation rule has an invalid regular expression.",
         "The pattern matches nothing, so the rule refuses good values or passes bad ones. Correct it.",
         "starling get .starling-rules";
-    RULES_IGNORED "rules-ignored"
-        "A space has validation rules, but some writers run a version before 0.6.0.",
-        "They accept values that fail the rules, and every node takes their changes. Upgrade them.",
-        "starling members";
     OLD_VERSION "old-version"
         "Some members run a version that is too old for this release's features, or were never heard from.",
         "Start or upgrade them. Until then, they can show the loser of an earlier `set --wins`. If one will never \
@@ -317,7 +313,7 @@ warnings! {
         "starling members";
     DOCUMENT_FILLING "document-filling"
         "A document has used half of a size limit.",
-        "At the limit it refuses writes. Upgrade any 0.1.0 members; otherwise split it, or copy its value to a new name.",
+        "At the limit it refuses writes. Split it, or copy its value to a new name.",
         "starling get DOC";
     CONFLICTS "conflicts"
         "Some documents have open conflicts.",

@@ -52,9 +52,6 @@ pub(super) async fn run(
     if is_whole {
         body = read_whole(Request::new(body), WHOLE_BYTES_MAX, BODY_TIME_MAX).await?.into();
     }
-    if query.wins {
-        service.check_may_win(&space).await?;
-    }
     let annotation = input::annotation(query.message, query.unit)?.with_replay_only(query.replay_only);
     let options = BatchOptions {
         request_id: input::request_id(&parts)?,

@@ -31,7 +31,6 @@ use starling_api::{
 use starling_crdt::{
     admin::{Plan, PlanError, Planner, Removal},
     charter::{self, Charter, Draft, InviteState, Label, Prefix, VerifiedStatement},
-    feature::Feature,
     id::{AuthorKey, SpaceId, StatementId},
     internal::{CheckRequest, Need},
     internal::{admitted_through, is_superseded},
@@ -267,19 +266,7 @@ fn plan_grant(planner: &Planner<'_>, roster: &Roster, request: Grant) -> Planned
     // This node refuses to sync with a member that another space shows as revoked from all spaces.
     let plan =
         if roster.refused.contains(&member) { planner.grant_again(grant) } else { planner.grant(grant) }?;
-    let mut change = describe(&plan, roster, [member]);
-    // Older releases understand a grant, unless it cites a revocation or a rotation.
-    let stalls_old_releases = !plan.drafts.is_empty()
-        && roster.outdated().next().is_some()
-        && planner
-            .charter()
-            .statements()
-            .any(|statement| !matches!(statement.body.kind(), "grant" | "invite" | "close_invite" | "join"));
-    change.outdated = roster.holders(roster.outdated().filter(|_| stalls_old_releases));
-    if change.outdated.is_empty() || request.force || request.dry_run {
-        return Ok((change, plan.drafts));
-    }
-    Err(would_stall(change.outdated.into_iter().map(|holder| holder.name)))
+    Ok((describe(&plan, roster, [member]), plan.drafts))
 }
 
 /// Plans the rotation of a node's key that was saved. A node that still runs would lose its membership.
@@ -359,14 +346,7 @@ fn plan_removal(planner: &Planner<'_>, roster: &Roster, request: &Revoke) -> Pla
     change.keepers = roster.holders(lost);
     // Report the remaining members that a revoked one granted, invited or approved, for the operator to review.
     change.admitted = roster.holders(admitted_through(charter, &removal.members).into_iter().filter(remains));
-    // Ignore the members being revoked, so that they cannot block their revocation by claiming an old version.
-    change.outdated = roster.holders(roster.outdated().filter(|key| remains(key) && !plan.drafts.is_empty()));
-    change.outdated_absent =
-        roster.holders(roster.outdated_absent().filter(|key| remains(key) && !plan.drafts.is_empty()));
-    if change.outdated.is_empty() || request.force || request.dry_run {
-        return Ok((change, plan.drafts));
-    }
-    Err(would_stall(change.outdated.into_iter().map(|holder| holder.name)))
+    Ok((change, plan.drafts))
 }
 
 /// Labels the keys of bootstrap secrets in the result. Such a key runs no node, so the roster has no name for it.
@@ -381,18 +361,6 @@ fn name_bootstrap_keys(charter: &Charter, change: &mut CharterChange) {
             "the bootstrap secret's key".clone_into(&mut holder.name);
         }
     }
-}
-
-/// The error for a removal that these members, on an older release, would not understand.
-pub fn would_stall(members: impl IntoIterator<Item = String>) -> ServiceError {
-    let detail = format!(
-        "these members run a release before {} and would stall until upgraded, still trusting the removed keys: {}",
-        Feature::RELEASE_0_2.since(),
-        Vec::from_iter(members).join(", ")
-    );
-    Problem::new(Code::PreconditionFailed, detail)
-        .with_hint("upgrade them first, or pass --force; they catch up after their upgrade")
-        .into()
 }
 
 fn describe(
@@ -482,44 +450,5 @@ impl From<PlanError> for ServiceError {
             _ => (Code::WithoutEffect, "`starling charter` shows who has which right"),
         };
         Problem::new(code, error.to_string()).with_hint(hint).into()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use starling_crdt::replica::{LocalRequest, Reply};
-    use starling_crdt::time::WallTime;
-    use starling_testkit::mesh::Mesh;
-
-    use super::*;
-
-    #[test]
-    fn a_grant_needs_force_only_if_an_old_member_would_stall() {
-        let mut mesh = Mesh::new(3, 1);
-        let space = mesh.shared_space();
-        mesh.run(Duration::from_secs(30));
-        let Ok(Reply::Members(reports)) = mesh.request(0, LocalRequest::Members { space }) else {
-            panic!("no members")
-        };
-        let member = reports.into_iter().find(|report| report.member.key == mesh.nodes[1].key).unwrap();
-        let outdated = |mesh: &Mesh, version: &str, adjust: fn(&mut Grant)| {
-            let node = &mesh.nodes[0];
-            let mut report = member.clone();
-            let mut request = Grant::default();
-            version.clone_into(&mut report.last_word.as_mut().unwrap().version);
-            request.member = AuthorKey([9; 32]).to_string();
-            adjust(&mut request);
-            let record = node.reader.space(space).unwrap();
-            let planner = Planner::new(node.store(), &record, node.key, WallTime(0)).unwrap();
-            plan_grant(&planner, &Roster::new([report]), request)
-                .map(|(change, _)| change.outdated.len())
-                .map_err(|error| format!("{error:?}"))
-        };
-        assert_eq!(outdated(&mesh, "0.1.0", |_| {}), Ok(0));
-        mesh.revoke(0, space, 2).unwrap();
-        assert!(outdated(&mesh, "0.1.0", |_| {}).unwrap_err().contains("would stall"));
-        assert_eq!(outdated(&mesh, "0.1.0", |request| request.force = true), Ok(1));
-        assert_eq!(outdated(&mesh, "0.1.0", |request| request.dry_run = true), Ok(1));
-        assert_eq!(outdated(&mesh, env!("CARGO_PKG_VERSION"), |_| {}), Ok(0));
     }
 }

@@ -113,7 +113,7 @@ impl From<Refusal> for ServiceError {
             let problem = Problem::new(Code::Busy, "this node is leaving the space, so nothing was written");
             return problem.with_hint("write on another member").into();
         } else if cause == Some(RefusalCause::WinBesideOlderMember) {
-            return super::winning::beside_older("`starling status` names the others");
+            return new(Code::PreconditionFailed).into();
         } else if cause == Some(RefusalCause::NothingToReplay) {
             let problem = Problem::new(
                 Code::PreconditionFailed,

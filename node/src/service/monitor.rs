@@ -10,9 +10,8 @@ use std::time::Duration;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use starling_api::{Code, Problem, status::Warning, warning};
 use starling_crdt::{
-    feature::Feature,
     id::SpaceId,
-    replica::{LastWord, SpaceReport},
+    replica::SpaceReport,
     time::WallTime,
     view::{KeptOutCounts, ReadFault, Reader},
 };
@@ -100,7 +99,6 @@ async fn space_snapshot(node: &Backend, report: SpaceReport) -> Result<SpaceSnap
     }
     Ok(SpaceSnapshot {
         members,
-        has_rules: node.has_rules(report.id).await,
         invalid_patterns: node.invalid_patterns(report.id).await,
         is_counting_conflicts: node.conflicts.is_partial(report.id),
         conflicted: node.conflicts.of(report.id),
@@ -129,14 +127,7 @@ fn read_documents(space: &mut SpaceSnapshot, reader: &Reader, now: WallTime) -> 
         let is_member = |key| space.members.iter().any(|report| report.member.key == key);
         space.quarantine.forks = forks.iter().filter(|kept| is_member(kept.fork.author)).count() as u64;
     }
-    // Release 0.1.0 applies the size limits to a document's whole history. A member without a known heartbeat
-    // (`last_word`) is assumed to run it.
-    let is_current = |word: &LastWord| Feature::RELEASE_0_2.is_supported_by(&word.version);
-    let has_old = space
-        .members
-        .iter()
-        .any(|member| !member.this_node && !member.last_word.as_ref().is_some_and(is_current));
-    space.long = reader.long_documents(id, now, has_old).unwrap_or_default();
+    space.long = reader.long_documents(id, now, false).unwrap_or_default();
     Ok(())
 }
 

@@ -1,8 +1,7 @@
-//! A space's current and former members, to resolve names to keys and check which features their releases support.
+//! A space's current and former members, to resolve names to keys.
 //!
-//! A member is *written off* when an operator declares it lost without revoking it. `gone_members` are short-lived
-//! hosts that have been absent for longer than their bootstrap secret allows. In a report, `last_word` is the last
-//! heartbeat or confirmation, and a former member has no rights.
+//! `gone_members` are short-lived hosts that have been absent for longer than their bootstrap secret allows. In a report,
+//! `last_word` is the last heartbeat or confirmation, and a former member has no rights.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,7 +11,6 @@ use std::{
 use starling_api::{Code, Problem, duration, member::Holder};
 use starling_crdt::{
     charter::Charter,
-    feature::Feature,
     id::{AuthorKey, SpaceId},
     internal::{Selection, has_had_name},
     presence::State,
@@ -27,8 +25,6 @@ pub(super) const PREFIX_DIGITS_MIN: usize = 4;
 
 pub(super) struct Roster {
     members: BTreeMap<AuthorKey, MemberReport>,
-    /// The members that count as having every feature: those that are gone, have left the space, or were written off by force.
-    exempt: BTreeSet<AuthorKey>,
     /// The members that this node does not sync with. Only [`Self::select`] reads them.
     pub(super) refused: BTreeSet<AuthorKey>,
 }
@@ -37,23 +33,16 @@ impl Roster {
     pub(super) async fn load(node: &Backend, space: SpaceId) -> Result<Self, ServiceError> {
         let (current, former, gone) =
             tokio::try_join!(node.members(space), node.former_members(space), node.gone_members(space))?;
-        let mut roster = Self::new(current.into_iter().chain(former));
-        if roster.members.values().any(|report| report.state == Some(State::Left)) {
-            let recovery = node.recovery(space).await;
-            roster.exempt = &recovery.forced_write_offs | &recovery.left_space;
-        }
-        roster.exempt.extend(gone.iter().map(|report| report.member.key));
-        roster.members.extend(gone.into_iter().map(|report| (report.member.key, report)));
-        Ok(roster)
+        Ok(Self::new(current.into_iter().chain(former).chain(gone)))
     }
 
-    /// Loads only this node, the outdated members and those that `texts` may name.
+    /// Loads only this node and the members that `texts` may name.
     pub(super) async fn select(
         node: &Backend,
         space: SpaceId,
         texts: &[String],
     ) -> Result<Self, ServiceError> {
-        let mut selection = Selection { keys: [node.key()].into(), outdated: true, ..Selection::default() };
+        let mut selection = Selection { keys: [node.key()].into(), ..Selection::default() };
         for text in texts {
             match full_key(text) {
                 Some(key) => drop(selection.keys.insert(key)),
@@ -67,17 +56,12 @@ impl Roster {
     pub(super) fn new(reports: impl IntoIterator<Item = MemberReport>) -> Self {
         Self {
             members: reports.into_iter().map(|report| (report.member.key, report)).collect(),
-            exempt: [].into(),
             refused: [].into(),
         }
     }
 
     pub(super) fn get(&self, key: AuthorKey) -> Option<&MemberReport> {
         self.members.get(&key)
-    }
-
-    pub(super) fn this_node(&self) -> Option<&MemberReport> {
-        self.members.values().find(|report| report.this_node)
     }
 
     pub(super) fn holder(&self, key: AuthorKey) -> Holder {
@@ -140,48 +124,6 @@ impl Roster {
             report.last_word.is_some() && report.since.is_some_and(|since| since >= time)
         })
         .map(|report| report.member.key)
-    }
-
-    /// The live members whose release predates removals (0.2).
-    pub(super) fn outdated(&self) -> impl Iterator<Item = AuthorKey> {
-        self.on_old_release().filter(|report| is_live(report)).map(|report| report.member.key)
-    }
-
-    /// Like [`Self::outdated`], for the members that are away or have left.
-    pub(super) fn outdated_absent(&self) -> impl Iterator<Item = AuthorKey> {
-        let is_absent = |report: &&MemberReport| !is_live(report) && !report.member.rights.is_empty();
-        self.on_old_release().filter(is_absent).map(|report| report.member.key)
-    }
-
-    /// Returns true if a member's last heartbeat shows that it has a feature. This node has all.
-    pub(super) fn supports(&self, key: AuthorKey, feature: Feature) -> bool {
-        self.members.get(&key).is_some_and(|report| {
-            report.this_node
-                || self.exempt.contains(&key)
-                || report
-                    .last_word
-                    .as_ref()
-                    .is_some_and(|heartbeat| feature.is_supported_by(&heartbeat.version))
-        })
-    }
-
-    /// Returns true if every current member has a feature.
-    pub(super) fn all_support(&self, feature: Feature) -> bool {
-        self.lacking(feature).next().is_none()
-    }
-
-    /// The current members that are not known to have a feature.
-    pub(super) fn lacking(&self, feature: Feature) -> impl Iterator<Item = &MemberReport> {
-        self.members.values().filter(move |report| {
-            !report.member.rights.is_empty() && !self.supports(report.member.key, feature)
-        })
-    }
-
-    fn on_old_release(&self) -> impl Iterator<Item = &MemberReport> {
-        self.members.values().filter(|report| {
-            let heartbeat = report.last_word.as_ref();
-            heartbeat.is_some_and(|heartbeat| !Feature::RELEASE_0_2.is_supported_by(&heartbeat.version))
-        })
     }
 }
 

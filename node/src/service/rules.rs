@@ -115,10 +115,6 @@ impl Backend {
     pub(super) async fn invalid_patterns(&self, space: SpaceId) -> Vec<String> {
         self.rules(space).await.map(|found| found.rules().warnings()).unwrap_or_default()
     }
-
-    pub(super) async fn has_rules(&self, space: SpaceId) -> bool {
-        self.rules(space).await.is_ok_and(|found| !found.rules().under("").rules.is_empty())
-    }
 }
 
 impl Service {

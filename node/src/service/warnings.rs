@@ -19,13 +19,11 @@ use starling_api::{
     warning::{
         self, BAD_BOOTSTRAP, BEHIND, BUSY, CLOCK_UNSET, CONFLICTS, DIVERGED, DOCUMENT_FILLING,
         DOCUMENTS_MEMORY, ERASE_PENDING, FORK, INVALID_PATTERN, LARGE_DOCUMENT, LOW_MEMORY, LOW_ROOM,
-        NO_ROOM, NOT_JOINED, QUARANTINE, RULES_IGNORED, SAME_IDENTITY, SLOW_PEER, SLOW_WATCH, SPACE_FILLING,
-        SPACE_FULL, STORE_FAULT, TURNED_AWAY, UNSAFE_NAME,
+        NO_ROOM, NOT_JOINED, QUARANTINE, SAME_IDENTITY, SLOW_PEER, SLOW_WATCH, SPACE_FILLING, SPACE_FULL,
+        STORE_FAULT, TURNED_AWAY, UNSAFE_NAME,
     },
 };
 use starling_crdt::{
-    charter::Role,
-    feature::Feature,
     id::{AuthorKey, DocumentName},
     limits::DOCUMENT_OBJECTS_ADVISED,
     presence::State,
@@ -79,7 +77,6 @@ pub(crate) struct SpaceSnapshot {
     pub(crate) large: BTreeMap<DocumentName, usize>,
     /// Documents with a dot segment in their name, and their last authors.
     pub(crate) unsafe_names: Vec<(DocumentName, AuthorKey)>,
-    pub(crate) has_rules: bool,
     pub(crate) invalid_patterns: Vec<String>,
     /// Documents with open conflicts.
     pub(crate) conflicted: usize,
@@ -210,7 +207,6 @@ impl NodeSnapshot {
         warnings.extend(quarantine(space));
         warnings.extend(self.unsafe_names(space));
         warnings.extend(behind(space));
-        warnings.extend(unchecked_writers(space));
         warnings.extend(
             space
                 .invalid_patterns
@@ -449,29 +445,6 @@ fn filling_documents(space: &SpaceSnapshot) -> Option<Warning> {
         DOCUMENT_FILLING.warn(format!("nearing a size limit in {:?}: {names}", space.report.name));
     warning.command = suggest("get").operand(filling.first()?.name.as_str()).to_string();
     Some(warning)
-}
-
-/// A member's name and version.
-pub(super) fn with_version(member: &MemberReport) -> String {
-    format!(
-        "{} ({})",
-        name(member),
-        member.last_word.as_ref().map_or("never heard from", |word| &word.version)
-    )
-}
-
-fn unchecked_writers(space: &SpaceSnapshot) -> Option<Warning> {
-    let writers = space.members.iter().filter(|it| {
-        space.has_rules && !it.this_node && it.member.rights.iter().any(|right| right.role != Role::Reader)
-    });
-    let names = join_names(writers.filter_map(|member| {
-        let version = &member.last_word.as_ref()?.version;
-        (!Feature::RELEASE_0_6.is_supported_by(version)).then(|| with_version(member))
-    }))?;
-    Some(
-        RULES_IGNORED
-            .warn(format!("these writers do not enforce the rules of {:?}: {names}", space.report.name)),
-    )
 }
 
 fn conflicts(space: &SpaceSnapshot) -> Option<Warning> {

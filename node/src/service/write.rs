@@ -26,8 +26,7 @@ pub struct WriteOptions {
     /// Records an [`Edit::Set`] even if it repeats this node's value, so that it conflicts with concurrent writes. Any
     /// other edit is refused.
     pub always: bool,
-    /// Like `always`, and the write beats concurrent ordinary ones. Of two such writes, the later wins. It is refused
-    /// while a member may be older than 0.7.0.
+    /// Like `always`, and the write beats concurrent ordinary ones. Of two such writes, the later wins.
     pub wins: bool,
     /// Makes a splice or a JSON Patch count once beside an equal concurrent one. Any other edit is refused.
     pub declarative: bool,
@@ -78,11 +77,8 @@ impl Service {
         let write = Write { space: id, document: document.clone(), edit, condition, request_id };
         // A value that has to wait takes far less memory as text.
         let part = if node.handle.has_backlog() { Part::packed(write) } else { write.into() };
-        let stored = node.write(id, vec![part], annotation).await.map_err(|rejected| rejected.error);
-        if wins && stored.as_ref().is_err_and(|error| error.code() == Code::PreconditionFailed) {
-            self.check_may_win(space).await?;
-        }
-        let Stored { written, next_base: base, details } = stored?;
+        let stored = node.write(id, vec![part], annotation).await.map_err(|rejected| rejected.error)?;
+        let Stored { written, next_base: base, details } = stored;
         let confirmed = match confirm {
             Some(confirm) => Some(confirm::wait(node, id, vec![(document, &written)], confirm).await),
             None => None,

@@ -11,17 +11,13 @@ use std::path::Path;
 use clap::Args;
 use starling_api::ExitCode as Exit;
 use starling_crdt::admin::Planner;
-use starling_crdt::charter::Charter;
-use starling_crdt::feature::Feature;
 use starling_crdt::id::AuthorKey;
 use starling_crdt::identity::Identity;
-use starling_crdt::presence::{SightingRecord, State, VerifiedBeacon};
-use starling_crdt::store::tables::{SpaceIndex, record};
-use starling_crdt::store::{Store, StoreRead, Table, WriteBatch};
+use starling_crdt::store::{Store, Table, WriteBatch};
 use starling_crdt::time::WallTime;
 use starling_crdt::view::Reader;
 use starling_node::identity::{self, IDENTITY_FILE};
-use starling_node::service::{ServiceError, read, would_stall};
+use starling_node::service::{ServiceError, read};
 use starling_node::sync_record::why_stale;
 
 use crate::remote::connect::Session;
@@ -41,8 +37,8 @@ const NEXT_FILE: &str = "identity.pem.next";
 /// old key may have been copied, afterwards have an admin `starling grant` the new one its role.
 #[derive(Debug, Args)]
 pub(crate) struct RotateArgs {
-    /// Proceed although members on an older release will stall until they are upgraded.
-    #[arg(long)]
+    // Only for 0.8.0: its manual shows this flag, which has no effect.
+    #[arg(long, hide = true)]
     force: bool,
     /// Proceed although the store may be a stale copy. Whatever the key signed since the copy was made is undone on
     /// every node: writes, grants and revocations.
@@ -106,10 +102,6 @@ fn successions(
         if let Some(why) = why_stale(directory, reader, id, now).filter(|_| has_others && !args.allow_stale) {
             return Err(stale(&name, why));
         }
-        let outdated = outdated(reader.store(), space.index, charter);
-        if !outdated.is_empty() && !args.force {
-            return Err(would_stall(outdated).into());
-        }
         let plan = planner.rotate(new).map_err(ServiceError::from)?;
         notes.extend(plan.closed.iter().map(|invite| format!("{name}: invite {invite:.12} no longer works")));
         let mut rotated = charter.clone();
@@ -136,20 +128,6 @@ fn stale(space: &str, why: &str) -> Failure {
     Failure::new(Exit::Precondition, "precondition-failed", format!("this copy of {space:?} may be out of date"))
         .because(format!("{why}; a rotation would undo whatever the key signed that this copy lacks"))
         .next("start the node, wait for `starling wait --nodes 2`, stop it and run this again; or pass --allow-stale")
-}
-
-/// The members that were live and on an older release when the node stopped.
-fn outdated(store: &dyn StoreRead, index: SpaceIndex, charter: &Charter) -> Vec<String> {
-    // A sighting is the stored state of a member, with its last heartbeat.
-    let name_if_outdated = |key| {
-        let seen: SightingRecord =
-            record(&store.value(Table::Sightings, &index.sighting(key)).ok()??, "sighting").ok()?;
-        let beacon = VerifiedBeacon::from_bytes(&seen.beacon?).ok()?;
-        let is_old = !Feature::RELEASE_0_2.is_supported_by(beacon.facts.version.as_str());
-        (is_old && matches!(seen.state, State::Alive | State::Suspect))
-            .then(|| beacon.facts.name.as_str().to_owned())
-    };
-    charter.nodes().filter_map(|member| name_if_outdated(member.key)).collect()
 }
 
 /// Writes [`NEXT_FILE`] atomically.

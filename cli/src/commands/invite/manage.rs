@@ -28,11 +28,14 @@ pub(super) enum InviteCommand {
         invites: Vec<String>,
         #[command(flatten)]
         removal: RemovalArgs,
+        // Only for 0.8.0: its manual shows this flag, which has no effect.
+        #[arg(long, hide = true)]
+        force: bool,
     },
 }
 
 pub(super) async fn run(global: &Global, command: InviteCommand, out: &mut Output) -> Outcome {
-    let InviteCommand::Close { invites, removal } = command else { return list(global, out).await };
+    let InviteCommand::Close { invites, removal, .. } = command else { return list(global, out).await };
     let mut request = Revoke::default();
     request.invites = invites;
     removal::remove(global, request, &removal, Prompt::Skip, out).await

@@ -35,7 +35,6 @@ pub(super) async fn run(
     request.issuer = args.removal.key.load()?.map(|key| key.public());
     request.dry_run = true;
     request.allow_stale = args.removal.allow_stale;
-    request.force = true;
     let hosts = match global.space.as_ref().filter(|_| matching.is_none() && !args.members.is_empty()) {
         // With `--all-spaces` and one selected space, the names are resolved in that space.
         Some(space) => {

@@ -18,11 +18,9 @@ use starling_api::command::suggest;
 use starling_api::retention::{ExpiryRule, SetRetention};
 use starling_api::space::Role;
 use starling_crdt::charter::Draft;
-use starling_crdt::feature::Feature;
 use starling_crdt::identity::Identity;
 use starling_node::bootstrap::{Bootstrap, Issuer};
 use starling_node::identity;
-use starling_node::service::would_stall;
 use tempfile::NamedTempFile;
 
 use crate::fleet::admin_key;
@@ -122,9 +120,6 @@ pub(crate) struct RotateAdminArgs {
     /// Use this existing key as the new one. `--space` may then be a pattern.
     #[arg(long, value_name = "FILE", conflicts_with = "out")]
     to: Option<PathBuf>,
-    /// Proceed although members on an older release will stall until they are upgraded.
-    #[arg(long)]
-    force: bool,
     /// Proceed although the node may be out of date.
     #[arg(long)]
     allow_stale: bool,
@@ -275,12 +270,6 @@ async fn rotate_in_one(global: &Global, args: &RotateAdminArgs, out: &mut Output
         "the rotation could expel newer members",
     )
     .await?;
-    let is_old = |version: &str| !Feature::RELEASE_0_2.is_supported_by(version);
-    let mut outdated = session.client.expected_members(&space).await?.items;
-    outdated.retain(|member| member.version.as_deref().is_some_and(is_old) && !args.force);
-    if !outdated.is_empty() {
-        return Err(would_stall(outdated.into_iter().map(|member| member.name)).into());
-    }
     let new = load_or_generate(args.to.as_deref())?;
     if new.key() == old.0.key() {
         return Err(Failure::usage("--to and --admin-key are the same key").next("pass the new key to --to"));

@@ -13,9 +13,7 @@ use starling_api::retention::{Awaited, ExpiryRule, Retention, RetentionChange, S
 
 use crate::fleet::admin_key::{AdminKey, Intent};
 use crate::fleet::removal::{RemovalArgs, confirm, names};
-use crate::fleet::retention::{
-    OPT_IN, expiry_rule, listed, outdated_line, progress_fields, short_periods, stored,
-};
+use crate::fleet::retention::{OPT_IN, expiry_rule, listed, progress_fields, short_periods, stored};
 use crate::remote::across;
 use crate::remote::backoff::{RECONNECT, random};
 use crate::remote::connect::Session;
@@ -31,8 +29,7 @@ const RETRIES_MAX: u32 = 4;
 ///
 /// With a retention, a keeper prunes older changes and deleted documents, and every member follows. Values, open
 /// conflicts and ETags do not change. Pruning waits for an absent member until its grace period ends. An absent
-/// keeper must also be written off. Settings that you omit keep their values. After the first policy or erasure, no
-/// member can downgrade to 0.2.0.
+/// keeper must also be written off. Settings that you omit keep their values.
 ///
 /// Without PERIOD, shows the policy, the last prune, the members that hold up the next, and the last erasure.
 #[derive(Debug, Clone, Args)]
@@ -64,6 +61,9 @@ pub(crate) struct RetentionArgs {
     yes: bool,
     #[command(flatten)]
     admin: RemovalArgs,
+    // Only for 0.8.0: its manual shows this flag, and its nodes need it beside a member that they have not heard from.
+    #[arg(long, hide = true)]
+    force: bool,
 }
 
 /// Parses a period to seconds, and `off` to 0.
@@ -162,7 +162,7 @@ async fn set(
     request.expire = Some(args.expire).filter(|rules| args.no_expire || !rules.is_empty());
     request.keepers = args.keeper;
     request.issuer = key.as_ref().map(|key| key.public());
-    request.force = args.admin.force;
+    request.force = args.force;
     request.allow_stale = args.admin.allow_stale;
     request.dry_run = args.admin.dry_run || !args.yes;
     let mut change = session.client.set_retention(space, &request).await?;
@@ -247,7 +247,6 @@ fn lines(change: &RetentionChange) -> Vec<String> {
         policy.expire.iter().map(|rule| rule.age_s).min(),
     ));
     lines.extend(change.opts_in.then(|| OPT_IN.to_owned()));
-    lines.extend(outdated_line(&change.outdated));
     lines.extend(
         change
             .covered

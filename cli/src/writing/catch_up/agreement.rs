@@ -130,13 +130,12 @@ impl Agreement {
     fn distance(&self) -> Option<String> {
         let hub = &self.members.iter().find(|member| member.connected)?.name;
         let distant = Vec::from_iter(self.open().filter(|member| !member.connected && !self.is_away(member)));
-        let needs_connection = self.needs_connections || distant.iter().any(|member| is_older(member));
         let named = names(&Vec::from_iter(distant.iter().copied().map(holder)));
         match &distant[..] {
             [] => None,
-            _ if needs_connection => Some(format!(
-                "this node cannot connect to {named}, which a comparison needs before release 0.7.0 or for over \
-                 50,000 documents; run the command on {hub}"
+            _ if self.needs_connections => Some(format!(
+                "this node cannot connect to {named}, which a comparison needs for over 50,000 documents; \
+                 run the command on {hub}"
             )),
             _ => Some(format!("{named} may also hold other versions; only a connected member reports that")),
         }
@@ -145,13 +144,4 @@ impl Agreement {
 
 pub(super) fn holder(member: &Member) -> Holder {
     Holder { key: member.key.clone(), name: member.name.clone() }
-}
-
-/// Returns true if a member answers only comparisons over a connection.
-fn is_older(member: &Member) -> bool {
-    let release = |version: &str| {
-        let mut numbers = version.split('.').map(|number| number.parse::<u64>().ok());
-        Some((numbers.next()??, numbers.next()??))
-    };
-    member.version.as_deref().and_then(release).is_some_and(|release| release < (0, 7))
 }

@@ -86,11 +86,19 @@ fn set(names: impl IntoIterator<Item = String>) -> Value {
     names.into_iter().map(|name| (name, Value::Bool(true))).collect::<Map<_, _>>().into()
 }
 
+// Only for 0.8.0: its help lists `--force` for these commands. Those for which its manual shows it still accept it.
+const HIDDEN_FORCE: [&str; 4] = ["revoke", "invite close", "id rotate", "space retention"];
+const REMOVED_FORCE: [&str; 2] = ["grant", "space rotate-admin"];
+
 /// What `old` commands accepted and `new` ones do not.
 pub fn breaks(old: &Value, new: &Value) -> Vec<String> {
     let mut breaks = Vec::new();
     for (command, old) in old.as_object().unwrap() {
-        breaks.extend(lost(command, &old["accepts"], &new[command]["accepts"]));
+        let mut accepts = old["accepts"].clone();
+        if HIDDEN_FORCE.iter().chain(&REMOVED_FORCE).any(|name| *command == format!("starling {name}")) {
+            accepts.as_object_mut().unwrap().remove("--force");
+        }
+        breaks.extend(lost(command, &accepts, &new[command]["accepts"]));
         if new[command]["required"].as_u64() > old["required"].as_u64() {
             breaks.push(format!("{command}: requires more arguments"));
         }
@@ -118,6 +126,16 @@ pub fn metrics() -> Value {
         (cells[1].trim_matches('`').to_owned(), json!({"type": shape.next(), "labels": set(shape)}))
     });
     metrics.collect::<Map<_, _>>().into()
+}
+
+#[test]
+fn a_hidden_flag_is_still_accepted() {
+    for command in HIDDEN_FORCE {
+        run(command.split(' ').chain(["--force", "-h"])).expect(0);
+    }
+    for command in REMOVED_FORCE {
+        run(command.split(' ').chain(["--force", "-h"])).expect(2);
+    }
 }
 
 #[test]

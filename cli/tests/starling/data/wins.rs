@@ -123,26 +123,17 @@ fn a_set_wins_in_a_batch_and_over_http() {
 }
 
 #[test]
-fn a_member_that_never_started_is_named_and_nothing_is_written() {
+fn a_write_can_win_beside_a_member_that_never_started() {
     let (_home, node) = node_with_shop("east");
     let spare = tempfile::tempdir().expect("a directory");
     let identity = on(spare.path(), &["id", "--output", "json"]).expect(0).json();
-    let granted = node.run(&["grant", identity["key"].as_str().expect("a key"), "--name", "ship"]).expect(0);
-    for text in [granted.stderr, run(&node, "status").expect(0).stdout, run(&node, "doctor").stdout] {
-        assert!(text.lines().any(|line| line.contains("set --wins") && line.contains("ship")), "{text}");
-    }
-    // The member's absence fails the check, but its unknown version does not.
-    run(&node, "dismiss members-away --member ship").expect(0);
-    assert!(run(&node, "status").expect(0).stdout.contains("old-version"));
-    run(&node, "status --check").expect(0);
+    node.run(&["grant", identity["key"].as_str().expect("a key"), "--name", "ship"]).expect(0);
+    assert!(!run(&node, "status").expect(0).stdout.contains("old-version"));
 
-    for refused in [run(&node, "set d /n 0 --wins"), batch(&node)] {
-        let text = refused.expect(5).stderr;
-        assert!(text.contains("ship (never heard from)") && text.contains("--always"), "{text}");
-    }
-    assert_eq!(post(&node, &json!({"op": "set", "pointer": "/n", "value": 0})), 412);
-    assert_eq!(run(&node, "ls").expect(0).stdout, "");
-    run(&node, "set d /n 0 --always").expect(0);
+    run(&node, "set d /n 1 --wins").expect(0);
+    batch(&node).expect(0);
+    assert_eq!(post(&node, &json!({"op": "set", "pointer": "/n", "value": 2})), 200);
+    assert_eq!(run(&node, "get d").expect(0).json(), json!({"n": 2}));
 }
 
 #[test]

@@ -297,16 +297,13 @@ fn overdue_edits_raise_a_warning_and_their_holder_readmits_them() {
 }
 
 #[test]
-fn of_two_holders_of_an_overdue_edit_only_one_readmits_it_while_a_member_may_be_older() {
+fn an_overdue_edit_that_two_holders_readmit_counts_once() {
     let (fleet, hub, till) = Fleet::new();
     let other = fleet.start("other");
     connect(&other, &hub);
     connect(&other, &till);
     text(&hub, "inc stock /n 1");
     text(&hub, "wait --nodes 3 --timeout 60s");
-    until("the hub knows its version", TIMEOUT, || {
-        fleet.admin(&hub, "erase stock --dry-run").stdout.lines().all(|line| !line.contains("too old"))
-    });
     for name in ["till", "other"] {
         text(&hub, &format!("peers block {name}"));
     }
@@ -328,12 +325,13 @@ fn of_two_holders_of_an_overdue_edit_only_one_readmits_it_while_a_member_may_be_
         ask(&hub, &format!("readmit stock {change}")).expect(3).stderr.contains("a member that holds it")
     );
     fleet.admin(&other, &format!("grant 58{} --name unheard", "66".repeat(31))).expect(0);
-    for line in ["readmit --all", &format!("readmit stock {change}")] {
-        assert!(ask(&other, line).stderr.contains("readmit on till first"));
+    for node in [&other, &till] {
+        text(node, "readmit --all");
     }
-    text(&till, "readmit --all");
+    for node in [&other, &till] {
+        text(node, "wait --nodes 3 --timeout 60s");
+    }
     until("the warning clears", TIMEOUT, || warning(&other, "hidden-changes").is_none());
-    text(&other, "readmit --all");
     assert_eq!(text(&other, "get stock /n"), text(&till, "get stock /n"));
     assert!(text(&other, "get stock /n").contains("11"));
 }

@@ -87,7 +87,6 @@ impl Client {
     }
 
     /// Like [`Self::with_always_set`], and each `set` beats concurrent ordinary writes. Of two such sets, the later wins.
-    /// The node refuses them with `precondition-failed` while a member may be older than 0.7.0.
     #[must_use]
     pub fn with_winning_set(self) -> Self {
         Self { set_option: Some("wins"), ..self }

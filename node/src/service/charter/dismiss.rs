@@ -11,7 +11,7 @@ use starling_api::{
 };
 use starling_crdt::admin::PlanError;
 
-use super::{Signing, key, would_stall};
+use super::{Signing, key};
 use crate::service::access::Part;
 use crate::service::roster::Roster;
 use crate::service::warnings::recovery::INCIDENT_WARNINGS;
@@ -63,10 +63,6 @@ impl Service {
             } else {
                 planner.dismiss(incidents.iter().map(|incident| incident.id))?.drafts
             };
-            let outdated = roster.holders(roster.outdated());
-            if !(outdated.is_empty() || drafts.is_empty() || request.force) {
-                return Err(would_stall(outdated.into_iter().map(|holder| holder.name)));
-            }
             Ok(((is_admin, incidents.len() + request.members.len()), drafts))
         });
         let ((every_node, count), signed) = planned.await?;

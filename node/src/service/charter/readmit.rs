@@ -1,8 +1,6 @@
 //! Readmission: restores, on request, the valid changes that a removal, a fork, a prune or an erasure hides.
 //!
-//! A change is *cut* if a fork hides it. Several members (*holders*) can have the same overdue edit. While any member
-//! runs a release before 0.4.0, it would apply twice if two restored it at once, so `check_turn` refuses it when
-//! another live holder goes first.
+//! A change is *cut* if a fork hides it. Several members (*holders*) can have the same overdue edit.
 
 mod holders;
 
@@ -66,8 +64,6 @@ impl Service {
             return Ok(request);
         }
         selection.refuse_if_stale(&hidden).await?;
-        let mut asked = hidden.iter().filter(|hidden| hidden.change == change);
-        asked.try_for_each(|hidden| holders.check_turn(&name, hidden))?;
 
         // One command may restore only some of the changes, so it is repeated while fewer remain hidden.
         loop {
@@ -182,10 +178,7 @@ impl Selection<'_> {
     async fn restore(&self, hidden: &mut Vec<HiddenChange>) -> Result<(), ServiceError> {
         self.refuse_if_stale(hidden).await?;
         while !hidden.is_empty() {
-            let turn = |hidden: &HiddenChange| self.holders.check_turn(self.name, hidden);
-            let changes = BTreeSet::from_iter(
-                hidden.iter().filter(|hidden| turn(hidden).is_ok()).map(|hidden| hidden.change),
-            );
+            let changes = BTreeSet::from_iter(hidden.iter().map(|hidden| hidden.change));
             if self.force {
                 let forced = Command::ReadmitForced { document: self.name.clone(), changes: changes.clone() };
                 self.node.command(self.space, forced).await?;
@@ -195,7 +188,6 @@ impl Selection<'_> {
                 .await?;
             // The left side is the count before this round, so the condition means that there was no progress.
             if std::mem::replace(hidden, self.hidden().await?).len() <= hidden.len() {
-                hidden.iter().try_for_each(turn)?;
                 return Err(self.not_restorable(hidden.iter().any(|hidden| hidden.is_overdue)));
             }
         }

@@ -1,7 +1,7 @@
 //! Sets retention policies, starts erasures of document history, and reports the progress of both.
 //!
 //! Both are planned as unsigned statements (*drafts*), which this node or an admin key kept elsewhere then signs. A
-//! space *opts in* with its first policy or erasure, after which releases before 0.3.0 cannot read it.
+//! space *opts in* with its first policy or erasure, and uses the storage formats of retention from then on.
 
 mod former_keepers;
 
@@ -20,7 +20,6 @@ use starling_crdt::internal::RULES_DOCUMENT;
 use starling_crdt::{
     admin::{Erased, Planner},
     charter::{Charter, Prefix, RetentionPolicy},
-    feature::Feature,
     id::{AuthorKey, SpaceId},
     internal::{Backoff, CheckRequest, Need, Subject, WaitRequest, expected_keepers},
     replica::{Command, Nodes, Refusal, RefusalCause, RetentionStatus},
@@ -137,10 +136,7 @@ impl Service {
                 .await?;
         }
         let own = node.key();
-        // Only a space's first erasure depends on the releases of its members.
-        let has_opted_in = node.charter(space).await?.has_retention_formats();
-        let roster = if has_opted_in { Roster::new([]) } else { Roster::load(node, space).await? };
-        let planned = signing.run_with(node, space, roster, move |planner, roster| {
+        let planned = signing.run_with(node, space, Roster::new([]), move |planner, _| {
             let plan = planner.erase(&erased, own)?;
             let mut erasure = Erasure::default();
             if plan.documents == 0 && !request.force {
@@ -153,10 +149,7 @@ impl Service {
             erasure.changes = plan.changes;
             erasure.names =
                 request.issuer.map(|_| plan.erased.iter().map(|name| name.as_str().to_owned()).collect());
-            (erasure.opts_in, erasure.outdated) = opt_in(planner, roster);
-            if !request.force && !request.dry_run {
-                refuse_outdated(&erasure.outdated)?;
-            }
+            erasure.opts_in = !planner.charter().has_retention_formats();
             Ok((erasure, plan.drafts))
         });
         let (mut erasure, Signed { applied, drafts }) = planned.await?;
@@ -222,12 +215,7 @@ fn plan_retention(
             roster.holders(charter.keepers().into_iter().filter(|key| !policy.keepers().contains(key)));
     }
     change.statement = plan.drafts.last().map(|draft| draft.id().to_string());
-    if !plan.drafts.is_empty() {
-        (change.opts_in, change.outdated) = opt_in(planner, roster);
-    }
-    if !request.force && !request.dry_run {
-        refuse_outdated(&change.outdated)?;
-    }
+    change.opts_in = !plan.drafts.is_empty() && !charter.has_retention_formats();
     Ok(((change, policy), plan.drafts))
 }
 
@@ -294,29 +282,6 @@ pub fn requested_policy(
     };
     RetentionPolicy::new(Duration::from_secs(request.period_s), Duration::from_secs(grace), keepers, expiry)
         .map_err(malformed)
-}
-
-/// Returns true if a policy or an erasure would be the space's first, with the members that could not read it.
-fn opt_in(planner: &Planner<'_>, roster: &Roster) -> (bool, Vec<Holder>) {
-    if planner.charter().has_retention_formats() {
-        return (false, Vec::new());
-    }
-    let nodes = planner.charter().nodes().map(|member| member.key);
-    (true, roster.holders(nodes.filter(|key| !roster.supports(*key, Feature::RELEASE_0_3))))
-}
-
-fn refuse_outdated(members: &[Holder]) -> Result<(), ServiceError> {
-    if members.is_empty() {
-        return Ok(());
-    }
-    let detail = format!(
-        "these members run a release before {} or were never heard from, and would stall until upgraded: {}",
-        Feature::RELEASE_0_3.since(),
-        Vec::from_iter(members.iter().map(|member| member.name.as_str())).join(", ")
-    );
-    Err(Problem::new(Code::PreconditionFailed, detail)
-        .with_hint("upgrade and start them, revoke those that are gone, or pass --force")
-        .into())
 }
 
 fn describe(space: SpaceId, status: RetentionStatus, roster: &Roster) -> Retention {

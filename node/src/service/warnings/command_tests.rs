@@ -82,7 +82,6 @@ fn troubled_spaces() -> Vec<SpaceSnapshot> {
         space.report.bytes_max = Some(space.report.bytes + index as u64);
         space.quarantine = KeptOutCounts { quarantined: 2, diverged: 1, forks: 1 };
         space.large.insert(document.clone(), DOCUMENT_OBJECTS_ADVISED + 1);
-        space.has_rules = true;
         space.invalid_patterns.push("a pattern".to_owned());
         space.unsafe_names.push((document.clone(), SHIP));
         space.lags.insert(SHIP, FALLING_BEHIND_AFTER);

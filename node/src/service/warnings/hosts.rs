@@ -10,12 +10,12 @@ use starling_api::command::suggest;
 use starling_api::{
     duration,
     status::Warning,
-    warning::{CLOCK, FALLING_BEHIND, MEMBERS_AWAY, OLD_VERSION, PARTLY_REVOKED, VERSIONS},
+    warning::{CLOCK, FALLING_BEHIND, MEMBERS_AWAY, PARTLY_REVOKED, VERSIONS},
 };
-use starling_crdt::{feature::Feature, presence::State, replica::MemberReport, time::WallTime};
+use starling_crdt::{presence::State, replica::MemberReport, time::WallTime};
 
 use super::command::Scope;
-use super::{SpaceSnapshot, compare_with, is_alive, join_names, name, with_version};
+use super::{SpaceSnapshot, compare_with, is_alive, join_names, name};
 use starling_api::warning::PARTLY_ROTATED;
 
 /// Maximum tolerated clock offset. A heartbeat delivered by anti-entropy is a few seconds old, and its age appears as
@@ -63,30 +63,13 @@ pub(super) fn warnings<'a>(
         _ => "this node's spaces".to_owned(),
     };
     let mut hosts = Vec::from_iter(each_host(spaces.clone()).into_iter().map(|(report, _)| report));
-    // An operator has declared these members lost (written them off) by force, so they no longer hold back newer
-    // features and need no warning.
+    // An operator has declared these members lost (written them off) by force, so they need no warning.
     let forced = std::collections::BTreeSet::from_iter(
         spaces.clone().flat_map(|space| &space.recovery.report.forced_write_offs),
     );
     hosts.retain(|host| host.state != Some(State::Left) || !forced.contains(&host.member.key));
-    let stays_in = |space: &'a SpaceSnapshot| {
-        space
-            .members
-            .iter()
-            .map(|it| it.member.key)
-            .filter(|key| !space.recovery.report.left_space.contains(key))
-    };
-    // A node that has yet to join has heard from nobody, and writes nothing.
-    let joined = spaces.clone().filter(|space| space.report.membership.is_some());
-    let keys = std::collections::BTreeSet::from_iter(joined.flat_map(stays_in));
-    let staying = Vec::from_iter(hosts.iter().copied().filter(|host| keys.contains(&host.member.key)));
-    let warnings = [
-        falling_behind(spaces),
-        away(&hosts, &place),
-        clocks(&hosts),
-        old_versions(&staying, &place),
-        versions(&hosts, &place, version),
-    ];
+    let warnings =
+        [falling_behind(spaces), away(&hosts, &place), clocks(&hosts), versions(&hosts, &place, version)];
     warnings.into_iter().flatten().collect()
 }
 
@@ -178,20 +161,6 @@ fn clocks(hosts: &[&MemberReport]) -> Option<Warning> {
         .map(|heartbeat| format!(" when last seen {} ago", duration::told(heartbeat.age)));
     let heard = heard.unwrap_or_default();
     Some(CLOCK.warn(format!("the clock of {} was {by} {way} this node's{heard}", name(member))))
-}
-
-/// Warns about members that keep older merge rules in force. Members that are away or never sent a heartbeat count too, because they
-/// also keep newer features off.
-pub(super) fn old_versions(hosts: &[&MemberReport], place: &str) -> Option<Warning> {
-    let is_old = |member: &&MemberReport| match &member.last_word {
-        _ if member.this_node => false,
-        Some(word) => !Feature::RELEASE_0_7.is_supported_by(&word.version),
-        // A new neighbour's first heartbeat is on its way.
-        None => !member.connected || member.since >= Some(AWAY_AFTER),
-    };
-    let names = join_names(hosts.iter().copied().filter(is_old).map(with_version))?;
-    let needed = Feature::RELEASE_0_7.since();
-    Some(OLD_VERSION.warn(format!("older merge rules apply in {place}, and `set --wins` is refused, until these members run {needed}: {names}")))
 }
 
 fn versions(hosts: &[&MemberReport], place: &str, own: &str) -> Option<Warning> {

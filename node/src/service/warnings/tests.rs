@@ -61,7 +61,6 @@ pub(crate) fn space(members: Vec<MemberReport>) -> SpaceSnapshot {
         members,
         quarantine: KeptOutCounts::default(),
         large: BTreeMap::new(),
-        has_rules: false,
         invalid_patterns: Vec::new(),
         is_counting_conflicts: false,
         unsafe_names: Vec::new(),
@@ -332,39 +331,6 @@ fn clocks_and_versions_that_differ_are_named() {
         )
     );
     assert_eq!(found[1].1, "this node runs 1.0.0, in \"shop\" others run: ship 0.9.0");
-}
-
-#[test]
-fn a_member_on_too_old_a_version_is_named_even_while_it_is_stopped() {
-    let mut ship = member(2, "ship");
-    ship.state = Some(State::Left);
-    ship.last_word.as_mut().expect("a heartbeat").version = "0.1.0".to_owned();
-    let [warning] =
-        node_snapshot(vec![space(vec![ship, member(3, "dock")])]).warnings().try_into().expect("one");
-    assert!(warning.code == "old-version" && warning.message.ends_with(": ship (0.1.0)"), "{warning:?}");
-}
-
-#[test]
-fn a_node_that_has_yet_to_join_calls_no_member_old() {
-    let founder = MemberReport { last_word: None, connected: false, ..member(2, "ship") };
-    let mut snapshot = node_snapshot(vec![space(vec![founder])]);
-    let warns = |snapshot: &NodeSnapshot| snapshot.warnings().iter().any(|it| it.code == "old-version");
-    assert!(warns(&snapshot));
-    snapshot.spaces[0].report.membership = None;
-    assert!(!warns(&snapshot));
-}
-
-#[test]
-fn a_member_never_heard_from_counts_as_old_unless_it_has_just_joined() {
-    let warning = |connected, seconds| {
-        let since = Some(Duration::from_secs(seconds));
-        hosts::old_versions(
-            &[&MemberReport { last_word: None, connected, since, ..member(2, "ship") }],
-            "\"shop\"",
-        )
-    };
-    assert!(warning(true, 1).is_none() && warning(true, 600).is_some());
-    assert!(warning(false, 1).expect("a warning").message.ends_with(": ship (never heard from)"));
 }
 
 #[test]

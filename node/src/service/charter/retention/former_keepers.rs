@@ -5,10 +5,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use starling_api::{Code, retention::RetentionChange};
-use starling_crdt::feature::Feature;
 use starling_crdt::id::{AuthorKey, SpaceId, StatementId};
 use starling_crdt::internal::{CheckRequest, Need, Shortfall, Subject, WaitRequest};
-use starling_crdt::replica::{MemberReport, Nodes};
+use starling_crdt::replica::Nodes;
 use tokio::time::timeout;
 
 use crate::service::charter::{Signed, Signing};
@@ -59,10 +58,7 @@ async fn stopped_keepers(
     let members = node.members(space).await?.into_iter().filter(|it| informed.contains(&it.member.key));
     let (neighbours, distant): (Vec<_>, Vec<_>) = members.partition(|it| it.connected);
     // A distant keeper names its prune in its acknowledgement, and a neighbour offers it in a sync.
-    let names_prune = |it: &&MemberReport| {
-        it.last_word.as_ref().is_some_and(|word| Feature::RELEASE_0_7.is_supported_by(&word.version))
-    };
-    stopped.extend(distant.iter().filter(names_prune).map(|it| it.member.key));
+    stopped.extend(distant.iter().map(|it| it.member.key));
     if !neighbours.is_empty() {
         let check = CheckRequest { names_keepers: true, ..Need::Recent.into() };
         let unanswered = match timeout(ASK_TIME, node.check(space, check)).await {
