@@ -36,8 +36,8 @@ const LINES_UNANSWERED_MAX: usize = 16_384;
 /// request.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Size and idle time at which a request over TCP ends. nginx stops forwarding a body once the node responds, and a node
-/// before 0.4.0 responds at once, so the body must fit in a socket buffer.
+/// Size and idle time at which a request over TCP ends. nginx stops forwarding a body once the node responds, so
+/// each body is small enough for the node to read it first.
 const WHOLE_BYTES_MAX: usize = 32 * 1024;
 const WHOLE_IDLE_TIME_MAX: Duration = Duration::from_millis(20);
 

@@ -105,16 +105,7 @@ async fn from_node(
     query.values = wanted == Wanted::Value;
     let mut pages = Pages::of(client, space, query, None);
     let bar = progress(None, "exported");
-    loop {
-        let items = match pages.next_items().await {
-            // A 0.1 node is asked for each value separately.
-            Err(error) if error.is_unknown_parameter("values") => {
-                pages = Pages::of(client, space, args.query(), None);
-                pages.next_items().await?
-            }
-            page => page?,
-        };
-        let Some(items) = items else { break };
+    while let Some(items) = pages.next_items().await? {
         for group in items.chunks(CONCURRENT_READS) {
             // A group ends before it is printed, so a slow reader of the output cannot make a request time out.
             let contents = join_all(group.iter().map(|item| read(client, space, item, wanted))).await;

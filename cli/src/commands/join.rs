@@ -30,8 +30,6 @@ const PAUSE_FACTOR: u32 = 9;
 const PROGRESS_TIME_MAX: Duration = Duration::from_secs(2);
 /// Interval between lines of progress if stderr is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
-/// Version prefixes of the nodes whose status omits first syncs.
-const RELEASES_WITHOUT_PROGRESS: [&str; 2] = ["0.1.", "0.2."];
 
 /// Join a space with a ticket.
 ///
@@ -122,11 +120,6 @@ async fn follow_first_sync(
     loop {
         let asked = Instant::now();
         let full = session.client.full_status().await?;
-        if RELEASES_WITHOUT_PROGRESS.iter().any(|release| full.status.version.starts_with(release)) {
-            return Err(Failure::usage("cannot wait for the first sync")
-                .because(format!("the node runs {}, which does not report it", full.status.version))
-                .next("the join continues; restart the node with this release to follow it"));
-        }
         let progress = full.first_syncs.iter().find(|progress| progress.space == joined.space).cloned();
         let space = session.client.space(&joined.space).await?;
         joined.state = space.state;

@@ -69,7 +69,7 @@ pub(crate) async fn run(global: &Global, args: MembersArgs, out: &mut Output) ->
         // A gone member stays in the table if it has overdue edits, because they may exist nowhere else.
         let is_folded = |full: &mut FullMember| full.gone && full.overdue.is_none() && args.state.is_none();
         let gone = list.items.extract_if(.., is_folded).count();
-        print_summary(&list.items, session.client.space(&space).await?.changes, out)?;
+        print_summary(&list.items, out)?;
         if gone > 0 {
             out.sentence(&format!(
                 "{} gone; --state left lists them",
@@ -97,12 +97,12 @@ fn state(FullMember { member, gone, .. }: &FullMember) -> String {
     }
 }
 
-/// Prints the table for a terminal. `changes` is this node's count.
-fn print_summary(members: &[FullMember], changes: u64, out: &mut Output) -> io::Result<()> {
+/// Prints the table for a terminal.
+fn print_summary(members: &[FullMember], out: &mut Output) -> io::Result<()> {
     let row = |full: &FullMember| {
         let member = &full.member;
         let is_heard = member.age_ms.is_some() && member.state != MemberState::Own;
-        let sync = health::sync(full, Some(changes)).or(is_heard.then(|| "unknown".to_owned()));
+        let sync = health::sync(full).or(is_heard.then(|| "unknown".to_owned()));
         let overdue = full.overdue.map(|edits| crate::terminal::format::counted(edits, "overdue edit"));
         vec![
             format!("{} {}", health::of(full).mark(), member.name),

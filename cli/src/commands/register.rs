@@ -8,7 +8,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use clap::Args;
 use rustix::process::{Pid, Signal, kill_process_group};
 use starling_api::internal::follow::may_pass;
-use starling_api::{ClientError, Code, ExitCode as Exit};
+use starling_api::{ClientError, ExitCode as Exit};
 use tokio::process::{Child, Command};
 use tokio::runtime::Runtime;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -138,29 +138,7 @@ impl Registration {
         let client = &self.session.client;
         let space = &self.space;
         let name = &self.args.doc;
-        let written = match client.put_entry_as(self.holder, space, name, self.json.clone(), ttl).await {
-            // A 0.2 node knows no holders, so only the value tells whose entry it is.
-            Err(error) if error.is_unknown_parameter("holder") => {
-                if ttl.is_zero() && self.shows_another_value().await? {
-                    return Ok(false);
-                }
-                client.put_entry(space, name, self.json.clone(), ttl).await
-            }
-            written => written,
-        };
-        Ok(written?.changed)
-    }
-
-    async fn shows_another_value(&self) -> Result<bool, ClientError> {
-        match self.session.client.document(&self.space, &self.args.doc).await {
-            Ok(shown) => {
-                Ok(starling_api::internal::json::parse(&self.json).is_ok_and(|own| own != shown.value))
-            }
-            Err(error) if error.problem().is_some_and(|problem| problem.code == Code::UnknownDocument) => {
-                Ok(false)
-            }
-            Err(error) => Err(error),
-        }
+        Ok(client.put_entry_as(self.holder, space, name, self.json.clone(), ttl).await?.changed)
     }
 
     fn log_state(&self, state: &str) {

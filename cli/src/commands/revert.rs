@@ -63,7 +63,7 @@ pub(crate) async fn run(global: &Global, args: RevertArgs, out: &mut Output) -> 
     request.prefix = args.prefix.clone();
     request.to = args.to.clone();
     let Some(doc) = &args.doc else { return revert_many(session, &space, request, &args, out).await };
-    // The preview only supplies warnings. An older node lacks its route, and the revert reports any other error.
+    // The preview only supplies warnings. The revert reports any other error.
     request.dry_run = true;
     let preview = match session.client.revert(&space, &request).await {
         Err(error) if error.problem().is_some_and(|problem| WRONG_ARGUMENT.contains(&problem.code)) => {

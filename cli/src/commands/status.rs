@@ -87,11 +87,7 @@ pub(crate) async fn run(global: &Global, args: StatusArgs, out: &mut Output) -> 
             return Ok(Exit::Done);
         }
     };
-    let mut status = session.client.full_status().await?;
-    // A node before 0.5.0 lists no hosts if it has one space.
-    if status.hosts.is_empty() && status.status.spaces.iter().any(|space| space.members > 1) {
-        status.hosts = session.client.fleet().await.map(|fleet| fleet.hosts).unwrap_or_default();
-    }
+    let status = session.client.full_status().await?;
     if is_summary {
         return screen::show(&session.client, &status, args.all, out).await.map(|()| Exit::Done);
     }

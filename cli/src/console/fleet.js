@@ -62,12 +62,6 @@ const hostRow = (host) => [
 
 export async function fleet({ route, signal }) {
   const { sites, hosts } = await get(["fleet"], {}, signal);
-  // A node before 0.8.0 reports only each host's state.
-  if (!hosts.some((host) => isExpected(host) || host.written_off)) {
-    for (const host of hosts.filter(({ state }) => ["alive", "suspect", "away"].includes(state))) {
-      host.silent_ms = host.state === "alive" ? 0 : host.since_ms || 1;
-    }
-  }
   const troubled = hosts.filter(isInTrouble).length;
   const all = count(hosts.filter(isExpected).length, "host");
   const start = Number(route.after) || 0;

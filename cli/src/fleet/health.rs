@@ -1,6 +1,6 @@
 //! A member's state in a few words, for `status`, `members` and `top` on a terminal.
 
-use starling_api::member::{FullMember, Lag, LagState, Member, MemberState};
+use starling_api::member::{FullMember, LagState, Member, MemberState};
 
 use crate::terminal::format::about;
 use crate::terminal::output::Health;
@@ -36,19 +36,14 @@ pub(crate) fn state(state: MemberState, since_ms: Option<u64>) -> String {
     }
 }
 
-/// The node's verdict on a member's data. One before 0.7.0 sends none. `changes` is the node's own count.
-pub(crate) fn lag(full: &FullMember, changes: Option<u64>) -> Option<Lag> {
-    full.lag.or_else(|| Lag::judge(full, changes))
-}
-
 /// Whether a member differs from this node by no more than writes in flight, if that is known.
 pub(crate) fn is_in_sync(full: &FullMember) -> Option<bool> {
-    lag(full, None).map(|lag| lag.state == LagState::InSync)
+    full.lag.map(|lag| lag.state == LagState::InSync)
 }
 
-/// The verdict of [`lag`] in words.
-pub(crate) fn sync(full: &FullMember, changes: Option<u64>) -> Option<String> {
-    let lag = lag(full, changes)?;
+/// The node's verdict on a member's data, in words.
+pub(crate) fn sync(full: &FullMember) -> Option<String> {
+    let lag = full.lag?;
     let state = match lag.state {
         LagState::InSync => "in sync",
         LagState::Behind => "behind",
@@ -83,6 +78,7 @@ pub(crate) fn answers_to(member: &Member, text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use starling_api::member::Lag;
 
     use super::*;
 
@@ -92,13 +88,16 @@ mod tests {
             (json!({"state": "alive", "lag_ms": 40, "keeps_up": true}), Some("in sync")),
             (json!({"state": "alive", "lag_ms": 12_000}), Some("12 s behind")),
             (json!({"state": "alive", "lag_ms": 0, "ahead": true}), Some("ahead")),
-            (json!({"state": "alive", "lag": {"state": "ahead", "changes": 2}}), Some("2 ahead")),
-            (json!({"state": "away"}), Some("3 behind")),
+            (json!({"state": "alive", "changes": 12}), Some("2 ahead")),
+            (json!({"state": "away", "changes": 7}), Some("3 behind")),
             (json!({"state": "unknown"}), None),
         ] {
-            let report = json!({"key": "k", "name": "b", "role": "writer", "connected": true, "in_sync": false, "changes_behind": 3});
+            let report =
+                json!({"key": "k", "name": "b", "role": "writer", "connected": true, "in_sync": false});
             fields.as_object_mut().unwrap().extend(report.as_object().unwrap().clone());
-            assert_eq!(sync(&serde_json::from_value(fields).unwrap(), Some(10)).as_deref(), expected);
+            let mut full: FullMember = serde_json::from_value(fields).unwrap();
+            full.lag = Lag::judge(&full, Some(10));
+            assert_eq!(sync(&full).as_deref(), expected);
         }
     }
 }

@@ -64,14 +64,7 @@ pub(crate) async fn remove(
     };
     // The members' counts of overdue edits are read first, because a revocation drops the member's report.
     let overdue = Overdue::load(&session, &space).await;
-    let mut change = match session.client.revoke(&space, &request).await {
-        // A node before 0.4.0 does not know the field.
-        Err(error) if request.all_spaces && error.is_unknown_parameter("all_spaces") => {
-            request.all_spaces = false;
-            session.client.revoke(&space, &request).await?
-        }
-        change => change?,
-    };
+    let mut change = session.client.revoke(&space, &request).await?;
     let overdue =
         overdue.warn(|member| change.members.iter().chain(&change.revoked).any(|it| it.key == member.key));
     // An admin cannot revoke a more senior one, such as the founder. Writing it off declares it lost instead.

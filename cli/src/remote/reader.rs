@@ -71,7 +71,7 @@ impl Reader {
         }
     }
 
-    /// Returns nothing on an error, since an older node lacks this route.
+    /// The late changes, for a remark. They are empty on an error.
     pub(crate) async fn late_changes(&self, query: &LateQuery) -> LateChanges {
         match self {
             Self::Running { client, space } => client.late_changes(space, query).await.unwrap_or_default(),

@@ -200,8 +200,7 @@ impl From<Problem> for Failure {
         let exit = problem.exit_code();
         // This program sends only routes and parameters that a node of its own version knows.
         let is_unknown = problem.code == Code::UnknownRoute || problem.unknown_field().is_some();
-        let upgrade =
-            "the node may be older than this command; compare `starling status` with `starling version`";
+        let upgrade = "the node may be older than this command, so upgrade the node first; compare `starling status` with `starling version`";
         let usual = match problem.code {
             Code::BadPointer => {
                 Some("put a slash before each name, as in /limits/cpu; `starling get DOC` shows the document")

@@ -3,7 +3,7 @@
 //!
 //! `starling wait` shows only that others have this node's changes. A deployment must
 //! also know that they have no other changes. So, between two equal listings, this waits until the members show the
-//! same versions. It then compares with the remaining ones, which may be ahead or run an older release.
+//! same versions. It then compares with the remaining ones, which may be ahead.
 //!
 //! Behind a load balancer, each request may reach another node. The listings and comparisons must all come from one, so
 //! a request is repeated if its answer names another store.
@@ -206,15 +206,12 @@ impl CatchUp<'_> {
         }
     }
 
-    /// Returns `None` if the node with this store does not answer, or runs a release before 0.7.0.
+    /// Returns `None` if the node with this store does not answer.
     async fn wait(&self, request: &FullWait, store: Option<&str>) -> Result<Option<FullWaited>, ClientError> {
         for _ in 0..TRIES_MAX {
             let answer = match self.client.wait_for(self.space, request, &WaitQuery::default()).await {
-                Err(ClientError::Refused(problem))
-                    if matches!(problem.code, Code::BadRequest | Code::UnknownPeer) =>
-                {
-                    continue;
-                }
+                // A load balancer chose one of the named members.
+                Err(ClientError::Refused(problem)) if problem.code == Code::UnknownPeer => continue,
                 answer => answer?,
             };
             if answer.position.clone().map(Position).as_ref().map(store_of).as_deref() == store {

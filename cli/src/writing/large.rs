@@ -71,32 +71,14 @@ impl LargePut<'_> {
 
     /// A rule could refuse any of the steps, and leave the document incomplete.
     async fn check_no_rule(&self) -> Result<(), ClientError> {
-        let rules = match self.client.rules(self.space, self.doc).await {
-            Err(error) if has_code(&error, &Code::UnknownRoute) => return Ok(()),
-            answer => answer?.rules,
-        };
+        let rules = self.client.rules(self.space, self.doc).await?.rules;
         let Some(prefix) = rules.keys().find(|prefix| self.doc.starts_with(*prefix)) else { return Ok(()) };
         let detail = format!("too large for one write, which the rule for {prefix:?} requires");
         Err(Problem::new(Code::ChangeTooLarge, detail).with_hint("split the document").into())
     }
 
     async fn send(&self, step: &Step, request_id: Option<String>) -> Result<Heads, ClientError> {
-        let declarative = self.client.clone().with_declarative_edits();
-        match self.send_with(&declarative, step, request_id.clone()).await {
-            // A node before 0.5.0 does not know the option.
-            Err(error) if has_code(&error, &Code::BadRequest) => {
-                self.send_with(self.client, step, request_id).await
-            }
-            written => written,
-        }
-    }
-
-    async fn send_with(
-        &self,
-        client: &Client,
-        step: &Step,
-        request_id: Option<String>,
-    ) -> Result<Heads, ClientError> {
+        let client = self.client.clone().with_declarative_edits();
         let Self { space, doc, .. } = self;
         let options = WriteOptions { request_id, ..WriteOptions::default() };
         let mut tries = 0;

@@ -17,7 +17,7 @@ use crate::terminal::output::{Output, note};
 
 const ID_BYTES: usize = 8;
 
-/// The unit of a command. It has no ID in a dry run, or if the node is too old to record one.
+/// The unit of a command. It has no ID in a dry run.
 #[derive(Default, Clone)]
 pub(crate) struct Unit(Option<String>);
 
@@ -52,16 +52,12 @@ impl Unit {
         annotation.unit = Some(id.clone());
         annotation.message = message.message.clone();
         let client = session.client.clone().with_annotation(annotation);
-        // An empty batch shows whether the node records units and accepts the message. The first write reports any other
-        // error.
-        match client.batch_all(space, [], drop).await {
-            Err(error) if error.is_unknown_parameter("unit") && message.message.is_none() => {
-                return Ok(Self(None));
-            }
-            Err(error) if error.problem().is_some_and(|problem| problem.code == Code::BadRequest) => {
-                return Err(error.into());
-            }
-            _ => {}
+        // An empty batch shows whether the node accepts the message. The first write reports any other error.
+        if message.message.is_some()
+            && let Err(error) = client.batch_all(space, [], drop).await
+            && error.problem().is_some_and(|problem| problem.code == Code::BadRequest)
+        {
+            return Err(error.into());
         }
         session.client = client;
 
@@ -79,7 +75,7 @@ impl Unit {
                 "unit {id} (to take it back: {})",
                 crate::terminal::suggest::command(suggest("undo").operand(id))
             )),
-            None => note("this node is older than 0.3.0, so these writes cannot be undone as a unit"),
+            None => {}
         }
     }
 

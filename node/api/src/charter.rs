@@ -105,7 +105,7 @@ pub struct CharterChange {
     pub closed_invites: Vec<String>,
     /// Reusable invites that still work. A revoked host may hold their secrets.
     pub open_invites: Vec<String>,
-    /// Those of them by which a revoked host has joined, as with `keep_invites`. Absent if none is open, and before 0.8.0.
+    /// Those of them by which a revoked host has joined, as with `keep_invites`. Absent if none is open.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub kept_invites: Option<Vec<String>>,
     /// Remaining members that a revoked one granted, invited or approved.
@@ -185,7 +185,7 @@ pub struct CharterEntry {
     /// Time of issue by the issuer's clock, in RFC 3339.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub claimed_time: Option<String>,
-    /// Time at which it reached this node, in RFC 3339. Absent if it came with the node's first sync, or before 0.3.0.
+    /// Time at which it reached this node, in RFC 3339. Absent if it came with the node's first sync.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub first_seen: Option<String>,
     /// The key that it admits or removes.

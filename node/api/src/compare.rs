@@ -22,7 +22,7 @@ pub struct Compare {
     pub timeout_ms: Option<u64>,
 }
 
-/// Query of `POST /v1/spaces/{space}/compare`. Nodes before 0.5.0 ignore it.
+/// Query of `POST /v1/spaces/{space}/compare`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
@@ -82,7 +82,7 @@ pub enum UnaskedCode {
     ConnectionLost,
     /// The node did not respond in time.
     TimedOut,
-    /// The node refused the request, as older versions do.
+    /// The node refused the request.
     Refused,
 }
 

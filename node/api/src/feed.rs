@@ -130,7 +130,7 @@ pub struct Change {
     /// Its name, version and author.
     #[serde(flatten)]
     pub event: WatchEvent,
-    /// Its value, if requested and not above 4 MiB. Nodes since 0.3 always send that of an entry.
+    /// Its value, if requested and not above 4 MiB. That of an entry is always sent.
     #[serde(
         skip_serializing_if = "Option::is_none",
         default,
@@ -174,7 +174,7 @@ pub enum Update {
     Present(Change),
     /// The marker is held back. Only a watch with [`FeedQuery::waiting`] gets this.
     Waiting(Waiting),
-    /// Only a watch with [`FeedQuery::hold`] gets this. A node before 0.8.0 has no states, so each commit counts as one.
+    /// Only a watch with [`FeedQuery::hold`] gets this.
     State(State),
     /// The next state waits for the rest of a transaction.
     Holding,

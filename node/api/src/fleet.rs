@@ -87,7 +87,7 @@ pub struct Host {
     /// True if it is a member of more than two, and of more than half of them.
     pub hub: bool,
     /// Milliseconds since the last contact, or 0 if it is alive. Absent if it is written off, has left every space or
-    /// is not followed by this leaf, and before 0.8.0.
+    /// is not followed by this leaf.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub silent_ms: Option<u64>,
     /// True if it is written off in every space that it has not left.

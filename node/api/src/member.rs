@@ -155,7 +155,7 @@ pub struct FullMember {
     /// The fields that every release has. Its role and prefix are the strongest of its rights.
     #[serde(flatten)]
     pub member: Member,
-    /// Every right that no other implies, strongest first. Absent before 0.3.0.
+    /// Every right that no other implies, strongest first.
     #[serde(default)]
     pub rights: Vec<Right>,
     /// The number of its overdue edits by its last report, if it has any. They may exist nowhere else.
@@ -165,7 +165,7 @@ pub struct FullMember {
     #[serde(default, skip_serializing_if = "is_false")]
     pub gone: bool,
     /// Replication lag in milliseconds: the time for which this node had had the oldest change that the member lacked,
-    /// at the last sync or wait. Absent if neither has shown it, if the member is not alive, and before 0.6.0.
+    /// at the last sync or wait. Absent if neither has shown it, or if the member is not alive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag_ms: Option<u64>,
     /// True if a sync or wait in the last minute found no difference but writes in flight. Unlike `in_sync`, it holds
@@ -175,7 +175,7 @@ pub struct FullMember {
     /// True if it has changes that the last sync or wait did not bring to this node.
     #[serde(default, skip_serializing_if = "is_false")]
     pub ahead: bool,
-    /// The verdict that follows from the other fields. Absent if they show too little, and before 0.7.0.
+    /// The verdict that follows from the other fields. Absent if they show too little.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag: Option<Lag>,
     /// With `has` or `has_prefix`: milliseconds since it last showed that it stores this node's current version.
@@ -200,7 +200,7 @@ impl From<Member> for FullMember {
     }
 }
 
-/// Query of `GET /v1/spaces/{space}/members`. Nodes before 0.5.0 ignore it.
+/// Query of `GET /v1/spaces/{space}/members`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
@@ -220,7 +220,7 @@ pub struct MemberQuery {
 pub struct FullMemberList {
     /// In order of name, then key.
     pub items: Vec<FullMember>,
-    /// The query's `has` or `has_prefix`. Nodes before 0.8.0 ignore those, and omit this.
+    /// The query's `has` or `has_prefix`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub has: Option<String>,
 }
@@ -301,8 +301,7 @@ pub struct Wait {
 /// Most documents, and most patterns, in one wait.
 pub const WAIT_DOCUMENTS_MAX: usize = crate::transaction::WRITES_MAX;
 
-/// Body of `POST /v1/spaces/{space}/wait`. It takes at most one of `doc`, `docs` and `equal`. Nodes before 0.7.0 refuse
-/// `docs`, `equal` and `from` with `bad-request`.
+/// Body of `POST /v1/spaces/{space}/wait`. It takes at most one of `doc`, `docs` and `equal`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Wait"))]
 #[serde(deny_unknown_fields)]
@@ -319,8 +318,8 @@ pub struct FullWait {
     pub equal: Option<DocumentSet>,
     /// Required number of nodes, including this one.
     pub nodes: Nodes,
-    /// Patterns of names, in which `*` stands for any text. Each must match another member that has confirmed. From
-    /// 0.8.0 on, a full key stands for that member.
+    /// Patterns of names, in which `*` stands for any text. Each must match another member that has confirmed. A full
+    /// key stands for that member.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub from: Vec<String>,
     /// Timeout. The node caps it at ten minutes.
@@ -392,7 +391,7 @@ pub struct Waited {
     pub satisfied: bool,
 }
 
-/// Query of a wait for the caller's own writes, which older overdue edits do not fail. Nodes before 0.5.0 ignore it.
+/// Query of a wait for the caller's own writes, which older overdue edits do not fail.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
@@ -423,15 +422,6 @@ pub struct FullWaited {
 }
 
 impl FullWaited {
-    /// The answer of a node that is not known to have the heads that the wait names.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn without_heads() -> Self {
-        let detail =
-            "the node that answered does not show the write; a load balancer may have chosen another node";
-        Self { problem: Some(crate::Problem::new(crate::Code::UnknownHeads, detail)), ..Self::default() }
-    }
-
     /// The confirmation of a write, which counts only the other nodes.
     #[must_use]
     pub fn into_confirmed(self, asked: Nodes) -> crate::document::Confirmed {

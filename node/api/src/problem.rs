@@ -265,8 +265,7 @@ impl Problem {
             .ok()
     }
 
-    /// The parameter or field that the node is too old to know. Released nodes name it only in the detail. The
-    /// compatibility guarantees do not cover this.
+    /// The parameter or field that the node does not know.
     #[doc(hidden)]
     #[must_use]
     pub fn unknown_field(&self) -> Option<&str> {

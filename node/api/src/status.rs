@@ -109,7 +109,7 @@ pub struct SyncProgress {
 pub struct Network {
     /// True with the profile `metered`.
     pub metered: bool,
-    /// True with the profiles `leaf` and `metered`. Absent before 0.4.
+    /// True with the profiles `leaf` and `metered`.
     #[serde(default)]
     pub leaf: bool,
     /// The HTTP proxy for peer connections, without its credentials; absent if there is none.
@@ -203,16 +203,16 @@ pub struct FullStatus {
     /// The contents of the store, for each space.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub usage: Vec<Usage>,
-    /// The other members of all spaces, each once and worst first. Before 0.5.0, only with several spaces.
+    /// The other members of all spaces, each once and worst first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hosts: Vec<Host>,
     /// The spaces whose first sync has not finished.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub first_syncs: Vec<SyncProgress>,
-    /// How current the copy of each space is; absent before 0.4.0.
+    /// How current the copy of each space is.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub freshness: Vec<SpaceFreshness>,
-    /// Outbound settings, traffic and failed dials; absent before 0.3.0.
+    /// Outbound settings, traffic and failed dials.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<Network>,
     /// By the ID of each space. In JSON, these are fields of the space.
@@ -225,8 +225,7 @@ pub struct FullStatus {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Unconfirmed {
-    /// Documents with overdue edits, or whose last change or deletion no lasting member is known to have stored. Absent
-    /// before 0.8.0.
+    /// Documents with overdue edits, or whose last change or deletion no lasting member is known to have stored.
     #[serde(rename = "unconfirmed_documents")]
     pub documents: u64,
     /// True if the count stopped at 10,000.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use starling_api::{
-    Code, Heads,
+    Code, Heads, Problem,
     document::{Confirmed, WriteQuery},
     duration, fleet,
     member::{
@@ -108,7 +108,7 @@ impl Service {
             groups,
             timeout: deadline.saturating_duration_since(Instant::now()),
         };
-        let mut answer = if has_heads { ask(node, id, wait).await? } else { FullWaited::without_heads() };
+        let mut answer = if has_heads { ask(node, id, wait).await? } else { without_heads() };
         let last = read::position(node.reader())?;
         answer.position = Some(Position { commit: last.commit + 1, ..last }.to_string());
         Ok(answer)
@@ -169,6 +169,15 @@ impl Service {
         }
         Ok(true)
     }
+}
+
+/// The answer of a node that does not have the heads that the wait names.
+fn without_heads() -> FullWaited {
+    let detail =
+        "the node that answered does not show the write; a load balancer may have chosen another node";
+    let mut answer = FullWaited::default();
+    answer.problem = Some(Problem::new(Code::UnknownHeads, detail));
+    answer
 }
 
 fn listed<'a, T>(field: &str, items: &'a [T]) -> Result<std::slice::Iter<'a, T>, ServiceError> {

@@ -5,7 +5,7 @@ use starling_api::document::BatchLine;
 use starling_api::filter::rules::{Rules, refusal};
 use starling_api::member::DocumentVersion;
 use starling_api::transaction::{BYTES_MAX, WRITES_MAX};
-use starling_api::{Client, ClientError, Code};
+use starling_api::{Client, ClientError};
 
 use super::{NAMED_MAX, after_writes};
 use crate::import::Packed;
@@ -14,8 +14,6 @@ use crate::terminal::output::note;
 use crate::writing::batches::wrote_nothing;
 use crate::writing::batches::{BATCH_RECORDS_MAX, describe_problem, send_lines};
 use crate::writing::catch_up::CatchUp;
-
-const OLDER_NODE: &str = "the node is older than 0.6.0";
 
 /// Bytes of values after which a batch ends. Its lines are parsed at once.
 const BATCH_BYTES_MAX: usize = 512 * 1024;
@@ -61,20 +59,11 @@ impl<'a> Writes<'a> {
         if writes.lines.is_empty() {
             return Ok(writes);
         }
-        match source.client.rules(source.space, source.prefix).await {
-            Err(ClientError::Refused(problem)) if problem.code == Code::UnknownRoute => {
-                writes.split(OLDER_NODE)?
-            }
-            answer => {
-                writes.check_rules(&Rules::new(answer?.rules))?;
-                if writes.lines.len() > WRITES_MAX
-                    || r#"{"writes":[}"#.len() + writes.lines.iter().map(Line::bytes).sum::<usize>()
-                        > BYTES_MAX
-                {
-                    writes
-                        .split(&format!("the limit is {WRITES_MAX} documents and {} MiB", BYTES_MAX >> 20))?;
-                }
-            }
+        writes.check_rules(&Rules::new(source.client.rules(source.space, source.prefix).await?.rules))?;
+        if writes.lines.len() > WRITES_MAX
+            || r#"{"writes":[}"#.len() + writes.lines.iter().map(Line::bytes).sum::<usize>() > BYTES_MAX
+        {
+            writes.split(&format!("the limit is {WRITES_MAX} documents and {} MiB", BYTES_MAX >> 20))?;
         }
         Ok(writes)
     }
@@ -121,10 +110,6 @@ impl<'a> Writes<'a> {
                         .into_iter()
                         .map(|line| DocumentVersion::new(line.doc, line.heads))
                         .collect());
-                }
-                // A load balancer may have chosen another node.
-                Err(ClientError::Refused(problem)) if problem.code == Code::UnknownRoute => {
-                    self.split(OLDER_NODE)?
                 }
                 Err(ClientError::NotUnderstood { status: 413, .. }) => {
                     self.split("a proxy limits the size of a request")?

@@ -42,10 +42,6 @@ pub(super) async fn run(global: &Global, args: &BatchArgs, out: &mut Output) -> 
         ..WriteOptions::default()
     };
     let mut committed = match session.client.transact_lines(&space, &lines, &options).await {
-        Err(ClientError::Refused(problem)) if problem.code == Code::UnknownRoute => {
-            return Err(Failure::usage("the node is older than 0.6.0, so nothing was written")
-                .next("upgrade it, or use another node"));
-        }
         // This retry was stored earlier, and a part has been given up since.
         Err(ClientError::Refused(problem)) if problem.code == Code::OnlyCopy => {
             return Err(undelivered("written locally, but not all of it was delivered", &problem));

@@ -44,11 +44,8 @@ async fn recheck_statements(client: &Client, space: &str, items: &mut [Compared]
         return Ok(());
     }
     let holders = lag::ask(client, space, None, &client.full_expected_members(space).await?.items).await;
-    // The wait of a node before 0.6.0 ignores statements, and such a node lists no member as keeping up.
-    let members = client.full_expected_members(space).await?.items;
     for (key, found) in differing {
-        found.charters_equal = holders.iter().any(|holder| holder.key == *key)
-            && members.iter().any(|full| full.member.key == *key && full.keeps_up);
+        found.charters_equal = holders.iter().any(|holder| holder.key == *key);
     }
     Ok(())
 }

@@ -23,16 +23,11 @@ pub(super) struct Row {
 pub(super) fn draw(changes: &[AnnotatedChange]) -> Vec<Row> {
     let indexes =
         BTreeMap::from_iter(changes.iter().zip(0..).map(|(it, index)| (&it.item.writer.change, index)));
-    let parents = |(index, change): (usize, &AnnotatedChange)| {
+    let parents = |change: &AnnotatedChange| {
         let hashes = change.item.rests_on.iter().chain(&change.follows);
-        let mut parents = BTreeSet::from_iter(hashes.filter_map(|hash| indexes.get(hash).copied()));
-        // A node before 0.4.0 does not say what a deletion with an annotation follows.
-        if parents.is_empty() && change.item.deletes && change.follows.is_empty() {
-            parents.extend(index + 1..changes.len());
-        }
-        parents
+        BTreeSet::from_iter(hashes.filter_map(|hash| indexes.get(hash).copied()))
     };
-    rows(&Vec::from_iter(changes.iter().enumerate().map(parents)))
+    rows(&Vec::from_iter(changes.iter().map(parents)))
 }
 
 /// `parents` has the indexes of each change's dependencies, which are higher than its own.

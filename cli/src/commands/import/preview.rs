@@ -23,12 +23,7 @@ pub(super) async fn print(
 ) -> Result<(), Failure> {
     let session = Session::open(global)?;
     let space = session.space().await?;
-    let stored = match session.client.rules(&space, "").await {
-        Err(error) if error.problem().is_some_and(|problem| problem.code == Code::UnknownRoute) => {
-            Rules::default()
-        }
-        list => Rules::new(list?.rules),
-    };
+    let stored = Rules::new(session.client.rules(&space, "").await?.rules);
     let bar = progress(None, "compared");
     let mut created = 0;
     let mut changed = 0;

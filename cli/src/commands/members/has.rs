@@ -56,11 +56,6 @@ async fn ask(client: &Client, space: &str, args: &MembersArgs) -> Result<FullMem
     query.has.clone_from(&args.has);
     query.has_prefix.clone_from(&args.has_prefix);
     let known = client.query_members(space, &query).await?;
-    if known.has.is_none() {
-        return Err(Failure::usage("cannot tell which members have it")
-            .because("the node runs a release before 0.8.0")
-            .next("upgrade the node, or ask the live members with `starling wait`"));
-    }
     let began = Instant::now();
     // A token with a prefix may wait only for a document, whose confirmation shows the members that are equal.
     if lag::ask(client, space, None, &known.items).await.is_empty() {

@@ -8,7 +8,7 @@ use starling_api::command::in_space;
 use starling_api::member::{Member, MemberState};
 use starling_api::space::{JoinState, Role};
 use starling_api::status::FullStatus;
-use starling_api::{Client, ClientError, Code, ExitCode as Exit, NodeAddress, route, warning};
+use starling_api::{Client, ClientError, ExitCode as Exit, NodeAddress, route, warning};
 
 use super::screen::{follows, own_state};
 use crate::fleet::health;
@@ -95,10 +95,9 @@ async fn own_causes(client: &Client, full: &FullStatus) -> Result<Vec<Cause>, Cl
             .is_empty()
             .then(|| Cause { code: "not-joined", message: "this node is in no space".to_owned() }),
     );
-    // Only this probe shows failing commits, and the freshness of a node before 0.4.0.
+    // Only this probe shows failing commits.
     if causes.is_empty() {
         match client.get_bytes(&format!("{}?synced", route::READY)).await {
-            Err(ClientError::Refused(problem)) if problem.code == Code::BadRequest => {}
             Err(ClientError::Refused(problem)) => {
                 causes.push(Cause { code: "not-ready", message: problem.detail })
             }

@@ -115,7 +115,7 @@ fn space_section(
     if space.state == JoinState::Joined {
         let states = Vec::from_iter(members.iter().map(|it| it.member.state));
         findings.extend(absences(&states, total, "member"));
-        findings.extend(lags(space, &members));
+        findings.extend(lags(&members));
     } else {
         // This node's view of the members is not updated.
         members.clear();
@@ -142,7 +142,7 @@ fn space_section(
         title: label.to_owned(),
         findings,
         facts: format!("{}{role}", counted(space.documents, "document")),
-        rows: members.iter().map(|member| member_row(member, &members, space)).collect(),
+        rows: members.iter().map(|member| member_row(member, &members)).collect(),
         selector: (full.status.spaces.len() > 1)
             .then(|| if label == space.name { label.to_owned() } else { space.id.clone() }),
         has_conflicts,
@@ -188,21 +188,21 @@ fn absences(states: &[MemberState], total: usize, noun: &str) -> impl Iterator<I
     })
 }
 
-fn lags(space: &Space, members: &[FullMember]) -> Vec<Finding> {
+fn lags(members: &[FullMember]) -> Vec<Finding> {
     let differing = members
         .iter()
         .filter(|it| it.member.state == MemberState::Alive && health::is_in_sync(it) == Some(false));
-    let (ahead, others): (Vec<_>, Vec<_>) = differing
-        .partition(|it| health::lag(it, Some(space.changes)).is_some_and(|lag| lag.state == LagState::Ahead));
+    let (ahead, others): (Vec<_>, Vec<_>) =
+        differing.partition(|it| it.lag.is_some_and(|lag| lag.state == LagState::Ahead));
     let own = (!ahead.is_empty()).then(|| "this node is behind".to_owned());
     let others =
         (!others.is_empty()).then(|| format!("{} not in sync", counted(others.len() as u64, "member")));
     own.into_iter().chain(others).map(|text| (Health::Doubtful, text)).collect()
 }
 
-fn member_row(full: &FullMember, all: &[FullMember], space: &Space) -> Row {
+fn member_row(full: &FullMember, all: &[FullMember]) -> Row {
     let member = &full.member;
-    let sync = health::sync(full, Some(space.changes));
+    let sync = health::sync(full);
     let cells = match member.state {
         MemberState::Alive => [sync.unwrap_or_else(|| "alive".to_owned()), health::round_trip(member)],
         // What it held when it was last heard says nothing about what it has written since.
@@ -222,7 +222,6 @@ fn member_row(full: &FullMember, all: &[FullMember], space: &Space) -> Row {
 async fn read_fleet(client: &Client, full: &FullStatus) -> Section {
     let spaces = &full.status.spaces;
     let hosts = Vec::from_iter(full.hosts.iter().filter(|host| follows(full, host.state)));
-    // An older node lacks this route.
     // Each site is the summary of one space.
     let sites = client.fleet().await.map(|fleet| fleet.sites).unwrap_or_default();
     let states = Vec::from_iter(hosts.iter().map(|host| host.state));

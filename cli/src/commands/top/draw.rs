@@ -224,7 +224,7 @@ fn members(frame: &mut Frame<'_>, area: Rect, state: &State, palette: Palette) {
         Row::new([
             Cell::new(safe(&member.name)),
             Cell::new(member.state.name()).style(style),
-            Cell::new(lag(full, state.changes())),
+            Cell::new(lag(full)),
             Cell::new(heard),
         ])
     });
@@ -240,8 +240,8 @@ fn members(frame: &mut Frame<'_>, area: Rect, state: &State, palette: Palette) {
 }
 
 /// Describes a member's lag behind this node, as of its last report.
-fn lag(full: &FullMember, held: Option<u64>) -> Cow<'static, str> {
-    match health::sync(full, held) {
+fn lag(full: &FullMember) -> Cow<'static, str> {
+    match health::sync(full) {
         _ if full.member.state == MemberState::Own => "".into(),
         Some(verdict) => verdict.into(),
         None if full.member.changes.is_some() => "unknown".into(),

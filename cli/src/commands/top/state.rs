@@ -165,12 +165,6 @@ impl State {
         named.map_or_else(|| key.get(..8).unwrap_or(key), |member| member.name.as_str())
     }
 
-    /// Changes that this node holds in the space.
-    pub(super) fn changes(&self) -> Option<u64> {
-        let spaces = &self.status.as_ref()?.spaces;
-        spaces.iter().find(|space| space.id == self.space).map(|space| space.changes)
-    }
-
     fn cool(&mut self, now_ms: u64) {
         let passed = now_ms.saturating_sub(self.now_ms) as f64;
         self.now_ms = self.now_ms.max(now_ms);

@@ -54,26 +54,22 @@ pub(super) async fn wait(
     let query = pinned(session, space, args).await;
     let mut holders = BTreeSet::new();
     let mut first_node = None;
-    let mut takes_keys = true;
     let mut pause = PAUSE.0;
     loop {
         let asked = Instant::now();
         let (_, timeout_ms) = divided(deadline.saturating_duration_since(asked), request_time_max(session));
         let mut request = FullWait::from(Wait { doc: args.doc.clone(), nodes: args.nodes, timeout_ms });
         let missing = members.iter().filter(|it| !is_written_off(it) && !holders.contains(&it.key));
-        let named = missing.filter(|it| takes_keys || it.state != starling_api::member::MemberState::Own);
-        let name = |it: &Member| if takes_keys { it.key.clone() } else { it.name.clone() };
-        request.from = named.map(name).take(WAIT_DOCUMENTS_MAX).collect();
+        request.from = missing.map(|it| it.key.clone()).take(WAIT_DOCUMENTS_MAX).collect();
         let answer = session.client.wait_for(space, &request, &query).await;
         let before = members.len();
         members = matching(session, space, &args.members).await?;
         let mut answer = match answer {
-            // A member was revoked meanwhile, or the node runs 0.7.0, which takes only names.
+            // A member was revoked meanwhile.
             Err(error)
                 if error.problem().is_some_and(|problem| problem.code == Code::UnknownPeer)
-                    && (takes_keys || members.len() < before) =>
+                    && members.len() < before =>
             {
-                takes_keys &= members.len() < before;
                 continue;
             }
             answer => answer?,

@@ -1,12 +1,10 @@
 //! Waits until the members that `--confirm` and `--confirm-from` ask for have all of some writes.
 //!
-//! That takes one request. It is repeated only before a proxy would time out, and for a node before 0.7.0, which waits
-//! for one document at a time, and only for a number of members.
+//! That takes one request. It is repeated only before a proxy would time out.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use futures::{StreamExt as _, TryStreamExt as _, stream};
 use starling_api::NodeAddress;
 use starling_api::document::Confirmed;
 use starling_api::member::WAIT_TIME_MAX;
@@ -19,9 +17,6 @@ use crate::remote::connect::Session;
 use crate::terminal::args::ConfirmArgs;
 use crate::terminal::failure::Failure;
 
-/// Most waits in progress at once on an older node.
-const SINGLE_WAITS_MAX: usize = 16;
-
 pub(crate) struct Delivery<'a> {
     pub(crate) session: &'a Session,
     pub(crate) space: &'a str,
@@ -32,7 +27,7 @@ pub(crate) struct Delivery<'a> {
     pub(crate) args: &'a ConfirmArgs,
 }
 
-/// An answer, and the duration of the longest request that it took.
+/// An answer, and the duration of the request.
 type Timed = (FullWaited, Duration);
 
 impl Delivery<'_> {
@@ -56,7 +51,7 @@ impl Delivery<'_> {
             let has_timed_out = !answer.waited.satisfied;
             left = left.saturating_sub(if has_timed_out { time } else { took });
             if !has_timed_out {
-                // If these are not the right members, an older node is asked for one more.
+                // Behind a load balancer, the node may have counted the one that answered first, so ask for one more.
                 let count = if let Nodes::AtLeast(count) = nodes { count } else { 0 };
                 nodes = Nodes::AtLeast(count.max(answer.waited.holders.len() as u32) + 1);
             }
@@ -74,7 +69,7 @@ impl Delivery<'_> {
             nodes,
             timeout_ms: u64::try_from(time.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX),
         };
-        let mut request = FullWait::from(wait.clone());
+        let mut request = FullWait::from(wait);
         request.docs = Some(self.versions.to_vec()).filter(|versions| !versions.is_empty());
         request.from.clone_from(&self.args.confirm_from);
         let asked = Instant::now();
@@ -82,46 +77,12 @@ impl Delivery<'_> {
         loop {
             let answer = self.session.client.wait_for(self.space, &request, self.own).await;
             match answer.as_ref().err().and_then(ClientError::problem).map(|problem| problem.code) {
-                Some(Code::BadRequest) => return self.ask_older_node(&wait).await,
                 // A load balancer has chosen the named member itself.
                 Some(Code::UnknownPeer) if asked.elapsed() < time => failures += 1,
                 _ => return Ok((answer?, asked.elapsed())),
             }
             tokio::time::sleep(RECONNECT.pause(failures, random())).await;
         }
-    }
-
-    /// Waits for each document, and keeps the holders of all. Those can be too few, although every wait is satisfied.
-    async fn ask_older_node(&self, wait: &Wait) -> Result<Timed, ClientError> {
-        let versions = self.versions.iter().map(Some).chain(self.versions.is_empty().then_some(None));
-        let waits = stream::iter(versions).map(async |version| {
-            let mut query = self.own.clone();
-            query.heads = version.map(|version| version.heads.to_string()).filter(|heads| !heads.is_empty());
-            let wait = Wait { doc: version.map(|version| version.doc.clone()), ..wait.clone() };
-            let asked = Instant::now();
-            self.session
-                .client
-                .full_wait(self.space, &wait, &query)
-                .await
-                .map(|answer| (answer, asked.elapsed()))
-        });
-        let mut waits = waits.buffer_unordered(SINGLE_WAITS_MAX);
-        let (mut all, mut longest) = waits.try_next().await?.unwrap_or_default();
-        let mut answers = 1;
-        while all.waited.satisfied
-            && let Some((mut next, took)) = waits.try_next().await?
-        {
-            next.waited.holders.retain(|holder| all.waited.holders.contains(holder));
-            all.waited.not_waited_for.retain(|member| !next.waited.not_waited_for.contains(member));
-            next.waited.not_waited_for.append(&mut all.waited.not_waited_for);
-            all = next;
-            longest = longest.max(took);
-            answers += 1;
-        }
-        if answers < self.versions.len() {
-            all.waited.holders.clear();
-        }
-        Ok((all, longest))
     }
 }
 

@@ -37,7 +37,7 @@ impl Client {
         self.read_json(&route::of_space(route::STATEMENTS, space)).await
     }
 
-    /// Like [`Self::export_charter`], after a sync with the connected members. Nodes before 0.5.0 skip that.
+    /// Like [`Self::export_charter`], after a sync with the connected members.
     ///
     /// # Errors
     /// See [`ClientError`].

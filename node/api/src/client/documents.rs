@@ -80,7 +80,7 @@ pub(super) fn flag(name: Option<&str>) -> (&str, Option<&str>) {
 
 impl Client {
     /// Makes the node record each `set` of this client, alone or in a batch, even if it repeats the node's value. It then
-    /// conflicts with concurrent writes. A node before 0.4.0 rejects those sets and all batches.
+    /// conflicts with concurrent writes.
     #[must_use]
     pub fn with_always_set(self) -> Self {
         Self { set_option: self.set_option.or(Some("always")), ..self }
@@ -93,7 +93,7 @@ impl Client {
     }
 
     /// Makes this client's splices and JSON Patches count once beside equal concurrent ones, for a value that is written
-    /// in steps. Other patches and operations are then refused, and a node before 0.5.0 refuses all.
+    /// in steps. Other patches and operations are then refused.
     #[must_use]
     pub fn with_declarative_edits(self) -> Self {
         Self { declarative_edits: true, ..self }

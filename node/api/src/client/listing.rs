@@ -18,24 +18,17 @@ impl Client {
     /// See [`ClientError`].
     pub async fn list(&self, space: &str, query: &ListingQuery) -> Result<Listing, ClientError> {
         let limit = query.limit.map(|limit| limit.to_string());
-        let path = |entries: bool| {
-            let parameters = [
-                ("prefix", query.prefix.as_deref()),
-                ("after", query.after.as_deref()),
-                ("limit", limit.as_deref()),
-                ("deleted", query.deleted.then_some("true")),
-                ("values", query.values.then_some("true")),
-                ("where", query.filter.as_deref()),
-                ("at", query.at.as_deref()),
-                ("entries", entries.then_some("true")),
-            ];
-            route::with_query(&route::documents(space), &parameters)
-        };
-        match self.read_json(&path(query.entries)).await {
-            // A 0.1 node has no entries.
-            Err(error) if error.is_unknown_parameter("entries") => self.read_json(&path(false)).await,
-            page => page,
-        }
+        let parameters = [
+            ("prefix", query.prefix.as_deref()),
+            ("after", query.after.as_deref()),
+            ("limit", limit.as_deref()),
+            ("deleted", query.deleted.then_some("true")),
+            ("values", query.values.then_some("true")),
+            ("where", query.filter.as_deref()),
+            ("at", query.at.as_deref()),
+            ("entries", query.entries.then_some("true")),
+        ];
+        self.read_json(&route::with_query(&route::documents(space), &parameters)).await
     }
 
     /// Creates or refreshes this node's expiring entry. A TTL of zero removes it.
@@ -58,7 +51,7 @@ impl Client {
     /// process's start time in microseconds. A put yields to a later holder, and a removal affects only this one's value.
     ///
     /// # Errors
-    /// See [`ClientError`]. Nodes before 0.3 do not know the parameter `holder`.
+    /// See [`ClientError`].
     pub async fn put_entry_as(
         &self,
         holder: u64,
@@ -70,13 +63,5 @@ impl Client {
         let path = format!("{}?ttl={}ms&holder={holder}", route::document(space, name), ttl.as_millis());
         self.answer(self.write_request(Method::PUT, &path, Some(json.into()), &WriteOptions::default())?)
             .await
-    }
-}
-
-impl ClientError {
-    /// Returns true if the node is too old to know this query parameter.
-    #[must_use]
-    pub fn is_unknown_parameter(&self, name: &str) -> bool {
-        self.problem().and_then(crate::Problem::unknown_field) == Some(name)
     }
 }

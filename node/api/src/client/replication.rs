@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use hyper::Method;
 
-use super::{Client, ClientError, ReadOptions, WAIT_TIME_EXTRA};
+use super::{Client, ClientError, WAIT_TIME_EXTRA};
 use crate::{
-    Code, NodeAddress,
     compare::{Compare, ComparedList},
-    member::{FullMemberList, FullWait, FullWaited, MemberList, Nodes, Wait, WaitQuery, Waited},
+    member::{FullMemberList, FullWait, FullWaited, MemberList, Wait, WaitQuery, Waited},
     route,
 };
 
@@ -67,29 +66,7 @@ impl Client {
         wait: &Wait,
         query: &WaitQuery,
     ) -> Result<FullWaited, ClientError> {
-        let wait = &FullWait::from(wait.clone());
-        let first = self.wait_for(space, wait, query).await?;
-        let (Some(doc), Some(_), None, NodeAddress::Http { .. }) =
-            (&wait.doc, &query.heads, &first.position, self.address())
-        else {
-            return Ok(first);
-        };
-        // A node before 0.5.0 ignores the heads. Read them instead, between waits that show whether one node answers.
-        let probe = FullWait { nodes: Nodes::AtLeast(1), timeout_ms: 0, ..wait.clone() };
-        let second = self.wait_for(space, &probe, query).await?;
-        let version = ReadOptions { at: query.heads.clone(), ..ReadOptions::default() };
-        match self.read(space, doc, &version).await {
-            Err(ClientError::Refused(problem))
-                if matches!(problem.code, Code::UnknownHeads | Code::UnknownDocument) =>
-            {
-                return Ok(FullWaited::without_heads());
-            }
-            read => read?,
-        };
-        let last = self.wait_for(space, wait, query).await?;
-        let is_one_node =
-            [first, second].iter().all(|other| other.waited.holders.first() == last.waited.holders.first());
-        Ok(if is_one_node || last.position.is_some() { last } else { FullWaited::without_heads() })
+        self.wait_for(space, &wait.clone().into(), query).await
     }
 
     /// Like [`Self::full_wait`], with the fields that need a node of 0.7.0 or later.
@@ -122,7 +99,7 @@ impl Client {
         self.compare_under(space, None, compare).await
     }
 
-    /// Like [`Self::compare`], for the documents under a prefix. A node before 0.5.0 compares the whole space.
+    /// Like [`Self::compare`], for the documents under a prefix.
     ///
     /// # Errors
     /// See [`ClientError`].

@@ -16,8 +16,7 @@ impl Client {
     /// Stores all of the writes on the node, or none. Of the options, only `request_id` and `confirm` are valid.
     ///
     /// # Errors
-    /// See [`ClientError`]. [`Problem::line`](crate::Problem::line) names a refused write. A node before 0.6.0 answers
-    /// `unknown-route`.
+    /// See [`ClientError`]. [`Problem::line`](crate::Problem::line) names a refused write.
     pub async fn transact(
         &self,
         space: &str,

@@ -12,7 +12,7 @@ use crate::{
 };
 
 impl Client {
-    /// Gives all writes of this client a message or a unit. A node before 0.3.0 rejects them.
+    /// Gives all writes of this client a message or a unit.
     #[must_use]
     pub fn with_annotation(self, annotation: AnnotationQuery) -> Self {
         Self { annotation: Some(Box::new(annotation)), ..self }

@@ -16,8 +16,8 @@ use crate::{
     Position,
     document::{POSITION_HEADER, WatchEvent},
     feed::{
-        Change, FeedQuery, HOLDING_EVENT, NODE_HEADER, PRESENT_EVENT, STATE_EVENT, SYNCED_EVENT, State,
-        Update, WAITING_EVENT,
+        Change, FeedQuery, HOLDING_EVENT, NODE_HEADER, PRESENT_EVENT, STATE_EVENT, SYNCED_EVENT, Update,
+        WAITING_EVENT,
     },
     route,
 };
@@ -57,8 +57,6 @@ pub struct Watch<'client> {
     /// The position of a `synced` event that has arrived but is not delivered yet. The expiry of entries that the node
     /// did not resend is reported first.
     synced: Option<Position>,
-    /// The state that the last change has completed, on a node that sends none.
-    state: Option<State>,
 }
 
 /// One connection of a watch. Dropping it ends the watch on the node.
@@ -66,8 +64,6 @@ struct Open {
     body: Incoming,
     parser: EventParser,
     opened_at: Instant,
-    /// True if states were asked for, and the node is too old for them.
-    lacks_states: bool,
     _connection: Connection,
 }
 
@@ -88,7 +84,6 @@ impl<'client> Watch<'client> {
             unstable_pause: Duration::ZERO,
             entries: SeenEntries::default(),
             synced: None,
-            state: None,
         };
         watch.open = Some(watch.connect().await?);
         Ok(watch)
@@ -100,7 +95,7 @@ impl<'client> Watch<'client> {
         self.position.as_ref()
     }
 
-    /// The key of the node that answered last. Nodes before 0.5.0 do not name it.
+    /// The key of the node that answered last.
     #[must_use]
     pub fn node(&self) -> Option<&str> {
         self.node.as_deref()
@@ -150,9 +145,6 @@ impl<'client> Watch<'client> {
     /// As [`Watch::next`].
     pub async fn next_update(&mut self) -> Result<Update, ClientError> {
         loop {
-            if let Some(state) = self.state.take() {
-                return Ok(Update::State(state));
-            }
             if let Some(expired) = self.synced.as_ref().and_then(|at| self.entries.pop_expired(at)) {
                 return Ok(Update::Change(expired));
             }
@@ -164,8 +156,6 @@ impl<'client> Watch<'client> {
                 continue;
             };
             if let Some(event) = open.parser.next() {
-                let completes = open.lacks_states && event.id.is_some();
-                let lacks_states = open.lacks_states;
                 let update = match event.name.as_str() {
                     WAITING_EVENT => Some(serde_json::from_str(&event.data).map(Update::Waiting)),
                     STATE_EVENT => Some(serde_json::from_str(&event.data).map(Update::State)),
@@ -173,12 +163,6 @@ impl<'client> Watch<'client> {
                     _ => None,
                 };
                 if let Some(change) = self.take(event)? {
-                    let is_state = completes || (lacks_states && change.ttl_ms.is_some());
-                    self.state = self
-                        .position
-                        .clone()
-                        .filter(|_| is_state)
-                        .map(|position| State::new(position, false));
                     return Ok(Update::Change(change));
                 }
                 if let Some(update) = update {
@@ -207,8 +191,7 @@ impl<'client> Watch<'client> {
 
     /// Processes an event, and returns its change if that is to be delivered.
     fn take(&mut self, Event { id, name, data }: Event) -> Result<Option<Change>, ClientError> {
-        // Of the events of one commit, only the last has an ID. Only expiring entries have a `ttl_ms`.
-        let completes = id.is_some();
+        // Of the events of one commit, only the last has an ID.
         self.position = id.map(Position).or(self.position.take());
         if name == SYNCED_EVENT {
             self.synced.clone_from(&self.position);
@@ -218,10 +201,6 @@ impl<'client> Watch<'client> {
         }
         let mut change: Change =
             serde_json::from_str(&data).map_err(|error| self.not_understood(&error.to_string()))?;
-        // Nodes before 0.3 give every event of a commit the position after the whole commit.
-        if let Some(position) = self.position.as_ref().filter(|_| !completes && change.ttl_ms.is_none()) {
-            change.event.position = position.clone();
-        }
         // `note` returns false for an entry that was resent unchanged. A `present` event lists an entry that was live
         // when the watch began, so it is recorded but not delivered.
         let is_news = self.entries.note(&change) && name.is_empty();
@@ -245,43 +224,23 @@ impl<'client> Watch<'client> {
 
     async fn connect(&mut self) -> Result<Open, ClientError> {
         let query = &self.query;
-        let path = |entries: bool, present: bool, replaces: bool, waiting: bool, hold: bool| {
-            let parameters = [
-                ("prefix", query.prefix.as_deref()),
-                ("since", query.since.as_deref()),
-                ("initial", query.initial.then_some("true")),
-                ("values", query.values.then_some("true")),
-                ("markers", query.markers.then_some("true")),
-                ("entries", entries.then_some("true")),
-                ("where", query.filter.as_deref()),
-                ("present", present.then_some("true")),
-                ("replaces", query.replaces.as_deref().filter(|_| replaces)),
-                ("waiting", waiting.then_some("true")),
-                ("hold", query.hold.as_deref().filter(|_| hold)),
-            ];
-            route::with_query(&route::watch(&self.space), &parameters)
-        };
         let last = self.position.as_ref().map(|position| position.0.as_str());
         let is_from_now = last.is_none() && query.since.is_none() && !query.initial;
-        let mut entries = query.entries;
-        let mut present = query.entries && is_from_now;
-        let mut replaces = true;
-        let mut waiting = query.waiting;
-        let mut hold = true;
-        let (response, connection) = loop {
-            match self.client.open_watch(&path(entries, present, replaces, waiting, hold), last).await {
-                // A 0.1 node has no entries, and a 0.2 node does not list the present ones.
-                Err(error) if entries && error.is_unknown_parameter("entries") => {
-                    entries = false;
-                    present = false;
-                }
-                Err(error) if present && error.is_unknown_parameter("present") => present = false,
-                Err(error) if replaces && error.is_unknown_parameter("replaces") => replaces = false,
-                Err(error) if waiting && error.is_unknown_parameter("waiting") => waiting = false,
-                Err(error) if hold && error.is_unknown_parameter("hold") => hold = false,
-                opened => break opened?,
-            }
-        };
+        let parameters = [
+            ("prefix", query.prefix.as_deref()),
+            ("since", query.since.as_deref()),
+            ("initial", query.initial.then_some("true")),
+            ("values", query.values.then_some("true")),
+            ("markers", query.markers.then_some("true")),
+            ("entries", query.entries.then_some("true")),
+            ("where", query.filter.as_deref()),
+            ("present", (query.entries && is_from_now).then_some("true")),
+            ("replaces", query.replaces.as_deref()),
+            ("waiting", query.waiting.then_some("true")),
+            ("hold", query.hold.as_deref()),
+        ];
+        let path = route::with_query(&route::watch(&self.space), &parameters);
+        let (response, connection) = self.client.open_watch(&path, last).await?;
         self.entries.reconnected();
         self.node = response.headers().get(NODE_HEADER).and_then(|key| Some(key.to_str().ok()?.to_owned()));
         if self.position.is_none() {
@@ -292,7 +251,6 @@ impl<'client> Watch<'client> {
             body: response.into_body(),
             parser: EventParser::default(),
             opened_at: Instant::now(),
-            lacks_states: !hold,
             _connection: connection,
         })
     }

@@ -41,8 +41,7 @@ pub enum LagState {
 }
 
 impl Lag {
-    /// Judges a member by its other fields and the node's own number of changes. The node calls this, and so does the
-    /// CLI for a node before 0.7.0. The compatibility guarantees do not cover it.
+    /// Judges a member by its other fields and the node's own number of changes.
     #[doc(hidden)]
     #[must_use]
     pub fn judge(full: &FullMember, own_changes: Option<u64>) -> Option<Self> {

@@ -45,48 +45,13 @@ pub(super) async fn transaction(
         let wait = FullWait { docs: Some(versions.clone()), ..request(None, confirm.nodes, left).into() };
         space.client().wait_for(space.space(), &wait, query).await
     };
-    let outcome = match space.shared.wait(space.retry_timeout, confirm.timeout, ask).await {
-        Err(ClientError::Refused(problem)) if problem.code == Code::BadRequest => {
-            each_document(space, versions, query, confirm).await
-        }
-        outcome => outcome,
-    };
+    let outcome = space.shared.wait(space.retry_timeout, confirm.timeout, ask).await;
     let answer = outcome.unwrap_or_else(|error| {
         let problem =
             error.problem().cloned().unwrap_or_else(|| Problem::new(Code::RequestTimeout, error.to_string()));
         FullWaited { problem: Some(problem), ..FullWaited::default() }
     });
     require_confirmed(answer.into_confirmed(confirm.nodes))
-}
-
-/// A 0.6.0 node waits for one document at a time. If different members answer first, it is asked for one more.
-async fn each_document(
-    space: &SpaceClient,
-    versions: &[DocumentVersion],
-    query: &WaitQuery,
-    confirm: Confirm,
-) -> Result<FullWaited, ClientError> {
-    let mut asked = confirm;
-    loop {
-        let mut all = FullWaited::default();
-        for (index, version) in versions.iter().enumerate() {
-            let mut next = one_document(space, version, query, asked).await?;
-            next.waited.holders.retain(|holder| index == 0 || all.waited.holders.contains(holder));
-            if !next.waited.satisfied {
-                next.waited.holders.retain(|_| index + 1 == versions.len());
-                return Ok(next);
-            }
-            all = next;
-        }
-        match (confirm.nodes, &mut asked.nodes) {
-            (Nodes::AtLeast(needed @ 1..), Nodes::AtLeast(count))
-                if all.waited.satisfied && all.waited.holders.len() <= needed as usize =>
-            {
-                *count += 1
-            }
-            _ => return Ok(all),
-        }
-    }
 }
 
 async fn one_document(

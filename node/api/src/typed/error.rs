@@ -83,13 +83,5 @@ impl SpaceError {
 
 /// Turns a confirmation that fell short into an error, so that `?` cannot pass over it.
 pub(super) fn require_confirmed(confirmed: Confirmed) -> Result<Confirmed, SpaceError> {
-    // An older node counts `all` as satisfied while every other member is away.
-    let is_alone = confirmed.asked == crate::member::Nodes::All
-        && confirmed.count == 0
-        && !confirmed.not_waited_for.is_empty();
-    if confirmed.satisfied && !is_alone {
-        Ok(confirmed)
-    } else {
-        Err(SpaceError::Unconfirmed(Box::new(confirmed)))
-    }
+    if confirmed.satisfied { Ok(confirmed) } else { Err(SpaceError::Unconfirmed(Box::new(confirmed))) }
 }

@@ -74,8 +74,8 @@ impl<'a> Transaction<'a> {
     /// Stores the writes.
     ///
     /// # Errors
-    /// After a refusal nothing is written, and [`Problem::line`](crate::Problem::line) names the write at fault. A node
-    /// before 0.6.0 refuses with `unknown-route`. After [`SpaceError::Unconfirmed`], everything is written.
+    /// After a refusal nothing is written, and [`Problem::line`](crate::Problem::line) names the write at fault.
+    /// After [`SpaceError::Unconfirmed`], everything is written.
     pub async fn commit(self) -> Result<Committed, SpaceError> {
         let Self { space, lines, request_id, confirm } = self;
         let lines = lines.into_iter().collect::<Result<Arc<[_]>, _>>()?;

@@ -28,9 +28,7 @@ impl SeenEntries {
             return true;
         }
         self.live.insert(key, change.clone());
-        // A 0.2 node sends no value unless asked, which leaves nothing to compare.
-        change.value.is_none()
-            || known.is_none_or(|known| (&known.author, &known.value) != (&change.author, &change.value))
+        known.is_none_or(|known| (&known.author, &known.value) != (&change.author, &change.value))
     }
 
     /// Returns the expiry of one entry that was not resent. Call only after the `synced` event.
