@@ -14,6 +14,7 @@ use std::time::Duration;
 use sha2::{Digest, Sha256};
 use starling_crdt::address::Address;
 use starling_crdt::exchange::{MessageError, RefusalCode, Request, Response, decode_message};
+use starling_crdt::feature::VERSION;
 use starling_crdt::gossip::ScreenedAnswer;
 use starling_crdt::id::{AuthorKey, Topic};
 use starling_crdt::replica::{Action, Effect, Event, Input, MessageToken, Verdict};
@@ -72,7 +73,7 @@ const LATENCY: u64 = 2_000;
 
 impl Mesh {
     pub fn new(count: u8, seed: u64) -> Self {
-        let nodes = (0..count).map(|index| Node::open(index, 0, None, None, node::VERSION)).collect();
+        let nodes = (0..count).map(|index| Node::open(index, 0, None, None, VERSION)).collect();
         Self {
             rogues: BTreeMap::new(),
             rogue_latency: LATENCY,

@@ -298,8 +298,6 @@ fn lag_tells_writes_in_flight_from_a_member_that_is_behind() {
 #[test]
 fn frequent_prunes_do_not_hold_up_a_wait() {
     let mut fleet = Fleet::full(3);
-    (0..3).for_each(|node| fleet.mesh.restart_as(node, starling_crdt::feature::VERSION));
-    fleet.mesh.connect_all();
     fleet.mesh.run(15 * SECOND);
     fleet.mesh.set_retention(fleet.space, [5, 5], &[0]);
     for node in (0..3).cycle().take(30) {
@@ -312,8 +310,6 @@ fn frequent_prunes_do_not_hold_up_a_wait() {
 #[test]
 fn a_member_that_missed_a_pruned_deletion_confirms_only_once_it_has_that() {
     let mut fleet = Fleet::full(4);
-    (0..4).for_each(|node| fleet.mesh.restart_as(node, starling_crdt::feature::VERSION));
-    fleet.mesh.connect_all();
     fleet.mesh.run(15 * SECOND);
     fleet.mesh.set_retention(fleet.space, [5, 5], &[0]);
     fleet.mesh.run(SECOND);
@@ -356,8 +352,6 @@ fn a_wait_lasts_until_a_member_of_each_group_has_confirmed() {
 #[test]
 fn a_distant_member_with_further_changes_does_not_show_the_same_versions() {
     let mut fleet = Fleet::chain(3);
-    (0..3).for_each(|node| fleet.mesh.restart_as(node, starling_crdt::feature::VERSION));
-    fleet.mesh.connect_all();
     let names = fleet.put_many(150);
     fleet.run(3 * SECOND);
     let distant_agrees = |fleet: &mut Fleet| {

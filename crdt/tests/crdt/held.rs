@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use starling_crdt::feature::VERSION;
 use starling_crdt::id::SpaceId;
 use starling_crdt::internal::{confirmed_commit, count_unconfirmed};
 use starling_crdt::replica::{Input, LocalRequest, Nodes, RequestTicket};
@@ -18,7 +17,6 @@ fn run(mesh: &mut Mesh, seconds: u64) {
 
 fn fleet() -> (Mesh, SpaceId) {
     let mut mesh = Mesh::new(3, 1);
-    (0..3).for_each(|node| mesh.restart_as(node, VERSION));
     let space = mesh.shared_space();
     mesh.put(0, space, "tariff", r#"{"v":1}"#);
     run(&mut mesh, 60);

@@ -67,7 +67,11 @@ fn a_leaf_pays_nothing_for_other_members_or_their_failures() {
 fn a_leaf_learns_each_version_also_of_upgrades_that_it_missed() {
     let (mut mesh, space) = star(5);
     for member in [HUB, 2, 3, 4] {
-        assert_eq!(version_at_leaf(&mut mesh, space, member).as_deref(), Some("test"), "{member}");
+        assert_eq!(
+            version_at_leaf(&mut mesh, space, member).as_deref(),
+            Some(starling_crdt::feature::VERSION),
+            "{member}"
+        );
     }
     assert_eq!([HUB, 2].map(|member| mesh.sighting(LEAF, space, member).state), [Some(State::Alive), None]);
     let upgrade = |mesh: &mut Mesh, member| {
@@ -193,7 +197,7 @@ fn a_node_with_a_full_disk_downloads_nothing_again_until_it_has_room() {
 #[test]
 fn a_leaf_learns_who_left_the_space_also_while_it_was_offline() {
     let (mut mesh, space) = star(4);
-    mesh.restart_as(LEAF, starling_crdt::feature::VERSION);
+    mesh.restart(LEAF);
     mesh.nodes[LEAF].replica.set_metered();
     for (member, is_offline) in [(2, false), (3, true)] {
         mesh.connect_all();

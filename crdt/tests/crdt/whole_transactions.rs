@@ -201,7 +201,6 @@ fn the_mark_ends_once_the_rest_is_known_to_be_lost() {
 fn a_node_that_has_missed_a_prune_or_an_erasure_marks_nothing() {
     for (is_erased, is_joiner) in [(false, false), (false, true), (true, false), (true, true)] {
         let mut mesh = Mesh::new(3, 1);
-        (0..3).for_each(|node| mesh.restart_as(node, starling_crdt::feature::VERSION));
         let space = mesh.create_space(WRITER);
         let join = |mesh: &mut Mesh, node: usize| {
             let ticket = Box::new(mesh.invite(WRITER, space, starling_crdt::charter::Role::Writer));

@@ -144,7 +144,7 @@ impl Alone {
         let store = Failing::new(MemoryStore::new(StoreId([1; 16])));
         let options = Options {
             name: Label::new("alone").unwrap(),
-            version: Label::new("test").unwrap(),
+            version: Label::new(starling_crdt::feature::VERSION).unwrap(),
             seeds: Vec::new(),
             space_bytes_max: None,
         };

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use starling_crdt::charter::{Label, VerifiedStatement};
+use starling_crdt::feature::VERSION;
 use starling_crdt::id::{AuthorKey, ChangeHash, SpaceId, StatementId, StoreId, Topic};
 use starling_crdt::identity::Identity;
 use starling_crdt::internal::{CopyState, Shortfall};
@@ -60,9 +61,6 @@ pub struct Exchanged {
     /// Bytes of the gossip, requests and responses that were sent to it.
     pub bytes_received: usize,
 }
-
-/// The version label of a node.
-pub(super) const VERSION: &str = "test";
 
 /// The gossip encryption key of the mesh's spaces.
 pub const EPOCH: [u8; 32] = [9; 32];

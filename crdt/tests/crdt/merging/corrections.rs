@@ -1,7 +1,6 @@
 //! After an older release has run on a store, the documents whose value may differ are reported once.
 
 use starling_crdt::codec;
-use starling_crdt::feature::VERSION;
 use starling_crdt::internal::may_have_had_other_value;
 use starling_crdt::store::tables::{META_KEY, MetaRecord, record};
 use starling_crdt::store::{Table, WriteBatch};
@@ -27,7 +26,7 @@ fn reported_after_restart(fleet: &mut Fleet) -> Vec<&'static str> {
     };
     let before = records(fleet);
     for seconds in [1, 20] {
-        fleet.mesh.restart_as(0, VERSION);
+        fleet.mesh.restart(0);
         fleet.mesh.put(0, fleet.space, "other", &format!(r#"{{"waits":{seconds}}}"#));
         fleet.wait(seconds);
     }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use starling_crdt::document::{Annotation, Document, Edit, Json};
-use starling_crdt::feature::VERSION;
 use starling_crdt::id::{ChangeHash, SpaceId};
 use starling_crdt::replica::Command;
 use starling_crdt::view::ChangeFilter;
@@ -22,7 +21,6 @@ pub(super) struct Fleet {
 impl Fleet {
     pub(super) fn new(nodes: u8) -> Self {
         let mut mesh = Mesh::new(nodes, 1);
-        (0..nodes).for_each(|node| mesh.restart_as(node.into(), VERSION));
         let mut fleet = Self { space: mesh.shared_space(), mesh };
         fleet.heal();
         fleet

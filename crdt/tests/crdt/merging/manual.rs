@@ -115,7 +115,7 @@ fn every_row_holds_if_one_side_is_a_put_from_a_stale_base() {
     let mut mesh = Mesh::new(1, 1);
     let mut mismatches = Vec::new();
     let mut tried = 0;
-    mesh.restart_as(0, starling_crdt::feature::VERSION);
+    mesh.restart(0);
     let space = mesh.create_space(0);
     for row in rows() {
         for [direct, stale] in [[&row.sides[0], &row.sides[1]], [&row.sides[1], &row.sides[0]]] {

@@ -1,7 +1,6 @@
 //! Overdue edits: who writes them again, and what a person can do with the rest. Node 0 is the keeper.
 
 use starling_crdt::document::{Annotation, Json};
-use starling_crdt::feature::VERSION;
 use starling_crdt::internal::preview_readmission;
 use starling_crdt::replica::Command;
 use starling_crdt::view::ChangeFilter;
@@ -107,7 +106,7 @@ fn edits_wait_until_every_member_is_upgraded_and_keep_their_unit() {
     fleet.heal();
     assert_eq!((field(&fleet, "doc", "/n"), fleet.quarantined(1, "doc").len()), (counters("#13"), 5));
     fleet.mesh.set_retention(fleet.space, [10_000, 10_000], &[0]);
-    fleet.mesh.restart_as(0, VERSION);
+    fleet.mesh.restart(0);
     fleet.heal();
     fleet.wait(300);
     assert_eq!(field(&fleet, "doc", "/n"), counters("#53"));

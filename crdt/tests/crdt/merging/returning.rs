@@ -1,7 +1,6 @@
 //! The order, the undos and the decisions of a host that returns after a prune. Node 0 is the keeper.
 
 use starling_crdt::document::{Annotation, Json};
-use starling_crdt::feature::VERSION;
 use starling_crdt::view::ChangeFilter;
 use starling_testkit::draws::Draws;
 
@@ -95,7 +94,7 @@ fn a_newer_write_holds_the_edits_that_it_supersedes() {
     write_apart(&mut fleet, &rows);
     fleet.heal();
     rows.iter().for_each(|(name, cells)| play(&mut fleet, 1, name, 300, cells[2]));
-    (0..2).for_each(|node| fleet.mesh.restart_as(node, VERSION));
+    (0..2).for_each(|node| fleet.mesh.restart(node));
     fleet.heal();
     for (name, cells) in &rows {
         let found = [field(&fleet, name, cells[3]), fleet.quarantined(1, name).len().to_string()];
@@ -237,7 +236,7 @@ fn decisions_last_through_restarts_restores_and_prunes() {
             for backup in [None, Some(&away), Some(&returned)] {
                 match backup {
                     Some(backup) => fleet.mesh.restore(1, fleet.space, backup),
-                    None => fleet.mesh.restart_as(1, VERSION),
+                    None => fleet.mesh.restart(1),
                 }
                 fleet.heal();
                 assert_eq!(fleet.quarantined(1, "doc").len(), listed, "{decision}");

@@ -217,7 +217,7 @@ fn changes_written_beside_an_older_member_keep_the_value_that_it_shows() {
     fleet.mesh.restart_as(2, "0.5.0");
     fleet.heal();
     play_marked(&mut fleet, "d");
-    fleet.mesh.restart_as(2, starling_crdt::feature::VERSION);
+    fleet.mesh.restart(2);
     fleet.heal();
     let expected = [r#"{"n":{"$counter":-90}}"#, r#"{"b":2}"#, r#"{"t":{"$text":"off\n"}}"#];
     assert_eq!(["d0", "d1", "d2"].map(|name| fleet.shown(name)), expected);

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use starling_crdt::charter::Role;
 use starling_crdt::document::Json;
-use starling_crdt::feature::VERSION;
 use starling_crdt::replica::{LocalRequest, Nodes, RefusalCause, Reply};
 use starling_crdt::view::ChangeFilter;
 use starling_testkit::mesh::Mesh;
@@ -68,7 +67,7 @@ fn winners_hold_through_a_prune_a_restart_and_a_resolve() {
     };
     assert_all(&mut fleet, false);
     assert_survives_prune(&mut fleet);
-    fleet.mesh.restart_as(1, VERSION);
+    fleet.mesh.restart(1);
     assert_all(&mut fleet, false);
     for (name, _) in &rows {
         fleet.listed(name).iter().for_each(|at| _ = fleet.run(1, name, &format!("resolve {at}")));
@@ -153,11 +152,11 @@ fn only_an_older_member_that_may_return_keeps_a_write_from_winning() {
     assert_eq!(refusal(&mut fleet, 0, "set /v 0 --always"), None);
 
     fleet.mesh.request(1, LocalRequest::LeaveSpace { space: fleet.space, confirm: None }).unwrap();
-    fleet.mesh.restart_as(2, VERSION);
+    fleet.mesh.restart(2);
     fleet.reconnect();
     fleet.split();
     // The node is killed while it is cut off.
-    fleet.mesh.restart_as(0, VERSION);
+    fleet.mesh.restart(0);
     assert_eq!(refusal(&mut fleet, 0, "set /v 0 --wins"), None);
 }
 
@@ -167,7 +166,6 @@ fn after_a_join_and_a_wait_every_node_knows_every_version() {
         [(0, false, 0), (3, false, 0), (3, true, 0), (0, true, 100_000), (3, false, 100_000)]
     {
         let mut mesh = Mesh::new(4, 1);
-        (0..4).for_each(|node| mesh.restart_as(node, VERSION));
         mesh.cut = [(1, 2), (1, 3), (2, 3)].into();
         mesh.distance = distance;
         let space = mesh.create_space(0);

@@ -501,13 +501,6 @@ fn a_full_node_replaces_an_erased_document_and_passes_it_on() {
     }
 }
 
-/// Lets the nodes write their overdue edits again by themselves, which needs every member's version.
-fn announce_versions(mesh: &mut Mesh) {
-    (0..mesh.nodes.len()).for_each(|node| mesh.restart_as(node, env!("CARGO_PKG_VERSION")));
-    mesh.connect_all();
-    wait(mesh, 1);
-}
-
 #[test]
 fn a_document_survives_an_erasure_that_a_revocation_cancels() {
     // Admin 2 erases beside node 1, while node 0 revokes it. Node 3 is on either side.
@@ -518,7 +511,6 @@ fn a_document_survives_an_erasure_that_a_revocation_cancels() {
         let edits_after = case / 8 % 2 == 1;
         let apart = [1, 8, GRACE + 4 * PERIOD][case / 16];
         let (mut mesh, space) = fleet(4, 4, &[keeper]);
-        announce_versions(&mut mesh);
         mesh.grant(0, space, 2, Role::Admin);
         leak(&mut mesh, space);
         increment(&mut mesh, 3, space, "config", 1);
@@ -564,7 +556,6 @@ fn a_document_that_was_created_again_survives_a_cancelled_erasure() {
         for keeper in [0, 1] {
             let case = format!("keeper {keeper}, deleted for {deleted_for} s, created {exists_for} s ago");
             let (mut mesh, space) = fleet(3, 3, &[keeper]);
-            announce_versions(&mut mesh);
             mesh.grant(0, space, 2, Role::Admin);
             leak(&mut mesh, space);
             remove(&mut mesh, 1, space, "config");
@@ -610,7 +601,6 @@ fn an_edit_stays_listed_if_two_erasures_reach_its_node_at_once() {
 #[test]
 fn a_watcher_sees_no_deletion_when_a_node_writes_its_overdue_creation_again() {
     let (mut mesh, space) = fleet(2, 2, &[0]);
-    announce_versions(&mut mesh);
     mesh.put(0, space, "job", "{}");
     remove(&mut mesh, 0, space, "job");
     wait(&mut mesh, 1);

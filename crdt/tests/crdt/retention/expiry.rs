@@ -140,10 +140,6 @@ fn an_expiry_on_the_other_side_of_a_long_partition_never_becomes_overdue() {
         let (mut mesh, space) = expiring(4, &[0, 2], PERIOD);
         if are_old {
             mesh.use_old_keepers();
-        } else {
-            (0..4).for_each(|node| mesh.restart_as(node, starling_crdt::feature::VERSION));
-            mesh.connect_all();
-            wait(&mut mesh, 2);
         }
         mesh.partition(&[0, 1], &[2, 3]);
         keep_alive(&mut mesh, space, times);

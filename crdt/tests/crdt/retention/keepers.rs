@@ -84,8 +84,6 @@ fn a_decision_about_a_lone_keepers_prune_lasts_through_its_restore() {
         [(&[0, 2][..], false, 12), (&[0, 2], true, 17), (&[0], false, 12), (&[0], true, 17)]
     {
         let (mut mesh, space) = fleet(3, 3, &[2]);
-        (0..3).for_each(|node| mesh.restart_as(node, starling_crdt::feature::VERSION));
-        mesh.connect_all();
         increment(&mut mesh, 1, space, "stock", 10);
         wait(&mut mesh, 5);
         isolate(&mut mesh, 2);
@@ -115,7 +113,7 @@ fn a_decision_about_a_lone_keepers_prune_lasts_through_its_restore() {
             wait(&mut mesh, 2);
         }
         mesh.restore(2, space, &backup);
-        mesh.restart_as(2, starling_crdt::feature::VERSION);
+        mesh.restart(2);
         mesh.connect_all();
         wait(&mut mesh, 20);
         mesh.assert_shown(&[0, 1, 2], space, "stock", Some(&format!(r#"{{"n":{{"$counter":{count}}}}}"#)));
@@ -386,8 +384,6 @@ fn gossip_that_arrives_after_every_member_has_installed_a_prune_leaves_nothing_i
 /// writes in that partition.
 fn accept_a_prune_late(seconds: u64, meanwhile: impl FnOnce(&mut Mesh, &[(Topic, Vec<u8>)])) {
     let (mut mesh, space) = fleet(3, 3, &[2]);
-    (0..3).for_each(|node| mesh.restart_as(node, starling_crdt::feature::VERSION));
-    mesh.connect_all();
     (0..2).for_each(|_| increment(&mut mesh, 0, space, "counter", 1));
     wait(&mut mesh, 3 * PERIOD);
     isolate(&mut mesh, 2);

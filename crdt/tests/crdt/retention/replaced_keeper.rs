@@ -1,6 +1,5 @@
 //! A keeper prunes while the statement that ends its role is on its way.
 
-use starling_crdt::feature::VERSION;
 use starling_crdt::internal::{Subject, WaitRequest};
 use starling_crdt::replica::{Command, Nodes};
 use starling_testkit::mesh::forged::HEADER;
@@ -26,8 +25,6 @@ fn after_a_missed_prune(has_spread: bool) -> (Mesh, SpaceId) {
     wait(&mut mesh, 5);
     mesh.set_retention(space, [PERIOD, GRACE], &[1, 2, 0]);
     wait(&mut mesh, 3);
-    ALL.into_iter().for_each(|node| mesh.restart_as(node, VERSION));
-    mesh.connect_all();
     mesh.put(2, space, "doc", r#"{"list":[],"n":{"$counter":0}}"#);
     append(&mut mesh, 2, space, "first");
     wait(&mut mesh, 3 * PERIOD);
@@ -153,8 +150,6 @@ fn a_former_keeper_repeats_no_edit_that_the_others_pruned_after_it_withdrew() {
 #[test]
 fn edits_on_a_withdrawn_version_that_no_member_has_wait_with_it() {
     let (mut mesh, space) = fleet(2, 2, &[1]);
-    (0..2).for_each(|node| mesh.restart_as(node, VERSION));
-    mesh.connect_all();
     mesh.put(0, space, "doc", r#"{"list":[],"n":{"$counter":0}}"#);
     append(&mut mesh, 0, space, "first");
     wait(&mut mesh, 3 * PERIOD);

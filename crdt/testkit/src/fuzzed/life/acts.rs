@@ -284,11 +284,10 @@ impl Life<'_> {
     }
 
     fn heartbeat(&mut self) {
-        let label = Label::new("rogue").expect("a label");
         let number = u64::from(self.choices.next());
         let facts = Facts {
-            name: label.clone(),
-            version: label,
+            name: Label::new("rogue").expect("a label"),
+            version: Label::new(starling_crdt::feature::VERSION).expect("a label"),
             addresses: Vec::new(),
             statements: [self.choices.next(); 8],
             documents: [self.choices.next(); 8],

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use serde_json::Value;
 use starling_crdt::document::{Annotation, Document, Edit as CoreEdit, Json, Pointer};
-use starling_crdt::feature::VERSION;
 use starling_crdt::id::{ChangeHash, DocumentName, SpaceId};
 use starling_crdt::view::ChangeFilter;
 use starling_testkit::mesh::Mesh;
@@ -249,7 +248,6 @@ impl Trial<'_> {
 /// Returns the number of operations, or the story of the first document that differs from the model.
 fn try_seed(seed: u64) -> Result<usize, String> {
     let mut mesh = Mesh::new(2, seed);
-    (0..2).for_each(|node| mesh.restart_as(node, VERSION));
     let space = mesh.shared_space();
     mesh.connect_all();
     mesh.run(Duration::from_secs(2));
