@@ -81,7 +81,7 @@ pub(crate) use capacity::{fits, has_capacity, live_percent_used, percent_used};
 pub use compare::{Difference, compare};
 pub use conflicts::{Conflict, ConflictValue};
 pub use describe::{Deed, TOLD_OPS_MAX, Telling, Told};
-pub use edit::{Commit, Deletion, Edit, EditError, Edited, LocalChange};
+pub use edit::{Commit, Edit, EditError, Edited, LocalChange};
 pub use file::{AutomergeFileError, read_automerge_file};
 pub(crate) use index::OP_BYTES;
 pub use json::{Json, JsonError, JsonErrorKind};
@@ -97,7 +97,6 @@ pub(crate) use saved::{
 pub(crate) use snapshot::SNAPSHOT_RULES;
 pub(crate) use snapshot::{Base, Compactor, Extent, Snapshot};
 pub(crate) use stale::merged_put;
-pub(crate) use tag::MergeRules;
 pub use timeline::{HeadsFault, PastChange};
 pub use undo::{KeptValue, Undo, Undoable};
 
@@ -113,7 +112,6 @@ pub struct Document {
     /// Set when automerge failed in the middle of a change, which leaves its state undefined.
     damaged: bool,
     capacity: Capacity,
-    rules: MergeRules,
     last_put: Option<Arc<write::LastPut>>,
     /// Number of local changes read back from automerge. Reading one back takes longer the more often a counter in it
     /// has been incremented.
@@ -129,7 +127,6 @@ impl Document {
             index: Index::new(),
             damaged: false,
             capacity: Capacity::new(),
-            rules: MergeRules::Words,
             last_put: None,
             #[cfg(test)]
             collected: 0,
@@ -220,11 +217,6 @@ impl Document {
     /// plus later changes) has capacity left.
     pub(crate) fn limit_live_size(&mut self, is_live: bool) {
         self.capacity.is_live = is_live;
-    }
-
-    /// Sets the rules that local edits rely on.
-    pub(crate) fn write_for(&mut self, rules: MergeRules) {
-        self.rules = rules;
     }
 
     /// Serialises the document as a standard automerge file.

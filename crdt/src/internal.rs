@@ -161,11 +161,6 @@ pub fn has_bases(
         .is_empty())
 }
 
-/// Makes a document write texts as a node does once every member runs this release.
-pub fn write_whole_lines(document: &mut crate::document::Document) {
-    document.write_for(crate::document::MergeRules::Marks);
-}
-
 /// The ranges of `old` and of `new` in which two lists of lines differ.
 #[must_use]
 pub fn changed_lines(old: &[&str], new: &[&str]) -> Vec<[std::ops::Range<usize>; 2]> {

@@ -54,7 +54,6 @@ use self::deadlines::Deadlines;
 use self::health::Health;
 use self::schedule::{HEARTBEAT_RATE, HeartbeatSchedule, REPORT_JITTER};
 use crate::charter::{WriteOff, WriteOffs};
-use crate::feature::Feature;
 use crate::id::{AuthorKey, SpaceId};
 use crate::identity::{Identity, Signature};
 use crate::jitter::between;
@@ -403,23 +402,8 @@ impl Presence {
         self.expected.len()
     }
 
-    /// The other members that are not known to support a feature. Away and left members count, because they may return,
-    /// unless they have left the space or an admin has forced their write-off.
-    pub fn lacking(&self, feature: Feature) -> impl Iterator<Item = AuthorKey> {
-        let supports = move |beacon: &VerifiedBeacon| feature.is_supported_by(beacon.facts.version.as_str());
-        self.members()
-            .filter(move |(_, seen)| !seen.beacon.as_ref().is_some_and(supports) && !seen.has_left_space())
-            .map(|(key, _)| key)
-            .filter(|key| !self.write_off(*key).is_some_and(|write_off| write_off.is_forced))
-    }
-
     pub(crate) fn set_write_offs(&mut self, write_offs: WriteOffs) {
         self.write_offs = write_offs;
-    }
-
-    /// Returns true if every member counts concurrent changes that repeat or undo the same edit once.
-    pub(crate) fn counts_repeats_once(&self) -> bool {
-        self.lacking(Feature::RELEASE_0_4).next().is_none()
     }
 
     /// A member's write-off, unless it has been heard from since. The admin's node may have missed its last heartbeats.
@@ -476,7 +460,7 @@ impl Presence {
         let counter = self.schedule.next_counter();
         let lost = self.schedule.take_reports(now.monotonic);
         // Reserved values of `period_ms` mark a leave announcement as final: an ephemeral node has nothing more to
-        // deliver (`Drained`), or the node has deleted the space. Older nodes ignore the field in an announcement.
+        // deliver (`Drained`), or the node has deleted the space.
         let beacon = Beacon {
             space: self.space,
             author: self.own,

@@ -97,12 +97,6 @@ impl Charter {
         parts.flat_map(|part| self.entries(*part)).map(Accepted::identity).collect()
     }
 
-    /// Returns true if any revocation stands.
-    pub(crate) fn has_revocation(&self) -> bool {
-        let mut standing = self.authority.removals().filter(|at| self.authority.stands(*at));
-        standing.any(|at| matches!(&self.graph.statement(at).body, StatementBody::Revoke(_)))
-    }
-
     /// Returns true if another revocation of `key` by `issuer` would add nothing: one from an equally or more senior
     /// admin stands.
     pub(crate) fn is_revoked_for(&self, issuer: AuthorKey, key: AuthorKey) -> bool {

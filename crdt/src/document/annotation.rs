@@ -381,7 +381,7 @@ pub(super) fn carrier_message(message: Option<&str>) -> Option<String> {
 mod tests {
     use super::*;
     use crate::document::tag::{Intent, Tag};
-    use crate::document::{Commit, Deletion, Document, Edit, Json, PlainDocument};
+    use crate::document::{Commit, Document, Edit, Json, PlainDocument};
     use crate::limits::CHANGE_MESSAGE_BYTES_MAX;
 
     fn annotation(message: &str, unit: &str, token: &str) -> Annotation {
@@ -400,8 +400,8 @@ mod tests {
         let mut chunks = Vec::new();
         for edit in [Edit::Put { value: Json::parse(r#"{"a":1}"#).expect("JSON"), base: None }, Edit::Remove]
         {
-            let edited = document.edit_with(commit, &edit, Deletion::Mark).expect("it fits");
-            assert_eq!(plain.edit_with(commit, &edit, Deletion::Mark), Ok(Some(edited.clone())));
+            let edited = document.edit(commit, &edit).expect("it fits");
+            assert_eq!(plain.edit(commit, &edit), Ok(Some(edited.clone())));
             chunks.extend(edited.changes.into_iter().map(|change| change.chunk));
         }
         let words = "u5f0c9a1b22d7 tk1@2 z0a0a0a0a0a0a:3-5";

@@ -18,13 +18,14 @@ use super::patch::{Patch, PatchStep};
 use super::pointer::Pointer;
 use super::read::ReadError;
 use super::write::{LastPut, WriteError};
-use super::{DELETION_MESSAGE, Document, MergeRules, is_deletion};
+use super::{DELETION_MESSAGE, Document, is_deletion};
 use crate::chunk::{ChangeChunk, Share};
 use crate::id::{Actor, ChangeHash};
 use crate::limits::{
     CHANGE_DEPENDENCIES_MAX, CHANGE_MESSAGE_BYTES_MAX, CHANGE_TIME_SECONDS_MAX, COUNTER_START_MAX,
     COUNTER_STEP_MAX, DOCUMENT_DEPTH_MAX,
 };
+use crate::planted::is_planted;
 use commit::{Finish, Start};
 pub(super) use commit::{carrier, hashes};
 pub(super) use cost::Cost;
@@ -35,27 +36,31 @@ pub(super) use steps::patched;
 /// Maximum number of heads that one change merges. One dependency is reserved for the actor's own previous change.
 pub(super) const MERGED_HEADS_MAX: usize = CHANGE_DEPENDENCIES_MAX - 1;
 
-/// Maximum number of root fields that [`Deletion::Mark`] leaves in place. The write that recreates the document must
+/// Maximum number of root fields that a deletion leaves in place. The write that recreates the document must
 /// remove them within its own limits, so a deletion of a larger document removes them itself.
 const KEPT_FIELDS_MAX: usize = 10_000;
 
-/// Method of deleting a document.
+/// The form of a new change. Stored histories hold both, so both must merge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Deletion {
-    /// The change removes every root field. A concurrent edit brings back only the values that it wrote.
-    Clear,
-    /// The change only marks the document as deleted, and recreating it removes the old fields. A concurrent edit
-    /// brings back the whole document. Release 0.1.0 does not remove the old fields, so every writer must be newer.
-    Mark,
+pub(super) enum Form {
+    /// A deletion only marks the document as deleted, and recreating it removes the old fields. So a concurrent edit
+    /// brings back the whole document. Texts are rewritten by line.
+    Current,
+    /// A deletion removes every root field, texts are rewritten by word, and tags have no mark. Only tests write this.
+    Early,
 }
 
-impl Deletion {
+impl Form {
     /// Returns true if the edit must first remove all root fields: either it is a deletion that cannot leave them in
     /// place, or it recreates a deleted document. `members` counts the fields.
     pub(super) fn clears(self, edit: &Edit, is_deleted: bool, members: impl FnOnce() -> usize) -> bool {
         match edit {
-            Edit::Remove => !is_deleted && (self == Self::Clear || members() > KEPT_FIELDS_MAX),
+            Edit::Remove => {
+                !is_deleted
+                    && (self == Self::Early
+                        || members() > KEPT_FIELDS_MAX
+                        || is_planted("delete-by-clearing"))
+            }
             _ => is_deleted,
         }
     }
@@ -322,19 +327,18 @@ impl Document {
     /// # Errors
     /// [`EditError`] if the edit cannot be made.
     pub fn edit(&mut self, commit: Commit<'_>, edit: &Edit) -> Result<Edited, EditError> {
-        self.edit_with(commit, edit, Deletion::Clear)
+        self.edit_in(Form::Current, commit, edit)
     }
 
-    /// As [`Document::edit`], with a choice of how to delete.
+    /// Like [`Document::edit`], as releases before 0.5.0 could write it. Tests make the changes of old stores with this.
     ///
     /// # Errors
-    /// [`EditError`] when the edit cannot be made.
-    pub fn edit_with(
-        &mut self,
-        commit: Commit<'_>,
-        edit: &Edit,
-        deletion: Deletion,
-    ) -> Result<Edited, EditError> {
+    /// [`EditError`] if the edit cannot be made.
+    pub fn edit_in_early_form(&mut self, commit: Commit<'_>, edit: &Edit) -> Result<Edited, EditError> {
+        self.edit_in(Form::Early, commit, edit)
+    }
+
+    fn edit_in(&mut self, form: Form, commit: Commit<'_>, edit: &Edit) -> Result<Edited, EditError> {
         // After a put on the current version, the document equals the put's value. The next put can compare with that
         // value instead of reading automerge.
         let resulting_value = match edit {
@@ -343,7 +347,7 @@ impl Document {
             }
             _ => None,
         };
-        let edited = self.make(commit, (edit, None), deletion)?;
+        let edited = self.make(commit, (edit, None), form)?;
         self.last_put = resulting_value.and_then(|value| LastPut::new(&self.index, value)).map(Into::into);
         Ok(edited)
     }
@@ -355,14 +359,14 @@ impl Document {
         &mut self,
         commit: Commit<'_>,
         (edit, script): (&Edit, Option<&Script>),
-        deletion: Deletion,
+        form: Form,
     ) -> Result<Edited, EditError> {
         if self.damaged {
             return Err(EditError::Damaged);
         }
         if let Edit::Revert { to } = edit {
             let edit = self.revert_edit(to)?;
-            return self.edit_with(commit, &edit, deletion);
+            return self.edit_in(form, commit, &edit);
         }
         let commit = checked(commit, edit)?;
         let base = match edit {
@@ -378,8 +382,9 @@ impl Document {
         let mut start = Start {
             base,
             script,
-            whole_lines: self.rules >= MergeRules::Lines,
-            clears: deletion.clears(edit, is_deleted, || self.automerge.length(automerge::ROOT)),
+            form,
+            whole_lines: form == Form::Current,
+            clears: form.clears(edit, is_deleted, || self.automerge.length(automerge::ROOT)),
         };
         let mut changes = Vec::new();
         let repairs = self.plan_repair()?;

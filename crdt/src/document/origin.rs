@@ -78,7 +78,7 @@ impl fmt::Display for EditId {
 pub(crate) struct Origin {
     #[n(0)]
     pub(crate) id: EditId,
-    /// False for a re-issue from a fleet with members before 0.4.0, on which every repeat counts.
+    /// False for a stored re-issue that has no edit ID, as before 0.4.0. Each of those counts.
     #[n(1)]
     pub(super) counts_once: bool,
 }

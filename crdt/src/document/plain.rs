@@ -26,7 +26,7 @@ use super::json::Json;
 use super::pointer::Pointer;
 use super::snapshot::Extent;
 use super::tag::{Intent, Tag};
-use super::{Commit, Deletion, Edit, EditError, Edited};
+use super::{Commit, Edit, EditError, Edited};
 use crate::id::ChangeHash;
 use draft::Draft;
 
@@ -129,20 +129,11 @@ impl PlainDocument {
     /// # Errors
     /// [`EditError`] if the edit is invalid regardless of the document's contents.
     pub fn edit(&mut self, commit: Commit<'_>, edit: &Edit) -> Result<Option<Edited>, EditError> {
-        self.edit_with(commit, edit, Deletion::Clear)
-    }
-
-    pub(crate) fn edit_with(
-        &mut self,
-        commit: Commit<'_>,
-        edit: &Edit,
-        deletion: Deletion,
-    ) -> Result<Option<Edited>, EditError> {
         let commit = edit::checked(commit, edit)?;
-        Ok(self.change(commit, edit, deletion))
+        Ok(self.change(commit, edit))
     }
 
-    fn change(&mut self, commit: Commit<'_>, edit: &Edit, deletion: Deletion) -> Option<Edited> {
+    fn change(&mut self, commit: Commit<'_>, edit: &Edit) -> Option<Edited> {
         // Only the full document can merge more heads than one change may depend on, or mark a write so that it leaves
         // a conflict between a deletion and edits open.
         if self.index.heads_count() > MERGED_HEADS_MAX || DeletionConflict::needs_tagged_write(&self.index) {
@@ -158,7 +149,7 @@ impl PlainDocument {
         let heads = self.index.heads();
         let exists = !heads.is_empty() && !self.index.all_deletions(&heads);
         let mut draft = Draft::new(commit.actor, self.index.heads_max_op());
-        if deletion.clears(edit, self.index.is_deleted(), || self.members.len()) {
+        if edit::Form::Current.clears(edit, self.index.is_deleted(), || self.members.len()) {
             draft.change_members(&ObjectId::Root, &mut self.members, &BTreeMap::new())?;
         }
         let created = match edit {

@@ -3,7 +3,7 @@
 //! A tag is the last line of the message: an intent, then any number of settlements, separated by spaces. A
 //! *settlement* records that a user resolved a conflict. For example, `~set d12@0a1b2c3d` marks a declarative write
 //! that also discards the hidden value written by operation 12 of actor `0a1b2c3d`. `annotation` adds other words.
-//! Unknown words are ignored. Release 0.1.0 ignores the whole line.
+//! Unknown words are ignored.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -64,17 +64,6 @@ impl Intent {
             Self::Increment => "~inc",
         }
     }
-}
-
-/// The newest merge rules that every member of a space has, and that local edits may therefore rely on.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum MergeRules {
-    /// Texts are rewritten by word.
-    Words,
-    /// Texts are rewritten by line, since release 0.5.0.
-    Lines,
-    /// Changes also get a [`Mark`], since release 0.6.0.
-    Marks,
 }
 
 /// Subjects a change to the merge rules of release 0.6.0, and says what it does. Changes without one read as before.
@@ -216,11 +205,10 @@ impl Tag {
         }
     }
 
-    /// Gives the change its mark, or none if a member would not understand it.
-    pub(super) fn choose_mark(&mut self, rules: MergeRules, user_message: Option<&str>) {
+    /// Gives the change its mark, if one applies.
+    pub(super) fn choose_mark(&mut self, user_message: Option<&str>) {
         let is_undo = !Annotation::parse(user_message).undone.is_empty();
-        let mark = self.mark.or(is_undo.then_some(Mark::Undo)).or(self.whole_lines.then_some(Mark::Lines));
-        self.mark = mark.filter(|_| rules == MergeRules::Marks);
+        self.mark = self.mark.or(is_undo.then_some(Mark::Undo)).or(self.whole_lines.then_some(Mark::Lines));
     }
 
     /// Builds the message of an edit's change. An annotation always gets the tag. Any other `user_message` gets it only

@@ -35,13 +35,13 @@ pub struct ConfirmRequest {
     /// The fingerprint of the author's items, if the request covers the whole space.
     #[n(3)]
     pub(crate) items: Option<u64>,
-    /// True if every member on 0.4 or later should respond, named or not.
+    /// True if every member should respond, named or not.
     #[n(4)]
     pub(crate) everyone: Option<bool>,
-    /// Present from 0.6 on if the request covers the whole space.
+    /// Present if the request covers the whole space.
     #[n(5)]
     pub(crate) question: Option<Box<Question>>,
-    /// Ignored before 0.7.
+    /// The versions that the author compares, if any.
     #[n(6)]
     pub(crate) versions: Option<Box<Versions>>,
 }
@@ -97,7 +97,7 @@ pub struct Ack {
     pub(crate) held: Vec<bool>,
     #[n(3)]
     pub(crate) progress: Progress,
-    /// Present from 0.6 on if the request has a question.
+    /// Present if the request has a question.
     #[n(4)]
     pub(crate) answer: Option<Answer>,
     /// Whether it shows the request's versions. Absent if it cannot tell.

@@ -11,7 +11,7 @@ use crate::charter::ephemeral::Terms;
 use crate::id::AuthorKey;
 use crate::time::{Moment, Now};
 
-/// The heartbeat intervals in final leave announcements. The field is signed, and older nodes ignore it there.
+/// The heartbeat intervals in final leave announcements. The field is signed.
 pub(super) const DRAINED_PERIOD: u32 = u32::MAX;
 pub(super) const LEFT_SPACE_PERIOD: u32 = u32::MAX - 1;
 

@@ -1,9 +1,8 @@
-//! The heartbeats that tell a node the names and versions of members. Without one, a member counts as release 0.1.0.
+//! The heartbeats that tell a node the names and versions of members.
 
 use std::collections::BTreeSet;
 
 use super::{Beacon, Hearsay, Liveness, Presence, ShortKey, Sighting, View};
-use crate::feature::Feature;
 use crate::id::AuthorKey;
 use crate::time::Moment;
 
@@ -13,11 +12,6 @@ const EARLY_HEARTBEATS: u64 = 2;
 impl Sighting {
     pub(super) fn is_new_version(&self, heartbeat: &Beacon) -> bool {
         self.beacon.as_ref().is_none_or(|last| last.facts.version != heartbeat.facts.version)
-    }
-
-    /// Returns true if its heartbeat shows that it lacks a feature.
-    pub(crate) fn is_before(&self, feature: Feature) -> bool {
-        self.beacon.as_ref().is_some_and(|last| !feature.is_supported_by(last.facts.version.as_str()))
     }
 }
 
@@ -33,12 +27,9 @@ impl Presence {
         self.has_new_version
     }
 
-    /// The members whose version is unknown. A roster's digest omits ephemeral ones, so an older one may be outdated.
+    /// The members whose version is unknown.
     pub(crate) fn unknown_versions(&self) -> BTreeSet<ShortKey> {
-        let is_unknown = |seen: &Sighting| {
-            seen.beacon.is_none() || (seen.is_ephemeral() && seen.is_before(Feature::RELEASE_0_7))
-        };
-        self.members().filter(|(_, seen)| is_unknown(seen)).map(|(key, _)| key.into()).collect()
+        self.members().filter(|(_, seen)| seen.beacon.is_none()).map(|(key, _)| key.into()).collect()
     }
 
     pub(crate) fn request_unknown(&self) -> Option<View> {

@@ -47,8 +47,7 @@ impl Presence {
     }
 
     /// Handles a member that has not acknowledged a confirmation request in time, by prompting it and eventually
-    /// suspecting it. It may run release 0.1, or be behind a node that does; its heartbeat then serves as the
-    /// acknowledgement.
+    /// suspecting it.
     pub(crate) fn on_unanswered(&mut self, now: Moment, author: AuthorKey) -> Option<StateChange> {
         let sighting = self.members.get_mut(&author)?;
         let since = *sighting.unanswered_since.get_or_insert(now);
@@ -77,8 +76,7 @@ impl Presence {
         self.set_state(author, now, State::Suspect, reason)
     }
 
-    /// Prompts a member for a heartbeat. Every release responds to a prompt, and none suspects the member because of
-    /// it.
+    /// Prompts a member for a heartbeat. No node suspects the member because of a prompt.
     fn prompt(&mut self, now: Moment, author: AuthorKey) {
         self.schedule.report(author, 0, now);
     }

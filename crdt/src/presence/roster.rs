@@ -96,12 +96,6 @@ impl Presence {
         self.request(|key, own| theirs.get(&key).is_some_and(|theirs| Some(*theirs) != own.summary))
     }
 
-    /// Builds the request for the heartbeats that are newer in a neighbour's membership view.
-    pub(crate) fn request_newer(&self, view: &View) -> Option<View> {
-        let theirs: BTreeMap<_, _> = view.entries.iter().map(|(key, counter, _)| (*key, *counter)).collect();
-        self.request(|key, own| theirs.get(&key).is_some_and(|theirs| *theirs > own.counter()))
-    }
-
     /// A request for heartbeats is a membership view that lists only their authors, and asks for no view in reply.
     pub(super) fn request(&self, is_wanted: impl Fn(ShortKey, &super::Sighting) -> bool) -> Option<View> {
         let all = self.all_members().map(|(key, sighting)| (ShortKey::from(key), sighting));
@@ -124,8 +118,8 @@ impl Presence {
         own.into_iter().chain(others).filter(is_newer).collect()
     }
 
-    /// Builds the request for a neighbour's membership view. Every release since 0.2 replies with its own view to one
-    /// that has a higher counter.
+    /// Builds the request for a neighbour's membership view. A node replies with its own view to one that has a higher
+    /// counter.
     pub(crate) fn request_liveness(&self) -> View {
         View { entries: vec![(self.own.into(), u64::MAX, Liveness::Up)], is_reply: false }
     }

@@ -101,18 +101,6 @@ fn members_are_away_until_heard_of_and_strangers_are_ignored() {
 }
 
 #[test]
-fn a_member_lacks_a_feature_until_its_latest_heartbeat_shows_an_upgrade() {
-    let mut presence = presence(2);
-    assert_eq!(presence.lacking(Feature::RELEASE_0_2).collect::<Vec<_>>(), [who(2).key()]);
-    for (counter, version, lacking) in [(1, "0.1.0", 1), (2, crate::feature::VERSION, 0), (3, "0.1.0", 1)] {
-        let mut heartbeat = beacon(2, counter, vec![]);
-        heartbeat.facts.version = Label::new(version).unwrap();
-        presence.on_beacon(at(counter), &mut rng(), VerifiedBeacon::sign(heartbeat, &who(2)));
-        assert_eq!(presence.lacking(Feature::RELEASE_0_2).count(), lacking, "{version}");
-    }
-}
-
-#[test]
 fn replayed_and_older_heartbeats_change_nothing() {
     let mut presence = presence(2);
     presence.on_beacon(at(0), &mut rng(), heard(2, 7));

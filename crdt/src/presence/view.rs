@@ -71,10 +71,6 @@ pub struct View {
 }
 
 impl View {
-    pub(crate) fn is_reply(&self) -> bool {
-        self.is_reply
-    }
-
     pub(crate) fn into_reply(self) -> Self {
         Self { is_reply: true, ..self }
     }

@@ -222,7 +222,7 @@ impl Freshness {
         self.copy.has_synced = !self.is_awaited();
     }
 
-    /// Records that a member withholds its documents. On 0.3.0 it does so until its seed is current.
+    /// Records that a member withholds its documents.
     pub(crate) fn on_withheld(&mut self, peer: AuthorKey, theirs: Option<Claimed>) {
         if self.copy.state == CopyState::Assumed {
             self.answers.insert(peer, theirs);
@@ -440,7 +440,7 @@ pub(super) fn tick(
             space.freshness.review(&space.charter, &space.presence, own, seeds.clone());
         }
         fetching::tick(now, space, anti_entropy.peers());
-        space.retention.resume_readmission(&space.presence);
+        space.retention.resume_readmission();
         if space.freshness.copy.is_joining {
             space.continue_join(now, own, anti_entropy.peers());
             if space.retention.has_dropped_history() {

@@ -4,7 +4,7 @@ use super::peek::replay;
 use super::{BuiltView, Effort, Refreshed};
 use crate::document::check::Fields;
 use crate::document::{
-    Commit, Deletion, Document, Edit, EditError, Edited, Extent, Json, LocalChange, PlainDocument, Poison,
+    Commit, Document, Edit, EditError, Edited, Extent, Json, LocalChange, PlainDocument, Poison,
 };
 use crate::history::Source;
 use crate::id::{Actor, ChangeHash, DocumentName};
@@ -154,27 +154,18 @@ impl WriterView {
     /// # Errors
     /// [`EditError`] if the edit cannot be applied.
     pub fn edit(&mut self, commit: Commit<'_>, edit: &Edit) -> Result<Option<Edited>, EditError> {
-        self.edit_with(commit, edit, Deletion::Clear)
-    }
-
-    pub(crate) fn edit_with(
-        &mut self,
-        commit: Commit<'_>,
-        edit: &Edit,
-        deletion: Deletion,
-    ) -> Result<Option<Edited>, EditError> {
         // The built document is given up only once the fast path has made an edit, so no write builds it twice.
         if let Self::Built(view) = self
             && std::mem::take(&mut view.may_use_fast_path)
             && let Some(mut plain) = PlainDocument::copy_of(view.document())
-            && let Some(edited) = plain.edit_with(commit, edit, deletion)?
+            && let Some(edited) = plain.edit(commit, edit)?
         {
             *self = Self::Plain(Box::new(plain));
             return Ok(Some(edited));
         }
         match self {
-            Self::Plain(plain) => plain.edit_with(commit, edit, deletion),
-            Self::Built(view) => view.document_mut().edit_with(commit, edit, deletion).map(Some),
+            Self::Plain(plain) => plain.edit(commit, edit),
+            Self::Built(view) => view.document_mut().edit(commit, edit).map(Some),
         }
     }
 

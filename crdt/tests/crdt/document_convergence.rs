@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use starling_crdt::document::{Commit, Deletion, Document, Edit, Json, canonical};
+use starling_crdt::document::{Commit, Document, Edit, Json, canonical};
 use starling_crdt::id::{Actor, ChangeHash};
 
 const REPLICAS: usize = 3;
@@ -100,8 +100,8 @@ impl Replica {
         let before = (self.document.heads(), self.document.read(None, None));
         let has_deleted_head =
             before.0.len() > 1 && before.0.iter().any(|head| self.document.is_deleted(Some(&[*head])));
-        let deletion = if actor == 0 { Deletion::Clear } else { Deletion::Mark };
-        match self.document.edit_with(commit, &edit, deletion) {
+        let write = if actor == 0 { Document::edit_in_early_form } else { Document::edit };
+        match write(&mut self.document, commit, &edit) {
             Err(_) => prop_assert_eq!((self.document.heads(), self.document.read(None, None)), before),
             Ok(edited) => {
                 // An increment may first have to clear a deleted document, and any write to drop the values of a deleted

@@ -250,16 +250,11 @@ fn an_invite_causes_no_heartbeat() {
 }
 
 #[test]
-fn a_request_to_many_members_names_only_those_on_an_older_release() {
+fn a_request_to_many_members_names_none_of_them() {
     const MEMBERS: u8 = 70;
     let mut mesh = Mesh::new(MEMBERS, 1);
     mesh.cut = (1..mesh.nodes.len()).flat_map(|b| (1..b).map(move |a| (a, b))).collect();
-    for index in 0..mesh.nodes.len() {
-        mesh.restart_as(index, if index == 2 { "0.3.0" } else { starling_crdt::feature::VERSION });
-        if index > 1 {
-            mesh.nodes[index].replica.set_leaf();
-        }
-    }
+    mesh.nodes[2..].iter_mut().for_each(|node| node.replica.set_leaf());
     let space = mesh.shared_space();
     mesh.run(10 * SECOND);
     // A request that overtakes the write is repeated, and then names the members that lacked it.

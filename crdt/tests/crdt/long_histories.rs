@@ -112,7 +112,7 @@ fn a_few_large_changes_get_a_summary_and_stay_readable() {
     }
     mesh.restart(0);
     let reader = &mesh.nodes[0].reader;
-    let summarised = reader.long_documents(space, mesh.clock().wall, false).unwrap()[0].bytes;
+    let summarised = reader.long_documents(space, mesh.clock().wall).unwrap()[0].bytes;
     assert_eq!(summarised / 900_000, 10, "every fifth change saves the summary");
     for (value, heads) in versions {
         let named = reader.changes_named(space, &name(), &heads[0].to_string()[..12]).unwrap();
@@ -173,7 +173,7 @@ fn a_released_store_gains_its_cache_unasked() {
     restart_without_cache(&mut mesh);
     mesh.run(Duration::from_secs(10));
     assert_eq!(replayed(&mesh, 0, space, r#"{"l":[1],"seen":519}"#), 0);
-    let long = mesh.nodes[0].reader.long_documents(space, mesh.clock().wall, false).unwrap();
+    let long = mesh.nodes[0].reader.long_documents(space, mesh.clock().wall).unwrap();
     assert_eq!((&long[0].name, long[0].bytes_per_day), (&name(), 24 * long[0].bytes));
 }
 

@@ -21,7 +21,7 @@ mod tokens;
 mod undo;
 mod winners;
 
-use starling_crdt::document::{Annotation, Commit, Conflict, Deletion, Document, Edit, Json, Pointer};
+use starling_crdt::document::{Annotation, Commit, Conflict, Document, Edit, Json, Pointer};
 use starling_crdt::id::{Actor, SpaceId};
 use starling_testkit::mesh::Mesh;
 
@@ -81,35 +81,42 @@ fn shown_document(mesh: &Mesh, node: usize, space: SpaceId, name: &str) -> Docum
 }
 
 #[derive(Clone)]
+/// The form in which a change is written.
+#[derive(Clone, Copy)]
+enum Form {
+    Current,
+    /// As in the stores of releases before 0.5.0.
+    Early,
+}
+
 struct Node {
     actor: Actor,
+    form: Form,
     document: Document,
     log: Vec<Vec<u8>>,
 }
 
 impl Node {
     fn new(actor: u8) -> Self {
-        let mut node = Self::writing_words(actor);
-        starling_crdt::internal::write_whole_lines(&mut node.document);
-        node
+        Self { actor: Actor([actor; 16]), form: Form::Current, document: Document::new(), log: Vec::new() }
     }
 
-    /// A node beside members that are older than 0.5.0.
     fn writing_words(actor: u8) -> Self {
-        Self { actor: Actor([actor; 16]), document: Document::new(), log: Vec::new() }
+        Self { form: Form::Early, ..Self::new(actor) }
     }
 
-    fn write(&mut self, edit: &Edit, message: Option<&str>, deletion: Deletion) {
+    fn write(&mut self, edit: &Edit, message: Option<&str>, form: Form) {
         let commit = Commit { actor: self.actor, time_seconds: 0, message };
-        let edited = self
-            .document
-            .edit_with(commit, edit, deletion)
-            .unwrap_or_else(|error| panic!("{edit:?}: {error}"));
+        let edited = match form {
+            Form::Current => self.document.edit(commit, edit),
+            Form::Early => self.document.edit_in_early_form(commit, edit),
+        };
+        let edited = edited.unwrap_or_else(|error| panic!("{edit:?}: {error}"));
         self.log.extend(edited.changes.into_iter().map(|change| change.bytes));
     }
 
     fn edit(&mut self, edit: &Edit) {
-        self.write(edit, None, Deletion::Mark);
+        self.write(edit, None, self.form);
     }
 
     fn run(&mut self, text: &str) {

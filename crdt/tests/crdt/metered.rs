@@ -75,26 +75,26 @@ fn a_leaf_learns_each_version_also_of_upgrades_that_it_missed() {
     }
     assert_eq!([HUB, 2].map(|member| mesh.sighting(LEAF, space, member).state), [Some(State::Alive), None]);
     let upgrade = |mesh: &mut Mesh, member| {
-        mesh.restart_as(member, "0.9.0");
+        mesh.restart_as(member, "0.9.2");
         mesh.connect_all();
         mesh.run(5 * SECOND);
     };
     upgrade(&mut mesh, 2);
-    assert_eq!(version_at_leaf(&mut mesh, space, 2).as_deref(), Some("0.9.0"));
+    assert_eq!(version_at_leaf(&mut mesh, space, 2).as_deref(), Some("0.9.2"));
 
     mesh.partition(&[HUB], &[LEAF]);
     upgrade(&mut mesh, 3);
     upgrade(&mut mesh, HUB);
     mesh.cut.remove(&(HUB, LEAF));
-    mesh.restart_as(LEAF, "0.8.0");
+    mesh.restart_as(LEAF, "0.9.1");
     mesh.nodes[LEAF].replica.set_metered();
     mesh.connect(HUB, LEAF);
     mesh.run(5 * SECOND);
     for member in [HUB, 3] {
-        assert_eq!(version_at_leaf(&mut mesh, space, member).as_deref(), Some("0.9.0"), "{member}");
+        assert_eq!(version_at_leaf(&mut mesh, space, member).as_deref(), Some("0.9.2"), "{member}");
     }
     let leaf = mesh.sighting(4, space, LEAF);
-    assert_eq!((leaf.state, leaf.last_word.unwrap().version.as_str()), (Some(State::Alive), "0.8.0"));
+    assert_eq!((leaf.state, leaf.last_word.unwrap().version.as_str()), (Some(State::Alive), "0.9.1"));
 }
 
 #[test]
@@ -139,11 +139,6 @@ fn either_hub_may_fall_silent_while_a_leaf_waits_for_other_leaves() {
 #[test]
 fn a_leaf_still_exchanges_writes_after_another_member_is_revoked() {
     let (mut mesh, space) = star(4);
-    for member in 0..4 {
-        mesh.restart_as(member, "0.3.0");
-    }
-    mesh.nodes[LEAF].replica.set_metered();
-    mesh.connect_all();
     mesh.run(10 * SECOND);
     mesh.revoke(HUB, space, 3).unwrap();
     mesh.run(10 * SECOND);

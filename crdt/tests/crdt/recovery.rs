@@ -255,25 +255,6 @@ fn the_charter_grows_by_the_same_amount_for_each_replaced_host() {
 }
 
 #[test]
-fn a_member_on_0_1_gets_no_documents_after_a_revocation_until_it_is_upgraded() {
-    let (mut mesh, space, _) = fleet(3, 3);
-    mesh.restart_as(1, "0.1.0");
-    mesh.connect_all();
-    mesh.run(SETTLE);
-    mesh.partition(&[0], &[1, 2]);
-    mesh.revoke(0, space, 2).unwrap();
-    mesh.put(0, space, "later", "{}");
-    mesh.put(1, space, "sale", "{}");
-    heal(&mut mesh);
-    mesh.assert_shown(&[1], space, "later", None);
-    mesh.assert_shown(&[0], space, "sale", Some("{}"));
-    mesh.restart(1);
-    mesh.connect_all();
-    mesh.run(SETTLE);
-    mesh.assert_shown(&[0, 1], space, "later", Some("{}"));
-}
-
-#[test]
 fn a_revocation_from_all_spaces_stops_the_sync_in_the_admins_other_spaces_until_a_grant() {
     for is_from_all_spaces in [false, true] {
         let mut mesh = Mesh::new(2, 1);

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use starling_crdt::document::{Edit, Json};
-use starling_crdt::feature::VERSION;
 use starling_crdt::id::{SpaceId, StoreId};
 use starling_crdt::replica::{Condition, Effect, LocalRequest, Note, Write};
 use starling_crdt::store::{KeyRange, Row, StoreError, StoreRead, Table, WriteBatch};
@@ -70,23 +69,17 @@ fn a_node_that_is_far_behind_catches_up_in_name_order_and_continues_after_a_cut(
 }
 
 #[test]
-fn a_step_is_gossiped_in_few_messages_only_if_every_member_can_read_them() {
-    for (version, expected) in [(VERSION, 2), ("0.2.0", 20)] {
-        let mut mesh = Mesh::new(3, 2);
-        [VERSION, VERSION, version]
-            .into_iter()
-            .enumerate()
-            .for_each(|(node, version)| mesh.restart_as(node, version));
-        let space = mesh.shared_space();
-        mesh.disconnect(0, 2);
-        mesh.run(Duration::from_secs(30));
-        let before = mesh.published.len();
-        write_all(&mut mesh, space, (0..20).map(name), Some("{}"));
-        assert_eq!(mesh.published.len() - before, expected, "{version}");
-        // Too soon for anti-entropy.
-        mesh.run(Duration::from_millis(45));
-        assert_eq!(mesh.contents(2, space).len(), 20, "{version}");
-    }
+fn a_step_is_gossiped_in_few_messages() {
+    let mut mesh = Mesh::new(3, 2);
+    let space = mesh.shared_space();
+    mesh.disconnect(0, 2);
+    mesh.run(Duration::from_secs(30));
+    let before = mesh.published.len();
+    write_all(&mut mesh, space, (0..20).map(name), Some("{}"));
+    assert_eq!(mesh.published.len() - before, 2);
+    // Too soon for anti-entropy.
+    mesh.run(Duration::from_millis(45));
+    assert_eq!(mesh.contents(2, space).len(), 20);
 }
 
 /// Counts the rows that range reads return.

@@ -18,10 +18,8 @@ fn wait(mesh: &mut Mesh, seconds: u64) {
     mesh.run(Duration::from_secs(seconds));
 }
 
-/// Three nodes on a release that gossips each document on its own.
 fn fleet() -> (Mesh, SpaceId) {
     let mut mesh = Mesh::new(3, 1);
-    (0..3).for_each(|node| mesh.restart_as(node, "0.2.0"));
     let space = mesh.shared_space();
     mesh.connect_all();
     wait(&mut mesh, 15);
@@ -76,7 +74,7 @@ fn deliver_a_part(mesh: &mut Mesh, space: SpaceId, lines: &[(&str, &str)]) {
     wait(mesh, 30);
     mesh.published.clear();
     transact(mesh, space, lines);
-    let (topic, payload) = mesh.published[0].clone();
+    let (topic, payload) = mesh.published_one_by_one().remove(0);
     mesh.gossip(READER, mesh.nodes[WRITER].key, topic, &payload);
     assert!(is_partial(mesh, space));
 }
@@ -108,7 +106,7 @@ fn any_proper_part_of_any_three_lines_is_known_to_be_one() {
         let before = heads(&mesh, READER);
         mesh.published.clear();
         transact(&mut mesh, space, &Vec::from_iter(names.iter().map(String::as_str).zip(lines)));
-        let mut frames = mesh.published.clone();
+        let mut frames = mesh.published_one_by_one();
         let parts = lines.iter().filter(|line| **line != "unchanged").count();
         // Heartbeats may be among them.
         if frames.len() == parts {

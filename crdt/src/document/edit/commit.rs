@@ -12,7 +12,7 @@ use automerge::transaction::{CommitOptions, Transactable};
 use automerge::{Change, ExpandedChange, ReadDoc};
 
 use super::made::{self, RecordedOps};
-use super::{Commit, Edit, EditError, LocalChange, MERGED_HEADS_MAX, Script, steps};
+use super::{Commit, Edit, EditError, Form, LocalChange, MERGED_HEADS_MAX, Script, steps};
 use crate::chunk::ChangeChunk;
 use crate::document::annotation::{Annotation, carrier_message, is_always, is_declarative};
 use crate::document::capacity::Capacity;
@@ -42,6 +42,7 @@ pub(super) struct Start<'a> {
     pub(super) clears: bool,
     /// The writes to make in place of the edit.
     pub(super) script: Option<&'a Script>,
+    pub(super) form: Form,
     /// As [`Writer::whole_lines`].
     pub(super) whole_lines: bool,
 }
@@ -160,7 +161,9 @@ impl Document {
         if created || (tag.intent == Intent::Explicit && DeletionConflict::needs_tagged_write(&self.index)) {
             tag.intent = Intent::Increment;
         }
-        tag.choose_mark(self.rules, commit.message);
+        if start.form == Form::Current {
+            tag.choose_mark(commit.message);
+        }
         let message = tag.message(commit.message, edit);
         let commit = Commit { message: message.as_deref(), ..commit };
         let options = options(commit);

@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use super::{Commit, Deletion, Edit, EditError, Edited, steps};
+use super::{Commit, Edit, EditError, Edited, Form, steps};
 use crate::document::pointer::list_position;
 use crate::document::read::Node;
 use crate::document::tag::{Intent, Mark};
@@ -40,7 +40,7 @@ impl Document {
         commit: Commit<'_>,
         script: &Script,
     ) -> Result<Edited, EditError> {
-        self.make(commit, (&script.outline(), Some(script)), Deletion::Clear)
+        self.make(commit, (&script.outline(), Some(script)), Form::Current)
     }
 }
 

@@ -54,9 +54,14 @@ struct Twins {
 
 impl Twins {
     fn edit(&mut self, actor: u8, edit: &Edit) -> Result<(), TestCaseError> {
-        let deletion = if actor == 0 { Deletion::Mark } else { Deletion::Clear };
-        let plain = self.plain.as_mut().map(|plain| plain.edit_with(by(actor), edit, deletion));
-        let whole = self.whole.edit_with(by(actor), edit, deletion);
+        if actor != 0 && matches!(edit, Edit::Remove) {
+            // The fast path must also continue after a deletion that removed the fields.
+            _ = self.whole.edit_in_early_form(by(actor), edit);
+            self.plain = PlainDocument::take(&mut self.whole.clone());
+            return Ok(());
+        }
+        let plain = self.plain.as_mut().map(|plain| plain.edit(by(actor), edit));
+        let whole = self.whole.edit(by(actor), edit);
         match plain {
             Some(Ok(Some(edited))) => {
                 prop_assert_eq!(Ok(&edited), whole.as_ref());

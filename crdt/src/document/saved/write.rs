@@ -13,8 +13,8 @@ use super::locate::{Fit, Located, Rule, Write};
 use crate::chunk::Serial;
 use crate::document::annotation::{PENDING_INTENT, carrier_message, with_intent};
 use crate::document::edit::{Script, Step, hashes};
-use crate::document::tag::{Intent, Mark, MergeRules};
-use crate::document::{Commit, Deletion, Document, Edit, EditError, Json, LocalChange, Pointer, ReadError};
+use crate::document::tag::{Intent, Mark};
+use crate::document::{Commit, Document, Edit, EditError, Json, LocalChange, Pointer, ReadError};
 use crate::history::reissue_message;
 use crate::id::Actor;
 use crate::limits::CHANGE_MESSAGE_BYTES_MAX;
@@ -32,29 +32,18 @@ pub(crate) enum OnClash {
     Ancestor(Fit),
 }
 
-/// The author and the format of the changes that write an edit again.
+/// The author and the metadata of the changes that write an edit again.
 #[derive(Clone, Copy)]
 pub(crate) struct Rewrite {
     pub(crate) actor: Actor,
     pub(crate) time_seconds: i64,
     /// The serial number of the next edit.
     pub(crate) serial: Option<Serial>,
-    pub(crate) deletion: Deletion,
-    /// True if every member counts repeats once.
-    pub(crate) counts_once: bool,
-    pub(crate) rules: MergeRules,
 }
 
 impl Rewrite {
     /// For a copy of a document that is never stored.
-    pub(crate) const TRIAL: Self = Self {
-        actor: Actor([0; 16]),
-        time_seconds: 0,
-        serial: None,
-        deletion: Deletion::Mark,
-        counts_once: true,
-        rules: MergeRules::Marks,
-    };
+    pub(crate) const TRIAL: Self = Self { actor: Actor([0; 16]), time_seconds: 0, serial: None };
 }
 
 /// The reason why a saved edit was not written.
@@ -78,7 +67,7 @@ impl SavedEdit {
     fn message(&self, how: Rewrite) -> String {
         let names =
             (!self.originals.is_empty()).then(|| reissue_message(self.originals.iter().copied()) + "\n");
-        let mut words = String::from_iter(how.counts_once.then(|| format!(" {}", self.id)));
+        let mut words = format!(" {}", self.id);
         words.extend(how.serial.map(|serial| format!(" {serial}")));
         let message =
             |annotation: &str| format!("{}{annotation}{words}", names.as_deref().unwrap_or_default());
@@ -143,8 +132,7 @@ impl Document {
         let message = edit.message(how);
         let mut changes = Vec::new();
         let commit = Commit { actor: how.actor, time_seconds: how.time_seconds, message: Some(&message) };
-        self.write_for(how.rules);
-        self.write_changes(located, commit, how.deletion, &mut changes)
+        self.write_changes(located, commit, &mut changes)
             .inspect_err(|_| self.roll_back(&hashes(&changes)))?;
         Ok(changes)
     }
@@ -153,7 +141,6 @@ impl Document {
         &mut self,
         located: Located,
         commit: Commit<'_>,
-        deletion: Deletion,
         changes: &mut Vec<LocalChange>,
     ) -> Result<(), EditError> {
         for pointer in located.resolved {
@@ -170,7 +157,7 @@ impl Document {
         let edited = match located.write {
             Write::Script(script) => self.run(commit, &script)?,
             Write::Restore(value) => return self.write_restored(commit, value, changes),
-            Write::Delete => self.edit_with(commit, &Edit::Remove, deletion)?,
+            Write::Delete => self.edit(commit, &Edit::Remove)?,
             Write::Nothing if !changes.is_empty() => return Ok(()),
             Write::Nothing if self.exists() => self.run(commit, &Script::default())?,
             // An empty change alone would create the document. So it carries the message, and a deletion follows it.
@@ -180,7 +167,7 @@ impl Document {
                     ..commit
                 })?);
                 let serial = Serial::of(commit.message).map(|serial| format!("{PENDING_INTENT} {serial}"));
-                self.edit_with(Commit { message: serial.as_deref(), ..commit }, &Edit::Remove, deletion)?
+                self.edit(Commit { message: serial.as_deref(), ..commit }, &Edit::Remove)?
             }
         };
         changes.extend(edited.changes);
@@ -188,7 +175,7 @@ impl Document {
     }
 
     /// Brings back the fields that a deletion left in place, and writes them again, so that a concurrent creation of the
-    /// document cannot remove them. Beside an older member, or if they exceed one change, only counters are written again.
+    /// document cannot remove them. If they exceed one change, only counters are written again.
     fn write_restored(
         &mut self,
         commit: Commit<'_>,
@@ -203,7 +190,7 @@ impl Document {
         let mut steps = Vec::from_iter(
             members.iter().filter(|(_, value)| matches!(value, Json::Counter(_))).map(replace),
         );
-        // A deletion by `Deletion::Mark` leaves the fields in place, so an empty change after it shows them again.
+        // A deletion usually leaves the fields in place, so an empty change after it shows them again.
         if self.is_deleted(None) && steps.len() < members.len() {
             changes.push(
                 self.commit_empty(Commit {
@@ -212,7 +199,7 @@ impl Document {
                 })?,
             );
             let is_whole = self.read(None, None)? == value;
-            if is_whole && self.rules == MergeRules::Marks {
+            if is_whole {
                 let script = Script {
                     steps: members.iter().map(replace).collect(),
                     intent: Intent::Set,

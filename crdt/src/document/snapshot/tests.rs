@@ -8,8 +8,7 @@ use super::*;
 use crate::chunk::ChangeChunk;
 use crate::codec;
 use crate::document::{
-    BlameRange, Commit, Conflict, Deletion, Edit, Json, LocalChange, PlainDocument, Pointer, bridge,
-    replayed_value,
+    BlameRange, Commit, Conflict, Edit, Json, LocalChange, PlainDocument, Pointer, bridge, replayed_value,
 };
 
 mod shortcuts;
@@ -53,10 +52,10 @@ impl Pair {
 
     fn edit_with_message(&mut self, actor: usize, edit: &Edit, message: Option<&str>) {
         let commit = Commit { message, ..commit(actor) };
-        let deletion = if actor % 3 == 2 { Deletion::Clear } else { Deletion::Mark };
+        let write = if actor % 3 == 2 { Document::edit_in_early_form } else { Document::edit };
         let before = self.whole.has_deleted_branch().then(|| self.whole.clone());
-        let expected = self.whole.edit_with(commit, edit, deletion);
-        let edited = self.trimmed.edit_with(commit, edit, deletion);
+        let expected = write(&mut self.whole, commit, edit);
+        let edited = write(&mut self.trimmed, commit, edit);
         match (before, &edited, &expected) {
             // The write first records the dead operations, and a snapshot has dropped some that have no effect. Its
             // changes must then give the whole history the same value and conflicts.

@@ -1,9 +1,8 @@
 //! Writes a new version of a text as a diff. A changed line is rewritten whole, so that a merge shows only lines that
 //! some writer wrote.
 //!
-//! There are three exceptions, in which only the changed words are rewritten: a space with members before 0.5.0, a text
-//! that users splice, and a very long line. Concurrent edits of one line may then blend, which is reported as a
-//! conflict.
+//! There are two exceptions, in which only the changed words are rewritten: a text that users splice, and a very long
+//! line. Concurrent edits of one line may then blend, which is reported as a conflict.
 //!
 //! A *declarative* write, such as a put, states the wanted text. An *explicit* one, a splice, names the positions to
 //! change.

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 
-use crate::feature::Feature;
 use crate::id::AuthorKey;
 use crate::replica::interface::selection::Selection;
 use crate::replica::state::space::Space;
@@ -13,7 +12,7 @@ use crate::replica::state::spaces::Spaces;
 impl Selection {
     /// The selected keys. Some may never have been members of `space`.
     pub(crate) fn keys_in(self, space: &Space, spaces: &Spaces) -> BTreeSet<AuthorKey> {
-        let Self { mut keys, texts, outdated, gone } = self;
+        let Self { mut keys, texts, gone } = self;
         if gone {
             keys.extend(
                 space.presence.all_members().map(|(key, _)| key).filter(|key| space.presence.is_gone(*key)),
@@ -21,17 +20,10 @@ impl Selection {
         }
         keys.extend(texts.iter().flat_map(|text| space.charter.keys_starting_with(text)));
         // A report takes the name from another space if this one has no heartbeat.
-        for other in spaces.values() {
-            let outdated = outdated && other.id == space.id;
-            if !outdated && texts.is_empty() {
-                continue;
-            }
+        for other in spaces.values().filter(|_| !texts.is_empty()) {
             keys.extend(other.presence.all_members().filter_map(|(key, sighting)| {
                 let facts = &sighting.beacon.as_ref()?.facts;
-                let is_old = outdated
-                    && !other.presence.is_gone(key)
-                    && !Feature::RELEASE_0_2.is_supported_by(facts.version.as_str());
-                (is_old || texts.iter().any(|text| text == facts.name.as_str())).then_some(key)
+                texts.iter().any(|text| text == facts.name.as_str()).then_some(key)
             }));
             keys.extend(texts.iter().flat_map(|text| other.charter.keys_named(text)));
         }

@@ -2,8 +2,6 @@
 //! judge whether a sync with that node makes them current. It travels in each `Hello` as a second greeting (a per-space
 //! entry), under another tag.
 //!
-//! Release 0.3.0 reads only its `items`, as [`Claim::Starting`] or [`Claim::Waiting`]. Earlier releases ignore it.
-//! Release 0.4.0 also reads the first byte of `statements`, and so takes [`Claim::Behind`] for [`Claim::Restored`].
 
 use crate::codec::Signable;
 use crate::exchange::Greeting;

@@ -12,14 +12,12 @@ pub const WRITE_AFTER_REMOVAL: &str = "write: its membership in this space was r
 pub(crate) const JOIN_OF_REVOKED_KEY: &str =
     "this key was revoked; only an admin's `starling grant` readmits it";
 const WRITE_WHILE_LEAVING: &str = "write while it is leaving the space";
-const WIN_BESIDE_OLDER: &str = "make a write win while a member may be older than 0.7.0";
 const WIN_IN_LIST: &str = "make a write to a list position win";
 const NOTHING_TO_REPLAY: &str = "replay a request that it has not applied";
 const OUTDATED_ERASURE: &str = "erasures of one document at once";
 const TOO_MANY_SPACES: &str = "spaces";
 const OVERDUE_HELD: &str = "deliver overdue edits that are held for a decision";
 const OVERDUE_PENDING: &str = "deliver overdue edits that are not written again yet";
-const OVERDUE_BESIDE_OLDER: &str = "deliver overdue edits while a member is older than 0.4.0";
 const OVERDUE_GIVEN_UP: &str = "deliver a write that was discarded or erased";
 
 /// A specific cause of a [`Refusal`], from [`Refusal::specific_cause`].
@@ -38,14 +36,10 @@ pub enum RefusalCause {
     OverdueHeld,
     /// A wait ended before an overdue edit was written again.
     OverduePending,
-    /// The same, because a member is older than 0.4.0 or was never heard from.
-    OverdueBesideOlderMember,
     /// The write to confirm became overdue, and was discarded or erased.
     OverdueGivenUp,
     /// This node is handing over its last writes before it leaves the space.
     Leaving,
-    /// A write cannot win while a member is older than 0.7.0 or was never heard from.
-    WinBesideOlderMember,
     /// Only a write to a field of a map can win.
     WinInList,
     /// The request asked only for a replay, and this node does not know its request ID.
@@ -59,7 +53,6 @@ impl From<RefusalCause> for Refusal {
         match cause {
             RefusalCause::Revoked => Self::NotAllowed { action: WRITE_AFTER_REMOVAL },
             RefusalCause::Leaving => Self::NotAllowed { action: WRITE_WHILE_LEAVING },
-            RefusalCause::WinBesideOlderMember => Self::NotAllowed { action: WIN_BESIDE_OLDER },
             RefusalCause::WinInList => Self::NotAllowed { action: WIN_IN_LIST },
             RefusalCause::NothingToReplay => Self::NotAllowed { action: NOTHING_TO_REPLAY },
             RefusalCause::OutdatedErasure => Self::TooMany { what: OUTDATED_ERASURE },
@@ -68,7 +61,6 @@ impl From<RefusalCause> for Refusal {
             RefusalCause::TooManySpaces => Self::TooMany { what: TOO_MANY_SPACES },
             RefusalCause::OverdueHeld => Self::NotAllowed { action: OVERDUE_HELD },
             RefusalCause::OverduePending => Self::NotAllowed { action: OVERDUE_PENDING },
-            RefusalCause::OverdueBesideOlderMember => Self::NotAllowed { action: OVERDUE_BESIDE_OLDER },
             RefusalCause::OverdueGivenUp => Self::NotAllowed { action: OVERDUE_GIVEN_UP },
         }
     }
@@ -84,10 +76,8 @@ impl Refusal {
             Self::TooMany { what: TOO_MANY_SPACES } => Some(RefusalCause::TooManySpaces),
             Self::NotAllowed { action: OVERDUE_HELD } => Some(RefusalCause::OverdueHeld),
             Self::NotAllowed { action: OVERDUE_PENDING } => Some(RefusalCause::OverduePending),
-            Self::NotAllowed { action: OVERDUE_BESIDE_OLDER } => Some(RefusalCause::OverdueBesideOlderMember),
             Self::NotAllowed { action: OVERDUE_GIVEN_UP } => Some(RefusalCause::OverdueGivenUp),
             Self::NotAllowed { action: WRITE_WHILE_LEAVING } => Some(RefusalCause::Leaving),
-            Self::NotAllowed { action: WIN_BESIDE_OLDER } => Some(RefusalCause::WinBesideOlderMember),
             Self::NotAllowed { action: WIN_IN_LIST } => Some(RefusalCause::WinInList),
             Self::NotAllowed { action: NOTHING_TO_REPLAY } => Some(RefusalCause::NothingToReplay),
             Self::TooMany { what: OUTDATED_ERASURE } => Some(RefusalCause::OutdatedErasure),
@@ -116,10 +106,8 @@ mod tests {
             RefusalCause::TooManySpaces,
             RefusalCause::OverdueHeld,
             RefusalCause::OverduePending,
-            RefusalCause::OverdueBesideOlderMember,
             RefusalCause::OverdueGivenUp,
             RefusalCause::Leaving,
-            RefusalCause::WinBesideOlderMember,
             RefusalCause::WinInList,
             RefusalCause::OutdatedErasure,
             RefusalCause::NothingToReplay,

@@ -14,8 +14,6 @@ pub struct Selection {
     pub keys: BTreeSet<AuthorKey>,
     /// At least the keys that have had one of these names, or start with it.
     pub texts: Vec<String>,
-    /// The members whose release predates removals.
-    pub outdated: bool,
     /// The ephemeral members that are gone.
     pub gone: bool,
 }

@@ -3,15 +3,14 @@
 //! A leaf adds a *mark* to its sync greetings: a digest of its *roster*, the members' names, versions and addresses
 //! (see `presence::roster`). The hub then withholds the heartbeats that would not change the roster, and sends its own
 //! roster if the digests differ. A second digest covers the members that have left the space.
-//! Older releases ignore the mark and forward everything.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::heartbeats::Membership;
 use crate::codec::Signable;
-use crate::exchange::{Greeting, Request};
-use crate::feature::Feature;
+use crate::exchange::Greeting;
+use crate::exchange::Request;
 use crate::id::{AuthorKey, SpaceId};
 use crate::presence::{Beacon, Holdings, Presence, Roster, View, own_beacon_period};
 use crate::replica::state::space::Space;
@@ -117,10 +116,7 @@ impl Membership<'_> {
             self.notices.push(peer, Request::Roster(space, held.presence.roster()));
         }
         let departures = [held.presence.departures_digest(), theirs.statements];
-        if departures[0] != departures[1]
-            && held.presence.lacking(Feature::RELEASE_0_7).all(|older| older != peer)
-            && sent.departures.replace(departures) != Some(departures)
-        {
+        if departures[0] != departures[1] && sent.departures.replace(departures) != Some(departures) {
             self.notices.push(peer, Request::View { space, view: held.presence.view().into_reply() });
         }
     }
@@ -131,36 +127,24 @@ impl Membership<'_> {
         }
     }
 
-    /// Asks a hub which members are up. The hubs take turns, because one may be silent. Returns false if every connected
-    /// member is on 0.1, and so forwards all heartbeats.
-    pub(crate) fn request_liveness(&mut self, space: SpaceId, turn: usize) -> bool {
-        let Some(held) = self.spaces.get(&space) else { return true };
+    /// Asks a hub which members are up. The hubs take turns, because one may be silent.
+    pub(crate) fn request_liveness(&mut self, space: SpaceId, turn: usize) {
+        let Some(held) = self.spaces.get(&space) else { return };
         let members = held.presence.members().map(|(key, _)| key);
         let hubs = members.filter(|key| held.presence.is_connected(*key) && !held.leaves.contains(*key));
         let hubs = Vec::from_iter(hubs);
-        let able = Vec::from_iter(hubs.iter().filter(|hub| self.notices.queued(**hub).is_some()));
-        let Some(hub) = turn.checked_rem(able.len()).map(|at| able[at]) else { return hubs.is_empty() };
-        self.notices.push(*hub, Request::View { space, view: held.presence.request_liveness() });
-        true
+        if let Some(at) = turn.checked_rem(hubs.len()) {
+            self.notices.push(hubs[at], Request::View { space, view: held.presence.request_liveness() });
+        }
     }
 
-    /// Handles a hub's membership view on a leaf. Only a hub on 0.2 sends one that is no reply.
+    /// Handles a hub's membership view on a leaf.
     pub(super) fn adopt_view(&mut self, step: &mut Step<'_>, space: SpaceId, hub: AuthorKey, view: &View) {
         let Some(held) = self.spaces.get_mut(&space) else { return };
         let changes = held.presence.adopt_liveness(step.now.monotonic, hub, view);
-        if !view.is_reply() {
-            self.request_heartbeats(space, hub, view);
-        } else if let Some(view) = held.presence.request_departures(view) {
+        if let Some(view) = held.presence.request_departures(view) {
             self.notices.push(hub, Request::View { space, view });
         }
         self.member_changes(step, space, changes);
-    }
-
-    /// On a leaf, asks a hub for the heartbeats that are newer in its view.
-    pub(crate) fn request_heartbeats(&mut self, space: SpaceId, hub: AuthorKey, view: &View) {
-        let held = self.spaces.get(&space).filter(|_| self.peers.policy().is_leaf());
-        if let Some(view) = held.and_then(|held| held.presence.request_newer(view)) {
-            self.notices.push(hub, Request::View { space, view });
-        }
     }
 }

@@ -12,7 +12,6 @@ use rand_chacha::ChaCha8Rng;
 use super::heartbeats::Membership;
 use crate::connect::AddressSource;
 use crate::exchange::{NOTICE_ITEMS_MAX, Request};
-use crate::feature::Feature;
 use crate::id::{AuthorKey, SpaceId};
 use crate::presence::{Hearsay, State, StateChange, View};
 use crate::replica::state::space::Space;
@@ -166,12 +165,9 @@ fn has_room(notices: &Outbox, peer: AuthorKey) -> bool {
 
 /// Sends a neighbour this node's first heartbeat, and asks it for those that this node lacks.
 fn introduce(now: Moment, space: &mut Space, peer: AuthorKey, notices: &mut Outbox, rng: &mut ChaCha8Rng) {
-    let Some(seen) = space.presence.member(peer).filter(|_| has_room(notices, peer)) else {
+    if space.presence.member(peer).is_none() || !has_room(notices, peer) {
         return space.views.introductions().on_answered(peer);
-    };
-    // An older leaf would take the request for the liveness of all members.
-    let may_ask =
-        !space.leaves.contains(peer) || (seen.beacon.is_some() && !seen.is_before(Feature::RELEASE_0_7));
+    }
     if let Some(own) = space.presence.introduction(now)
         && space.views.introductions().introduce_to(peer)
     {
@@ -179,7 +175,7 @@ fn introduce(now: Moment, space: &mut Space, peer: AuthorKey, notices: &mut Outb
         // No membership view will now show that the more distant members lack it.
         space.presence.speak_soon(now, rng);
     }
-    if let Some(view) = space.presence.request_unknown().filter(|_| may_ask) {
+    if let Some(view) = space.presence.request_unknown() {
         notices.push(peer, Request::View { space: space.id, view });
     }
 }

@@ -10,7 +10,6 @@ use super::overdue::Overdue;
 use crate::charter::Charter;
 use crate::history::Source;
 use crate::id::{AuthorKey, ChangeHash, DocumentName};
-use crate::presence::Presence;
 use crate::replica::interface::cause::RefusalCause;
 use crate::replica::interface::effect::{Refusal, Written};
 use crate::replica::state::step::Step;
@@ -27,21 +26,13 @@ impl Retention {
     /// The reason why the edits that `is_in_scope` accepts are not delivered; `None` if there are none.
     pub(crate) fn undelivered(
         &self,
-        presence: &Presence,
         name: Option<&DocumentName>,
         is_in_scope: impl Fn(&Overdue) -> bool,
     ) -> Option<RefusalCause> {
         let mut edits = self.overdue_edits(name).filter(|edit| is_in_scope(edit)).peekable();
         edits.peek()?;
-        Some(if self.overdue.readmission.wakeup().is_some() {
-            RefusalCause::OverduePending
-        } else if edits.any(|edit| !edit.is_automatic) {
-            RefusalCause::OverdueHeld
-        } else if presence.counts_repeats_once() {
-            RefusalCause::OverduePending
-        } else {
-            RefusalCause::OverdueBesideOlderMember
-        })
+        let is_held = self.overdue.readmission.wakeup().is_none() && edits.any(|edit| !edit.is_automatic);
+        Some(if is_held { RefusalCause::OverdueHeld } else { RefusalCause::OverduePending })
     }
 
     /// Handles a request ID whose write was made earlier. If that is overdue, the caller's wait must cover it. Fails if

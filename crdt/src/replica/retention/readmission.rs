@@ -5,8 +5,7 @@
 //! then *held* for an operator's decision.
 //!
 //! An edit that is not held is *automatic*: its author's node writes it again unasked. The new change is a *repeat*, or
-//! *re-issue*, of the original. Several nodes may repeat one edit, and releases before 0.4.0 would count each repeat,
-//! so automatic edits wait until no member runs one of those.
+//! *re-issue*, of the original. Several nodes may repeat one edit, and it still counts once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,7 +19,6 @@ use super::overdue::Fate;
 use crate::document::{Edit, NewerWrite, OnClash};
 use crate::history::Source;
 use crate::id::{AuthorKey, ChangeHash, DocumentName};
-use crate::presence::Presence;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::effect::Refusal;
@@ -106,9 +104,9 @@ impl Retention {
         }
     }
 
-    /// Resumes the postponed documents after a sync, as soon as every member counts repeats once.
-    pub(crate) fn resume_readmission(&mut self, presence: &Presence) {
-        if self.overdue.readmission.has_synced && presence.counts_repeats_once() {
+    /// Resumes the postponed documents after a sync.
+    pub(crate) fn resume_readmission(&mut self) {
+        if self.overdue.readmission.has_synced {
             let queue = &mut self.overdue.readmission;
             queue.has_synced = false;
             queue.is_in_touch = true;
@@ -117,7 +115,7 @@ impl Retention {
     }
 
     /// Returns true if this node or a connected author is about to write edits again, which a dismissal must let happen.
-    pub(super) fn is_rewriting(&self, presence: &Presence) -> bool {
+    pub(super) fn is_rewriting(&self) -> bool {
         let mark = self.installed.as_ref().map(|header| header.mark);
         let is_at_work = |author| {
             self.links.contains_key(&author)
@@ -127,8 +125,7 @@ impl Retention {
                     .is_none_or(|receipt| receipt.overdue.is_some() || receipt.installed != mark)
         };
         self.overdue.readmission.wakeup().is_some()
-            || (self.overdue.of(None).any(|edit| edit.is_automatic && is_at_work(edit.author))
-                && presence.counts_repeats_once())
+            || self.overdue.of(None).any(|edit| edit.is_automatic && is_at_work(edit.author))
     }
 
     /// Gives up an overdue edit, together with its undos.
@@ -182,14 +179,13 @@ impl Retention {
         overdue.decide(step, index, name, |record| decisions.get(&record.change).copied())
     }
 
-    /// Returns true if no other baseline or erasure is about to replace a document, and a repeat would count once.
-    fn may_readmit(&self, presence: &Presence, name: &DocumentName) -> bool {
+    /// Returns true if no other baseline or erasure is about to replace a document.
+    fn may_readmit(&self, name: &DocumentName) -> bool {
         self.overdue.readmission.is_in_touch
             && self.progress != Progress::Damaged
             && self.rivals.is_empty()
             && !self.is_offered_another()
             && self.terms.erasures.last(name).is_none_or(|erasure| !self.pending.contains(&erasure))
-            && presence.counts_repeats_once()
     }
 }
 
@@ -245,7 +241,7 @@ fn readmit_document(
         return Ok(0);
     }
     let space = writer.space();
-    if space.freshness.is_awaited() || !space.retention.may_readmit(&space.presence, name) {
+    if space.freshness.is_awaited() || !space.retention.may_readmit(name) {
         return Ok(0);
     }
     let outcome = write(writer, step, name, Choice::Automatic(&keys));

@@ -425,7 +425,7 @@ fn tend(
     }
     let is_dirty = std::mem::take(&mut retention.schedule.is_dirty);
     let is_dirty = is_dirty | retention.schedule.retry.take_due(now);
-    if is_dirty && !writer.space().retention.is_rewriting(&writer.space().presence) {
+    if is_dirty && !writer.space().retention.is_rewriting() {
         let Space { retention, index, charter, .. } = writer.space_mut();
         retention.overdue.discard_dismissed(step, *index, charter, own)?;
     }

@@ -17,13 +17,11 @@ use rand_chacha::ChaCha8Rng;
 use super::step::Step;
 use crate::charter::ephemeral::EphemeralSecrets;
 use crate::charter::{Charter, Genesis, Right, Role, Ticket};
-use crate::document::{Deletion, MergeRules, Rewrite};
-use crate::feature::Feature;
+use crate::document::Rewrite;
 use crate::gossip::Screener;
 use crate::history::{Items, Source, Summary};
 use crate::id::{Actor, AuthorKey, DocumentName, SpaceId, Topic};
 use crate::incarnation::{Incarnation, VerifiedIncarnation};
-use crate::planted::is_planted;
 use crate::presence::{Presence, Progress};
 use crate::replica::Note;
 use crate::replica::authority::all_spaces::AllSpaces;
@@ -365,14 +363,6 @@ impl Space {
         self.totals.bytes.saturating_sub(self.review.findings.late_bytes()).max(self.retention.quota_bytes())
     }
 
-    /// Returns true if documents may be sent to the member `peer`. A member on 0.1.0 cannot read a revocation, and
-    /// would pass them on to the revoked host.
-    pub(crate) fn serves(&self, peer: AuthorKey) -> bool {
-        let heartbeat = self.presence.member(peer).and_then(|sighting| sighting.beacon.as_ref());
-        let is_old = heartbeat.is_some_and(|last| last.facts.version.as_str().starts_with("0.1."));
-        !(self.withholds_from(peer) || (is_old && self.charter.has_revocation()))
-    }
-
     /// Returns true if this node exchanges no documents with a member, because it may be revoked.
     pub(crate) fn withholds_from(&self, peer: AuthorKey) -> bool {
         self.freshness.withholds_from(peer) || self.all_spaces.refused().contains(&peer)
@@ -384,32 +374,10 @@ impl Space {
             || self.all_spaces.refused().iter().any(|key| self.presence.is_connected(*key))
     }
 
-    /// The way to delete a document that every member understands.
-    pub(crate) fn deletion(&self) -> Deletion {
-        let may_mark =
-            self.presence.lacking(Feature::RELEASE_0_2).next().is_none() && !is_planted("delete-by-clearing");
-        if may_mark { Deletion::Mark } else { Deletion::Clear }
-    }
-
-    /// The newest merge rules that every member has.
-    pub(crate) fn merge_rules(&self) -> MergeRules {
-        let releases = [(Feature::RELEASE_0_6, MergeRules::Marks), (Feature::RELEASE_0_5, MergeRules::Lines)];
-        let newest =
-            releases.into_iter().find(|(feature, _)| self.presence.lacking(*feature).next().is_none());
-        newest.map_or(MergeRules::Words, |(_, rules)| rules)
-    }
-
     /// The settings with which an actor writes saved edits, without serial numbers.
     pub(crate) fn rewrite_as(&self, actor: Actor, now: Now) -> Rewrite {
         let time_seconds = now.wall.0.div_euclid(1_000);
-        Rewrite {
-            actor,
-            time_seconds,
-            serial: None,
-            deletion: self.deletion(),
-            counts_once: self.presence.counts_repeats_once(),
-            rules: self.merge_rules(),
-        }
+        Rewrite { actor, time_seconds, serial: None }
     }
 
     /// Compares the space's size with the quota `bytes_max`.

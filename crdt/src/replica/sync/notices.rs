@@ -10,8 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::sessions::{InFlight, Sessions};
 use crate::exchange::confirm::Envelope;
-use crate::exchange::{NOTICE_ITEMS_MAX, RefusalCode, Request, Response};
-use crate::gossip::ScreenedAnswer;
+use crate::exchange::{NOTICE_ITEMS_MAX, Request};
 use crate::id::{AuthorKey, SpaceId};
 use crate::limits::SPACES_PER_PEER_BASE;
 use crate::replica::state::step::Step;
@@ -25,7 +24,7 @@ const QUEUED_MAX: usize = 2 * SPACES_PER_PEER_BASE;
 /// Maximum attempts to notify a peer that this node's "well connected" status changed.
 const WELL_CONNECTED_SENDS_MAX: u8 = 4;
 
-/// One queue for each connected peer that has not refused a notice as unsupported.
+/// One queue for each connected peer.
 #[derive(Default)]
 pub(crate) struct Outbox(BTreeMap<AuthorKey, Queue>);
 
@@ -66,7 +65,7 @@ impl Outbox {
         }
     }
 
-    /// Returns the number of notices queued for a peer, or `None` if it is disconnected or does not support notices.
+    /// Returns the number of notices queued for a peer, or `None` if it is disconnected.
     pub(crate) fn queued(&self, peer: AuthorKey) -> Option<usize> {
         self.0.get(&peer).map(|queue| queue.notices.len())
     }
@@ -93,7 +92,7 @@ impl Outbox {
         }
     }
 
-    /// Returns true if the peer accepts notices and has none queued. One may still be in flight.
+    /// Returns true if the peer is connected and has none queued. One may still be in flight.
     pub(crate) fn is_queue_empty(&self, peer: AuthorKey) -> bool {
         self.0.get(&peer).is_some_and(|queue| queue.notices.is_empty())
     }
@@ -109,15 +108,6 @@ impl Outbox {
     pub(crate) fn send(&mut self, step: &mut Step<'_>, sessions: &mut Sessions<'_>, is_well_connected: bool) {
         for (peer, notice) in self.take_ready(is_well_connected) {
             sessions.ask(step, peer, InFlight::Notice, &notice);
-        }
-    }
-
-    pub(crate) fn on_response(&mut self, peer: AuthorKey, answer: Option<ScreenedAnswer>) {
-        match answer {
-            Some(ScreenedAnswer::Plain(Response::Refused { code: RefusalCode::Unsupported, .. })) => {
-                self.close(peer)
-            }
-            answer => self.finish_in_flight(peer, answer.is_some()),
         }
     }
 

@@ -89,7 +89,7 @@ impl Server {
         self.check_budget(now, peer)?;
         // A refusal would abort the peer's session, and with it the sync of other spaces.
         let none = Items::new(space.id);
-        let items = if space.serves(peer) { &space.items } else { &none };
+        let items = if space.withholds_from(peer) { &none } else { &space.items };
         let (answers, terms) = answer_counting(items, salt, ranges);
         self.charge(now, peers, peer, terms as u64 * ITEM_COST)?;
         Ok(Response::Ranges(answers))
@@ -104,7 +104,7 @@ impl Server {
         space: &Space,
         (after, limit): (Option<ItemKey>, u64),
     ) -> Result<Response, OverBudget> {
-        let limit = if space.serves(peer) { limit.min(LISTED_ITEMS_MAX) } else { 0 };
+        let limit = if space.withholds_from(peer) { 0 } else { limit.min(LISTED_ITEMS_MAX) };
         self.check_budget(step.now.monotonic, peer)?;
         self.charge(step.now.monotonic, peers, peer, limit * ITEM_COST)?;
         // An empty page ends the listing, and the reconciliation after it does not read these rows.
@@ -163,7 +163,7 @@ impl Server {
         self.check_budget(now, fetch.peer)?;
         // The peer may have been removed while the fetch was queued.
         let Some(space) = spaces.shared_with(fetch.peer, fetch.space) else { return Ok(not_admitted()) };
-        let wants = if space.serves(fetch.peer) { &fetch.wants[..] } else { &[] };
+        let wants = if space.withholds_from(fetch.peer) { &[] } else { &fetch.wants[..] };
         let (chunk, faults) = deltas(step, space, wants, fetch.bytes_max, &self.screener);
         faults.into_iter().for_each(|error| step.note(Note::StoreFault { error }));
         self.charge(now, peers, fetch.peer, (chunk.bytes + chunk.oversized_bytes) as u64)?;

@@ -264,11 +264,6 @@ impl Waits {
         self.of_mut(space).for_each(Waiter::on_liveness);
     }
 
-    /// Returns true if a wait needs the latest heartbeat of an older member.
-    pub(crate) fn awaits_heartbeats(&self, space: SpaceId) -> bool {
-        self.of(space).flat_map(Waiter::evidence).any(Evidence::awaits_heartbeats)
-    }
-
     /// Restarts the waits for the documents in which this step has saved or ended overdue edits.
     pub(crate) fn follow_overdue(&mut self, step: &mut Step<'_>, spaces: &Spaces, documents: &mut Documents) {
         let events = std::mem::take(&mut step.overdue);

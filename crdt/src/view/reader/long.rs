@@ -2,7 +2,7 @@
 //! also exports a history of any length as an automerge file.
 
 use super::{ReadFault, Reader};
-use crate::document::{Poison, fits, live_percent_used, percent_used};
+use crate::document::{Poison, live_percent_used, percent_used};
 use crate::history::{Frontier, Source, Stream, Summary};
 use crate::id::{ChangeHash, DocumentName, SpaceId};
 use crate::limits::{DOCUMENT_BYTES_MAX, OP_COUNTER_MAX};
@@ -38,17 +38,11 @@ pub struct ExportedHistory {
 }
 
 impl Reader {
-    /// Lists the undeleted documents with long histories. `has_old_members` means that some member applies the size
-    /// limits to the whole history, as release 0.1.0 does. Otherwise only the live size counts.
+    /// Lists the undeleted documents with long histories.
     ///
     /// # Errors
     /// [`ReadFault`].
-    pub fn long_documents(
-        &self,
-        space: SpaceId,
-        now: WallTime,
-        has_old_members: bool,
-    ) -> Result<Vec<LongDocument>, ReadFault> {
+    pub fn long_documents(&self, space: SpaceId, now: WallTime) -> Result<Vec<LongDocument>, ReadFault> {
         let store = self.store();
         let space = self.space(space)?.index;
         let mut found = Vec::new();
@@ -60,7 +54,6 @@ impl Reader {
             }
             let mut used = percent_used(&held);
             if used >= LIVE_SIZE_FROM_PERCENT
-                && !(has_old_members && fits(&held))
                 && let Some(snapshot) = source.snapshot(|_| true)?
             {
                 // A new snapshot is due when the later changes are as large as this one, so the live size at most

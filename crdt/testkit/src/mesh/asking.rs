@@ -4,15 +4,17 @@ use std::time::Duration;
 
 use starling_crdt::address::Address;
 use starling_crdt::charter::{Label, Role, Ticket};
+use starling_crdt::codec;
 use starling_crdt::document::{Annotation, Edit, Json, Pointer};
 use starling_crdt::exchange::Request;
+use starling_crdt::gossip::Frame;
 use starling_crdt::id::{AuthorKey, DocumentName, SpaceId, Topic};
 use starling_crdt::identity::Identity;
 use starling_crdt::replica::{
     Command, Condition, Event, Input, LocalRequest, MessageToken, Refusal, Reply, RequestTicket, Write,
     Written,
 };
-use starling_crdt::seal::EpochKey;
+use starling_crdt::seal::{self, EpochKey};
 
 use super::{Answering, EPOCH, Mesh};
 
@@ -43,6 +45,21 @@ impl Mesh {
         let token = MessageToken(self.sequence);
         self.held.insert((to, token.0), (topic, payload.to_vec(), usize::MAX));
         self.give(to, Input::Gossip { from, token, space, frame })
+    }
+
+    /// The published payloads, with a message of its own for each delta, as large ones have.
+    pub fn published_one_by_one(&self) -> Vec<(Topic, Vec<u8>)> {
+        let key = EpochKey::from_bytes(EPOCH);
+        let split = |(topic, payload): &(Topic, Vec<u8>)| {
+            let frame = seal::open(&key, payload).ok().and_then(|plain| codec::decode(&plain, "frame").ok());
+            let Some(Frame::Deltas(incarnation, deltas)) = frame else {
+                return vec![(*topic, payload.clone())];
+            };
+            let frames =
+                deltas.into_iter().map(|delta| Frame::Delta { incarnation: incarnation.clone(), delta });
+            frames.map(|frame| (*topic, frame.seal(&key))).collect()
+        };
+        self.published.iter().flat_map(split).collect()
     }
 
     /// Hands a node gossip payloads in one step, as if from `from`.

@@ -2,9 +2,9 @@
 
 use automerge::transaction::Transactable;
 use automerge::{AutoCommit, ROOT, ReadDoc};
-use starling_crdt::document::{Deletion, Edit, Json};
+use starling_crdt::document::{Edit, Json};
 
-use super::{Node, command, heal, json, pointer};
+use super::{Form, Node, command, heal, json, pointer};
 
 fn fleet<const N: usize>(start: &str) -> [Node; N] {
     fleet_of(Node::new, start)
@@ -169,7 +169,7 @@ fn a_lost_edit_names_its_author_and_stays_until_a_resolve_has_seen_it() {
 
 #[test]
 fn a_deletion_that_met_an_edit_stays_listed_and_offers_the_whole_document() {
-    for deletion in [Deletion::Mark, Deletion::Clear] {
+    for deletion in [Form::Current, Form::Early] {
         let mut nodes: [Node; 2] = fleet(r#"{"a":1,"b":1}"#);
         nodes[1].write(&Edit::Remove, None, deletion);
         round(&mut nodes, &["set /b 2"]);
@@ -193,10 +193,10 @@ fn only_an_untagged_write_ends_the_conflict_of_a_deletion_that_cleared_the_field
     for edit in ["rm /a", "inc /n 1", "splice /t 0 0 x"] {
         for (later, message) in [("set /c 1", None), ("rm /k", None), ("set /c 1", Some(""))] {
             let mut nodes: [Node; 2] = fleet(r#"{"a":1,"n":{"$counter":1},"t":{"$text":""}}"#);
-            nodes[1].write(&Edit::Remove, None, Deletion::Clear);
+            nodes[1].write(&Edit::Remove, None, Form::Early);
             nodes[0].run("set /k 1");
             round(&mut nodes, &[edit]);
-            nodes[0].write(&command(later), message, Deletion::Clear);
+            nodes[0].write(&command(later), message, Form::Early);
             round(&mut nodes, &["set /d 1"]);
             let is_listed = nodes[1].conflicts().iter().any(|conflict| conflict.pointer.is_root());
             assert_eq!(is_listed, message.is_none(), "{edit}, {later}");
@@ -239,7 +239,7 @@ fn history_without_tags_reads_as_automerge_has_it() {
     let mut nodes: [Node; 2] = fleet(r#"{"l":[1]}"#);
     for node in &mut nodes {
         for text in ["set /l [1,2]", "inc /n 3"] {
-            node.write(&command(text), Some("no tag"), Deletion::Clear);
+            node.write(&command(text), Some("no tag"), Form::Early);
         }
     }
     heal(&mut nodes);

@@ -122,14 +122,13 @@ fn a_peer_does_not_confirm_a_change_that_its_base_rejects() {
 }
 
 #[test]
-fn a_wait_names_an_older_member_and_fails_if_its_write_is_discarded() {
+fn a_wait_fails_if_its_overdue_write_is_discarded() {
     let mut fleet = Fleet::with_keepers(2, &[0]);
-    fleet.mesh.restart_as(0, "0.3.0");
-    fleet.heal();
     diverge(&mut fleet, "doc", ["inc /n 3", "inc /n 1"]);
     let own = write(&mut fleet, "inc /n 1");
+    fleet.postpone_overdue_edits();
     fleet.heal();
-    assert_eq!(wait(&mut fleet, None, None), Err(RefusalCause::OverdueBesideOlderMember));
+    assert_eq!(wait(&mut fleet, None, None), Err(RefusalCause::OverduePending));
     let ticket = start(&mut fleet, Some("doc"), own);
     (0..2).for_each(|_| fleet.discard(1, "doc"));
     assert_eq!(finish(&mut fleet, ticket), Err(RefusalCause::OverdueGivenUp));

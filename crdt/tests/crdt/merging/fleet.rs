@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use starling_crdt::document::{Annotation, Document, Edit, Json};
 use starling_crdt::id::{ChangeHash, SpaceId};
+use starling_crdt::internal::{CopyState, FreshnessReport, WaitReason};
 use starling_crdt::replica::Command;
 use starling_crdt::view::ChangeFilter;
 use starling_testkit::mesh::Mesh;
 
 use super::annotated;
+use crate::retention::load_store;
 
 /// The period and the grace period of a retention, in seconds.
 const RETENTION: [u64; 2] = [20, 40];
@@ -30,6 +32,14 @@ impl Fleet {
         let mut fleet = Self::new(nodes);
         fleet.mesh.set_retention(fleet.space, RETENTION, keepers);
         fleet.wait(1);
+        fleet
+    }
+
+    /// One node on a store that 0.8.0 wrote beside older members. `d0` to `d3` are the stories of `undo::MARKED` by the
+    /// rules of 0.5.0, and `words` is a merge of texts by the rules of 0.4.0.
+    pub(super) fn with_unmarked_changes() -> Self {
+        let mut fleet = Self::new(1);
+        load_store(&mut fleet.mesh, concat!(env!("CARGO_MANIFEST_DIR"), "/tests/unmarked_store.txt"));
         fleet
     }
 
@@ -55,6 +65,20 @@ impl Fleet {
     /// Lengthens the retention, so that nothing more is pruned.
     pub(super) fn stop_pruning(&mut self) {
         self.mesh.set_retention(self.space, [100_000, 100_000], &[0]);
+    }
+
+    /// Keeps every node from writing its overdue edits again, until [`Self::restart`]: each awaits a sync that no member
+    /// can give it.
+    pub(super) fn postpone_overdue_edits(&mut self) {
+        for node in 0..self.mesh.nodes.len() {
+            self.mesh.restart(node);
+            let lost = FreshnessReport { state: CopyState::Waiting(WaitReason::Lost), ..Default::default() };
+            self.mesh.nodes[node].replica.await_sync(self.space, lost.awaited(false));
+        }
+    }
+
+    pub(super) fn restart(&mut self) {
+        (0..self.mesh.nodes.len()).for_each(|node| self.mesh.restart(node));
     }
 
     /// Discards the first overdue edit of a document.

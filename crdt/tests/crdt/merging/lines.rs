@@ -210,30 +210,26 @@ fn words_are_merged_and_listed_in_a_long_line_and_in_a_spliced_text() {
 }
 
 #[test]
-fn whole_lines_wait_for_the_last_older_member_and_conflicts_outlast_a_prune() {
-    let mut fleet = Fleet::with_keepers(3, &[0]);
-    for (name, version) in [("old", "0.4.0"), ("new", starling_crdt::feature::VERSION)] {
-        fleet.mesh.restart_as(2, version);
-        fleet.heal();
-        fleet.run(0, name, r#"put {"f":1,"l":[],"m":{"a":1},"t":{"$text":"a b\n"}}"#);
-        fleet.split();
-        fleet.run(0, name, r#"put {"l":["-r",3],"m":{"b":1},"t":{"$text":"x b\n"}}"#);
-        fleet.run(1, name, r#"put {"f":2,"l":["-w",3],"m":{"c":1},"t":{"$text":"a y\n"}}"#);
-        fleet.heal();
+fn conflicts_of_lines_and_of_stored_words_outlast_a_prune() {
+    let mut lines = Fleet::new(3);
+    lines.run(0, "lines", r#"put {"f":1,"l":[],"m":{"a":1},"t":{"$text":"a b\n"}}"#);
+    lines.split();
+    lines.run(0, "lines", r#"put {"l":["-r",3],"m":{"b":1},"t":{"$text":"x b\n"}}"#);
+    lines.run(1, "lines", r#"put {"f":2,"l":["-w",3],"m":{"c":1},"t":{"$text":"a y\n"}}"#);
+    lines.heal();
+    for (name, mut fleet) in [("words", Fleet::with_unmarked_changes()), ("lines", lines)] {
+        let last = fleet.mesh.nodes.len() - 1;
+        fleet.mesh.set_retention(fleet.space, [20, 40], &[0]);
         fleet.run(0, name, "set /later 1");
         fleet.wait(1);
         let before = (fleet.shown(name), fleet.document(0, name).conflicts().unwrap());
-        assert_eq!((before.0.contains("x y"), before.1.len()), (name == "old", 4));
+        assert_eq!((before.0.contains("x y"), before.1.len()), (name == "words", 4));
         fleet.wait_for_prune();
-        assert!(fleet.document(1, name).trimmed_until().is_some());
-        assert_eq!((fleet.shown(name), fleet.document(1, name).conflicts().unwrap()), before);
+        assert!(fleet.document(last, name).trimmed_until().is_some());
+        assert_eq!((fleet.shown(name), fleet.document(last, name).conflicts().unwrap()), before);
         for conflict in before.1 {
-            fleet.write(
-                1,
-                name,
-                Edit::Resolve { pointer: conflict.pointer, value: None },
-                Default::default(),
-            );
+            let resolve = Edit::Resolve { pointer: conflict.pointer, value: None };
+            fleet.write(last, name, resolve, Default::default());
         }
         fleet.wait_for_prune();
         assert_eq!((fleet.shown(name), fleet.document(0, name).conflicts().unwrap()), (before.0, vec![]));

@@ -97,16 +97,15 @@ fn a_saved_edit_holds_no_earlier_value_and_a_dismissal_discards_it() {
 }
 
 #[test]
-fn edits_wait_until_every_member_is_upgraded_and_keep_their_unit() {
+fn edits_wait_until_their_node_is_current_and_keep_their_unit() {
     let mut fleet = Fleet::with_keepers(2, &[0]);
-    fleet.mesh.restart_as(0, "0.3.0");
-    fleet.heal();
     diverge(&mut fleet, "doc", ["inc /n 3", "inc /n 1; set /n #0; inc /n 1; set /n #0"]);
     fleet.write(1, "doc", command("inc /n 50"), Annotation::default().with_unit("u000000000001").unwrap());
+    fleet.postpone_overdue_edits();
     fleet.heal();
     assert_eq!((field(&fleet, "doc", "/n"), fleet.quarantined(1, "doc").len()), (counters("#13"), 5));
     fleet.mesh.set_retention(fleet.space, [10_000, 10_000], &[0]);
-    fleet.mesh.restart(0);
+    fleet.restart();
     fleet.heal();
     fleet.wait(300);
     assert_eq!(field(&fleet, "doc", "/n"), counters("#53"));
@@ -115,22 +114,6 @@ fn edits_wait_until_every_member_is_upgraded_and_keep_their_unit() {
     fleet.undo(0, "doc", &filter, "u000000000002");
     fleet.wait(1);
     assert_eq!(field(&fleet, "doc", "/n"), counters("#3"));
-}
-
-#[test]
-fn a_dead_member_on_an_older_release_holds_edits_back_until_its_write_off_is_forced() {
-    let mut fleet = Fleet::with_keepers(3, &[0]);
-    fleet.mesh.restart_as(2, "0.3.0");
-    fleet.heal();
-    diverge(&mut fleet, "doc", ["inc /n 3", "inc /n 1"]);
-    fleet.mesh.cut.remove(&(0, 1));
-    fleet.mesh.connect(0, 1);
-    let dead = [fleet.mesh.nodes[2].key];
-    for (is_forced, waiting) in [(false, 1), (true, 0)] {
-        fleet.mesh.administer(0, fleet.space, |planner| planner.write_off(&dead, is_forced)).unwrap();
-        fleet.wait(100);
-        assert_eq!(fleet.quarantined(1, "doc").len(), waiting);
-    }
 }
 
 #[test]

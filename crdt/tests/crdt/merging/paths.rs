@@ -1,11 +1,11 @@
 //! Runs the tables of `docs/concepts/merging.md` after a deletion, and with one side written again.
 
-use starling_crdt::document::{Deletion, Edit, Json};
+use starling_crdt::document::{Edit, Json};
 use starling_testkit::mesh::rogue::{Rogue, put};
 
 use super::fleet::Fleet;
 use super::manual::{Row, rows};
-use super::{Node, heal, json};
+use super::{Form, Node, heal, json};
 
 /// Each row in both directions, with the name of its document.
 fn cases() -> Vec<(String, Row)> {
@@ -41,11 +41,8 @@ fn value_after<'a>(row: &Row, commands: impl IntoIterator<Item = &'a String>) ->
 fn every_row_holds_after_a_deletion() {
     let mut mismatches = Vec::new();
     for (_, row) in cases() {
-        for (old, deletion) in row
-            .start
-            .iter()
-            .chain(&row.results)
-            .flat_map(|old| [(old, Deletion::Mark), (old, Deletion::Clear)])
+        for (old, deletion) in
+            row.start.iter().chain(&row.results).flat_map(|old| [(old, Form::Current), (old, Form::Early)])
         {
             // The twins have never had the document. An empty one is created by the sides themselves.
             let [deleted, twins] = [true, false].map(|existed| {

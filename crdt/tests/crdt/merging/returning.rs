@@ -89,12 +89,11 @@ fn a_newer_write_holds_the_edits_that_it_supersedes() {
         rm /l/0 | insert /l/- 1; insert /l/- 2 | insert /l/- 3; insert /l/- 4 | /l | [1,2,3,4] | 0"#,
     );
     let mut fleet = Fleet::with_keepers(2, &[0]);
-    fleet.mesh.restart_as(0, "0.3.0");
-    fleet.heal();
     write_apart(&mut fleet, &rows);
+    fleet.postpone_overdue_edits();
     fleet.heal();
     rows.iter().for_each(|(name, cells)| play(&mut fleet, 1, name, 300, cells[2]));
-    (0..2).for_each(|node| fleet.mesh.restart(node));
+    fleet.restart();
     fleet.heal();
     for (name, cells) in &rows {
         let found = [field(&fleet, name, cells[3]), fleet.quarantined(1, name).len().to_string()];

@@ -20,7 +20,6 @@ struct Editor {
 impl Editor {
     fn open(start: &str) -> Self {
         let mut mesh = Mesh::new(2, 1);
-        mesh.restart_as(1, "0.3.0");
         let space = mesh.shared_space();
         let base = Some(mesh.put(0, space, "d", start).heads);
         mesh.run(Duration::from_secs(10));
@@ -127,18 +126,6 @@ fn puts_without_a_spare_actor_succeed_and_leave_enough_for_conflicts() {
         editor.base.clone_from(&opened);
         assert!(editor.save(&format!(r#"{{"a":{n}}}"#)).opened_conflict());
     }
-}
-
-#[test]
-fn an_overlapping_put_stays_an_ordinary_change_while_a_member_lacks_the_merge_rules() {
-    let mut editor = Editor::open(r#"{"l":[1]}"#);
-    editor.mesh.restart_as(1, "0.1.0");
-    editor.mesh.connect_all();
-    editor.mesh.run(Duration::from_secs(10));
-    editor.other_writes("insert /l/0 0");
-    editor.put(r#"{"l":[1,2]}"#, None).unwrap();
-    assert_eq!(editor.base, None);
-    editor.assert_merged(r#"{"l":[0,1,2]}"#);
 }
 
 #[test]

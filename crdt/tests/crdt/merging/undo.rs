@@ -212,13 +212,8 @@ fn stored_marked_changes_keep_their_values_and_conflicts() {
 }
 
 #[test]
-fn changes_written_beside_an_older_member_keep_the_value_that_it_shows() {
-    let mut fleet = Fleet::new(3);
-    fleet.mesh.restart_as(2, "0.5.0");
-    fleet.heal();
-    play_marked(&mut fleet, "d");
-    fleet.mesh.restart(2);
-    fleet.heal();
+fn stored_changes_without_marks_keep_their_values() {
+    let fleet = Fleet::with_unmarked_changes();
     let expected = [r#"{"n":{"$counter":-90}}"#, r#"{"b":2}"#, r#"{"t":{"$text":"off\n"}}"#];
     assert_eq!(["d0", "d1", "d2"].map(|name| fleet.shown(name)), expected);
 }
@@ -250,18 +245,6 @@ pub(super) fn assert_survives_prune(fleet: &mut Fleet) {
     fleet.wait(60);
     assert!(fleet.mesh.retention(1, fleet.space).last_prune.is_some());
     assert_eq!(fleet.mesh.contents(1, fleet.space), before);
-}
-
-#[test]
-fn beside_an_older_member_an_undo_is_a_put_and_still_counts_once() {
-    let mut fleet = Fleet::new(3);
-    fleet.mesh.restart_as(2, "0.3.0");
-    play(&mut fleet, "doc", &counters(r#"heal; 0 put {"n":#10}; 0 inc /n -1; split; 0 undo 2; 1 undo 2"#));
-    assert_eq!(fleet.shown("doc"), counters(r#"{"n":#10}"#));
-    // Automerge alone knows nothing of repeats.
-    let plain = automerge::Automerge::load(&fleet.document(2, "doc").to_automerge_file()).unwrap();
-    let (count, _) = automerge::ReadDoc::get(&plain, automerge::ROOT, "n").unwrap().unwrap();
-    assert_eq!(count.as_i64(), Some(10));
 }
 
 #[test]

@@ -136,7 +136,7 @@ fn a_clock_that_is_ten_years_ahead_wins_only_its_own_race() {
 }
 
 #[test]
-fn only_an_older_member_that_may_return_keeps_a_write_from_winning() {
+fn a_write_cannot_win_at_a_list_position() {
     let mut fleet = Fleet::new(3);
     fleet.run(0, "d", "set /l [1]");
     for position in ["0", "-"] {
@@ -145,19 +145,7 @@ fn only_an_older_member_that_may_return_keeps_a_write_from_winning() {
             Some(RefusalCause::WinInList)
         );
     }
-    (1..3).for_each(|node| fleet.mesh.restart_as(node, "0.6.0"));
-    fleet.heal();
-    assert_eq!(refusal(&mut fleet, 0, "set /v 0 --wins"), Some(RefusalCause::WinBesideOlderMember));
     assert_eq!(fleet.shown("d"), r#"{"l":[1]}"#);
-    assert_eq!(refusal(&mut fleet, 0, "set /v 0 --always"), None);
-
-    fleet.mesh.request(1, LocalRequest::LeaveSpace { space: fleet.space, confirm: None }).unwrap();
-    fleet.mesh.restart(2);
-    fleet.reconnect();
-    fleet.split();
-    // The node is killed while it is cut off.
-    fleet.mesh.restart(0);
-    assert_eq!(refusal(&mut fleet, 0, "set /v 0 --wins"), None);
 }
 
 #[test]
@@ -182,12 +170,10 @@ fn after_a_join_and_a_wait_every_node_knows_every_version() {
         assert!(
             matches!(mesh.request_later(waiter, wait, timeout), Ok(Reply::Waited(waited)) if waited.satisfied)
         );
-        let mut fleet = Fleet { mesh, space };
-        assert_eq!(
-            [0, 1, 2, 3].map(|node| refusal(&mut fleet, node, "set /v 0 --wins")),
-            [None; 4],
-            "{waiter} {is_leaf} {distance}"
-        );
+        for (node, member) in (0..4).flat_map(|node| (0..4).map(move |member| (node, member))) {
+            let is_known = node == member || mesh.sighting(node, space, member).last_word.is_some();
+            assert!(is_known, "{member} on {node}: {waiter} {is_leaf} {distance}");
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use super::*;
 use crate::document::check::Fields;
 use crate::document::edit::patched;
-use crate::document::{EditError, MergeRules, PlainDocument};
+use crate::document::{EditError, PlainDocument};
 
 fn patch() -> impl Strategy<Value = Json> {
     let leaves = &["null", "1", "2", "[2,1]", r#"{"$counter":5}"#, r#"{"$text":"a c"}"#][..];
@@ -89,7 +89,6 @@ fn resolve_rewrites_only_a_long_list_that_hides_nothing() {
     ] {
         let rows = Json::List((0..length).map(|id| json(&format!(r#"{{"id":{id}}}"#))).collect());
         let mut document = merged(rows, [set("/l/1/n", "1"), set(rival, "2")]);
-        document.write_for(MergeRules::Marks);
         document.edit(Commit { message: earlier, ..commit(0) }, &set("/l/3/n", "3")).expect("written");
         let before = (document.read(None, None), listed(&document));
         let edited =

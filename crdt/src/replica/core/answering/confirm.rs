@@ -154,9 +154,7 @@ impl Core {
     /// Finishes completed or expired waits, and sends confirmation requests to neighbours for the rest.
     pub(crate) fn wait_tick(&mut self, step: &mut Step<'_>) {
         for (space, turn) in self.waits.take_liveness_requests(step.now.monotonic) {
-            if !self.membership().request_liveness(space, turn) {
-                self.waits.on_liveness(space);
-            }
+            self.membership().request_liveness(space, turn);
         }
         self.waits.follow_overdue(step, &self.spaces, &mut self.documents);
         self.waits.set_targets(step, &self.spaces, &mut self.rng, self.arrival);

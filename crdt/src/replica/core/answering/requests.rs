@@ -161,7 +161,7 @@ impl Core {
                 Response::Done
             }
             Request::Look(Look { space, items }) => {
-                let space = self.spaces.shared_with(peer, space).filter(|space| space.serves(peer));
+                let space = self.spaces.shared_with(peer, space).filter(|space| !space.withholds_from(peer));
                 let position = self.position_of(step);
                 Server::look(now, &mut self.peers, peer, space, position, &items).unwrap_or_else(busy)
             }
@@ -217,9 +217,6 @@ impl Core {
         if !view.is_request_by(peer) {
             self.waits.on_liveness(space);
         }
-        if self.waits.awaits_heartbeats(space) {
-            self.membership().request_heartbeats(space, peer, view);
-        }
     }
 
     /// Answers a `Hello`, which has one *greeting* with fingerprints for each space. Extra greetings carry the sender's
@@ -255,7 +252,9 @@ impl Core {
             fetching::greeting(step.now.monotonic, space, self.anti_entropy.peers(), peer, tag)
         }));
         let differing = spaces.filter(|(space, theirs)| {
-            space.items.fingerprint() != theirs.items && space.charter.is_member(own) && space.serves(peer)
+            space.items.fingerprint() != theirs.items
+                && space.charter.is_member(own)
+                && !space.withholds_from(peer)
         });
         greetings.extend(
             differing.map(|(space, _)| size_greeting(greeting_tag(space.id, own, peer), &space.items)),
@@ -296,7 +295,7 @@ impl Core {
         request: RetentionRequest,
     ) -> Response {
         let now = step.now.monotonic;
-        let Some(space) = self.spaces.get_mut(&id).filter(|space| space.serves(peer)) else {
+        let Some(space) = self.spaces.get_mut(&id).filter(|space| !space.withholds_from(peer)) else {
             return not_admitted();
         };
         if let Err(over) = self.server.check_budget(now, peer) {

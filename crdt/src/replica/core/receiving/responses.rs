@@ -74,7 +74,7 @@ impl Core {
                 return Ok(());
             }
             InFlight::Notice => {
-                self.notices.on_response(key, answer.ok());
+                self.notices.finish_in_flight(key, answer.is_ok());
                 return Ok(());
             }
             in_flight => in_flight,
@@ -207,7 +207,7 @@ impl Core {
                 return;
             }
         } else if let InFlight::Task(Task::Retention { space }) = in_flight {
-            // The peer runs an older release, or withholds this space. Continue with the other spaces.
+            // The peer withholds this space. Continue with the other spaces.
             if code == RefusalCode::NotAdmitted {
                 let theirs = self.anti_entropy.claim_of(key, space);
                 self.spaces.entry(space).and_modify(|space| space.freshness.on_withheld(key, theirs));

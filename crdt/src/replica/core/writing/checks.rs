@@ -1,7 +1,6 @@
 //! The first phase of a write: loads its document, and checks the permission, the limits and the conditions.
 
-use crate::document::{Annotation, Edit, EditError, fits, has_capacity, percent_used};
-use crate::feature::Feature;
+use crate::document::{Annotation, Edit, EditError, has_capacity, percent_used};
 use crate::id::{DocumentName, SpaceId};
 use crate::replica::core::Core;
 use crate::replica::documents::loads::WriteError;
@@ -66,19 +65,16 @@ impl Core {
     }
 
     /// Returns true if the size limits apply only to the *live size*: the snapshot and the changes after it. The whole
-    /// history may then exceed the limits of release 0.1.0.
+    /// history may then exceed them.
     ///
-    /// This requires a history that uses snapshots and has reached half of a limit, and no member that runs 0.1.0.
+    /// This requires a history that uses snapshots and has reached half of a limit.
     pub(crate) fn limits_live_size(
         &mut self,
         space: SpaceId,
         document: &DocumentName,
     ) -> Result<bool, Refusal> {
         let held = *self.loaded_history(space, document)?.shown();
-        // Once the history exceeds the limits, a member of unknown version must not block writes.
-        Ok(Size { changes: held.changes, bytes: held.bytes }.is_long()
-            && percent_used(&held) >= 50
-            && (!fits(&held) || self.space(space)?.presence.lacking(Feature::RELEASE_0_2).next().is_none()))
+        Ok(Size { changes: held.changes, bytes: held.bytes }.is_long() && percent_used(&held) >= 50)
     }
 
     pub(super) fn check_condition(&mut self, write: &Write, annotation: &Annotation) -> Result<(), Refusal> {
@@ -155,10 +151,6 @@ mod tests {
         assert!(core.documents.view(&key).is_none());
         assert_eq!(core.check_size_limit(&step, &write(Edit::Remove)), Ok(()));
         core.documents.insert_history(key, full(100_000), Vec::new());
-        assert_eq!(
-            core.check_size_limit(&step, &put),
-            Ok(()),
-            "a long history has snapshots, and no member is old"
-        );
+        assert_eq!(core.check_size_limit(&step, &put), Ok(()), "a long history has snapshots");
     }
 }

@@ -2,7 +2,7 @@
 
 use super::stale_base::{Made, NextBase, StalePut, stale_put};
 use crate::document::check::Fields;
-use crate::document::{Annotation, Commit, Deletion, Edit, EditError};
+use crate::document::{Annotation, Commit, Edit, EditError};
 use crate::history::Source;
 use crate::id::ChangeHash;
 use crate::replica::core::Core;
@@ -54,7 +54,7 @@ impl Core {
                 time_seconds: step.now.wall.0.div_euclid(1_000),
                 message: message.as_deref(),
             };
-            self.configure_view(write, live_size_only)?;
+            self.loaded_view(write.space, &write.document)?.limit_live_size(live_size_only);
             let view = self.loaded_view(write.space, &write.document)?;
             let snapshot_changes = view.extent().changes;
             // The reach is `None` for a view from the newest snapshot. Otherwise the view was asked to start from a
@@ -96,19 +96,6 @@ impl Core {
         Ok(serial.map(|serial| annotation.numbered_message(serial)).or_else(|| annotation.commit_message()))
     }
 
-    /// Gives the view the space's merge rules and size limit.
-    fn configure_view(&mut self, write: &Write, live_size_only: bool) -> Result<(), WriteError> {
-        // The fast path edits no text, and so need not look at every member.
-        if self.loaded_view(write.space, &write.document)?.document_mut().is_some() {
-            let rules = self.space(write.space)?.merge_rules();
-            if let Some(document) = self.loaded_view(write.space, &write.document)?.document_mut() {
-                document.write_for(rules);
-            }
-        }
-        self.loaded_view(write.space, &write.document)?.limit_live_size(live_size_only);
-        Ok(())
-    }
-
     /// Tries the edit on the view as it is loaded.
     fn attempt_edit(
         &mut self,
@@ -116,11 +103,6 @@ impl Core {
         &EditRequest { write, annotation, validated, live_size_only }: &EditRequest<'_>,
         commit: Commit<'_>,
     ) -> Result<Attempt, WriteError> {
-        let deletion = if matches!(write.edit, Edit::Remove) {
-            self.space(write.space)?.deletion()
-        } else {
-            Deletion::Clear
-        };
         let view = self.loaded_view(write.space, &write.document)?;
         let stale = stale_put(&write.edit, &view.heads());
         let next_base = if stale.is_some() { NextBase::Unavailable } else { NextBase::Heads };
@@ -135,10 +117,10 @@ impl Core {
                 if let Some(made) = self.put_on_base(step, write, put, commit)? {
                     return Ok(Attempt::PutOnBase(made));
                 }
-                self.loaded_view(write.space, &write.document)?.edit_with(commit, &write.edit, deletion)
+                self.loaded_view(write.space, &write.document)?.edit(commit, &write.edit)
             }
             (None, Some(fields)) => view.edit_readably(commit, &write.edit, fields),
-            (None, None) => view.edit_with(commit, &write.edit, deletion),
+            (None, None) => view.edit(commit, &write.edit),
         };
         Ok(edited.transpose().map_or(Attempt::Declined, |edited| {
             Attempt::Edited(edited.map(|edited| Made::Regular(commit.actor, edited, next_base)))

@@ -1,27 +1,14 @@
-//! Gives `set --wins` and `set --always` their priority, once every member orders concurrent values by it.
+//! Gives `set --wins` and `set --always` their priority.
 
 use std::borrow::Cow;
 
 use crate::document::{Annotation, Edit, EditError};
-use crate::feature::Feature;
-use crate::presence::Presence;
 use crate::replica::interface::cause::RefusalCause;
 use crate::replica::interface::effect::Refusal;
 use crate::time::WallTime;
 
-/// An older member would show another value at the same heads, so a write that must win is then refused.
-pub(super) fn assign<'a>(
-    annotation: &'a Annotation,
-    members: &Presence,
-    now: WallTime,
-) -> Result<Cow<'a, Annotation>, Refusal> {
-    if annotation.always && members.lacking(Feature::RELEASE_0_7).next().is_none() {
-        Ok(Cow::Owned(annotation.with_priority_at(now)))
-    } else if annotation.wins() {
-        Err(RefusalCause::WinBesideOlderMember.into())
-    } else {
-        Ok(Cow::Borrowed(annotation))
-    }
+pub(super) fn assign(annotation: &Annotation, now: WallTime) -> Cow<'_, Annotation> {
+    if annotation.always { Cow::Owned(annotation.with_priority_at(now)) } else { Cow::Borrowed(annotation) }
 }
 
 /// The refusal for a set that must win and names a list position. [`EditError`] cannot gain a variant for that.

@@ -147,7 +147,7 @@ impl Core {
         if annotation.replay_only {
             return Err(Refusal::from(RefusalCause::NothingToReplay).into());
         }
-        let annotation = &*priority::assign(annotation, &self.space(space)?.presence, step.now.wall)?;
+        let annotation = &*priority::assign(annotation, step.now.wall);
         self.load_all(step, parts, annotation)?;
         let mut results = self.record_all(step, parts, annotation)?;
         self.hold_superseded(step, parts, &results)?;
@@ -228,11 +228,9 @@ impl Core {
         parts: &[Part<'_>],
         annotation: &Annotation,
     ) -> Result<Vec<Recorded>, Failure> {
-        // Beside an older member, only a put makes the same undo on two nodes count once.
         if let [Part { outline: write, .. }] = parts
             && let Some(edits) =
                 annotation.inverse.as_ref().and_then(|inverse| inverse.edits_for(&write.edit))
-            && self.space(write.space)?.presence.counts_repeats_once()
         {
             let written = undo::write(&mut self.document_writer(write.space)?, step, &write.document, edits)?;
             return Ok(vec![(written, None)]);

@@ -6,7 +6,6 @@ use std::time::Duration;
 use minicbor::bytes::ByteVec;
 
 use crate::delta::{Delta, VerifiedDelta};
-use crate::feature::Feature;
 use crate::gossip::{FRAME_DELTAS_MAX, Frame, ScreenedDelta};
 use crate::history::{ItemKey, stored_delta};
 use crate::id::{ChangeHash, DocumentName, SpaceId};
@@ -60,16 +59,14 @@ fn extend_pending_delta(
 }
 
 impl Space {
-    /// Gossips deltas of one actor, several in each message if they fit and every member can read that.
+    /// Gossips deltas of one actor, several in each message if they fit.
     fn publish_together(
         &self,
         step: &mut Step<'_>,
         deltas: &[VerifiedDelta],
         incarnation: Option<&Incarnation>,
     ) {
-        let may_combine = deltas.len() > 1
-            && !self.withholds_gossip()
-            && self.presence.lacking(Feature::RELEASE_0_3).next().is_none();
+        let may_combine = deltas.len() > 1 && !self.withholds_gossip();
         for deltas in deltas.chunks(FRAME_DELTAS_MAX) {
             let is_small = deltas.iter().map(VerifiedDelta::bytes).sum::<usize>() < GOSSIP_BYTES_MAX;
             let payload = (may_combine && is_small).then(|| {

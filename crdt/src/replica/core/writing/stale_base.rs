@@ -11,7 +11,6 @@
 
 use crate::chunk::Serial;
 use crate::document::{Annotation, Commit, Document, Edit, EditError, Edited, Json, LocalChange};
-use crate::feature::Feature;
 use crate::history::{ItemKey, Source};
 use crate::id::{Actor, ChangeHash};
 use crate::incarnation::VerifiedIncarnation;
@@ -78,7 +77,6 @@ impl Core {
             return if put.overlaps { Err(Refusal::Internal.into()) } else { Ok(None) };
         };
         version.limit_live_size(put.live_size_only);
-        version.write_for(self.space(write.space)?.merge_rules());
         let spare = self.spare_actor(write, &version)?;
         let numbered = Serial::of(commit.message)
             .map(|serial| put.annotation.numbered_message(Serial { number: spare.next_serial(), ..serial }));
@@ -110,13 +108,9 @@ impl Core {
             Ok(None) => return Err(Refusal::Precondition { heads: self.built_document(write)?.heads() }),
             Err(error) => return Ok(Some(Err(error))),
         };
-        // Release 0.1.0 lacks the merge rules, so it would show overlapping changes differently.
-        let is_understood =
-            !put.overlaps || self.space(write.space)?.presence.lacking(Feature::RELEASE_0_2).next().is_none();
         let next_base = if clean.equals(put.body) {
             NextBase::Heads
         } else if put.annotation.wants_base
-            && is_understood
             && let Some(merge) =
                 concurrent.changes.last().and_then(|last| clean.merge_change(last.chunk.hash, commit))
             && self.spare_actors(write)?.reserve(&spare, CLEAN_SPARE_ACTORS_MAX)

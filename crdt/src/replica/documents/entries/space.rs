@@ -94,7 +94,7 @@ impl SpaceEntries {
             for notice in digest
                 .into_iter()
                 .chain(page.flatten())
-                .filter(|_| charter.is_member(*peer) && space.serves(*peer))
+                .filter(|_| charter.is_member(*peer) && !space.withholds_from(*peer))
             {
                 outbox.push(*peer, notice);
             }

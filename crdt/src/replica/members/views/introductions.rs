@@ -1,12 +1,11 @@
 //! Exchanges the heartbeats of new members with a neighbour at once, instead of waiting for gossip.
 //!
-//! While one member's version is unknown, writes use the oldest merge rules. So a join or a wait for a space ends only
-//! when each side has the heartbeats that the other can give. An empty page of heartbeats ends an answer.
+//! A heartbeat carries a member's name and version. So a join or a wait for a space ends only when each side has the
+//! heartbeats that the other can give. An empty page of heartbeats ends an answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::feature::Feature;
 use crate::id::AuthorKey;
 use crate::presence::{Presence, ShortKey};
 use crate::time::Moment;
@@ -33,7 +32,9 @@ impl Introductions {
     /// Asks a neighbour about the members whose version is unknown, unless it has been asked. Returns true while its
     /// answer is awaited.
     pub(crate) fn ask(&mut self, now: Moment, presence: &Presence, peer: AuthorKey) -> bool {
-        let Some(seen) = presence.member(peer).filter(|_| presence.is_connected(peer)) else { return false };
+        if presence.member(peer).is_none() || !presence.is_connected(peer) {
+            return false;
+        }
         let unknown = presence.unknown_versions();
         let is_any_unknown = !unknown.is_empty();
         if self.asked.get(&peer).is_none_or(|asked| !unknown.is_subset(&asked.members)) {
@@ -41,10 +42,7 @@ impl Introductions {
                 .insert(peer, Asked { members: unknown, until: is_any_unknown.then(|| now + ANSWER_TIME) });
             self.due.insert(peer);
         }
-        // An older neighbour does not mark the end of its answer.
-        is_any_unknown
-            && !seen.is_before(Feature::RELEASE_0_7)
-            && self.asked.get(&peer).is_some_and(|asked| asked.until > Some(now))
+        is_any_unknown && self.asked.get(&peer).is_some_and(|asked| asked.until > Some(now))
     }
 
     pub(super) fn on_answered(&mut self, peer: AuthorKey) {

@@ -8,7 +8,6 @@ use super::parts::{append, are_held};
 use super::waiter::Waiter;
 use super::{BUSY_MAX, due_parts};
 use crate::exchange::{Request, Response};
-use crate::feature::Feature;
 use crate::gossip::ScreenedAnswer;
 use crate::id::{AuthorKey, SpaceId};
 use crate::replica::state::spaces::Spaces;
@@ -114,12 +113,9 @@ impl Batch {
                 space.presence.on_held(now, peer, self.commit);
             }
         }
-        // An older node's answer covers quarantined changes too.
-        let counts = space.retention.has_baselines_of(peer)
-            || space.presence.lacking(Feature::RELEASE_0_5).all(|member| member != peer);
         let mut needs_sync = false;
         for (positions, evidence) in self.evidence(waiters) {
-            needs_sync |= evidence.on_document(now, peer, counts && are_held(&flags, positions));
+            needs_sync |= evidence.on_document(now, peer, are_held(&flags, positions));
         }
         needs_sync
     }

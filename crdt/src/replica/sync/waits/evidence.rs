@@ -12,7 +12,6 @@ use super::parts::Part;
 use super::questions::NEIGHBOURS_MAX;
 use super::{GOSSIP_TIME, REQUEST_TIMEOUT};
 use crate::exchange::confirm::{Ack, Question, Signed};
-use crate::feature::Feature;
 use crate::id::AuthorKey;
 use crate::presence::{ShortKey, Sighting, State};
 use crate::replica::state::space::Space;
@@ -52,12 +51,10 @@ pub(super) struct Evidence {
     holders: BTreeMap<AuthorKey, Moment>,
     /// Alive or suspect members that are not holders.
     missing: BTreeSet<AuthorKey>,
-    /// Members that cannot compare versions, such as those before 0.7. They are not `missing`.
+    /// Members that cannot compare versions. They are not `missing`.
     unable: BTreeSet<AuthorKey>,
     /// The members that have responded, each with the sources that it could use.
     responded: BTreeMap<AuthorKey, Vec<ShortKey>>,
-    /// Members before 0.6 that have acknowledged equal items. Only their heartbeats show their statements.
-    equal_items: BTreeSet<AuthorKey>,
     checks: BTreeMap<AuthorKey, Inclusion>,
     /// Earliest time for the next request about the documents, for each peer already asked.
     retry_at: BTreeMap<AuthorKey, Moment>,
@@ -78,7 +75,6 @@ impl Evidence {
             holders: BTreeMap::new(),
             missing: BTreeSet::new(),
             responded: BTreeMap::new(),
-            equal_items: BTreeSet::new(),
             checks: BTreeMap::new(),
             retry_at: BTreeMap::new(),
             poll_at: None,
@@ -124,11 +120,7 @@ impl Evidence {
         !self.responded.is_empty()
     }
 
-    pub(super) fn awaits_heartbeats(&self) -> bool {
-        !self.equal_items.is_disjoint(&self.missing)
-    }
-
-    /// Applies the members' states, their heartbeats and the inclusion checks that have ended, and starts new checks.
+    /// Applies the members' states and the inclusion checks that have ended, and starts new checks.
     pub(super) fn update(
         &mut self,
         now: Moment,
@@ -138,19 +130,10 @@ impl Evidence {
     ) {
         self.holders.retain(|holder, _| space.presence.member(*holder).is_some());
         self.missing.clear();
-        if self.compares_versions() {
-            // Older distant members are still polled, because their acknowledgements show if the whole space is equal.
-            let is_older = |key: &&AuthorKey| {
-                space.presence.member(**key).is_some_and(|seen| seen.is_before(Feature::RELEASE_0_7))
-            };
-            self.unable.extend(peers.keys().filter(is_older));
-        }
-        for (member, seen) in
+        for (member, _) in
             space.presence.members().filter(|(member, seen)| is_present(seen) && is_asked(*member))
         {
-            let is_confirmed = self.checks.get(&member).is_some_and(Inclusion::is_done)
-                || (!peers.contains_key(&member) && self.heartbeat_confirms(now, space, member, seen));
-            if is_confirmed {
+            if self.checks.get(&member).is_some_and(Inclusion::is_done) {
                 self.holders.entry(member).or_insert(now);
             } else if !self.holds(member) && !self.unable.contains(&member) {
                 self.missing.insert(member);
@@ -170,21 +153,6 @@ impl Evidence {
             let start = || Inclusion::new(now, peer, self.target.clone(), direction);
             self.checks.entry(peer).or_insert_with(start).on_step(now, space);
         }
-    }
-
-    /// A heartbeat supplies the statements that an older member's acknowledgement omits. One that arrives during the
-    /// wait also stands in for the acknowledgement of a member that runs 0.1, or is behind a node that does.
-    fn heartbeat_confirms(&self, now: Moment, space: &Space, member: AuthorKey, seen: &Sighting) -> bool {
-        let Some(facts) = seen.beacon.as_ref().map(|heartbeat| &heartbeat.facts) else { return false };
-        let waited = now.since(self.target.at);
-        let stands_in = waited >= PROMPT_AFTER
-            && self.polls > 1
-            && !self.responded.contains_key(&member)
-            && seen.heard.is_some_and(|heard| heard.age(now) < waited)
-            && !space.retention.awaits_installation()
-            && self.target.has_items(space, u64::from_be_bytes(facts.documents));
-        (stands_in || self.equal_items.contains(&member))
-            && (matches!(self.part, Part::Heads(_)) || self.target.has_statements(space, facts.statements))
     }
 
     pub(super) fn checks(&self) -> impl Iterator<Item = &Inclusion> {
@@ -209,7 +177,6 @@ impl Evidence {
     /// Drops a confirmation, so that the member is asked again.
     pub(super) fn forget(&mut self, member: AuthorKey) {
         self.holders.remove(&member);
-        self.equal_items.remove(&member);
     }
 
     /// The earliest time to ask a neighbour about the documents, unless its confirmation is not needed.
@@ -270,10 +237,7 @@ impl Evidence {
         self.polls += 1;
         // If no member has confirmed, this node's own link is the more likely fault.
         let prompts = self.polls > 1 && waited >= PROMPT_AFTER && !self.holders.is_empty();
-        let needs_heartbeat = |member: &AuthorKey| {
-            self.equal_items.contains(member) || (prompts && !self.responded.contains_key(member))
-        };
-        self.polled(peers).filter(needs_heartbeat).collect()
+        self.polled(peers).filter(|member| prompts && !self.responded.contains_key(member)).collect()
     }
 
     pub(super) fn asked_at(&self) -> Option<Moment> {
@@ -313,12 +277,7 @@ impl Evidence {
         let is_equal = ack.held.first() == Some(&true);
         let named = self.responded.entry(member).or_default();
         let ignores_items = self.part.direction() == Some(Direction::Statements);
-        let Some(answer) = &ack.answer else {
-            if is_equal || ignores_items {
-                self.equal_items.insert(member);
-            }
-            return;
-        };
+        let Some(answer) = &ack.answer else { return };
         if ignores_items {
             let agrees = self.target.has_statements(space, answer.statements)
                 && !space.retention.awaits_installation();

@@ -109,7 +109,7 @@ impl Goal {
     pub(super) fn undelivered(&self, space: &Space) -> Option<RefusalCause> {
         let cause = |name, scope| match scope {
             Scope::GivenUp => Some(RefusalCause::OverdueGivenUp),
-            _ => space.retention.undelivered(&space.presence, name, |edit| scope.includes(edit)),
+            _ => space.retention.undelivered(name, |edit| scope.includes(edit)),
         };
         match self {
             Self::Space(_, scope) => cause(None, *scope),

@@ -14,7 +14,6 @@ use super::difference::{Difference, Direction, LACKED_MAX};
 use super::{BUSY_MAX, GOSSIP_TIME, REQUEST_TIMEOUT};
 use crate::backoff::Backoff;
 use crate::exchange::{DocumentHeads, Look, RangeAnswer, Reconciliation, Request, Response, Standing};
-use crate::feature::Feature;
 use crate::gossip::ScreenedAnswer;
 use crate::history::ItemKey;
 use crate::id::{AuthorKey, DocumentName, SpaceId, StatementId};
@@ -390,14 +389,9 @@ impl Inclusion {
             return Stage::Confirm(items);
         }
         self.is_delivered = true;
-        // An older node that is leaving denies only that the items are equal. It can be relying on this node's copy
-        // only if they were equal at the start.
-        let may_be_leaving = !is_equal
-            && self.equal_items == Some(self.target.items)
-            && space.presence.lacking(Feature::RELEASE_0_6).any(|member| member == self.peer);
         if matches!(self.direction, Direction::Fetch | Direction::Statements) {
             return Stage::Done;
-        } else if !stays || may_be_leaving {
+        } else if !stays {
             return self.start_again(context);
         }
         space.presence.update_lag(self.peer, |lag| {

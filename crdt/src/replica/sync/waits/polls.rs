@@ -13,7 +13,6 @@ use super::parts::{DOCUMENTS_BYTES_MAX, Part, append, are_held, encoded_len};
 use super::waiter::Waiter;
 use crate::exchange::confirm::{Ack, ConfirmRequest, Signed};
 use crate::exchange::versions::{DocumentSet, Versions};
-use crate::feature::Feature;
 use crate::gossip::Frame;
 use crate::gossip::router::Routing;
 use crate::id::{AuthorKey, SpaceId};
@@ -28,8 +27,6 @@ use crate::time::Moment;
 const SPACING: Duration = Duration::from_millis(50);
 /// Number of recent polls whose acknowledgements are accepted: about 12 seconds' worth at the highest rate.
 const OPEN_MAX: usize = 256;
-/// Maximum number of members named in one request. The rest are named once these have confirmed.
-const TARGETS_MAX: usize = 1_024;
 /// If more members are missing, a request asks everyone. Each member receives it, so their names would cost more than the
 /// needless acknowledgements, and would make the traffic quadratic.
 const NAMED_MAX: usize = 64;
@@ -116,13 +113,14 @@ impl Polls {
         // A poll has one question, so the waits take turns. The answer to a later one also serves the earlier ones.
         let asking = whole_space.into_iter().min_by_key(|it| (it.asked_at(), Reverse(it.target().at)));
         poll.asked = asking.as_ref().map(|evidence| evidence.target().clone());
-        let outdated = || BTreeSet::from_iter(space.presence.lacking(Feature::RELEASE_0_4));
-        let named = (targets.len() > NAMED_MAX).then(|| &targets & &outdated());
-        let named = named.filter(|named| targets.len() - named.len() > NAMED_MAX);
+        let asks_everyone = targets.len() > NAMED_MAX;
+        if asks_everyone {
+            targets.clear();
+        }
         let request = ConfirmRequest {
-            everyone: named.is_some().then_some(true),
+            everyone: asks_everyone.then_some(true),
             number: (space.presence.own_counter(), self.serial),
-            targets: named.unwrap_or(targets).into_iter().take(TARGETS_MAX).map(Into::into).collect(),
+            targets: targets.into_iter().map(Into::into).collect(),
             documents,
             items: asking.is_some().then(|| space.items.fingerprint()),
             question: asking.map(|evidence| evidence.ask(now, space).into()),
