@@ -133,7 +133,7 @@ impl Embedded {
                 return Ok(self.shared.space(id));
             }
             if space.state == JoinState::Joined {
-                let status = self.shared.retry(timeout, || client.full_status()).await?;
+                let status = self.shared.retry(timeout, || client.status()).await?;
                 if status.first_syncs.iter().all(|unfinished| unfinished.space != id) {
                     return Ok(self.shared.space(id));
                 }

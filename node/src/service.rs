@@ -46,7 +46,6 @@ mod watch;
 mod write;
 
 pub use access::{Scope, Service};
-pub(crate) use batch::LineAnswer;
 pub use batch::{Batch, BatchItem, BatchOptions};
 pub(crate) use charter::issuer;
 pub use charter::retention::requested_policy;

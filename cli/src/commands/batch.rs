@@ -430,7 +430,8 @@ impl Tally {
         }
         if out.is_json() {
             let unit = if result.outcome.is_ok() { &self.unit } else { &Unit::default() };
-            self.printed.print(|| out.json_line(&unit.add_to(result)));
+            self.printed
+                .print(|| out.json_line(&unit.add_to(&BatchResult { replayed: false, ..result.clone() })));
         }
     }
 

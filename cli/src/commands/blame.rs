@@ -5,7 +5,7 @@ use std::io;
 
 use clap::Args;
 use starling_api::ExitCode as Exit;
-use starling_api::past::{BlameItem, BlameQuery, FullBlamePage, Writer, WrittenValue};
+use starling_api::past::{BlameItem, BlamePage, BlameQuery, Writer, WrittenValue};
 
 use crate::remote::reader::Reader;
 use crate::terminal::args::Global;
@@ -70,9 +70,8 @@ struct Printer {
 
 impl Printer {
     /// Prints one page and advances `query`. Returns true if another page follows.
-    fn page(&mut self, full: FullBlamePage, query: &mut BlameQuery, out: &mut Output) -> io::Result<bool> {
-        let page = full.page;
-        self.attested.extend(full.attested);
+    fn page(&mut self, page: BlamePage, query: &mut BlameQuery, out: &mut Output) -> io::Result<bool> {
+        self.attested.extend(page.attested);
         if out.is_json() && !self.begun {
             out.raw(&format!("{{\"heads\":{},\"items\":[", serde_json::to_string(&page.heads)?))?;
         }

@@ -2,12 +2,14 @@
 
 mod next_steps;
 
+use std::collections::BTreeSet;
 use std::io;
 
 use clap::Args;
+use serde::Serialize;
 use starling_api::ExitCode as Exit;
 use starling_api::document::{Conflict, ListQuery};
-use starling_api::past::{ConflictsQuery, DocumentConflict, WithWins};
+use starling_api::past::{ConflictsQuery, DocumentConflict};
 
 use crate::remote::connect::Session;
 use crate::terminal::args::Global;
@@ -33,6 +35,16 @@ pub(crate) struct ConflictsArgs {
     fail_if_any: bool,
 }
 
+/// One record of the output.
+#[derive(Serialize)]
+struct Line<'a> {
+    #[serde(flatten)]
+    item: &'a DocumentConflict,
+    /// The conflict's changes that were written with `--wins`.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    wins: BTreeSet<&'a String>,
+}
+
 pub(crate) async fn run(global: &Global, args: ConflictsArgs, out: &mut Output) -> Outcome {
     let session = Session::open(global)?;
     let space = session.space().await?;
@@ -40,14 +52,12 @@ pub(crate) async fn run(global: &Global, args: ConflictsArgs, out: &mut Output) 
     let mut found = 0;
     let mut first = Vec::new();
     loop {
-        let WithWins { conflicts: page, wins, .. } =
-            session.client.full_space_conflicts(&space, &query).await?;
+        let page = session.client.space_conflicts(&space, &query).await?;
         for item in &page.items {
             found += 1;
-            let mut item = WithWins::from(item);
-            let changes = item.conflicts.conflict.values.iter().filter_map(|value| value.change.as_ref());
-            item.wins = changes.filter(|change| wins.contains(*change)).cloned().collect();
-            print(&item, out)?;
+            let changes = item.conflict.values.iter().filter_map(|value| value.change.as_ref());
+            let wins = changes.filter(|change| page.wins.contains(*change)).collect();
+            print(&Line { item, wins }, out)?;
         }
         page.items.into_iter().for_each(|item| next_steps::select(&mut first, item));
         query.after = page.next;
@@ -96,11 +106,11 @@ fn by_file(conflict: &Conflict) -> Option<Vec<bundle_diff::Lines>> {
 }
 
 /// Prints a conflict as one JSON record, or as one line per value with the winner first.
-fn print(full: &WithWins<&DocumentConflict>, out: &mut Output) -> io::Result<()> {
+fn print(line: &Line<'_>, out: &mut Output) -> io::Result<()> {
     if out.is_json() {
-        return out.json_line(full);
+        return out.json_line(line);
     }
-    let item = full.conflicts;
+    let item = line.item;
     let doc = item.doc.as_str();
     let conflict = &item.conflict;
     let excerpts =
@@ -109,7 +119,7 @@ fn print(full: &WithWins<&DocumentConflict>, out: &mut Output) -> io::Result<()>
         let shown = if value.shown { "shown" } else { "hidden" };
         let author = value.author_name.clone().unwrap_or_else(|| out.id(&value.author));
         let written = value.value.as_ref().map_or_else(|| "(deleted)".to_owned(), ToString::to_string);
-        let wins = value.change.as_ref().is_some_and(|change| full.wins.contains(change));
+        let wins = value.change.as_ref().is_some_and(|change| line.wins.contains(change));
         if out.is_terminal() {
             out.pieces(&[
                 (None, doc),

@@ -2,10 +2,9 @@
 
 use clap::Args;
 use serde_json::Value;
-use starling_api::changes::ChangesQuery;
 use starling_api::client::{Read, ReadOptions};
 use starling_api::document::ListQuery;
-use starling_api::past::{Diff, DiffQuery, Difference, PatchOp};
+use starling_api::past::{Diff, DiffQuery, Difference, HistoryQuery, PatchOp};
 use starling_api::undo::SpaceDiffQuery;
 use starling_api::{Client, Code, ExitCode as Exit};
 
@@ -96,9 +95,8 @@ async fn latest(client: &Client, space: &str, doc: &str, out: &mut Output) -> Re
         .next("`starling ls` lists the documents"));
     };
     let heads = listed.heads.to_string();
-    let mut query = ChangesQuery::default();
-    query.changes = Some(heads.clone());
-    let changes = client.changes(space, Some(doc), &query).await?.items.into_iter().map(|change| change.item);
+    let query = HistoryQuery { changes: Some(heads.clone()), ..HistoryQuery::default() };
+    let changes = client.history(space, Some(doc), &query).await?.items.into_iter();
     let Some(last) = changes
         .max_by_key(|it| (it.writer.claimed_time.clone(), Some(&it.writer.author) == listed.author.as_ref()))
     else {

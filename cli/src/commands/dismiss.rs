@@ -107,10 +107,9 @@ async fn run_in_one(global: &Global, args: &DismissArgs, out: &mut Output) -> Ou
 
 /// Names the hosts whose overdue edits would be discarded, and fails unless the user agrees.
 async fn confirm_discarding(session: &Session, space: &str, key: Option<&AdminKey>) -> Result<(), Failure> {
-    let members = session.client.full_members(space).await?.items;
+    let members = session.client.members(space).await?.items;
     let is_own = |member: &Member| member.state == MemberState::Own;
-    let is_admin =
-        key.is_some() || members.iter().any(|full| is_own(&full.member) && full.member.role == Role::Admin);
+    let is_admin = key.is_some() || members.iter().any(|member| is_own(member) && member.role == Role::Admin);
     let overdue = Overdue::of(&members).warn(|member| is_admin || is_own(member));
     if overdue.is_empty() || prompt::ask("discard these edits, which may exist nowhere else")? == Some(true) {
         return Ok(());
@@ -120,10 +119,9 @@ async fn confirm_discarding(session: &Session, space: &str, key: Option<&AdminKe
 
 /// Warns of what is lost with the members that were written off.
 async fn report_write_off(session: &Session, space: &str, named: &[String]) -> Result<Overdue, Failure> {
-    let members = session.client.full_members(space).await?.items;
+    let members = session.client.members(space).await?.items;
     let keepers = session.client.retention(space).await?.keepers;
-    let is_gone =
-        |key: &String| members.iter().any(|full| full.member.key == *key && is_written_off(&full.member));
+    let is_gone = |key: &String| members.iter().any(|member| member.key == *key && is_written_off(member));
     if !keepers.is_empty() && keepers.iter().all(|keeper| is_gone(&keeper.key)) {
         note(&format!(
             "warning: every keeper is written off, so nothing is pruned or expires; name another with the command \

@@ -17,7 +17,7 @@ use starling_api::address::SOCKET_FILE;
 use starling_api::member::{Member, MemberList};
 use starling_api::peer::PeerList;
 use starling_api::space::Space;
-use starling_api::status::{FullStatus, Network, Status};
+use starling_api::status::{Network, Status};
 use starling_api::{Client, ClientError, ExitCode as Exit, NodeAddress};
 
 use crate::fleet::targets::Target;
@@ -129,7 +129,7 @@ async fn running(
 ) -> Result<Report, Failure> {
     let address = session.address;
     let client = session.client.with_request_time_max(time_max);
-    let (FullStatus { status, network, .. }, took, peers) = match summary(&client).await {
+    let (status, took, peers) = match summary(&client).await {
         Ok(summary) => summary,
         Err(ClientError::TimedOut { .. }) => {
             let message = format!("{address} accepts connections but did not respond within {time_max:?}");
@@ -150,14 +150,13 @@ async fn running(
     let mut spaces = Vec::new();
     for space in &status.spaces {
         // A space that is still being joined has no member list.
-        let members = client.full_expected_members(&space.id).await.unwrap_or_default().items.into_iter();
-        let items =
-            members.map(|full| Member { in_sync: health::is_in_sync(&full), ..full.member }).collect();
-        spaces.push((space, MemberList { items }));
+        let members = client.expected_members(&space.id).await.unwrap_or_default().items.into_iter();
+        let items = members.map(|member| Member { in_sync: health::is_in_sync(&member), ..member }).collect();
+        spaces.push((space, MemberList { items, has: None }));
     }
     let node = RunningNode {
         status: &status,
-        network: network.unwrap_or_default(),
+        network: status.network.clone().unwrap_or_default(),
         spaces,
         peers,
         mdns: mdns_enabled(&client).await,
@@ -227,9 +226,9 @@ async fn unresponsive(node: Check, address: &NodeAddress, asked: Vec<Target>, pr
 }
 
 /// Fetches the node's status and peers, and times the status request.
-async fn summary(client: &Client) -> Result<(FullStatus, Duration, PeerList), ClientError> {
+async fn summary(client: &Client) -> Result<(Status, Duration, PeerList), ClientError> {
     let began = Instant::now();
-    let status = client.full_status().await?;
+    let status = client.status().await?;
     let took = began.elapsed();
     Ok((status, took, client.peers().await?))
 }

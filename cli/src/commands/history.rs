@@ -7,9 +7,8 @@ use std::io;
 
 use clap::Args;
 use starling_api::ExitCode as Exit;
-use starling_api::changes::{AnnotatedChange, ChangesPage, ChangesQuery};
 use starling_api::charter::{KeptRun, LateChanges, LateQuery};
-use starling_api::past::ChangeItem;
+use starling_api::past::{ChangeItem, HistoryPage, HistoryQuery};
 use starling_api::retention::OldestVersion;
 
 use crate::remote::reader::Reader;
@@ -60,13 +59,14 @@ pub(crate) struct HistoryArgs {
 
 impl HistoryArgs {
     /// Returns the query for the first page.
-    pub(crate) fn query(&self) -> ChangesQuery {
-        let mut query = ChangesQuery::default();
-        query.author = self.author.clone();
-        query.since.clone_from(&self.since);
-        query.prefix = self.prefix.clone();
-        query.unit = self.unit.clone();
-        query
+    pub(crate) fn query(&self) -> HistoryQuery {
+        HistoryQuery {
+            author: self.author.clone(),
+            since: self.since.clone(),
+            prefix: self.prefix.clone(),
+            unit: self.unit.clone(),
+            ..HistoryQuery::default()
+        }
     }
 
     /// Returns true if the listing may leave out changes between those that it has.
@@ -115,21 +115,21 @@ impl Printer {
     }
 
     /// Sets the page size in `query`. Returns true if another page is needed.
-    pub(crate) fn wants_page(&self, query: &mut ChangesQuery) -> bool {
+    pub(crate) fn wants_page(&self, query: &mut HistoryQuery) -> bool {
         query.limit = u32::try_from(self.left.min(PAGE_ITEMS)).ok();
         !self.ended && self.left > 0
     }
 
     pub(crate) fn page(
         &mut self,
-        page: ChangesPage,
-        query: &mut ChangesQuery,
+        page: HistoryPage,
+        query: &mut HistoryQuery,
         out: &mut Output,
     ) -> io::Result<()> {
         for change in page.items.into_iter().take(usize::try_from(self.left).unwrap_or(usize::MAX)) {
             self.left -= 1;
             self.item(&change, out)?;
-            note_late(&change.item, &self.late, out)?;
+            note_late(&change, &self.late, out)?;
             self.seen += 1;
         }
         self.ended = page.next.is_none();
@@ -138,11 +138,11 @@ impl Printer {
         out.flush()
     }
 
-    fn item(&self, change: &AnnotatedChange, out: &mut Output) -> io::Result<()> {
-        let AnnotatedChange { item, message, unit, token, wins, .. } = change;
+    fn item(&self, item: &ChangeItem, out: &mut Output) -> io::Result<()> {
+        let ChangeItem { message, unit, token, wins, .. } = item;
         if out.is_json() {
             out.raw(if self.seen == 0 { "{\"items\":[" } else { "," })?;
-            return out.raw(&serde_json::to_string(change)?);
+            return out.raw(&serde_json::to_string(item)?);
         }
         let did: Vec<_> = words(item).collect();
         let time = item.writer.claimed_time.clone().unwrap_or_default();

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use starling_api::ExitCode as Exit;
 use starling_api::space::{JoinState, Joined};
-use starling_api::status::{FreshnessState, FullStatus, SyncProgress};
+use starling_api::status::{FreshnessState, Status, SyncProgress};
 
 use crate::fleet::progress;
 use crate::fleet::progress::describe_progress;
@@ -119,8 +119,8 @@ async fn follow_first_sync(
     let mut explained = BTreeSet::new();
     loop {
         let asked = Instant::now();
-        let full = session.client.full_status().await?;
-        let progress = full.first_syncs.iter().find(|progress| progress.space == joined.space).cloned();
+        let status = session.client.status().await?;
+        let progress = status.first_syncs.iter().find(|progress| progress.space == joined.space).cloned();
         let space = session.client.space(&joined.space).await?;
         joined.state = space.state;
         check_refusal(space.join_refused.filter(|_| space.state == JoinState::Joining))?;
@@ -128,7 +128,7 @@ async fn follow_first_sync(
         else {
             return Ok(progress);
         };
-        if time_max.is_none() && is_stopped_by_quota(&full, unfinished) {
+        if time_max.is_none() && is_stopped_by_quota(&status, unfinished) {
             return Err(Failure::new(Exit::TryLater, "space-full", "the first sync cannot finish")
                 .because(format!(
                     "the space has used up its quota on this node, at {}",
@@ -136,10 +136,10 @@ async fn follow_first_sync(
                 ))
                 .next("restart the node with a larger --space-quota; it then continues"));
         }
-        if unfinished.total.is_none() && (joined.state == JoinState::Joining || full.status.peers == 0) {
-            indicator.suspend(|| explain_failed_dials(&full, ticket, &mut explained));
+        if unfinished.total.is_none() && (joined.state == JoinState::Joining || status.peers == 0) {
+            indicator.suspend(|| explain_failed_dials(&status, ticket, &mut explained));
         }
-        let line = format!("syncing: {}{}", describe_progress(unfinished), awaited(&full, unfinished));
+        let line = format!("syncing: {}{}", describe_progress(unfinished), awaited(&status, unfinished));
         if indicator.is_hidden() && began.elapsed() >= next_line {
             note(&line);
             next_line = began.elapsed() + LINE_INTERVAL;
@@ -151,9 +151,9 @@ async fn follow_first_sync(
 }
 
 /// Says what a node that has all known changes still waits for.
-fn awaited(full: &FullStatus, progress: &SyncProgress) -> String {
+fn awaited(status: &Status, progress: &SyncProgress) -> String {
     let has_all = progress.total.is_some_and(|total| progress.changes >= total);
-    let freshness = full.freshness.iter().find(|freshness| freshness.space == progress.space);
+    let freshness = status.freshness.iter().find(|freshness| freshness.space == progress.space);
     match freshness.filter(|freshness| has_all && freshness.state == FreshnessState::Waiting) {
         Some(freshness) => format!(
             "; waiting for {} to confirm that these are all (warning `not-synced` in `starling status`)",
@@ -164,16 +164,16 @@ fn awaited(full: &FullStatus, progress: &SyncProgress) -> String {
 }
 
 /// Prints why each seed cannot be reached, except those that were already `explained`.
-fn explain_failed_dials(full: &FullStatus, ticket: &str, explained: &mut BTreeSet<Vec<String>>) {
+fn explain_failed_dials(status: &Status, ticket: &str, explained: &mut BTreeSet<Vec<String>>) {
     let is_first = explained.is_empty();
-    for dial in full.network.iter().flat_map(|network| &network.dial_failures) {
+    for dial in status.network.iter().flat_map(|network| &network.dial_failures) {
         if dial.seed && explained.insert(dial.addresses.clone()) {
             note(&format!("cannot connect: {}", dial.reason));
         }
     }
     // Containers on different hosts often have the same private address. The node takes such a seed for itself.
     for address in join_targets(ticket).unwrap_or_default().into_iter().map(|target| target.address) {
-        let is_own = full.status.listen.iter().any(|own| own.split("/p2p/").next() == Some(address.as_str()));
+        let is_own = status.listen.iter().any(|own| own.split("/p2p/").next() == Some(address.as_str()));
         if is_own && explained.insert(vec![address.clone()]) {
             note(&format!("cannot connect: {address}: this is the node's own address"));
         }
@@ -188,10 +188,10 @@ fn explain_failed_dials(full: &FullStatus, ticket: &str, explained: &mut BTreeSe
 
 /// Returns true if the quota is used up and changes may be missing. The last response of a complete sync can use it up
 /// too, and the join then only awaits a heartbeat.
-fn is_stopped_by_quota(full: &FullStatus, progress: &SyncProgress) -> bool {
-    let space = full.status.spaces.iter().find(|space| space.id == progress.space);
+fn is_stopped_by_quota(status: &Status, progress: &SyncProgress) -> bool {
+    let space = status.spaces.iter().find(|space| space.id == progress.space);
     let is_full = space.is_some_and(|space| space.bytes_max.is_some_and(|quota| space.bytes >= quota));
-    let is_confirmed = full
+    let is_confirmed = status
         .freshness
         .iter()
         .any(|copy| copy.space == progress.space && copy.state == FreshnessState::Confirmed);

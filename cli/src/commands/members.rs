@@ -10,7 +10,7 @@ use std::io;
 
 use clap::Args;
 use starling_api::ExitCode as Exit;
-use starling_api::member::{FullMember, MemberState};
+use starling_api::member::{Member, MemberState};
 
 use crate::fleet::table::{print_all_columns, rights};
 use crate::fleet::{health, lag, overdue};
@@ -56,18 +56,17 @@ pub(crate) async fn run(global: &Global, args: MembersArgs, out: &mut Output) ->
         return has::run(&session.client, &space, &args, out).await;
     }
     if out.is_terminal() && !out.is_json() {
-        lag::measure(&session.client, &space, &session.client.full_expected_members(&space).await?.items)
-            .await;
+        lag::measure(&session.client, &space, &session.client.expected_members(&space).await?.items).await;
     }
-    let mut list = session.client.full_members(&space).await?;
+    let mut list = session.client.members(&space).await?;
     if let Some(state) = &args.state {
-        list.items.retain(|full| full.member.state.name() == state);
+        list.items.retain(|member| member.state.name() == state);
     }
     if out.is_json() {
         out.json(&list)?;
     } else if out.is_terminal() && !args.verbose {
         // A gone member stays in the table if it has overdue edits, because they may exist nowhere else.
-        let is_folded = |full: &mut FullMember| full.gone && full.overdue.is_none() && args.state.is_none();
+        let is_folded = |member: &mut Member| member.gone && member.overdue.is_none() && args.state.is_none();
         let gone = list.items.extract_if(.., is_folded).count();
         print_summary(&list.items, out)?;
         if gone > 0 {
@@ -85,8 +84,8 @@ pub(crate) async fn run(global: &Global, args: MembersArgs, out: &mut Output) ->
 }
 
 /// A member's state, for a terminal.
-fn state(FullMember { member, gone, .. }: &FullMember) -> String {
-    if *gone {
+fn state(member: &Member) -> String {
+    if member.gone {
         "gone".to_owned()
     } else if health::is_written_off(member) {
         "written off".to_owned()
@@ -98,16 +97,15 @@ fn state(FullMember { member, gone, .. }: &FullMember) -> String {
 }
 
 /// Prints the table for a terminal.
-fn print_summary(members: &[FullMember], out: &mut Output) -> io::Result<()> {
-    let row = |full: &FullMember| {
-        let member = &full.member;
+fn print_summary(members: &[Member], out: &mut Output) -> io::Result<()> {
+    let row = |member: &Member| {
         let is_heard = member.age_ms.is_some() && member.state != MemberState::Own;
-        let sync = health::sync(full).or(is_heard.then(|| "unknown".to_owned()));
-        let overdue = full.overdue.map(|edits| crate::terminal::format::counted(edits, "overdue edit"));
+        let sync = health::sync(member).or(is_heard.then(|| "unknown".to_owned()));
+        let overdue = member.overdue.map(|edits| crate::terminal::format::counted(edits, "overdue edit"));
         vec![
-            format!("{} {}", health::of(full).mark(), member.name),
-            rights(full, out),
-            state(full),
+            format!("{} {}", health::of(member).mark(), member.name),
+            rights(member, out),
+            state(member),
             Vec::from_iter(sync.into_iter().chain(overdue)).join(", "),
             health::round_trip(member),
             member.version.clone().unwrap_or_default(),
@@ -115,8 +113,7 @@ fn print_summary(members: &[FullMember], out: &mut Output) -> io::Result<()> {
         ]
     };
     // Commands need the key to tell members of one name apart.
-    let are_names_unique =
-        BTreeSet::from_iter(members.iter().map(|it| &it.member.name)).len() == members.len();
+    let are_names_unique = BTreeSet::from_iter(members.iter().map(|it| &it.name)).len() == members.len();
     let spare: &[&str] =
         if are_names_unique { &["key", "version", "ping"] } else { &["version", "ping", "role"] };
     let rows = Vec::from_iter(members.iter().map(row));

@@ -172,7 +172,7 @@ impl Health {
 }
 
 fn is_joining(error: &ClientError) -> bool {
-    matches!(error, ClientError::Refused(problem) if problem.is_while_joining())
+    matches!(error, ClientError::Refused(problem) if problem.joining)
 }
 
 async fn check(command: &str, time_max: Duration) -> Result<(), String> {

@@ -124,11 +124,11 @@ pub(crate) async fn run(global: &Global, args: SpaceArgs, out: &mut Output) -> O
             };
             let space = session.client.space(&wanted).await?;
             let members = if space.prefix.is_some() {
-                session.client.full_members(&space.id).await?.items
+                session.client.members(&space.id).await?.items
             } else {
                 Vec::new()
             };
-            let own = members.into_iter().find(|full| full.member.state == MemberState::Own);
+            let own = members.into_iter().find(|member| member.state == MemberState::Own);
             print_one(&space, &own.map(|own| own.rights).unwrap_or_default(), out)?;
         }
         SpaceCommand::Leave(args) => leave(&open()?, &args, out).await?,

@@ -15,11 +15,10 @@ use std::io;
 use clap::Args;
 use serde::Serialize;
 use starling_api::ExitCode as Exit;
-use starling_api::member::{FullMember, MemberState};
+use starling_api::member::{Member, MemberState};
 use starling_api::retention::Usage;
 use starling_api::space::Space;
-use starling_api::status::{Distance, FullStatus, Network, Status, StoreStatus};
-use starling_api::status::{FreshnessState, SpaceFreshness};
+use starling_api::status::{Distance, FreshnessState, Network, SpaceFreshness, Status, StoreStatus};
 
 use crate::fleet::progress::{condition, describe_progress, missing_answers};
 use crate::fleet::{progress, table};
@@ -67,7 +66,7 @@ struct Fleet {
     /// The space's name.
     name: String,
     /// Sorted by name, then key.
-    members: Vec<FullMember>,
+    members: Vec<Member>,
 }
 
 pub(crate) async fn run(global: &Global, args: StatusArgs, out: &mut Output) -> Outcome {
@@ -87,7 +86,7 @@ pub(crate) async fn run(global: &Global, args: StatusArgs, out: &mut Output) -> 
             return Ok(Exit::Done);
         }
     };
-    let status = session.client.full_status().await?;
+    let status = session.client.status().await?;
     if is_summary {
         return screen::show(&session.client, &status, args.all, out).await.map(|()| Exit::Done);
     }
@@ -95,9 +94,9 @@ pub(crate) async fn run(global: &Global, args: StatusArgs, out: &mut Output) -> 
         print(&status, args.all, out)?;
         return Ok(Exit::Done);
     }
-    let mut fleet = Vec::with_capacity(status.status.spaces.len());
-    for space in &status.status.spaces {
-        let members = session.client.full_members(&space.id).await?.items;
+    let mut fleet = Vec::with_capacity(status.spaces.len());
+    for space in &status.spaces {
+        let members = session.client.members(&space.id).await?.items;
         fleet.push(Fleet { space: space.id.clone(), name: space.name.clone(), members });
     }
     if out.is_json() {
@@ -117,11 +116,10 @@ pub(crate) async fn run(global: &Global, args: StatusArgs, out: &mut Output) -> 
     Ok(Exit::Done)
 }
 
-fn print(full: &FullStatus, all: bool, out: &mut Output) -> io::Result<()> {
+fn print(status: &Status, all: bool, out: &mut Output) -> io::Result<()> {
     if out.is_json() {
-        return out.json(full);
+        return out.json(status);
     }
-    let status = &full.status;
     out.fields([
         ("name", Some(status.name.clone())),
         ("version", Some(status.version.clone())),
@@ -136,19 +134,19 @@ fn print(full: &FullStatus, all: bool, out: &mut Output) -> io::Result<()> {
     let listed_max = if out.is_terminal() { SPACES_LISTED_MAX } else { SPACES_PIPED_MAX };
     if all || status.spaces.len() <= listed_max {
         print_spaces(&status.spaces, out)?;
-        print_usage(full, out)?;
+        print_usage(status, out)?;
         print_lag(status, out)?;
     } else {
-        print_totals(full, out)?;
+        print_totals(status, out)?;
     }
-    unconfirmed::print_fields(&unconfirmed::without_member_in_sync(full), out)?;
-    print_first_syncs(full, if all { usize::MAX } else { SPACES_LISTED_MAX }, out)?;
-    print_freshness(full, all || status.spaces.len() <= listed_max, out)?;
-    print_hosts(full, out)?;
-    if let Some(network) = &full.network {
+    unconfirmed::print_fields(&unconfirmed::without_member_in_sync(status), out)?;
+    print_first_syncs(status, if all { usize::MAX } else { SPACES_LISTED_MAX }, out)?;
+    print_freshness(status, all || status.spaces.len() <= listed_max, out)?;
+    print_hosts(status, out)?;
+    if let Some(network) = &status.network {
         out.fields([("proxy", network.proxy.clone()), ("traffic", Some(traffic(network, out)))])?;
     }
-    for growing in &full.growing {
+    for growing in &status.growing {
         let space =
             status.spaces.iter().find(|space| space.id == growing.space).map_or("", |space| &space.name);
         let rate = bytes(growing.bytes_per_day as f64);
@@ -201,7 +199,7 @@ fn print_stopped(status: &StoppedStatus, out: &mut Output) -> io::Result<()> {
         ("peer id", status.peer_id.clone()),
         ("store", Some(store(&status.store, out))),
     ])?;
-    print_spaces(&Vec::from_iter(status.spaces.iter().map(|it| it.space.clone())), out)?;
+    print_spaces(&status.spaces, out)?;
     unconfirmed::print_fields(&status.spaces, out)
 }
 
@@ -224,12 +222,12 @@ fn print_spaces(spaces: &[Space], out: &mut Output) -> io::Result<()> {
 }
 
 /// Prints one line for all spaces.
-fn print_totals(full: &FullStatus, out: &mut Output) -> io::Result<()> {
-    let spaces = &full.status.spaces;
+fn print_totals(status: &Status, out: &mut Output) -> io::Result<()> {
+    let spaces = &status.spaces;
     let sum = |count: fn(&Space) -> u64| spaces.iter().map(count).sum::<u64>();
     let documents = counted(sum(|space| space.documents), "document");
     let changes = counted(sum(|space| space.changes), "change");
-    let prunable = full.usage.iter().filter(|usage| needs_retention(usage)).count();
+    let prunable = status.usage.iter().filter(|usage| needs_retention(usage)).count();
     out.fields([(
         "spaces",
         Some(format!("{} with {documents} and {changes}; --all lists them", spaces.len())),
@@ -243,8 +241,8 @@ fn print_totals(full: &FullStatus, out: &mut Output) -> io::Result<()> {
 }
 
 /// Prints the last confirmation of each space, or only the oldest.
-fn print_freshness(full: &FullStatus, all: bool, out: &mut Output) -> io::Result<()> {
-    let mut spaces = Vec::from_iter(full.status.spaces.iter().zip(&full.freshness));
+fn print_freshness(status: &Status, all: bool, out: &mut Output) -> io::Result<()> {
+    let mut spaces = Vec::from_iter(status.spaces.iter().zip(&status.freshness));
     if !all {
         spaces.sort_by_key(|(_, freshness)| std::cmp::Reverse(freshness.age_ms.unwrap_or(u64::MAX)));
         spaces.truncate(1);
@@ -274,22 +272,22 @@ fn describe_freshness(freshness: &SpaceFreshness) -> String {
     }
 }
 
-fn print_first_syncs(full: &FullStatus, listed_max: usize, out: &mut Output) -> io::Result<()> {
-    for progress in full.first_syncs.iter().take(listed_max) {
-        let space = full.status.spaces.iter().find(|space| space.id == progress.space);
+fn print_first_syncs(status: &Status, listed_max: usize, out: &mut Output) -> io::Result<()> {
+    for progress in status.first_syncs.iter().take(listed_max) {
+        let space = status.spaces.iter().find(|space| space.id == progress.space);
         let name = space.map_or(progress.space.as_str(), |space| space.name.as_str());
         out.fields([("first sync", Some(format!("{name}: {}", describe_progress(progress))))])?;
     }
-    let more = full.first_syncs.len().saturating_sub(listed_max);
+    let more = status.first_syncs.len().saturating_sub(listed_max);
     out.fields([("first sync", (more > 0).then(|| format!("and {more} more; --all lists them")))])
 }
 
 /// Prints the number of live hosts, and a line for each of the others.
-fn print_hosts(full: &FullStatus, out: &mut Output) -> io::Result<()> {
-    let is_metered = full.network.as_ref().is_some_and(|network| network.metered);
-    let is_leaf = is_metered || full.network.as_ref().is_some_and(|network| network.leaf);
+fn print_hosts(status: &Status, out: &mut Output) -> io::Result<()> {
+    let is_metered = status.network.as_ref().is_some_and(|network| network.metered);
+    let is_leaf = is_metered || status.network.as_ref().is_some_and(|network| network.leaf);
     let (ignored, followed): (Vec<_>, Vec<_>) =
-        full.hosts.iter().partition(|host| is_leaf && host.state == MemberState::Unknown);
+        status.hosts.iter().partition(|host| is_leaf && host.state == MemberState::Unknown);
     let absent = Vec::from_iter(followed.iter().filter(|host| host.state != MemberState::Alive));
     let mut summary = format!(
         "{} of {} alive",
@@ -300,7 +298,7 @@ fn print_hosts(full: &FullStatus, out: &mut Output) -> io::Result<()> {
         let node = if is_metered { "metered node" } else { "leaf" };
         summary += &format!("; this {node} does not follow {} more", ignored.len());
     }
-    out.fields([("hosts", (!full.hosts.is_empty()).then_some(summary))])?;
+    out.fields([("hosts", (!status.hosts.is_empty()).then_some(summary))])?;
     for host in absent.iter().take(HOSTS_LISTED_MAX) {
         let since = host.since_ms.map(|since| format!(" for {}", age(since))).unwrap_or_default();
         out.fields([(
@@ -308,9 +306,11 @@ fn print_hosts(full: &FullStatus, out: &mut Output) -> io::Result<()> {
             Some(format!("{}: {}{since}, in {}", host.name, host.state, counted(host.spaces, "space"))),
         )])?;
     }
-    let spaces = full.status.spaces.len() as u64;
-    for hub in
-        full.hosts.iter().filter(|host| host.hub && host.state == MemberState::Alive && host.spaces < spaces)
+    let spaces = status.spaces.len() as u64;
+    for hub in status
+        .hosts
+        .iter()
+        .filter(|host| host.hub && host.state == MemberState::Alive && host.spaces < spaces)
     {
         out.fields([(
             "host",
@@ -322,9 +322,9 @@ fn print_hosts(full: &FullStatus, out: &mut Output) -> io::Result<()> {
 }
 
 /// Prints the contents of the store for each space.
-fn print_usage(full: &FullStatus, out: &mut Output) -> io::Result<()> {
-    for usage in &full.usage {
-        let space = full.status.spaces.iter().find(|space| space.id == usage.space);
+fn print_usage(status: &Status, out: &mut Output) -> io::Result<()> {
+    for usage in &status.usage {
+        let space = status.spaces.iter().find(|space| space.id == usage.space);
         let name = space.map_or(usage.space.as_str(), |space| space.name.as_str());
         let hint = format!(
             "{name} is mostly history; if 30 days of it are enough, an admin can run `starling space retention 30d`"

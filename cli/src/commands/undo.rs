@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use starling_api::changes::ChangesQuery;
+use starling_api::past::HistoryQuery;
 use starling_api::undo::Undo;
 use starling_api::{Client, ExitCode as Exit};
 
@@ -172,7 +172,7 @@ async fn find_changes(
     args: &UndoArgs,
 ) -> Result<BTreeMap<String, Vec<String>>, Failure> {
     let mut found = Vec::new();
-    let mut query = ChangesQuery::default();
+    let mut query = HistoryQuery::default();
     let mut by_document = BTreeMap::<_, Vec<_>>::new();
     if prefixes.is_empty() {
         return Ok(by_document);
@@ -182,8 +182,8 @@ async fn find_changes(
     // The node narrows an empty prefix to that of the caller's token.
     query.prefix = args.doc.is_none().then(|| args.prefix.clone().unwrap_or_default());
     let is_pruned = loop {
-        let page = client.changes(space, args.doc.as_deref(), &query).await?;
-        found.extend(page.items.into_iter().map(|change| (change.item.doc, change.item.writer.change)));
+        let page = client.history(space, args.doc.as_deref(), &query).await?;
+        found.extend(page.items.into_iter().map(|change| (change.doc, change.writer.change)));
         query.after = page.next;
         if query.after.is_none() {
             break page.pruned.is_some();

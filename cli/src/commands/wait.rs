@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, builder::ArgPredicate};
 use futures::{StreamExt as _, stream};
 use starling_api::ExitCode as Exit;
-use starling_api::member::{FullWaited, Holder, Nodes, Wait, WaitQuery};
+use starling_api::member::{Holder, Nodes, Wait, Waited};
 
 use crate::remote::across;
 use crate::remote::connect::Session;
@@ -82,12 +82,7 @@ pub(crate) async fn run(global: &Global, args: WaitArgs, out: &mut Output) -> Ou
     .await
 }
 
-async fn wait(
-    session: &Session,
-    space: &str,
-    args: &WaitArgs,
-    timeout: Duration,
-) -> Result<FullWaited, Failure> {
+async fn wait(session: &Session, space: &str, args: &WaitArgs, timeout: Duration) -> Result<Waited, Failure> {
     if !args.members.is_empty() {
         return group::wait(session, space, args, timeout).await;
     }
@@ -95,9 +90,9 @@ async fn wait(
     let wait = Wait { doc: args.doc.clone(), nodes: args.nodes, timeout_ms };
     loop {
         let asked = Instant::now();
-        let answer = session.client.full_wait(space, &wait, &WaitQuery::default()).await?;
+        let answer = session.client.wait(space, &wait).await?;
         requests -= 1;
-        if answer.waited.satisfied
+        if answer.satisfied
             || requests == 0
             || (answer.problem.is_some() && is_final(asked, Duration::from_millis(timeout_ms)))
         {
@@ -106,10 +101,9 @@ async fn wait(
     }
 }
 
-fn report(answer: &FullWaited, args: &WaitArgs, out: &mut Output) -> Outcome {
-    print(answer, out)?;
-    let waited = &answer.waited;
-    if !args.members.is_empty() && answer.problem.is_none() {
+fn report(waited: &Waited, args: &WaitArgs, out: &mut Output) -> Outcome {
+    print(waited, out)?;
+    if !args.members.is_empty() && waited.problem.is_none() {
         return group::report(waited, args, out);
     }
     if waited.satisfied {
@@ -121,7 +115,7 @@ fn report(answer: &FullWaited, args: &WaitArgs, out: &mut Output) -> Outcome {
         return Ok(Exit::Done);
     }
     out.flush()?;
-    if let Some(problem) = &answer.problem {
+    if let Some(problem) = &waited.problem {
         return Err(undelivered("some changes are not delivered", problem));
     }
     let what = format!("too few nodes have the changes: {}, required: {}", waited.holders.len(), args.nodes);
@@ -130,9 +124,9 @@ fn report(answer: &FullWaited, args: &WaitArgs, out: &mut Output) -> Outcome {
 
 /// A member is also missing if this node has not fetched its changes, which needs another remedy.
 async fn with_own_lag(failure: Failure, session: &Session, space: &str) -> Failure {
-    let members = session.client.full_expected_members(space).await.unwrap_or_default().items.into_iter();
+    let members = session.client.expected_members(space).await.unwrap_or_default().items.into_iter();
     let ahead = Vec::from_iter(
-        members.filter(|full| full.ahead).map(|full| Holder { key: full.member.key, name: full.member.name }),
+        members.filter(|member| member.ahead).map(|member| Holder { key: member.key, name: member.name }),
     );
     if ahead.is_empty() {
         return failure;
@@ -149,12 +143,11 @@ fn divided(timeout: Duration, request_time_max: Duration) -> (u128, u64) {
     (requests, u64::try_from(timeout.as_millis().div_ceil(requests)).unwrap_or(u64::MAX))
 }
 
-fn print(answer: &FullWaited, out: &mut Output) -> io::Result<()> {
+fn print(waited: &Waited, out: &mut Output) -> io::Result<()> {
     if out.is_json() {
-        return out.json(answer);
+        return out.json(waited);
     }
-    let waited = &answer.waited;
-    if out.is_terminal() && (answer.problem.is_some() || waited.holders.is_empty()) {
+    if out.is_terminal() && (waited.problem.is_some() || waited.holders.is_empty()) {
         return Ok(());
     }
     if out.is_terminal() {

@@ -1,13 +1,13 @@
 //! A member's state in a few words, for `status`, `members` and `top` on a terminal.
 
-use starling_api::member::{FullMember, LagState, Member, MemberState};
+use starling_api::member::{LagState, Member, MemberState};
 
 use crate::terminal::format::about;
 use crate::terminal::output::Health;
 
-pub(crate) fn of(full: &FullMember) -> Health {
-    match full.member.state {
-        MemberState::Alive if is_in_sync(full) == Some(false) => Health::Doubtful,
+pub(crate) fn of(member: &Member) -> Health {
+    match member.state {
+        MemberState::Alive if is_in_sync(member) == Some(false) => Health::Doubtful,
         state => of_state(state),
     }
 }
@@ -37,13 +37,13 @@ pub(crate) fn state(state: MemberState, since_ms: Option<u64>) -> String {
 }
 
 /// Whether a member differs from this node by no more than writes in flight, if that is known.
-pub(crate) fn is_in_sync(full: &FullMember) -> Option<bool> {
-    full.lag.map(|lag| lag.state == LagState::InSync)
+pub(crate) fn is_in_sync(member: &Member) -> Option<bool> {
+    member.lag.map(|lag| lag.state == LagState::InSync)
 }
 
 /// The node's verdict on a member's data, in words.
-pub(crate) fn sync(full: &FullMember) -> Option<String> {
-    let lag = full.lag?;
+pub(crate) fn sync(member: &Member) -> Option<String> {
+    let lag = member.lag?;
     let state = match lag.state {
         LagState::InSync => "in sync",
         LagState::Behind => "behind",
@@ -95,9 +95,9 @@ mod tests {
             let report =
                 json!({"key": "k", "name": "b", "role": "writer", "connected": true, "in_sync": false});
             fields.as_object_mut().unwrap().extend(report.as_object().unwrap().clone());
-            let mut full: FullMember = serde_json::from_value(fields).unwrap();
-            full.lag = Lag::judge(&full, Some(10));
-            assert_eq!(sync(&full).as_deref(), expected);
+            let mut member: Member = serde_json::from_value(fields).unwrap();
+            member.lag = Lag::judge(&member, Some(10));
+            assert_eq!(sync(&member).as_deref(), expected);
         }
     }
 }

@@ -2,7 +2,7 @@
 //! replace it.
 
 use starling_api::document::ListQuery;
-use starling_api::member::{FullMember, Holder, IN_FLIGHT_MAX_MS, MemberState, Nodes, Wait};
+use starling_api::member::{Holder, IN_FLIGHT_MAX_MS, Member, MemberState, Nodes, Wait};
 use starling_api::{Client, ClientError};
 
 /// Most live members that a summary compares with.
@@ -16,24 +16,25 @@ const ROUND_TRIPS: u64 = 8;
 const TIMEOUT_MAX_MS: u64 = 5_000;
 
 /// Measures the lag of every live member, unless all are known to be equal.
-pub(crate) async fn measure(client: &Client, space: &str, members: &[FullMember]) {
-    if alive(members).any(|full| full.member.in_sync != Some(true)) {
+pub(crate) async fn measure(client: &Client, space: &str, members: &[Member]) {
+    if alive(members).any(|member| member.in_sync != Some(true)) {
         ask(client, space, None, members).await;
     }
 }
 
 /// Lists the members that are expected back, with a lag that was measured just now unless the space is large.
-pub(crate) async fn current(client: &Client, space: &str) -> Result<Vec<FullMember>, ClientError> {
-    let mut members = client.full_expected_members(space).await?.items;
+pub(crate) async fn current(client: &Client, space: &str) -> Result<Vec<Member>, ClientError> {
+    let mut members = client.expected_members(space).await?.items;
     if alive(&members).count() <= COMPARED_MAX {
         measure(client, space, &members).await;
-        return Ok(client.full_expected_members(space).await?.items);
+        return Ok(client.expected_members(space).await?.items);
     }
     // The difference in a report that has just arrived may be writes in flight.
-    for FullMember { member, lag, .. } in &mut members {
+    for member in &mut members {
         let is_recent = member.state == MemberState::Alive && member.age_ms < Some(IN_FLIGHT_MAX_MS);
         if is_recent && member.in_sync == Some(false) {
-            (member.in_sync, *lag) = (None, None);
+            member.in_sync = None;
+            member.lag = None;
         }
     }
     Ok(members)
@@ -42,10 +43,10 @@ pub(crate) async fn current(client: &Client, space: &str) -> Result<Vec<FullMemb
 /// Updates the node's figures for a live view. In a large space it waits for one document, whose confirmations show
 /// which members are equal and cost no reconciliation.
 pub(crate) async fn refresh(client: &Client, space: &str) -> Result<(), ClientError> {
-    let members = client.full_expected_members(space).await?.items;
+    let members = client.expected_members(space).await?.items;
     if alive(&members).count() <= REPEATEDLY_COMPARED_MAX {
         measure(client, space, &members).await;
-    } else if alive(&members).any(|full| full.member.in_sync.is_none() && !full.keeps_up) {
+    } else if alive(&members).any(|member| member.in_sync.is_none() && !member.keeps_up) {
         let first = ListQuery { limit: Some(1), ..ListQuery::default() };
         let doc = client.documents(space, &first).await?.items.pop().map(|document| document.name);
         ask(client, space, doc, &members).await;
@@ -53,8 +54,8 @@ pub(crate) async fn refresh(client: &Client, space: &str) -> Result<(), ClientEr
     Ok(())
 }
 
-fn alive(members: &[FullMember]) -> impl Iterator<Item = &FullMember> {
-    members.iter().filter(|full| full.member.state == MemberState::Alive)
+fn alive(members: &[Member]) -> impl Iterator<Item = &Member> {
+    members.iter().filter(|member| member.state == MemberState::Alive)
 }
 
 /// Waits briefly for the live members, and returns those that confirm. If the node refuses, as for a token with a
@@ -63,9 +64,9 @@ pub(crate) async fn ask(
     client: &Client,
     space: &str,
     doc: Option<String>,
-    members: &[FullMember],
+    members: &[Member],
 ) -> Vec<Holder> {
-    let round_trip = alive(members).filter_map(|full| full.member.round_trip_ms).max().unwrap_or(0);
+    let round_trip = alive(members).filter_map(|member| member.round_trip_ms).max().unwrap_or(0);
     let count = alive(members).count() as u32;
     let base_ms = TIMEOUT_MS + MEMBER_TIME_MS * u64::from(count);
     let timeout_ms = round_trip.saturating_mul(ROUND_TRIPS).saturating_add(base_ms).min(TIMEOUT_MAX_MS);

@@ -4,7 +4,7 @@
 //! fingerprints show it.
 
 use serde::Serialize;
-use starling_api::member::{FullMember, Member};
+use starling_api::member::Member;
 
 use crate::remote::connect::Session;
 use crate::terminal::format::counted;
@@ -31,13 +31,13 @@ struct Count<'a> {
 }
 
 impl Overdue {
-    pub(crate) fn of(members: &[FullMember]) -> Self {
-        Self(members.iter().filter_map(|full| Some((full.member.clone(), full.overdue?))).collect())
+    pub(crate) fn of(members: &[Member]) -> Self {
+        Self(members.iter().filter_map(|member| Some((member.clone(), member.overdue?))).collect())
     }
 
     /// A failure is only reported, because nothing may hold up a revocation.
     pub(crate) async fn load(session: &Session, space: &str) -> Self {
-        let members = session.client.full_members(space).await;
+        let members = session.client.members(space).await;
         let members = members.inspect_err(|error| {
             // The command itself fails with a better message if the node is down or refuses the caller.
             if error.problem().is_some_and(|problem| problem.status >= 500) {

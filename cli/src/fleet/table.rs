@@ -2,7 +2,7 @@
 
 use std::io;
 
-use starling_api::member::{FullMember, Member};
+use starling_api::member::Member;
 use starling_api::space::Role;
 
 use crate::fleet::health;
@@ -26,13 +26,13 @@ pub(crate) const ALL_COLUMNS: [&str; 14] = [
     "addresses",
 ];
 
-pub(crate) fn print_all_columns(members: &[FullMember], out: &mut Output) -> io::Result<()> {
+pub(crate) fn print_all_columns(members: &[Member], out: &mut Output) -> io::Result<()> {
     let rows: Vec<_> = members.iter().map(|member| row(member, out)).collect();
     out.rows(&ALL_COLUMNS, rows)
 }
 
 /// Describes every right of a member, such as `admin of a/, writer of b/, c/`.
-pub(crate) fn rights(FullMember { member, rights, .. }: &FullMember, out: &Output) -> String {
+pub(crate) fn rights(member: &Member, out: &Output) -> String {
     let describe = |role: Role, prefixes: Vec<&str>| match prefixes.is_empty() {
         true => role.to_string(),
         false => format!("{role} of {}", prefixes.join(", ")),
@@ -41,11 +41,12 @@ pub(crate) fn rights(FullMember { member, rights, .. }: &FullMember, out: &Outpu
         // A reader's prefix limits nothing.
         return member.role.to_string();
     }
-    if rights.len() <= 1 {
+    if member.rights.len() <= 1 {
         return describe(member.role, Vec::from_iter(member.prefix.as_deref()));
     }
     // Rights are sorted strongest first. Every member can read, so a reader's right beside a stronger one is omitted.
-    let groups = rights
+    let groups = member
+        .rights
         .chunk_by(|a, b| a.role == b.role)
         .filter(|group| group[0].role == member.role || group[0].role > Role::Reader);
     let described = groups.map(|group| {
@@ -54,11 +55,10 @@ pub(crate) fn rights(FullMember { member, rights, .. }: &FullMember, out: &Outpu
     Vec::from_iter(described).join(", ")
 }
 
-pub(crate) fn row(full: &FullMember, out: &Output) -> Vec<String> {
-    let member: &Member = &full.member;
-    let role = rights(full, out);
+pub(crate) fn row(member: &Member, out: &Output) -> Vec<String> {
+    let role = rights(member, out);
     let unknown = if member.age_ms.is_some() { out.wording("unknown", "") } else { "" };
-    let in_sync = if out.is_terminal() { health::is_in_sync(full) } else { member.in_sync };
+    let in_sync = if out.is_terminal() { health::is_in_sync(member) } else { member.in_sync };
     let in_sync = in_sync.map_or(unknown, |in_sync| if in_sync { "yes" } else { "no" });
     let state = match &member.reason {
         Some(reason) if out.is_terminal() => {

@@ -4,11 +4,10 @@ use std::io::IsTerminal as _;
 use std::path::Path;
 
 use starling_api::Client;
-use starling_api::changes::{ChangesPage, ChangesQuery};
 use starling_api::charter::{LateChanges, LateQuery};
 use starling_api::document::Conflict;
 use starling_api::evidence::{ForksPage, ForksQuery, QuarantinePage, QuarantineQuery};
-use starling_api::past::{BlameQuery, FullBlamePage};
+use starling_api::past::{BlamePage, BlameQuery, HistoryPage, HistoryQuery};
 
 use crate::remote::connect::Session;
 use crate::stopped;
@@ -60,13 +59,13 @@ impl Reader {
     pub(crate) async fn history(
         &self,
         document: Option<&str>,
-        query: &ChangesQuery,
-    ) -> Result<ChangesPage, Failure> {
+        query: &HistoryQuery,
+    ) -> Result<HistoryPage, Failure> {
         match self {
-            Self::Running { client, space } => Ok(client.changes(space, document, query).await?),
+            Self::Running { client, space } => Ok(client.history(space, document, query).await?),
             Self::Stopped(store) => {
                 let name = document.map(document_name).transpose()?;
-                store.inspector().changes(name.as_ref(), query).map_err(|problem| (*problem).into())
+                store.inspector().history(name.as_ref(), query).map_err(|problem| (*problem).into())
             }
         }
     }
@@ -82,24 +81,20 @@ impl Reader {
     /// A document's open conflicts and its heads, for a remark. Both are empty on an error.
     pub(crate) async fn conflicts(&self, document: &str) -> (Vec<Conflict>, Vec<String>) {
         let found = match self {
-            Self::Running { client, space } => {
-                client.conflicts(space, document).await.ok().map(|list| (list.items, list.heads.into()))
+            Self::Running { client, space } => client.conflicts(space, document).await.ok(),
+            Self::Stopped(store) => {
+                document_name(document).ok().and_then(|name| store.inspector().conflicts(&name).ok())
             }
-            Self::Stopped(store) => document_name(document)
-                .ok()
-                .and_then(|name| store.inspector().conflicts(&name).ok())
-                .map(|(conflicts, heads)| (conflicts, heads.iter().map(ToString::to_string).collect())),
         };
-        found.unwrap_or_default()
+        found.map(|list| (list.items, list.heads.into())).unwrap_or_default()
     }
 
-    pub(crate) async fn blame(&self, document: &str, query: &BlameQuery) -> Result<FullBlamePage, Failure> {
+    pub(crate) async fn blame(&self, document: &str, query: &BlameQuery) -> Result<BlamePage, Failure> {
         match self {
-            Self::Running { client, space } => Ok(client.full_blame(space, document, query).await?),
-            Self::Stopped(store) => store
-                .inspector()
-                .full_blame(&document_name(document)?, query)
-                .map_err(|problem| (*problem).into()),
+            Self::Running { client, space } => Ok(client.blame(space, document, query).await?),
+            Self::Stopped(store) => {
+                store.inspector().blame(&document_name(document)?, query).map_err(|problem| (*problem).into())
+            }
         }
     }
 

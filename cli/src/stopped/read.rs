@@ -13,7 +13,7 @@ use starling_api::charter::{LateChanges, LateQuery};
 use starling_api::document::Document;
 use starling_api::listing::{Item, ListingQuery};
 use starling_api::space::Space;
-use starling_api::status::{SpaceStatus, StoreStatus};
+use starling_api::status::StoreStatus;
 use starling_crdt::id::{AuthorKey, DocumentName, SpaceId};
 use starling_node::inspect::Inspector;
 use starling_node::node::bytes_on_disk;
@@ -39,7 +39,7 @@ pub(crate) struct StoppedStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) peer_id: Option<String>,
     /// The spaces in the store.
-    pub(crate) spaces: Vec<SpaceStatus>,
+    pub(crate) spaces: Vec<Space>,
     /// The store's size and position.
     pub(crate) store: StoreStatus,
 }
@@ -58,10 +58,9 @@ pub(crate) fn status(directory: &Path) -> Result<StoppedStatus, Failure> {
         .map_err(|error| Failure::failed("cannot determine the store's size").caused_by(&error))?;
     let with_count = |space: Space| {
         let ids = space.id.parse().ok().zip(identity);
-        SpaceStatus::new(
-            space,
-            ids.and_then(|(id, own)| starling_node::internal::unconfirmed(&node.reader, id, own)),
-        )
+        let unconfirmed =
+            ids.and_then(|(id, own)| starling_node::internal::unconfirmed(&node.reader, id, own));
+        Space { unconfirmed, ..space }
     };
     Ok(StoppedStatus {
         running: false,

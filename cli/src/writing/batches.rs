@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde_json::Value;
 use starling_api::client::ClientError;
 use starling_api::document::{BatchLine, BatchResult};
+use starling_api::filter::rules::rule_of;
 use starling_api::{Client, Code, Problem};
 
 use crate::import::diff;
@@ -40,7 +41,7 @@ pub(crate) async fn accept_unchanged(
     value: &Value,
     result: &mut BatchResult,
 ) {
-    if result.outcome.as_ref().is_err_and(|problem| problem.rule().is_some())
+    if result.outcome.as_ref().is_err_and(|problem| rule_of(&problem.detail).is_some())
         && let Ok(stored) = client.document(space, name).await
         && !stored.heads.is_empty()
         && diff::document(name, Some(&stored.value), value).is_ok_and(|diff| diff.patch.is_empty())

@@ -18,8 +18,8 @@ use starling_api::compare::{Compare, Compared, DifferenceKind, Outcome, UnaskedC
 use starling_api::internal::follow::may_pass;
 use starling_api::listing::ListingQuery;
 use starling_api::member::{
-    DocumentSet, DocumentVersion, FullWait, FullWaited, Holder, Member, MemberState, Nodes,
-    WAIT_DOCUMENTS_MAX, Wait, WaitQuery,
+    DocumentSet, DocumentVersion, FullWait, Holder, Member, MemberState, Nodes, WAIT_DOCUMENTS_MAX, Wait,
+    WaitQuery, Waited,
 };
 use starling_api::{Client, ClientError, Code, Heads, Position, fleet};
 
@@ -150,7 +150,7 @@ impl CatchUp<'_> {
             if self
                 .wait(&request, state.store.as_deref())
                 .await?
-                .is_some_and(|answer| answer.waited.holders.is_empty())
+                .is_some_and(|answer| answer.holders.is_empty())
             {
                 return Ok(false);
             }
@@ -173,7 +173,7 @@ impl CatchUp<'_> {
             stream::iter(&requests).map(|request| self.wait(request, store.as_deref())).buffered(WAITS_MAX);
         let mut holders = None::<Vec<Holder>>;
         while let Some(answer) = answers.try_next().await? {
-            let Some(FullWaited { waited, .. }) = answer else {
+            let Some(waited) = answer else {
                 state.needs_connections = true;
                 return Ok(());
             };
@@ -207,7 +207,7 @@ impl CatchUp<'_> {
     }
 
     /// Returns `None` if the node with this store does not answer.
-    async fn wait(&self, request: &FullWait, store: Option<&str>) -> Result<Option<FullWaited>, ClientError> {
+    async fn wait(&self, request: &FullWait, store: Option<&str>) -> Result<Option<Waited>, ClientError> {
         for _ in 0..TRIES_MAX {
             let answer = match self.client.wait_for(self.space, request, &WaitQuery::default()).await {
                 // A load balancer chose one of the named members.
@@ -245,7 +245,7 @@ impl CatchUp<'_> {
     async fn compare(&self, state: &mut Agreement, request: &Compare) -> Result<Vec<Compared>, ClientError> {
         let prefix = Some(self.prefix).filter(|prefix| !prefix.is_empty());
         for _ in 0..TRIES_MAX {
-            let answers = match self.client.compare_under(self.space, prefix, request).await {
+            let answers = match self.client.compare(self.space, prefix, request).await {
                 // A load balancer chose one of the members to compare with.
                 Err(ClientError::Refused(problem)) if problem.code == Code::WithoutEffect => continue,
                 answers => answers?.items,

@@ -30,7 +30,7 @@ impl LargePut<'_> {
             Err(ClientError::Refused(problem)) => Err(*problem),
             Err(error) => return Err(error),
         };
-        Ok(BatchResult { doc: Some(self.doc.to_owned()), outcome })
+        Ok(BatchResult { doc: Some(self.doc.to_owned()), outcome, replayed: false })
     }
 
     async fn at_once_or_in_steps(&self, value: &Value) -> Result<Heads, ClientError> {

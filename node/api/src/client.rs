@@ -45,7 +45,7 @@ use crate::{
     peer::{AddPeer, BlockPeer, PeerAdded, PeerList},
     route,
     space::{CreateInvite, CreateSpace, Invite, Join, Joined, LeaveQuery, Space, SpaceLeft, SpaceList},
-    status::{FullStatus, Health, LogLevel, Status},
+    status::{Health, LogLevel, Status},
 };
 use connection::{Connections, RequestBody};
 
@@ -143,14 +143,6 @@ impl Client {
         self.read_json(route::STATUS).await
     }
 
-    /// Like [`Client::status`], with the fields that were added after 0.1.
-    ///
-    /// # Errors
-    /// See [`ClientError`].
-    pub async fn full_status(&self) -> Result<FullStatus, ClientError> {
-        self.read_json(route::STATUS).await
-    }
-
     /// Checks that the node is ready to serve.
     ///
     /// # Errors
@@ -224,14 +216,6 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn members(&self, space: &str) -> Result<MemberList, ClientError> {
-        self.read_json(&route::members(space)).await
-    }
-
-    /// Like [`Client::members`], with every right of each member.
-    ///
-    /// # Errors
-    /// See [`ClientError`].
-    pub async fn full_members(&self, space: &str) -> Result<crate::member::FullMemberList, ClientError> {
         self.read_json(&route::members(space)).await
     }
 

@@ -2,6 +2,8 @@
 
 mod batch;
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -327,6 +329,9 @@ pub struct ConflictList {
     pub heads: Heads,
     /// In document order.
     pub items: Vec<Conflict>,
+    /// The listed changes that were written with `wins`, hex.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty", default)]
+    pub wins: BTreeSet<String>,
 }
 
 /// Query of `GET /v1/spaces/{space}/watch`.

@@ -65,7 +65,7 @@ pub struct Member {
     pub name: String,
     /// Public key, hex.
     pub key: String,
-    /// Its role.
+    /// The role of its strongest right.
     pub role: Role,
     /// The document prefix that the role is limited to; absent if unlimited.
     #[serde(skip_serializing_if = "Option::is_none", default)]
@@ -113,48 +113,6 @@ pub struct Member {
     /// makes the clock appear further behind.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub clock_offset_ms: Option<i64>,
-}
-
-const fn is_false(value: &bool) -> bool {
-    !*value
-}
-
-/// The fields of [`FullMemberList`] that every release has.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct MemberList {
-    /// In order of name, then key.
-    pub items: Vec<Member>,
-}
-
-/// One right of a member.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
-pub struct Right {
-    /// The role.
-    pub role: Role,
-    /// The document prefix that it is limited to. Every member can read the whole space.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub prefix: Option<String>,
-}
-
-impl Right {
-    /// A role, under a prefix or in the whole space.
-    #[must_use]
-    pub fn new(role: Role, prefix: Option<String>) -> Self {
-        Self { role, prefix }
-    }
-}
-
-/// A member with all its rights.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Member"))]
-#[non_exhaustive]
-pub struct FullMember {
-    /// The fields that every release has. Its role and prefix are the strongest of its rights.
-    #[serde(flatten)]
-    pub member: Member,
     /// Every right that no other implies, strongest first.
     #[serde(default)]
     pub rights: Vec<Right>,
@@ -184,19 +142,27 @@ pub struct FullMember {
     pub held_ms: Option<u64>,
 }
 
-impl From<Member> for FullMember {
-    fn from(member: Member) -> Self {
-        Self {
-            overdue: None,
-            gone: false,
-            held_ms: None,
-            lag: None,
-            lag_ms: None,
-            keeps_up: false,
-            ahead: false,
-            rights: vec![Right::new(member.role, member.prefix.clone())],
-            member,
-        }
+const fn is_false(value: &bool) -> bool {
+    !*value
+}
+
+/// One right of a member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Right {
+    /// The role.
+    pub role: Role,
+    /// The document prefix that it is limited to. Every member can read the whole space.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub prefix: Option<String>,
+}
+
+impl Right {
+    /// A role, under a prefix or in the whole space.
+    #[must_use]
+    pub fn new(role: Role, prefix: Option<String>) -> Self {
+        Self { role, prefix }
     }
 }
 
@@ -215,11 +181,10 @@ pub struct MemberQuery {
 
 /// Response of `GET /v1/spaces/{space}/members`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "MemberList"))]
-#[non_exhaustive]
-pub struct FullMemberList {
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct MemberList {
     /// In order of name, then key.
-    pub items: Vec<FullMember>,
+    pub items: Vec<Member>,
     /// The query's `has` or `has_prefix`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub has: Option<String>,
@@ -284,7 +249,7 @@ impl std::fmt::Display for Nodes {
     }
 }
 
-/// The fields of [`FullWait`] that every release has.
+/// A wait for one document or the whole space. [`FullWait`] has the other options.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -389,6 +354,12 @@ pub struct Waited {
     pub not_waited_for: Vec<Holder>,
     /// True if enough members have the data.
     pub satisfied: bool,
+    /// Present if the wait failed because the node has overdue edits, or lacks the named heads.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<crate::Problem>,
+    /// The position of the node's next commit, for `since` in a later wait.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub position: Option<String>,
 }
 
 /// Query of a wait for the caller's own writes, which older overdue edits do not fail.
@@ -405,38 +376,14 @@ pub struct WaitQuery {
     pub heads: Option<String>,
 }
 
-/// Response of a wait, with the fields added in 0.5.0.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Waited"))]
-#[non_exhaustive]
-pub struct FullWaited {
-    /// The fields that every release has.
-    #[serde(flatten)]
-    pub waited: Waited,
-    /// Present if the wait failed because the node has overdue edits, or lacks the named heads.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub problem: Option<crate::Problem>,
-    /// The position of the node's next commit, for `since` in a later wait.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub position: Option<String>,
-}
-
-impl FullWaited {
+impl Waited {
     /// The confirmation of a write, which counts only the other nodes.
     #[must_use]
     pub fn into_confirmed(self, asked: Nodes) -> crate::document::Confirmed {
-        let Waited { holders, missing, not_waited_for, satisfied } = self.waited;
+        let Self { holders, missing, not_waited_for, satisfied, problem, .. } = self;
         // The first holder is the node itself.
         let holders = Vec::from_iter(holders.into_iter().skip(1));
         let count = holders.len() as u64;
-        crate::document::Confirmed {
-            asked,
-            count,
-            satisfied,
-            holders,
-            missing,
-            not_waited_for,
-            problem: self.problem,
-        }
+        crate::document::Confirmed { asked, count, satisfied, holders, missing, not_waited_for, problem }
     }
 }

@@ -3,28 +3,34 @@
 //! History is in causal order, newest first: a change precedes its dependencies. Times come from the authors' clocks.
 //! They are used to select changes, never to order them.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{Heads, document::Conflict};
+use crate::{Heads, document::Conflict, retention::OldestVersion};
 
 /// Query of `GET /v1/spaces/{space}/history/{*name}` and `GET /v1/spaces/{space}/history`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct HistoryQuery {
     /// Only changes by this member: its name, key or a unique key prefix.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
     pub author: Option<String>,
-    /// Only changes that claim this time (RFC 3339) or a later one.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
+    /// Only changes dated at or after this time (RFC 3339).
     pub since: Option<String>,
+    /// Only documents whose name starts with this.
+    pub prefix: Option<String>,
+    /// Only the changes of this unit.
+    pub unit: Option<String>,
+    /// Only these changes: comma-separated hashes, or prefixes of at least four digits.
+    pub changes: Option<String>,
     /// The `next` of the previous page.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
     pub after: Option<String>,
     /// Maximum number of items. The node caps it.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
     pub limit: Option<u32>,
+    /// In the history of a space: only this many of the newest changes to each document.
+    pub per_document: Option<u32>,
 }
 
 /// A change and its author.
@@ -109,7 +115,7 @@ pub enum DeedKind {
     },
 }
 
-/// One change of a document.
+/// One change of a document, with its annotation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ChangeItem {
@@ -134,6 +140,21 @@ pub struct ChangeItem {
     pub more: u64,
     /// The delta that signs it. A signature that covers the change was checked for this response.
     pub delta: SignedBy,
+    /// The author's message.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub message: Option<String>,
+    /// The ID of the bulk write that it is part of.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub unit: Option<String>,
+    /// The name of the API token that made it, on the author's node.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub token: Option<String>,
+    /// True if it was written to beat concurrent ordinary writes.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub wins: bool,
+    /// The changes that a deletion follows, if `rests_on` names only the unlisted change that holds its annotation.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub follows: Vec<String>,
 }
 
 /// Response of the history routes.
@@ -146,6 +167,10 @@ pub struct HistoryPage {
     /// Cursor to pass as `after` for the next page; absent on the last.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub next: Option<String>,
+    /// On the last page of one document's history: the oldest available version, if earlier changes were pruned or
+    /// erased.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub pruned: Option<OldestVersion>,
 }
 
 /// Query of `GET /v1/spaces/{space}/blame/{*name}`.
@@ -207,40 +232,7 @@ pub struct BlameItem {
     pub parts: Vec<TextPart>,
 }
 
-/// Conflicts, with the writes among them that were made to win.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "{T}"))]
-#[non_exhaustive]
-pub struct WithWins<T> {
-    /// The fields that every release has.
-    #[serde(flatten)]
-    pub conflicts: T,
-    /// The listed changes that were written with `wins`, hex.
-    #[serde(skip_serializing_if = "std::collections::BTreeSet::is_empty", default)]
-    pub wins: std::collections::BTreeSet<String>,
-}
-
-impl<T> From<T> for WithWins<T> {
-    fn from(conflicts: T) -> Self {
-        Self { conflicts, wins: Default::default() }
-    }
-}
-
 /// Response of `GET /v1/spaces/{space}/blame/{*name}`.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "BlamePage"))]
-#[non_exhaustive]
-pub struct FullBlamePage {
-    /// The fields that every release has.
-    #[serde(flatten)]
-    pub page: BlamePage,
-    /// The changes in `items` that were pruned, hex. A keeper attests their authors and times. The authors of all other
-    /// changes are proven by their own signatures.
-    #[serde(skip_serializing_if = "Vec::is_empty", default)]
-    pub attested: Vec<String>,
-}
-
-/// The fields of `GET /v1/spaces/{space}/blame/{*name}` that every release has.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct BlamePage {
@@ -251,6 +243,10 @@ pub struct BlamePage {
     /// Cursor to pass as `skip` for the next page; absent on the last.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub next: Option<u64>,
+    /// The changes in `items` that were pruned, hex. A keeper attests their authors and times. The authors of all other
+    /// changes are proven by their own signatures.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub attested: Vec<String>,
 }
 
 /// Query of `GET /v1/spaces/{space}/diff/{*name}`.
@@ -339,6 +335,9 @@ pub struct ConflictsPage {
     /// Cursor to pass as `after` for the next page; absent on the last.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub next: Option<String>,
+    /// The listed changes that were written with `wins`, hex.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty", default)]
+    pub wins: BTreeSet<String>,
 }
 
 const fn is_false(value: &bool) -> bool {

@@ -176,10 +176,9 @@ impl std::fmt::Display for Code {
     }
 }
 
-/// The start of the detail of a transaction's refused write. The released [`Problem`] cannot gain fields.
+// Only for 0.8.0: its Rust client parses these prefixes of a detail, in place of the fields `line` and `joining`.
 const LINE_PREFIX: &str = "transaction line ";
-/// Likewise for a validation rule, whose prefix follows as a JSON string.
-pub(crate) const RULE_PREFIX: &str = "the rule for ";
+const JOINING_PREFIX: &str = "not joined yet: ";
 
 /// A failed request, described for programs (`code`) and for people (`detail`, `hint`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -202,11 +201,20 @@ pub struct Problem {
     /// The matching names, for the `ambiguous` codes.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub candidates: Vec<String>,
+    // The node sends the following fields only in an error response, and not in a problem inside a result.
+    /// True if the node has not finished joining, so that the request may succeed later.
+    #[serde(skip_serializing, default)]
+    #[cfg_attr(feature = "schema", schemars(skip))]
+    pub joining: bool,
+    /// The refused write of a transaction, counted from 1.
+    #[serde(skip_serializing, default)]
+    #[cfg_attr(feature = "schema", schemars(skip))]
+    pub line: Option<usize>,
+    /// The prefix of the validation rule that refused a write.
+    #[serde(skip_serializing, default)]
+    #[cfg_attr(feature = "schema", schemars(skip))]
+    pub rule: Option<String>,
 }
-
-/// Marks a problem of a node that is still joining. Released clients rely on the problem's code and on this text, so
-/// neither can change.
-const JOINING_PREFIX: &str = "not joined yet: ";
 
 impl Problem {
     /// Creates a problem from a code and a description of this occurrence.
@@ -220,6 +228,9 @@ impl Problem {
             code,
             hint: None,
             candidates: Vec::new(),
+            joining: false,
+            line: None,
+            rule: None,
         }
     }
 
@@ -241,28 +252,8 @@ impl Problem {
     #[must_use]
     pub fn while_joining(mut self) -> Self {
         self.detail = format!("{JOINING_PREFIX}{}", self.detail);
+        self.joining = true;
         self
-    }
-
-    /// Returns true if the node has not finished joining, so that the request may succeed later.
-    #[must_use]
-    pub fn is_while_joining(&self) -> bool {
-        self.split_line().1.starts_with(JOINING_PREFIX)
-    }
-
-    /// The refused write of a transaction, counted from 1.
-    #[must_use]
-    pub fn line(&self) -> Option<usize> {
-        self.split_line().0
-    }
-
-    /// The prefix of the validation rule that refused a write.
-    #[must_use]
-    pub fn rule(&self) -> Option<String> {
-        serde_json::Deserializer::from_str(self.split_line().1.strip_prefix(RULE_PREFIX)?)
-            .into_iter()
-            .next()?
-            .ok()
     }
 
     /// The parameter or field that the node does not know.
@@ -274,16 +265,11 @@ impl Problem {
         Some(rest.split_once('`')?.0)
     }
 
-    /// Sets [`Self::line`]. The compatibility guarantees do not cover this.
+    /// Sets [`Self::line`].
     #[doc(hidden)]
     #[must_use]
     pub fn at_line(self, line: usize) -> Self {
-        Self { detail: format!("{LINE_PREFIX}{line}: {}", self.detail), ..self }
-    }
-
-    fn split_line(&self) -> (Option<usize>, &str) {
-        let parts = self.detail.strip_prefix(LINE_PREFIX).and_then(|rest| rest.split_once(": "));
-        parts.map_or((None, &self.detail), |(line, rest)| (line.parse().ok(), rest))
+        Self { detail: format!("{LINE_PREFIX}{line}: {}", self.detail), line: Some(line), ..self }
     }
 
     /// The exit code of a command that fails with this problem.

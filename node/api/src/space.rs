@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::member::Holder;
+use crate::status::Unconfirmed;
 
 /// A member's role. Each role includes the rights of the preceding ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -96,9 +97,12 @@ pub struct Space {
     /// Creation time by the founder's clock, RFC 3339.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub created: Option<String>,
+    /// Only in a node's status, and absent if the store cannot be read.
+    #[serde(flatten)]
+    pub unconfirmed: Option<Unconfirmed>,
 }
 
-/// The start of `join_refused` on a revoked node. `JoinState` is released, so it cannot gain a value for that.
+/// The start of `join_refused` on a revoked node. Clients reject a `JoinState` that they do not know.
 const REVOKED_PREFIX: &str = "revoked ";
 
 impl Space {

@@ -3,9 +3,7 @@
 //! A member is *written off* when an operator declares it lost without revoking it. A *seed* is an address that a node
 //! dials to find peers.
 
-use std::collections::BTreeMap;
-
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
+use serde::{Deserialize, Serialize};
 
 use crate::{Position, fleet::Host, retention::Usage, space::Space};
 
@@ -188,15 +186,52 @@ pub struct DialFailure {
     pub age_ms: u64,
 }
 
+/// The documents of a space that no other host is known to have. It is an upper bound, unless a host has lost data since.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Unconfirmed {
+    /// Documents with overdue edits, or whose last change or deletion no lasting member is known to have stored.
+    #[serde(rename = "unconfirmed_documents")]
+    pub documents: u64,
+    /// True if the count stopped at 10,000.
+    #[serde(rename = "unconfirmed_partial", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_partial: bool,
+}
+
 /// Response of `GET /v1/status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Status"))]
-#[serde(remote = "Self")]
-#[non_exhaustive]
-pub struct FullStatus {
-    /// The fields that every release has.
-    #[serde(flatten)]
-    pub status: Status,
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Status {
+    /// The node's name.
+    pub name: String,
+    /// Version of the program.
+    pub version: String,
+    /// Public key, hex.
+    pub key: String,
+    /// The libp2p peer ID of the key.
+    pub peer_id: String,
+    /// Addresses it listens at.
+    pub listen: Vec<String>,
+    /// Addresses it advertises.
+    #[serde(default)]
+    pub advertise: Vec<String>,
+    /// The spaces it holds.
+    pub spaces: Vec<Space>,
+    /// Peers connected now.
+    pub peers: u64,
+    /// Replication lag of each space that has other members.
+    #[serde(default)]
+    pub lag: Vec<Lag>,
+    /// Store metrics.
+    pub store: StoreStatus,
+    /// Active warnings, most urgent first.
+    #[serde(default)]
+    pub warnings: Vec<Warning>,
+    /// Start time, RFC 3339.
+    pub started: String,
+    /// Milliseconds since then.
+    pub uptime_ms: u64,
     /// The fastest-growing documents with long histories, fastest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub growing: Vec<GrowingDocument>,
@@ -215,123 +250,6 @@ pub struct FullStatus {
     /// Outbound settings, traffic and failed dials.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<Network>,
-    /// By the ID of each space. In JSON, these are fields of the space.
-    #[serde(skip)]
-    pub unconfirmed: BTreeMap<String, Unconfirmed>,
-}
-
-/// The documents of a space that no other host is known to have. It is an upper bound, unless a host has lost data since.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
-pub struct Unconfirmed {
-    /// Documents with overdue edits, or whose last change or deletion no lasting member is known to have stored.
-    #[serde(rename = "unconfirmed_documents")]
-    pub documents: u64,
-    /// True if the count stopped at 10,000.
-    #[serde(rename = "unconfirmed_partial", default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_partial: bool,
-}
-
-/// A space in a node's status.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
-pub struct SpaceStatus {
-    /// The fields that every release has.
-    #[serde(flatten)]
-    pub space: Space,
-    /// Absent if the store cannot be read.
-    #[serde(flatten)]
-    pub unconfirmed: Option<Unconfirmed>,
-}
-
-impl SpaceStatus {
-    /// Adds the count to a space.
-    #[must_use]
-    pub fn new(space: Space, unconfirmed: Option<Unconfirmed>) -> Self {
-        Self { space, unconfirmed }
-    }
-}
-
-impl FullStatus {
-    /// The spaces with their counts.
-    #[must_use]
-    pub fn spaces(&self) -> Vec<SpaceStatus> {
-        let describe =
-            |space: &Space| SpaceStatus::new(space.clone(), self.unconfirmed.get(&space.id).copied());
-        self.status.spaces.iter().map(describe).collect()
-    }
-}
-
-// The released `Space` and `Status` can have no further fields, so these replace `spaces` in the derived form.
-impl Serialize for FullStatus {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut json = Self::serialize(self, serde_json::value::Serializer).map_err(ser::Error::custom)?;
-        json["spaces"] = serde_json::to_value(self.spaces()).map_err(ser::Error::custom)?;
-        json.serialize(serializer)
-    }
-}
-
-impl<'de> Deserialize<'de> for FullStatus {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let json = serde_json::Value::deserialize(deserializer)?;
-        let status = Self::deserialize(&json).map_err(de::Error::custom)?;
-        let spaces = Vec::<SpaceStatus>::deserialize(&json["spaces"]).map_err(de::Error::custom)?;
-        let counts = spaces.into_iter().filter_map(|it| Some((it.space.id, it.unconfirmed?)));
-        Ok(Self { unconfirmed: counts.collect(), ..status })
-    }
-}
-
-impl From<Status> for FullStatus {
-    fn from(status: Status) -> Self {
-        Self {
-            status,
-            growing: Vec::new(),
-            usage: Vec::new(),
-            hosts: Vec::new(),
-            first_syncs: Vec::new(),
-            freshness: Vec::new(),
-            network: None,
-            unconfirmed: BTreeMap::new(),
-        }
-    }
-}
-
-/// The fields of `GET /v1/status` that every release has.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Status {
-    /// The node's name.
-    pub name: String,
-    /// Version of the program.
-    pub version: String,
-    /// Public key, hex.
-    pub key: String,
-    /// The libp2p peer ID of the key.
-    pub peer_id: String,
-    /// Addresses it listens at.
-    pub listen: Vec<String>,
-    /// Addresses it advertises.
-    #[serde(default)]
-    pub advertise: Vec<String>,
-    /// The spaces it holds.
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<SpaceStatus>"))]
-    pub spaces: Vec<Space>,
-    /// Peers connected now.
-    pub peers: u64,
-    /// Replication lag of each space that has other members.
-    #[serde(default)]
-    pub lag: Vec<Lag>,
-    /// Store metrics.
-    pub store: StoreStatus,
-    /// Active warnings, most urgent first.
-    #[serde(default)]
-    pub warnings: Vec<Warning>,
-    /// Start time, RFC 3339.
-    pub started: String,
-    /// Milliseconds since then.
-    pub uptime_ms: u64,
 }
 
 /// Response of `GET /v1/log-level`, body and response of `PUT /v1/log-level`.

@@ -38,7 +38,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Service {
     }
 }
 
-/// A problem with the members that its released type cannot gain.
+/// The body of an error response. It has three more fields than a problem inside a result.
 #[derive(Serialize)]
 struct ProblemBody<'a> {
     #[serde(flatten)]
@@ -48,7 +48,7 @@ struct ProblemBody<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     line: Option<usize>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    rule: Option<String>,
+    rule: Option<&'a str>,
 }
 
 /// The response carries the problem as an extension, for the log and metrics.
@@ -58,9 +58,9 @@ impl IntoResponse for ServiceError {
         // A problem contains only strings and numbers, so serialisation cannot fail.
         let body = ProblemBody {
             problem: &self.0,
-            joining: self.0.is_while_joining(),
-            line: self.0.line(),
-            rule: self.0.rule(),
+            joining: self.0.joining,
+            line: self.0.line,
+            rule: self.0.rule.as_deref(),
         };
         let body = serde_json::to_vec(&body).unwrap_or_default();
         let mut response = (status, body).into_response();

@@ -11,7 +11,7 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use futures::{StreamExt as _, stream};
-use starling_api::document::NDJSON_MEDIA_TYPE;
+use starling_api::document::{BatchResult, NDJSON_MEDIA_TYPE};
 use starling_crdt::document::body;
 
 use self::lines::Lines;
@@ -20,7 +20,7 @@ use super::{
     input,
     limits::{BODY_TIME_MAX, LINE_BYTES_MAX},
 };
-use crate::service::{BatchItem, BatchOptions, LineAnswer, Service, ServiceError};
+use crate::service::{BatchItem, BatchOptions, Service, ServiceError};
 
 /// Largest body that is read before the response begins: the longest line with its end.
 const WHOLE_BYTES_MAX: usize = LINE_BYTES_MAX + 1;
@@ -67,13 +67,13 @@ pub(super) async fn run(
     // collected too.
     let mut first = Vec::new();
     while is_whole && first.len() < WHOLE_BYTES_MAX {
-        let Some(results) = batch.answers().await else {
+        let Some(results) = batch.results().await else {
             return Ok((headers.0, headers.1, Body::from(first)).into_response());
         };
         first.extend(encode(&results));
     }
     let rest =
-        stream::unfold(batch, |mut batch| async move { Some((encode(&batch.answers().await?), batch)) });
+        stream::unfold(batch, |mut batch| async move { Some((encode(&batch.results().await?), batch)) });
     let results = stream::iter(is_whole.then_some(first)).chain(rest).map(Ok::<_, Infallible>);
     Ok((headers.0, headers.1, Body::from_stream(results)).into_response())
 }
@@ -86,7 +86,7 @@ fn decode(line: Result<Vec<u8>, ServiceError>) -> BatchItem {
     }
 }
 
-fn encode(results: &[LineAnswer]) -> Vec<u8> {
+fn encode(results: &[BatchResult]) -> Vec<u8> {
     let mut text = Vec::new();
     for result in results {
         // A result holds only strings and numbers, so it always serializes.

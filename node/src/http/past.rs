@@ -1,10 +1,11 @@
 //! Routes for history, blame, diffs, conflicts, quarantine and forks.
 
 use starling_api::{
-    changes::{ChangesPage, ChangesQuery},
     document::ConflictList,
     evidence::{ForksPage, ForksQuery, QuarantinePage, QuarantineQuery},
-    past::{BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, FullBlamePage, WithWins},
+    past::{
+        BlamePage, BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, HistoryPage, HistoryQuery,
+    },
 };
 
 use super::answer::{JsonResult, PathParams, QueryParams, ok};
@@ -13,17 +14,17 @@ use crate::service::Service;
 pub(super) async fn history(
     service: Service,
     PathParams((space, name)): PathParams<(String, String)>,
-    QueryParams(query): QueryParams<ChangesQuery>,
-) -> JsonResult<ChangesPage> {
-    service.changes(&space, Some(&name), query).await.map(ok)
+    QueryParams(query): QueryParams<HistoryQuery>,
+) -> JsonResult<HistoryPage> {
+    service.history(&space, Some(&name), query).await.map(ok)
 }
 
 pub(super) async fn blame(
     service: Service,
     PathParams((space, name)): PathParams<(String, String)>,
     QueryParams(query): QueryParams<BlameQuery>,
-) -> JsonResult<FullBlamePage> {
-    service.full_blame(&space, &name, query).await.map(ok)
+) -> JsonResult<BlamePage> {
+    service.blame(&space, &name, query).await.map(ok)
 }
 
 pub(super) async fn diff(
@@ -37,24 +38,24 @@ pub(super) async fn diff(
 pub(super) async fn conflicts(
     service: Service,
     PathParams((space, name)): PathParams<(String, String)>,
-) -> JsonResult<WithWins<ConflictList>> {
-    service.full_conflicts(&space, &name).await.map(ok)
+) -> JsonResult<ConflictList> {
+    service.conflicts(&space, &name).await.map(ok)
 }
 
 pub(super) async fn space_history(
     service: Service,
     PathParams(space): PathParams<String>,
-    QueryParams(query): QueryParams<ChangesQuery>,
-) -> JsonResult<ChangesPage> {
-    service.changes(&space, None, query).await.map(ok)
+    QueryParams(query): QueryParams<HistoryQuery>,
+) -> JsonResult<HistoryPage> {
+    service.history(&space, None, query).await.map(ok)
 }
 
 pub(super) async fn space_conflicts(
     service: Service,
     PathParams(space): PathParams<String>,
     QueryParams(query): QueryParams<ConflictsQuery>,
-) -> JsonResult<WithWins<ConflictsPage>> {
-    service.full_space_conflicts(&space, query).await.map(ok)
+) -> JsonResult<ConflictsPage> {
+    service.space_conflicts(&space, query).await.map(ok)
 }
 
 pub(super) async fn quarantine(

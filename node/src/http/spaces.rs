@@ -4,7 +4,7 @@ use axum::http::{StatusCode, request::Parts};
 use starling_api::{
     Code, Problem,
     compare::{Compare, CompareQuery, ComparedList},
-    member::{FullMemberList, FullWait, FullWaited, MemberQuery, WaitQuery},
+    member::{FullWait, MemberList, MemberQuery, WaitQuery, Waited},
     space::{
         CreateInvite, CreateSpace, Invite, Join, JoinState, Joined, LeaveQuery, Space, SpaceLeft, SpaceList,
     },
@@ -66,8 +66,8 @@ pub(super) async fn members(
     service: Service,
     PathParams(space): PathParams<String>,
     QueryParams(query): QueryParams<MemberQuery>,
-) -> JsonResult<FullMemberList> {
-    service.list_members(&space, &query).await.map(ok)
+) -> JsonResult<MemberList> {
+    service.members(&space, &query).await.map(ok)
 }
 
 pub(super) async fn wait(
@@ -75,9 +75,9 @@ pub(super) async fn wait(
     PathParams(space): PathParams<String>,
     QueryParams(query): QueryParams<WaitQuery>,
     JsonBody(request): JsonBody<FullWait>,
-) -> JsonResult<FullWaited> {
-    let answer = service.wait_for(&space, request, query).await?;
-    Ok(JsonResponse(if answer.waited.satisfied { StatusCode::OK } else { StatusCode::ACCEPTED }, answer))
+) -> JsonResult<Waited> {
+    let answer = service.wait(&space, request, query).await?;
+    Ok(JsonResponse(if answer.satisfied { StatusCode::OK } else { StatusCode::ACCEPTED }, answer))
 }
 
 pub(super) async fn compare(
@@ -86,5 +86,5 @@ pub(super) async fn compare(
     QueryParams(query): QueryParams<CompareQuery>,
     JsonBody(request): JsonBody<Compare>,
 ) -> JsonResult<ComparedList> {
-    service.compare_under(&space, query.prefix.as_deref(), request).await.map(ok)
+    service.compare(&space, query.prefix.as_deref(), request).await.map(ok)
 }

@@ -7,14 +7,14 @@ use axum::{
 };
 use starling_api::{
     fleet::Fleet,
-    status::{FullStatus, Health},
+    status::{Health, Status},
 };
 
 use super::answer::{JsonResponse, JsonResult, ok};
 use crate::monitoring::metrics::METRICS_MEDIA_TYPE;
 use crate::service::{Service, ServiceError};
 
-pub(super) async fn status(service: Service) -> JsonResult<FullStatus> {
+pub(super) async fn status(service: Service) -> JsonResult<Status> {
     service.status().await.map(ok)
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use starling_api::{
     Code,
-    past::{BlameItem, BlamePage, BlameQuery, FullBlamePage, TextPart, WrittenValue},
+    past::{BlameItem, BlamePage, BlameQuery, TextPart, WrittenValue},
 };
 use starling_crdt::{
     document::{self, BlameRange, ConflictValue, Document, Pointer},
@@ -24,14 +24,6 @@ impl Inspector<'_> {
     /// # Errors
     /// A problem if the document, the pointer or the heads are unknown.
     pub fn blame(&mut self, name: &DocumentName, query: &BlameQuery) -> Inspected<BlamePage> {
-        self.full_blame(name, query).map(|full| full.page)
-    }
-
-    /// Like [`Inspector::blame`], and names the changes whose authors are only attested.
-    ///
-    /// # Errors
-    /// As for [`Inspector::blame`].
-    pub fn full_blame(&mut self, name: &DocumentName, query: &BlameQuery) -> Inspected<FullBlamePage> {
         let pointer = query.pointer.as_deref().unwrap_or_default().parse::<Pointer>();
         let pointer = pointer.map_err(|error| problem(Code::BadPointer, error.to_string()))?;
         query.at.as_deref().map_or(Ok(()), moment::check)?;
@@ -70,7 +62,7 @@ impl Inspector<'_> {
         pointer: &Pointer,
         query: &BlameQuery,
         witness: &mut Witness<'_>,
-    ) -> Inspected<FullBlamePage> {
+    ) -> Inspected<BlamePage> {
         let at = query.at.as_deref().map(|text| moment::heads(document, text)).transpose()?;
         // The current version is cheaper to read without its heads.
         let at = at.filter(|heads| *heads != document.heads());
@@ -83,8 +75,8 @@ impl Inspector<'_> {
         let writers = self.writers(document, name, &page, witness)?;
         let items = page.values.iter().map(|blamed| item(blamed, &writers)).collect::<Inspected<_>>()?;
         let heads = heads_of(&at.unwrap_or_else(|| document.heads()));
-        let mut full = FullBlamePage::default();
-        full.page = BlamePage { heads, items, next: page.next.map(|next| next as u64) };
+        let next = page.next.map(|next| next as u64);
+        let mut blamed = BlamePage { heads, items, next, attested: Vec::new() };
         // A pruned change has no signature left to check, so a keeper attests its author. `last` is the actor's last
         // pruned sequence number.
         if let Some(pruned) = self.pruned(name)? {
@@ -92,9 +84,9 @@ impl Inspector<'_> {
             let attested = changes.filter(|change| {
                 pruned.actors.get(&change.actor).is_some_and(|(_, last)| change.seq <= *last)
             });
-            full.attested = attested.map(|change| change.hash.to_string()).collect();
+            blamed.attested = attested.map(|change| change.hash.to_string()).collect();
         }
-        Ok(full)
+        Ok(blamed)
     }
 
     /// Returns the authors of the changes in a page, after checking their signatures.

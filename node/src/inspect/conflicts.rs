@@ -6,8 +6,8 @@ use std::{
 };
 
 use starling_api::{
-    document::{Conflict, ConflictValue},
-    past::{ConflictsPage, ConflictsQuery, DocumentConflict, WithWins},
+    document::{Conflict, ConflictList, ConflictValue},
+    past::{ConflictsPage, ConflictsQuery, DocumentConflict},
 };
 use starling_crdt::{
     document,
@@ -16,8 +16,8 @@ use starling_crdt::{
 };
 
 use super::{
-    Inspected, Inspector, PAGE_BYTES_MAX, PAGE_DOCUMENTS_MAX, PAGE_ITEMS_MAX, load_problem, read_problem,
-    store_problem, to_api_value,
+    Inspected, Inspector, PAGE_BYTES_MAX, PAGE_DOCUMENTS_MAX, PAGE_ITEMS_MAX, heads_of, load_problem,
+    read_problem, store_problem, to_api_value,
 };
 
 impl Inspector<'_> {
@@ -25,33 +25,26 @@ impl Inspector<'_> {
     ///
     /// # Errors
     /// A problem if the document is unknown.
-    pub fn conflicts(&mut self, name: &DocumentName) -> Inspected<(Vec<Conflict>, Vec<ChangeHash>)> {
-        Ok(self.full_conflicts(name)?.conflicts)
-    }
-
-    pub(crate) fn full_conflicts(
-        &mut self,
-        name: &DocumentName,
-    ) -> Inspected<WithWins<(Vec<Conflict>, Vec<ChangeHash>)>> {
+    pub fn conflicts(&mut self, name: &DocumentName) -> Inspected<ConflictList> {
         let outcome = self.with_document(name, |document, _| {
             let found = document.conflicts().map_err(|error| read_problem(&error))?;
             let values = found.iter().flat_map(|conflict| &conflict.values);
             let changes: Vec<_> = values.filter_map(|value| document.change(&value.change)).collect();
-            let mut full = WithWins::from((Vec::new(), document.heads()));
             let winning = changes.iter().filter(|change| document.is_winning_write(&change.hash));
-            full.wins = winning.map(|change| change.hash.to_string()).collect();
-            Inspected::Ok((found, changes, full))
+            let wins = winning.map(|change| change.hash.to_string()).collect();
+            let list = ConflictList { heads: heads_of(&document.heads()), items: Vec::new(), wins };
+            Inspected::Ok((found, changes, list))
         });
-        let (found, changes, mut full) = outcome??;
+        let (found, changes, mut list) = outcome??;
         if found.is_empty() {
-            return Ok(full);
+            return Ok(list);
         }
         let mut witness = self.reader.witness(self.space).map_err(|fault| load_problem(&fault))?;
         // Check that the reported authors signed these changes. A keeper attests those of pruned changes.
         let authors = witness.authors(name, changes).map_err(|error| store_problem(&error))?;
         let reported = found.iter().map(|conflict| self.conflict(conflict, &authors, &mut witness));
-        full.conflicts.0 = reported.collect::<Inspected<_>>()?;
-        Ok(full)
+        list.items = reported.collect::<Inspected<_>>()?;
+        Ok(list)
     }
 
     /// Returns one page of the conflicts in a space, sorted by document name.
@@ -59,17 +52,10 @@ impl Inspector<'_> {
     /// # Errors
     /// A problem if the store fails.
     pub fn space_conflicts(&mut self, query: &ConflictsQuery) -> Inspected<ConflictsPage> {
-        Ok(self.full_space_conflicts(query)?.conflicts)
-    }
-
-    pub(crate) fn full_space_conflicts(
-        &mut self,
-        query: &ConflictsQuery,
-    ) -> Inspected<WithWins<ConflictsPage>> {
         let prefix = query.prefix.as_deref().unwrap_or_default();
         let listed = self.reader.list(self.space, prefix, query.after.as_deref(), PAGE_DOCUMENTS_MAX, false);
         let listed = listed.map_err(|fault| load_problem(&fault))?;
-        let mut page = WithWins::from(ConflictsPage { items: Vec::new(), next: listed.next });
+        let mut page = ConflictsPage { next: listed.next, ..ConflictsPage::default() };
         let mut page_bytes = 0;
         let began = Instant::now();
         for (name, _) in listed.documents {
@@ -77,17 +63,17 @@ impl Inspector<'_> {
             if self.reader.actors(self.space, &name).map_err(|fault| load_problem(&fault))? < 2 {
                 continue;
             }
-            let found = self.if_still_listed(&name, |this| this.full_conflicts(&name))?;
+            let found = self.if_still_listed(&name, |this| this.conflicts(&name))?;
             page.wins.extend(found.wins);
-            for conflict in found.conflicts.0 {
+            for conflict in found.items {
                 let values = conflict.values.iter().filter_map(|value| value.value.as_ref());
                 page_bytes += conflict.pointer.len();
                 page_bytes += values.map(|value| value.to_string().len()).sum::<usize>();
-                page.conflicts.items.push(DocumentConflict { doc: name.to_string(), conflict });
+                page.items.push(DocumentConflict { doc: name.to_string(), conflict });
             }
-            let is_full = page.conflicts.items.len() >= PAGE_ITEMS_MAX || page_bytes >= PAGE_BYTES_MAX;
+            let is_full = page.items.len() >= PAGE_ITEMS_MAX || page_bytes >= PAGE_BYTES_MAX;
             if is_full || began.elapsed() >= self.page_time_max {
-                page.conflicts.next = Some(name.to_string());
+                page.next = Some(name.to_string());
                 break;
             }
         }

@@ -7,7 +7,6 @@ use std::{collections::BTreeSet, time::Instant};
 
 use starling_api::{
     Code,
-    changes::{AnnotatedChange, ChangesPage, ChangesQuery},
     past::{ChangeItem, Deed, DeedKind, HistoryPage, HistoryQuery, SignedBy},
 };
 use starling_crdt::{
@@ -46,35 +45,19 @@ struct ChangeRange {
 struct PagePart {
     /// True if the part ends at the snapshot that the document was built from, and older changes may match too.
     ends_at_snapshot: bool,
-    items: Vec<AnnotatedChange>,
+    items: Vec<ChangeItem>,
     /// The last change of the page, if more follow.
     resume_after: Option<ChangeHash>,
     bytes: usize,
 }
 
 impl Inspector<'_> {
-    /// Returns one page of a document's changes, newest first.
-    ///
-    /// # Errors
-    /// A problem if the document, the author or the cursor is unknown.
-    pub fn history(&mut self, name: &DocumentName, query: &HistoryQuery) -> Inspected<HistoryPage> {
-        self.changes(Some(name), &query.clone().into()).map(HistoryPage::from)
-    }
-
-    /// Returns one page of a space's changes. Documents are ordered by their last change on this node, and both
-    /// documents and changes come newest first.
-    ///
-    /// # Errors
-    /// A problem if the author or the cursor is unknown.
-    pub fn space_history(&mut self, query: &HistoryQuery) -> Inspected<HistoryPage> {
-        self.changes(None, &query.clone().into()).map(HistoryPage::from)
-    }
-
-    /// Returns one page of the changes to a document, or in the space, with their annotations.
+    /// Returns one page of the changes to a document, or in the space, newest first. A space's documents are
+    /// ordered by their last change on this node.
     ///
     /// # Errors
     /// A problem if the document, the author or the cursor is unknown, or a filter is malformed.
-    pub fn changes(&mut self, name: Option<&DocumentName>, query: &ChangesQuery) -> Inspected<ChangesPage> {
+    pub fn history(&mut self, name: Option<&DocumentName>, query: &HistoryQuery) -> Inspected<HistoryPage> {
         let mut changes =
             self.change_filter(query.author.as_deref(), query.since.as_deref(), query.unit.as_deref())?;
         changes.hashes = query.changes.as_deref().map(moment::hash_prefixes).transpose()?.unwrap_or_default();
@@ -88,9 +71,8 @@ impl Inspector<'_> {
         }
         let after = query.after.as_deref().map(parse_document_cursor).transpose()?;
         let part = self.part(name, &history_filter, after, PAGE_BYTES_MAX)?;
-        let mut page = ChangesPage::default();
-        page.items = part.items;
-        page.next = part.resume_after.map(|hash| hash.to_string());
+        let next = part.resume_after.map(|hash| hash.to_string());
+        let mut page = HistoryPage { items: part.items, next, pruned: None };
         if page.next.is_none() {
             let since = history_filter.changes.since;
             let oldest =
@@ -103,10 +85,10 @@ impl Inspector<'_> {
     fn space_changes(
         &mut self,
         mut history_filter: HistoryFilter,
-        query: &ChangesQuery,
-    ) -> Inspected<ChangesPage> {
+        query: &HistoryQuery,
+    ) -> Inspected<HistoryPage> {
         let mut cursor = query.after.as_deref().map(parse_space_cursor).transpose()?.unwrap_or_default();
-        let mut page = ChangesPage::default();
+        let mut page = HistoryPage::default();
         let mut bytes = 0;
         let began = Instant::now();
         let mut room = history_filter.limit;
@@ -257,7 +239,7 @@ impl Inspector<'_> {
             let bytes = Vec::from_iter(signed.iter().map(|signed| signed.bytes.as_slice()));
             let descriptions = document.tell(&bytes).map_err(|error| read_problem(&error))?;
             for ((change, signed), description) in next.iter().zip(signed).zip(descriptions) {
-                let mut item = AnnotatedChange::from(self.item(name, change, signed, description)?);
+                let mut item = self.item(name, change, signed, description)?;
                 let annotation = match carrier_of(document, name, signed, witness)? {
                     Some(carrier) => {
                         item.follows = carrier.chunk.dependencies.iter().map(ToString::to_string).collect();
@@ -270,7 +252,7 @@ impl Inspector<'_> {
                     [annotation.message(), annotation.unit(), annotation.token()]
                         .map(|text| text.map(str::to_owned));
                 part.bytes +=
-                    signed.bytes.len() + item.item.did.iter().map(|deed| deed.pointer.len()).sum::<usize>();
+                    signed.bytes.len() + item.did.iter().map(|deed| deed.pointer.len()).sum::<usize>();
                 part.items.push(item);
                 if part.bytes >= bytes_max {
                     break;
@@ -305,6 +287,11 @@ impl Inspector<'_> {
                 last_seq: signed.delta_last,
                 signature: Hex(signed.signature.as_bytes()).to_string(),
             },
+            message: None,
+            unit: None,
+            token: None,
+            wins: false,
+            follows: Vec::new(),
         })
     }
 }

@@ -93,7 +93,7 @@ fn a_page_of_large_changes_reads_few_beyond_its_size_limit() {
     let mut query = HistoryQuery::default();
     let mut seqs = Vec::new();
     loop {
-        let page = inspector.history(&name, &query).expect("sound");
+        let page = inspector.history(Some(&name), &query).expect("sound");
         seqs.extend(page.items.into_iter().map(|item| item.seq));
         let read = store.deltas.swap(0, Ordering::Relaxed);
         assert!(read < CHANGES, "{read} deltas are read");
@@ -114,11 +114,11 @@ fn a_page_ends_when_its_time_is_over_and_the_next_goes_on_there() {
     inspector.page_time_max = Duration::ZERO;
     let mut query = HistoryQuery::default();
     for name in ["c", "b", "a"] {
-        let page = inspector.space_history(&query).expect("sound");
+        let page = inspector.history(None, &query).expect("sound");
         assert_eq!(page.items.iter().map(|item| item.doc.as_str()).collect::<Vec<_>>(), [name]);
         query.after = page.next;
     }
-    assert_eq!(inspector.space_history(&query).expect("sound"), HistoryPage::default());
+    assert_eq!(inspector.history(None, &query).expect("sound"), HistoryPage::default());
     let conflicts = inspector.space_conflicts(&ConflictsQuery::default()).expect("sound");
     assert_eq!(conflicts, ConflictsPage::default(), "what one process wrote alone takes no time");
 }
@@ -130,14 +130,14 @@ fn history_blame_and_old_versions_reach_across_snapshots() {
     let mut inspector = Inspector::new(&reader, space, BTreeMap::new());
     let name = "doc".parse().expect("a name");
     let mut query = HistoryQuery { limit: Some(3), ..HistoryQuery::default() };
-    let mut page = inspector.history(&name, &query).expect("sound");
+    let mut page = inspector.history(Some(&name), &query).expect("sound");
     assert_eq!(inspector.blame(&name, &Default::default()).expect("sound").items[0].shown.value, "1030");
     assert!(store.deltas.load(Ordering::Relaxed) < 20, "only the changes after the snapshot are read");
     let mut items = page.items;
     while page.next.is_some() {
         query.after = page.next;
         query.limit = Some(400);
-        page = inspector.history(&name, &query).expect("sound");
+        page = inspector.history(Some(&name), &query).expect("sound");
         items.extend(page.items);
     }
     assert!(items.iter().map(|item| item.seq).eq((1..=1_030).rev()));

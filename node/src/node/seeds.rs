@@ -42,7 +42,7 @@ pub(super) async fn dial_seed_hosts(service: Service, network: NetworkHandle, se
         let spaces = service.spaces().await.unwrap_or_default().items;
         let Some(space) = spaces.iter().max_by_key(|space| space.members) else { return Vec::new() };
         let members = service.expected_members(&space.id).await.unwrap_or_default();
-        members.items.into_iter().flat_map(|full| full.member.addresses).collect()
+        members.items.into_iter().flat_map(|member| member.addresses).collect()
     };
     let mut stopping = service.stopping();
     tokio::select! {

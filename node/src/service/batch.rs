@@ -146,18 +146,8 @@ fn until_lapsed(caller: Service, lines: BoxStream<'static, BatchItem>) -> BoxStr
     lines.take_until(async move { watched.lapsed().await }).chain(last).boxed()
 }
 
-/// A line of the response: the released [`BatchResult`], and what it cannot carry.
-#[derive(serde::Serialize)]
-pub(crate) struct LineAnswer {
-    #[serde(flatten)]
-    result: BatchResult,
-    /// True if an earlier request with the same ID made the write.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    replayed: bool,
-}
-
 /// A line number and its result.
-type Answer = (u64, LineAnswer);
+type Answer = (u64, BatchResult);
 
 /// A running batch. It makes progress only while its results are awaited.
 pub struct Batch {
@@ -172,7 +162,7 @@ pub struct Batch {
     /// The sum of the memory that each line in flight returns with its answer.
     memory_in_flight: usize,
     /// Results held back until those of earlier lines are ready. They span at most `turns::LINES_MAX` lines.
-    answers: BTreeMap<u64, LineAnswer>,
+    answers: BTreeMap<u64, BatchResult>,
     /// Number of results returned.
     answered: u64,
     /// Maximum wait of a line for capacity in the request queue.
@@ -183,11 +173,6 @@ pub struct Batch {
 impl Batch {
     /// Returns the next results in line order, or `None` after the last.
     pub async fn results(&mut self) -> Option<Vec<BatchResult>> {
-        Some(self.answers().await?.into_iter().map(|answer| answer.result).collect())
-    }
-
-    /// Like [`Self::results`], with every field of the response.
-    pub(crate) async fn answers(&mut self) -> Option<Vec<LineAnswer>> {
         loop {
             self.read_arrived().await;
             let submitted_in_time = self.submit().await;
@@ -313,7 +298,7 @@ impl Batch {
         self.answers.insert(number, answer);
     }
 
-    fn take_ordered_results(&mut self) -> Vec<LineAnswer> {
+    fn take_ordered_results(&mut self) -> Vec<BatchResult> {
         let mut results = Vec::new();
         for _ in 0..RESULTS_TOGETHER_MAX {
             let Some(answer) = self.answers.remove(&self.answered) else { break };
@@ -355,10 +340,10 @@ pub(super) async fn submit(
         .map_err(move |rejected| join.explain(node.explain_write(space, &name, rejected.error))))
 }
 
-fn result(doc: Option<String>, outcome: Result<Stored, ServiceError>) -> LineAnswer {
+fn result(doc: Option<String>, outcome: Result<Stored, ServiceError>) -> BatchResult {
     let replayed = outcome.as_ref().is_ok_and(|stored| stored.details.is_replay);
     let outcome = outcome.map(|stored| report::heads(&stored.written.heads));
-    LineAnswer { result: BatchResult { doc, outcome: outcome.map_err(ServiceError::into_problem) }, replayed }
+    BatchResult { doc, outcome: outcome.map_err(ServiceError::into_problem), replayed }
 }
 
 #[cfg(test)]

@@ -27,13 +27,8 @@ use super::{
 };
 
 impl Service {
-    /// Compares this node's copy of a space or document with other members' copies.
-    pub async fn compare(&self, space: &str, request: Compare) -> Result<ComparedList, ServiceError> {
-        self.compare_under(space, None, request).await
-    }
-
-    /// Like [`Self::compare`], for the documents under a prefix.
-    pub async fn compare_under(
+    /// Compares this node's copy of a space, a prefix or a document with other members' copies.
+    pub async fn compare(
         &self,
         space: &str,
         prefix: Option<&str>,

@@ -10,9 +10,7 @@ use starling_api::{
     Code, Heads, Problem,
     document::{Confirmed, WriteQuery},
     duration, fleet,
-    member::{
-        self, DocumentVersion, FullWait, FullWaited, Nodes, WAIT_DOCUMENTS_MAX, Wait, WaitQuery, Waited,
-    },
+    member::{self, DocumentVersion, FullWait, Nodes, WAIT_DOCUMENTS_MAX, WaitQuery, Waited},
     space::Role,
 };
 use starling_crdt::{
@@ -69,27 +67,14 @@ impl Confirm {
 }
 
 impl Service {
-    /// Waits until other members hold what this node holds of a space or document, or until the timeout.
-    pub async fn wait(&self, space: &str, request: Wait) -> Result<Waited, ServiceError> {
-        Ok(self.full_wait(space, request, WaitQuery::default()).await?.waited)
-    }
-
-    /// Like [`Self::wait`]. `query` names the writes to wait for, and the answer says why it failed.
-    pub async fn full_wait(
-        &self,
-        space: &str,
-        request: Wait,
-        query: WaitQuery,
-    ) -> Result<FullWaited, ServiceError> {
-        self.wait_for(space, request.into(), query).await
-    }
-
-    pub(crate) async fn wait_for(
+    /// Waits until other members hold what this node holds of a space or of documents, or until the timeout. `query`
+    /// names the writes to wait for.
+    pub async fn wait(
         &self,
         space: &str,
         request: FullWait,
         query: WaitQuery,
-    ) -> Result<FullWaited, ServiceError> {
+    ) -> Result<Waited, ServiceError> {
         let (node, id) = self.authorize_space(Role::Reader, space, Part::Summary)?;
         let deadline = Instant::now() + Duration::from_millis(request.timeout_ms).min(WAIT_TIME_MAX);
         let own_writes = own_writes(node, &query)?;
@@ -172,12 +157,10 @@ impl Service {
 }
 
 /// The answer of a node that does not have the heads that the wait names.
-fn without_heads() -> FullWaited {
+fn without_heads() -> Waited {
     let detail =
         "the node that answered does not show the write; a load balancer may have chosen another node";
-    let mut answer = FullWaited::default();
-    answer.problem = Some(Problem::new(Code::UnknownHeads, detail));
-    answer
+    Waited { problem: Some(Problem::new(Code::UnknownHeads, detail)), ..Waited::default() }
 }
 
 fn listed<'a, T>(field: &str, items: &'a [T]) -> Result<std::slice::Iter<'a, T>, ServiceError> {
@@ -286,12 +269,12 @@ pub(super) async fn wait(
     let wait = WaitRequest::new(Subject::Documents(documents), others(nodes, 0), timeout);
     let failed = |error: ServiceError| Confirmed {
         problem: Some(error.into_problem()),
-        ..FullWaited::default().into_confirmed(nodes)
+        ..Waited::default().into_confirmed(nodes)
     };
     ask(node, space, wait).await.map_or_else(failed, |answer| answer.into_confirmed(nodes))
 }
 
-async fn ask(node: &Backend, space: SpaceId, wait: WaitRequest) -> Result<FullWaited, ServiceError> {
+async fn ask(node: &Backend, space: SpaceId, wait: WaitRequest) -> Result<Waited, ServiceError> {
     // `OnlyCopy` means that overdue edits keep the data from other nodes. It is reported inside the answer.
     let outcome = match node.wait(space, wait).await {
         Err(error) if error.code() != Code::OnlyCopy => return Err(error),
@@ -299,14 +282,13 @@ async fn ask(node: &Backend, space: SpaceId, wait: WaitRequest) -> Result<FullWa
     };
     let members = node.members(space).await?;
     let named = |keys: Vec<_>| Vec::from_iter(keys.into_iter().map(|key| report::holder(key, &members)));
-    let mut answer = FullWaited::default();
-    answer.waited.holders = named(vec![node.key()]);
+    let mut answer = Waited { holders: named(vec![node.key()]), ..Waited::default() };
     match outcome {
         Ok(waited) => {
-            answer.waited.satisfied = waited.satisfied;
-            answer.waited.holders.extend(named(waited.holders));
-            answer.waited.missing = named(waited.missing);
-            answer.waited.not_waited_for = named(waited.not_waited_for);
+            answer.satisfied = waited.satisfied;
+            answer.holders.extend(named(waited.holders));
+            answer.missing = named(waited.missing);
+            answer.not_waited_for = named(waited.not_waited_for);
         }
         Err(undelivered) => answer.problem = Some(undelivered.into_problem()),
     }

@@ -1,10 +1,12 @@
 //! Status, readiness and metrics.
 
+use std::collections::BTreeMap;
+
 use starling_api::{
-    space::Role,
-    status::{FullStatus, GrowingDocument, Status, StoreStatus},
+    space::{Role, Space},
+    status::{GrowingDocument, Status, StoreStatus},
 };
-use starling_crdt::{id::SpaceId, internal::Ready};
+use starling_crdt::{internal::Ready, replica::SpaceReport};
 
 use super::{
     Service, ServiceError,
@@ -38,14 +40,28 @@ fn growing(spaces: &[SpaceSnapshot]) -> Vec<GrowingDocument> {
 
 impl Service {
     /// The node's identity, spaces, store and warnings.
-    pub async fn status(&self) -> Result<FullStatus, ServiceError> {
+    pub async fn status(&self) -> Result<Status, ServiceError> {
         let node = self.authorize(Role::Reader, Target::Node)?;
         let node_snapshot = monitor::within(STATUS_TIME_MAX, monitor::node_snapshot(node)).await?;
         let core = &node_snapshot.status;
         let bytes = node.host.store_bytes();
         let warnings = node_snapshot.all_warnings();
         lock(&node.warning_log).raise_incidents(&warnings);
-        let answer = Status {
+        let spaces = node_snapshot.spaces.iter();
+        let commits =
+            Vec::from_iter(spaces.map(|space| (space.report.id, space.recovery.report.confirmed_commit)));
+        // An unreadable row must not hide the node's status.
+        let counted = node.run_blocking(move |reader| {
+            let count = |(id, commit)| Some((id, held::unconfirmed(reader, id, commit).ok()?));
+            BTreeMap::from_iter(commits.into_iter().filter_map(count))
+        });
+        let unconfirmed = counted.await?;
+        let describe = |space: &SpaceReport| Space {
+            unconfirmed: unconfirmed.get(&space.id).copied(),
+            ..report::space(space)
+        };
+        let usage = |space: &SpaceSnapshot| retention::usage(space.report.id, &space.recovery.retention);
+        Ok(Status {
             name: core.name.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             key: core.key.to_string(),
@@ -55,18 +71,19 @@ impl Service {
                 configured => configured.to_vec(),
             },
             listen: node.listening(),
-            spaces: core.spaces.iter().map(report::space).collect(),
+            spaces: core.spaces.iter().map(describe).collect(),
             peers: core.peers as u64,
             lag: node_snapshot
                 .spaces
                 .iter()
                 .filter_map(|space| {
                     let members = node.describe_members(space.report.id, &space.members).into_iter();
-                    let full = |(member, report)| report::full_member(member, report, &space.recovery.report);
+                    let with_lag =
+                        |(member, report)| report::with_lag(member, report, &space.recovery.report);
                     report::lag(
                         space.report.id,
                         space.report.changes,
-                        members.zip(&space.members).map(full).collect(),
+                        members.zip(&space.members).map(with_lag).collect(),
                     )
                 })
                 .collect(),
@@ -79,30 +96,17 @@ impl Service {
             warnings: crate::service::warnings::summarise(&warnings),
             started: report::time(node.host.clock.started_wall()).unwrap_or_default(),
             uptime_ms: u64::try_from(node.host.clock.uptime().as_millis()).unwrap_or(u64::MAX),
-        };
-        let mut answer = FullStatus::from(answer);
-        answer.first_syncs.clone_from(&node_snapshot.first_syncs);
-        answer.freshness = node_snapshot
-            .spaces
-            .iter()
-            .map(|space| node.freshness().describe(space.report.id, &space.recovery))
-            .collect();
-        answer.network = Some(report::network(node.handle.link(), core.peers));
-        answer.growing = growing(&node_snapshot.spaces);
-        let usage = |space: &SpaceSnapshot| retention::usage(space.report.id, &space.recovery.retention);
-        answer.usage = node_snapshot.spaces.iter().map(usage).collect();
-        answer.hosts = fleet::hosts(node_snapshot.spaces.iter());
-        let spaces = node_snapshot.spaces.iter();
-        let commits =
-            Vec::from_iter(spaces.map(|space| (space.report.id, space.recovery.report.confirmed_commit)));
-        // An unreadable row must not hide the node's status.
-        let counted = node.run_blocking(move |reader| {
-            let count =
-                |(id, commit)| Some((SpaceId::to_string(&id), held::unconfirmed(reader, id, commit).ok()?));
-            commits.into_iter().filter_map(count).collect()
-        });
-        answer.unconfirmed = counted.await?;
-        Ok(answer)
+            growing: growing(&node_snapshot.spaces),
+            usage: node_snapshot.spaces.iter().map(usage).collect(),
+            hosts: fleet::hosts(node_snapshot.spaces.iter()),
+            first_syncs: node_snapshot.first_syncs.clone(),
+            freshness: node_snapshot
+                .spaces
+                .iter()
+                .map(|space| node.freshness().describe(space.report.id, &space.recovery))
+                .collect(),
+            network: Some(report::network(node.handle.link(), core.peers)),
+        })
     }
 
     /// Succeeds if the replica answers requests.

@@ -5,12 +5,10 @@
 use std::collections::BTreeMap;
 
 use starling_api::{
-    changes::{ChangesPage, ChangesQuery},
     document::ConflictList,
     evidence::{ForksPage, ForksQuery, QuarantinePage, QuarantineQuery},
     past::{
-        BlamePage, BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, FullBlamePage, HistoryPage,
-        HistoryQuery, WithWins,
+        BlamePage, BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, HistoryPage, HistoryQuery,
     },
     space::Role,
 };
@@ -18,32 +16,17 @@ use starling_crdt::id::{AuthorKey, ChangeHash, SpaceId};
 
 use super::{
     Service, ServiceError, access::Part, backend::Backend, backend::turns::ReadTarget, read::document_name,
-    report, roster::Roster,
+    roster::Roster,
 };
 
 impl Service {
-    /// One page of a document's changes.
+    /// One page of the changes to a document, or in the space, with their annotations.
     pub async fn history(
         &self,
         space: &str,
-        name: &str,
-        query: HistoryQuery,
-    ) -> Result<HistoryPage, ServiceError> {
-        self.changes(space, Some(name), query.into()).await.map(HistoryPage::from)
-    }
-
-    /// One page of the changes in a space.
-    pub async fn space_history(&self, space: &str, query: HistoryQuery) -> Result<HistoryPage, ServiceError> {
-        self.changes(space, None, query.into()).await.map(HistoryPage::from)
-    }
-
-    /// One page of the changes to a document, or in the space, with their annotations.
-    pub async fn changes(
-        &self,
-        space: &str,
         name: Option<&str>,
-        mut query: ChangesQuery,
-    ) -> Result<ChangesPage, ServiceError> {
+        mut query: HistoryQuery,
+    ) -> Result<HistoryPage, ServiceError> {
         if name.is_none() && query.prefix.is_some() {
             query.prefix = Some(self.authorize_listing(space, query.prefix.as_deref())?.2);
         }
@@ -53,25 +36,15 @@ impl Service {
         let target = ReadTarget::Historical(space, name.clone());
         let roster = Roster::load(node, space).await?;
         query.author = query.author.map(|text| roster.prefer_live(text));
-        node.inspect(target, roster.names(), move |inspector| inspector.changes(name.as_ref(), &query)).await
+        node.inspect(target, roster.names(), move |inspector| inspector.history(name.as_ref(), &query)).await
     }
 
     /// The author of each value of a document.
     pub async fn blame(&self, space: &str, name: &str, query: BlameQuery) -> Result<BlamePage, ServiceError> {
-        self.full_blame(space, name, query).await.map(|full| full.page)
-    }
-
-    /// Like [`Service::blame`], and names the changes whose authors are only attested.
-    pub async fn full_blame(
-        &self,
-        space: &str,
-        name: &str,
-        query: BlameQuery,
-    ) -> Result<FullBlamePage, ServiceError> {
         let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
         let target = ReadTarget::Historical(space, Some(name.clone()));
         node.inspect(target, member_names(node, space).await?, move |inspector| {
-            inspector.full_blame(&name, &query)
+            inspector.blame(&name, &query)
         })
         .await
     }
@@ -85,22 +58,10 @@ impl Service {
 
     /// The concurrent values in a document.
     pub async fn conflicts(&self, space: &str, name: &str) -> Result<ConflictList, ServiceError> {
-        Ok(self.full_conflicts(space, name).await?.conflicts)
-    }
-
-    pub(crate) async fn full_conflicts(
-        &self,
-        space: &str,
-        name: &str,
-    ) -> Result<WithWins<ConflictList>, ServiceError> {
         let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
         let target = (space, Some(name.clone()));
         let names = member_names(node, space).await?;
-        let WithWins { conflicts: (items, heads), wins, .. } =
-            node.inspect(target, names, move |inspector| inspector.full_conflicts(&name)).await?;
-        let mut list = WithWins::from(ConflictList { heads: report::heads(&heads), items });
-        list.wins = wins;
-        Ok(list)
+        node.inspect(target, names, move |inspector| inspector.conflicts(&name)).await
     }
 
     /// One page of the conflicts in the documents that the caller may read.
@@ -109,18 +70,10 @@ impl Service {
         space: &str,
         query: ConflictsQuery,
     ) -> Result<ConflictsPage, ServiceError> {
-        Ok(self.full_space_conflicts(space, query).await?.conflicts)
-    }
-
-    pub(crate) async fn full_space_conflicts(
-        &self,
-        space: &str,
-        query: ConflictsQuery,
-    ) -> Result<WithWins<ConflictsPage>, ServiceError> {
         let (node, space, prefix) = self.authorize_listing(space, query.prefix.as_deref())?;
         let query = ConflictsQuery { prefix: Some(prefix), ..query };
         let names = member_names(node, space).await?;
-        node.inspect((space, None), names, move |inspector| inspector.full_space_conflicts(&query)).await
+        node.inspect((space, None), names, move |inspector| inspector.space_conflicts(&query)).await
     }
 
     /// One page of quarantined changes.

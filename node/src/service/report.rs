@@ -5,7 +5,7 @@ use std::time::Duration;
 use starling_api::{
     Heads, Position,
     document::{DocumentItem, WatchEvent, Written},
-    member::{self, FullMember, Holder, LagState, Member, MemberState, Right},
+    member::{self, Holder, LagState, Member, MemberState, Right},
     peer::{Blocked, Direction, Peer},
     space::{JoinState, Role, Space},
     status::{DialFailure, Distance, Lag, Network},
@@ -92,6 +92,7 @@ pub(super) fn space(report: &SpaceReport) -> Space {
         fingerprint: Some(format!("{:016x}", report.fingerprint)),
         join_refused: report.join_refused.clone(),
         created: time(report.created),
+        unconfirmed: None,
     }
 }
 
@@ -99,6 +100,10 @@ pub(super) fn member(report: &MemberReport) -> Member {
     let key = report.member.key;
     let right = strongest(&report.member.rights);
     let heartbeat = report.last_word.as_ref();
+    let rights = report.member.rights.iter();
+    let mut rights =
+        Vec::from_iter(rights.map(|right| Right::new(role_of_core(right.role), prefix_text(Some(right)))));
+    rights.sort_by(|a, b| (b.role, &a.prefix).cmp(&(a.role, &b.prefix)));
     Member {
         name: report.name.clone().unwrap_or_else(|| short_key(key)),
         key: key.to_string(),
@@ -125,23 +130,26 @@ pub(super) fn member(report: &MemberReport) -> Member {
             .map(|heartbeat| heartbeat.own_documents.saturating_sub(heartbeat.documents)),
         changes_behind: heartbeat.map(|heartbeat| heartbeat.own_changes.saturating_sub(heartbeat.changes)),
         clock_offset_ms: report.clock_offset_ms,
+        rights,
+        overdue: None,
+        gone: false,
+        lag_ms: None,
+        keeps_up: false,
+        ahead: false,
+        lag: None,
+        held_ms: None,
     }
 }
 
-/// Adds a member's rights, strongest first, and its lag.
-pub(super) fn full_member(member: Member, report: &MemberReport, recovery: &Recovery) -> FullMember {
+/// Adds a member's lag and overdue edits.
+pub(super) fn with_lag(mut member: Member, report: &MemberReport, recovery: &Recovery) -> Member {
     let key = &report.member.key;
-    let rights = &report.member.rights;
-    let mut full = FullMember::from(member);
-    full.rights =
-        rights.iter().map(|right| Right::new(role_of_core(right.role), prefix_text(Some(right)))).collect();
-    full.rights.sort_by(|a, b| (b.role, &a.prefix).cmp(&(a.role, &b.prefix)));
-    full.overdue = recovery.overdue.get(key).copied();
-    full.lag_ms = recovery.lags.get(key).copied().map(millis);
-    full.ahead = recovery.ahead.contains(key);
-    full.keeps_up = recovery.keeping_up.contains(key);
-    full.lag = member::Lag::judge(&full, report.last_word.as_ref().map(|word| word.own_changes));
-    full
+    member.overdue = recovery.overdue.get(key).copied();
+    member.lag_ms = recovery.lags.get(key).copied().map(millis);
+    member.ahead = recovery.ahead.contains(key);
+    member.keeps_up = recovery.keeping_up.contains(key);
+    member.lag = member::Lag::judge(&member, report.last_word.as_ref().map(|word| word.own_changes));
+    member
 }
 
 /// Converts the members of a space that last changed `unchanged_for` ago. Lag based on a stale heartbeat is omitted as
@@ -161,16 +169,16 @@ pub(super) fn members(reports: &[MemberReport], unchanged_for: Duration, uptime:
 }
 
 /// Summarises the members' lag in a space of which this node has `own` changes. Returns `None` if it has no other members.
-pub(super) fn lag(space: SpaceId, own: u64, mut others: Vec<FullMember>) -> Option<Lag> {
+pub(super) fn lag(space: SpaceId, own: u64, mut others: Vec<Member>) -> Option<Lag> {
     // Only a member that was written off has left without a reason.
     // An operator writes a member off by declaring it lost without revoking it.
     let is_written_off = |member: &Member| member.state == MemberState::Left && member.reason.is_none();
-    others.retain(|full| full.member.state != MemberState::Own && !is_written_off(&full.member));
+    others.retain(|member| member.state != MemberState::Own && !is_written_off(member));
     let furthest = |verdicts: &[LagState], gap: &dyn Fn(u64) -> u64| {
         others
             .iter()
-            .filter(|full| full.lag.is_some_and(|lag| verdicts.contains(&lag.state)))
-            .map(|FullMember { member, .. }| Distance {
+            .filter(|member| member.lag.is_some_and(|lag| verdicts.contains(&lag.state)))
+            .map(|member| Distance {
                 name: member.name.clone(),
                 changes: member.changes.map_or(0, gap),
                 age_ms: member.age_ms.unwrap_or_default(),
@@ -181,7 +189,7 @@ pub(super) fn lag(space: SpaceId, own: u64, mut others: Vec<FullMember>) -> Opti
     (!others.is_empty()).then(|| Lag {
         space: space.to_string(),
         others: others.len() as u64,
-        in_sync: others.iter().filter(|full| full.member.in_sync == Some(true)).count() as u64,
+        in_sync: others.iter().filter(|member| member.in_sync == Some(true)).count() as u64,
         behind: furthest(&[LagState::Behind], &|changes| own.saturating_sub(changes)),
         ahead: furthest(&[LagState::Ahead, LagState::Differs], &|changes| changes.saturating_sub(own)),
     })
@@ -313,9 +321,9 @@ mod tests {
             let report =
                 json!({"key": name, "name": name, "role": "writer", "connected": true, "changes": changes});
             fields.as_object_mut().unwrap().extend(report.as_object().unwrap().clone());
-            let mut full: FullMember = serde_json::from_value(fields).unwrap();
-            full.lag = member::Lag::judge(&full, Some(100));
-            full
+            let mut member: Member = serde_json::from_value(fields).unwrap();
+            member.lag = member::Lag::judge(&member, Some(100));
+            member
         };
         let behind =
             |members| lag(SpaceId([0; 32]), 100, members).unwrap().behind.map(|it| (it.name, it.changes));

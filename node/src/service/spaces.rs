@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use starling_api::{
     Code,
-    member::{FullMemberList, Member, MemberList, MemberQuery},
+    member::{Member, MemberList, MemberQuery},
     space::{
         CreateInvite, CreateSpace, Invite, Join, JoinState, Joined, LeaveQuery, Role, Space, SpaceLeft,
         SpaceList,
@@ -98,30 +98,15 @@ impl Service {
         Ok(Joined { space: space.to_string(), name: Some(name), state })
     }
 
-    /// The members of a space, ordered by name.
-    pub async fn members(&self, space: &str) -> Result<MemberList, ServiceError> {
-        Ok(MemberList {
-            items: self.full_members(space).await?.items.into_iter().map(|full| full.member).collect(),
-        })
-    }
-
-    /// Like [`Self::members`], with the rights and the overdue edits of each member.
-    pub async fn full_members(&self, space: &str) -> Result<FullMemberList, ServiceError> {
-        self.list_members(space, &MemberQuery::default()).await
-    }
-
-    /// Like [`Self::full_members`], without the members that have left for good.
-    pub(crate) async fn expected_members(&self, space: &str) -> Result<FullMemberList, ServiceError> {
+    /// Like [`Self::members`], without the members that have left for good.
+    pub(crate) async fn expected_members(&self, space: &str) -> Result<MemberList, ServiceError> {
         let mut query = MemberQuery::default();
         query.gone = Some(false);
-        self.list_members(space, &query).await
+        self.members(space, &query).await
     }
 
-    pub(crate) async fn list_members(
-        &self,
-        space: &str,
-        query: &MemberQuery,
-    ) -> Result<FullMemberList, ServiceError> {
+    /// The members of a space that `query` selects, ordered by name.
+    pub async fn members(&self, space: &str, query: &MemberQuery) -> Result<MemberList, ServiceError> {
         let (node, space) = self.authorize_space(Role::Reader, space, Part::Summary)?;
         let required = self.required_commit(space, query).await?;
         let mut reports = node.members(space).await?;
@@ -136,10 +121,10 @@ impl Service {
             );
             members.extend(reports[expected.len()..].iter().map(report::member));
         }
-        let mut list = FullMemberList::default();
+        let mut list = MemberList::default();
         let recovery = node.recovery(space).await;
         for (member, report) in members.into_iter().zip(&reports) {
-            let mut item = report::full_member(member, report, &recovery);
+            let mut item = report::with_lag(member, report, &recovery);
             item.gone =
                 recovery.left_space.contains(&report.member.key) || !expected.contains(&report.member.key);
             let own = report.this_node.then_some((u64::MAX, std::time::Duration::ZERO));
@@ -150,7 +135,7 @@ impl Service {
         }
         list.has = query.has.clone().or(query.has_prefix.clone());
         list.items.retain(|item| query.gone.is_none_or(|gone| item.gone == gone));
-        list.items.sort_by(|a, b| (&a.member.name, &a.member.key).cmp(&(&b.member.name, &b.member.key)));
+        list.items.sort_by(|a, b| (&a.name, &a.key).cmp(&(&b.name, &b.key)));
         Ok(list)
     }
 }
@@ -184,5 +169,6 @@ fn new_space(id: SpaceId, name: String, founder: AuthorKey) -> Space {
         fingerprint: None,
         join_refused: None,
         created: None,
+        unconfirmed: None,
     }
 }

@@ -94,7 +94,7 @@ impl Script {
             waits.spawn_local(async move { client.wait_for(SPACE, &wait, &WaitQuery::default()).await });
         }
         while let Some(result) = waits.join_next().await {
-            if matches!(result, Ok(Ok(full)) if full.waited.satisfied) {
+            if matches!(result, Ok(Ok(waited)) if waited.satisfied) {
                 return true;
             }
         }
@@ -168,7 +168,7 @@ impl Script {
             }
             Err(ClientError::Refused(problem)) => {
                 recorded.counts.refused += 1;
-                let index = problem.line().and_then(|line| line.checked_sub(1));
+                let index = problem.line.and_then(|line| line.checked_sub(1));
                 // The journal names the line by its operation, so the detail loses its line number.
                 let detail =
                     index.and(problem.detail.split_once(": ")).map_or(&*problem.detail, |(_, rest)| rest);

@@ -115,7 +115,7 @@ impl<'a> Writes<'a> {
                     self.split("a proxy limits the size of a request")?
                 }
                 Err(ClientError::Refused(problem)) if wrote_nothing(&problem) => {
-                    let line = problem.line().and_then(|line| self.lines.get(line.checked_sub(1)?));
+                    let line = problem.line.and_then(|line| self.lines.get(line.checked_sub(1)?));
                     let cause = line
                         .map(|line| format!("{} was refused, so ", line.parse().doc()))
                         .unwrap_or_default();

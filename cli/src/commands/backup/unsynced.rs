@@ -28,10 +28,10 @@ pub(super) enum Doubt {
 
 /// Asks a running node.
 pub(super) async fn of_running(client: &Client) -> Option<Doubt> {
-    let full = client.full_status().await.ok()?;
-    of_spaces(&full.status.spaces, |id| {
-        full.first_syncs.iter().any(|sync| sync.space == id)
-            || full.freshness.iter().any(|it| it.space == id && it.state == FreshnessState::Waiting)
+    let status = client.status().await.ok()?;
+    of_spaces(&status.spaces, |id| {
+        status.first_syncs.iter().any(|sync| sync.space == id)
+            || status.freshness.iter().any(|it| it.space == id && it.state == FreshnessState::Waiting)
     })
 }
 

@@ -47,7 +47,7 @@ pub(super) async fn run(global: &Global, args: &BatchArgs, out: &mut Output) -> 
             return Err(undelivered("written locally, but not all of it was delivered", &problem));
         }
         Err(ClientError::Refused(problem)) if wrote_nothing(&problem) => {
-            let origin = problem.line().and_then(|line| origins.get(line.checked_sub(1)?));
+            let origin = problem.line.and_then(|line| origins.get(line.checked_sub(1)?));
             let cause = origin.map(|origin| format!("{origin} was refused, so ")).unwrap_or_default();
             return Err(Failure::from(*problem).because(format!("{cause}nothing was written")));
         }
@@ -61,7 +61,11 @@ pub(super) async fn run(global: &Global, args: &BatchArgs, out: &mut Output) -> 
         note("nothing was written: the transaction changes no value");
     }
     for (origin, result) in origins.iter().zip(committed.results) {
-        tally.result(origin, &BatchResult { doc: Some(result.doc), outcome: Ok(result.heads) }, out);
+        tally.result(
+            origin,
+            &BatchResult { doc: Some(result.doc), outcome: Ok(result.heads), replayed: false },
+            out,
+        );
     }
     if tally.has_written_rules {
         review_rules(&session, &space).await;

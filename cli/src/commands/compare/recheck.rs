@@ -17,7 +17,7 @@ pub(super) async fn compare(
     space: &str,
     mut request: Compare,
 ) -> Result<Vec<Compared>, ClientError> {
-    let mut items = client.compare(space, &request).await?.items;
+    let mut items = client.compare(space, None, &request).await?.items;
     for pause in PAUSES {
         let differs = |item: &Compared| super::exit(std::slice::from_ref(item)) == Exit::CheckFailed;
         let differing = Vec::from_iter(items.iter_mut().filter(|item| differs(item)));
@@ -26,7 +26,7 @@ pub(super) async fn compare(
         }
         tokio::time::sleep(pause).await;
         request.nodes = differing.iter().map(|item| item.key.clone()).collect();
-        for (item, again) in differing.into_iter().zip(client.compare(space, &request).await?.items) {
+        for (item, again) in differing.into_iter().zip(client.compare(space, None, &request).await?.items) {
             item.outcome = remaining(&item.outcome, again.outcome);
         }
     }
@@ -43,7 +43,7 @@ async fn recheck_statements(client: &Client, space: &str, items: &mut [Compared]
     if differing.is_empty() {
         return Ok(());
     }
-    let holders = lag::ask(client, space, None, &client.full_expected_members(space).await?.items).await;
+    let holders = lag::ask(client, space, None, &client.expected_members(space).await?.items).await;
     for (key, found) in differing {
         found.charters_equal = holders.iter().any(|holder| holder.key == *key);
     }

@@ -212,7 +212,7 @@ fn hosts(spaces: &[(&Space, MemberList)]) -> Vec<Check> {
     all.sort_by_key(|(_, member)| (&member.name, &member.key, member.state, member.in_sync != Some(false)));
     all.dedup_by_key(|(_, member)| member.key.clone());
     let items = all.iter().map(|(_, member)| (*member).clone()).collect();
-    let mut checks = check_members(&counted(spaces.len() as u64, "space"), &MemberList { items });
+    let mut checks = check_members(&counted(spaces.len() as u64, "space"), &MemberList { items, has: None });
     let apart =
         all.iter().find(|(_, member)| member.state == MemberState::Alive && member.in_sync == Some(false));
     // The warning about members that are out of sync comes last. With several spaces, its command must name one.
@@ -397,7 +397,7 @@ mod tests {
     }
 
     fn list(members: Vec<Member>) -> MemberList {
-        MemberList { items: members }
+        MemberList { items: members, has: None }
     }
 
     #[test]

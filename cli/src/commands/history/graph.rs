@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use starling_api::changes::AnnotatedChange;
+use starling_api::past::ChangeItem;
 
 /// The drawing for one change. A lane is two characters wide.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -20,11 +20,10 @@ pub(super) struct Row {
 }
 
 /// Draws the newest changes of a document. They must be in causal order, with none left out between them.
-pub(super) fn draw(changes: &[AnnotatedChange]) -> Vec<Row> {
-    let indexes =
-        BTreeMap::from_iter(changes.iter().zip(0..).map(|(it, index)| (&it.item.writer.change, index)));
-    let parents = |change: &AnnotatedChange| {
-        let hashes = change.item.rests_on.iter().chain(&change.follows);
+pub(super) fn draw(changes: &[ChangeItem]) -> Vec<Row> {
+    let indexes = BTreeMap::from_iter(changes.iter().zip(0..).map(|(it, index)| (&it.writer.change, index)));
+    let parents = |change: &ChangeItem| {
+        let hashes = change.rests_on.iter().chain(&change.follows);
         BTreeSet::from_iter(hashes.filter_map(|hash| indexes.get(hash).copied()))
     };
     rows(&Vec::from_iter(changes.iter().map(parents)))

@@ -8,9 +8,8 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
-use starling_api::changes::{AnnotatedChange, ChangesQuery};
 use starling_api::document::Conflict;
-use starling_api::past::{ChangeItem, Deed, DeedKind};
+use starling_api::past::{ChangeItem, Deed, DeedKind, HistoryQuery};
 use starling_api::retention::OldestVersion;
 
 use super::graph::{self, Row};
@@ -35,7 +34,7 @@ const FURTHER_CHANGES_MAX: usize = 1_000;
 /// The changes to show.
 #[derive(Default)]
 struct Listing {
-    changes: Vec<AnnotatedChange>,
+    changes: Vec<ChangeItem>,
     has_older: bool,
     is_search_cut_short: bool,
     pruned: Option<OldestVersion>,
@@ -56,8 +55,8 @@ pub(super) async fn show(reader: &Reader, args: &HistoryArgs, out: &mut Output) 
     let marks = marks(reader, &listing.changes).await?;
     let late = reader.late_changes(&args.late_query()).await;
     for change in &listing.changes {
-        print(change, &listing.changes, &marks[change.item.doc.as_str()], args, out)?;
-        note_late(&change.item, &late, out)?;
+        print(change, &listing.changes, &marks[change.doc.as_str()], args, out)?;
+        note_late(change, &late, out)?;
     }
     let footer = [
         listing.changes.is_empty().then(|| "no changes".to_owned()),
@@ -113,16 +112,13 @@ async fn read(reader: &Reader, args: &HistoryArgs) -> Result<Listing, Failure> {
     }
 }
 
-fn time(change: &AnnotatedChange) -> Option<Timestamp> {
-    change.item.writer.claimed_time.as_ref()?.parse().ok()
+fn time(change: &ChangeItem) -> Option<Timestamp> {
+    change.writer.claimed_time.as_ref()?.parse().ok()
 }
 
-async fn marks<'a>(
-    reader: &Reader,
-    changes: &'a [AnnotatedChange],
-) -> Result<BTreeMap<&'a str, Marks>, Failure> {
+async fn marks<'a>(reader: &Reader, changes: &'a [ChangeItem]) -> Result<BTreeMap<&'a str, Marks>, Failure> {
     let mut documents = BTreeMap::<&str, BTreeSet<&str>>::new();
-    for AnnotatedChange { item, .. } in changes {
+    for item in changes {
         documents.entry(&item.doc).or_default().insert(&item.writer.change);
     }
     let mut marks = BTreeMap::new();
@@ -134,9 +130,9 @@ async fn marks<'a>(
 }
 
 impl Marks {
-    fn new(causal: &[AnnotatedChange], conflicts: Vec<Conflict>) -> Self {
+    fn new(causal: &[ChangeItem], conflicts: Vec<Conflict>) -> Self {
         let mut marks = Self::default();
-        for (row, AnnotatedChange { item, .. }) in graph::draw(causal).into_iter().zip(causal) {
+        for (row, item) in graph::draw(causal).into_iter().zip(causal) {
             marks.concurrent.extend(row.is_concurrent.then(|| item.writer.change.clone()));
             marks.rows.insert(item.writer.change.clone(), row);
         }
@@ -161,9 +157,9 @@ async fn surrounding(
     doc: &str,
     mut listed: BTreeSet<&str>,
     heads: Vec<String>,
-) -> Result<Vec<AnnotatedChange>, Failure> {
+) -> Result<Vec<ChangeItem>, Failure> {
     let mut changes = Vec::new();
-    let mut query = ChangesQuery::default();
+    let mut query = HistoryQuery::default();
     // These are the heads and dependencies that are not read yet. With at most one left, all branches have joined.
     let mut unread = BTreeSet::from_iter(heads);
     let mut further = 0;
@@ -172,12 +168,10 @@ async fn surrounding(
         let page = reader.history(Some(doc), &query).await?;
         for change in page.items {
             further += usize::from(listed.is_empty());
-            listed.remove(change.item.writer.change.as_str());
-            unread.remove(&change.item.writer.change);
+            listed.remove(change.writer.change.as_str());
+            unread.remove(&change.writer.change);
             // An annotated deletion depends on an unlisted change that holds the annotation. `follows` skips that one.
-            unread.extend(
-                if change.follows.is_empty() { &change.item.rests_on } else { &change.follows }.clone(),
-            );
+            unread.extend(if change.follows.is_empty() { &change.rests_on } else { &change.follows }.clone());
             changes.push(change);
         }
         query.after = page.next;
@@ -190,16 +184,13 @@ async fn surrounding(
 }
 
 /// Describes the write of a bundle: the files that differ from its predecessor if that is listed, or else all files.
-fn by_file(item: &ChangeItem, all: &[AnnotatedChange]) -> Option<Vec<String>> {
+fn by_file(item: &ChangeItem, all: &[ChangeItem]) -> Option<Vec<String>> {
     let written = |item: &ChangeItem| match &item.did[..] {
         [Deed { pointer, what: DeedKind::Set { value }, .. }] => bundle_diff::bundle_at(pointer, Some(value)),
         _ => None,
     };
     let new = written(item)?;
-    let parent = all
-        .iter()
-        .map(|it| &it.item)
-        .find(|it| it.doc == item.doc && item.rests_on == [it.writer.change.as_str()]);
+    let parent = all.iter().find(|it| it.doc == item.doc && item.rests_on == [it.writer.change.as_str()]);
     let mut lines = vec![format!("write {}", bundle_diff::summary(&new))];
     match parent.and_then(written) {
         Some(old) => {
@@ -211,13 +202,13 @@ fn by_file(item: &ChangeItem, all: &[AnnotatedChange]) -> Option<Vec<String>> {
 }
 
 fn print(
-    change: &AnnotatedChange,
-    all: &[AnnotatedChange],
+    item: &ChangeItem,
+    all: &[ChangeItem],
     marks: &Marks,
     args: &HistoryArgs,
     out: &mut Output,
 ) -> io::Result<()> {
-    let AnnotatedChange { item, message, unit, token, wins, .. } = change;
+    let ChangeItem { message, unit, token, wins, .. } = item;
     let hash = &item.writer.change;
     let row = marks.rows.get(hash).filter(|_| args.graph).cloned().unwrap_or_default();
     row.join.iter().try_for_each(|line| out.line(line))?;

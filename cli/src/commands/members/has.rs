@@ -5,7 +5,7 @@
 use std::time::Instant;
 
 use starling_api::document::ListQuery;
-use starling_api::member::{FullMember, FullMemberList, MemberQuery, MemberState};
+use starling_api::member::{Member, MemberList, MemberQuery, MemberState};
 use starling_api::{Client, ExitCode as Exit};
 
 use super::MembersArgs;
@@ -18,24 +18,24 @@ use crate::terminal::output::Output;
 
 pub(super) async fn run(client: &Client, space: &str, args: &MembersArgs, out: &mut Output) -> Outcome {
     let mut list = ask(client, space, args).await?;
-    list.items.retain(|full| args.state.as_ref().is_none_or(|state| full.member.state.name() == state));
+    list.items.retain(|member| args.state.as_ref().is_none_or(|state| member.state.name() == state));
     if out.is_json() {
         out.json(&list)?;
     } else if out.is_terminal() && !args.verbose {
         list.items
-            .retain(|full| full.member.state != MemberState::Own && (!full.gone || args.state.is_some()));
-        let names = || list.items.iter().map(|full| &full.member.name);
-        let row = |full: &FullMember| {
-            let name = health::distinct(&full.member.name, &full.member.key, names());
+            .retain(|member| member.state != MemberState::Own && (!member.gone || args.state.is_some()));
+        let names = || list.items.iter().map(|member| &member.name);
+        let row = |member: &Member| {
+            let name = health::distinct(&member.name, &member.key, names());
             vec![
-                format!("{} {name}", health::of_state(full.member.state).mark()),
-                super::state(full),
-                verdict(full),
+                format!("{} {name}", health::of_state(member.state).mark()),
+                super::state(member),
+                verdict(member),
             ]
         };
         out.rows(&["  name", "state", "has it"], Vec::from_iter(list.items.iter().map(row)))?;
         let count = |is_meant: fn(Option<u64>) -> bool| {
-            list.items.iter().filter(|full| is_meant(full.held_ms)).count()
+            list.items.iter().filter(|member| is_meant(member.held_ms)).count()
         };
         let (has, had, unknown) =
             (count(|ms| ms == Some(0)), count(|ms| ms > Some(0)), count(|ms| ms.is_none()));
@@ -43,7 +43,7 @@ pub(super) async fn run(client: &Client, space: &str, args: &MembersArgs, out: &
         out.sentence(&format!("{has} {verb} it, {had} had it, {unknown} unknown"))?;
     } else {
         let rows = Vec::from_iter(
-            list.items.iter().map(|full| [table::row(full, out), vec![verdict(full)]].concat()),
+            list.items.iter().map(|member| [table::row(member, out), vec![verdict(member)]].concat()),
         );
         out.rows(&[ALL_COLUMNS.as_slice(), &["has it"]].concat(), rows)?;
     }
@@ -51,7 +51,7 @@ pub(super) async fn run(client: &Client, space: &str, args: &MembersArgs, out: &
 }
 
 /// Asks the live members, and lists all. `held_ms` is 0 for exactly those that have answered since the call.
-async fn ask(client: &Client, space: &str, args: &MembersArgs) -> Result<FullMemberList, Failure> {
+async fn ask(client: &Client, space: &str, args: &MembersArgs) -> Result<MemberList, Failure> {
     let mut query = MemberQuery::default();
     query.has.clone_from(&args.has);
     query.has_prefix.clone_from(&args.has_prefix);
@@ -69,7 +69,7 @@ async fn ask(client: &Client, space: &str, args: &MembersArgs) -> Result<FullMem
     }
     let mut list = client.query_members(space, &query).await?;
     let elapsed = began.elapsed().as_millis();
-    for ms in list.items.iter_mut().filter_map(|full| full.held_ms.as_mut()) {
+    for ms in list.items.iter_mut().filter_map(|member| member.held_ms.as_mut()) {
         if u128::from(*ms) <= elapsed {
             *ms = 0;
         }
@@ -77,8 +77,8 @@ async fn ask(client: &Client, space: &str, args: &MembersArgs) -> Result<FullMem
     Ok(list)
 }
 
-fn verdict(full: &FullMember) -> String {
-    match full.held_ms {
+fn verdict(member: &Member) -> String {
+    match member.held_ms {
         Some(0) => "yes".to_owned(),
         Some(ms) => format!("had it {} ago", about(ms)),
         None => "unknown".to_owned(),

@@ -7,7 +7,7 @@ use serde::Serialize;
 use starling_api::command::in_space;
 use starling_api::member::{Member, MemberState};
 use starling_api::space::{JoinState, Role};
-use starling_api::status::FullStatus;
+use starling_api::status::Status;
 use starling_api::{Client, ClientError, ExitCode as Exit, NodeAddress, route, warning};
 
 use super::screen::{follows, own_state};
@@ -51,16 +51,16 @@ pub(super) async fn run(global: &Global, out: &mut Output) -> Outcome {
             Exit::Unreachable,
         ),
         Target::Running(session) => {
-            let mut full = session.client.full_status().await?;
+            let mut status = session.client.status().await?;
             if let Some(matching) = across::matching(global).await? {
-                full.status.spaces.retain(|space| matching.iter().any(|label| label.id == space.id));
+                status.spaces.retain(|space| matching.iter().any(|label| label.id == space.id));
             } else if let Some(name) = &global.space {
                 let id = session.client.space(name).await?.id;
-                full.status.spaces.retain(|space| space.id == id);
+                status.spaces.retain(|space| space.id == id);
             }
-            let mut causes = own_causes(&session.client, &full).await?;
+            let mut causes = own_causes(&session.client, &status).await?;
             let absent;
-            (absent, advice) = absences(&session.client, &full).await?;
+            (absent, advice) = absences(&session.client, &status).await?;
             causes.extend(absent);
             (causes, Exit::CheckFailed)
         }
@@ -80,15 +80,15 @@ pub(super) async fn run(global: &Global, out: &mut Output) -> Outcome {
     if causes.is_empty() { Ok(printed.map(|()| Exit::Done)?) } else { Ok(failed) }
 }
 
-async fn own_causes(client: &Client, full: &FullStatus) -> Result<Vec<Cause>, ClientError> {
-    let spaces = &full.status.spaces;
+async fn own_causes(client: &Client, status: &Status) -> Result<Vec<Cause>, ClientError> {
+    let spaces = &status.spaces;
     let mut causes = Vec::from_iter(spaces.iter().filter_map(|space| {
         let code = match space.state {
             JoinState::Joining if space.is_revoked() => "revoked",
             JoinState::Joining => "not-joined",
             JoinState::Joined => "not-synced",
         };
-        Some(Cause { code, message: format!("{}: {}", space.name, own_state(full, space)?.1) })
+        Some(Cause { code, message: format!("{}: {}", space.name, own_state(status, space)?.1) })
     }));
     causes.extend(
         spaces
@@ -105,7 +105,7 @@ async fn own_causes(client: &Client, full: &FullStatus) -> Result<Vec<Cause>, Cl
         }
     }
     for code in [warning::NO_ROOM.code, warning::SPACE_FULL.code, warning::BAD_TOKEN_FILE.code] {
-        let raised = full.status.warnings.iter().filter(|it| it.code == code);
+        let raised = status.warnings.iter().filter(|it| it.code == code);
         causes.extend(raised.map(|it| Cause { code, message: it.message.clone() }));
     }
     // A shortened list may hide a selected space.
@@ -113,15 +113,15 @@ async fn own_causes(client: &Client, full: &FullStatus) -> Result<Vec<Cause>, Cl
         message.contains(" more") || spaces.iter().any(|space| message.contains(&format!("{:?}", space.name)))
     };
     for warning::WarningKind { code, .. } in RETENTION_FAULTS {
-        let raised = full.status.warnings.iter().filter(|it| it.code == code && is_selected(&it.message));
+        let raised = status.warnings.iter().filter(|it| it.code == code && is_selected(&it.message));
         causes.extend(raised.map(|it| Cause { code, message: it.message.clone() }));
     }
     Ok(causes)
 }
 
 /// One cause for each absent host, however many spaces it is in, and the advice for them.
-async fn absences(client: &Client, full: &FullStatus) -> Result<(Vec<Cause>, Vec<String>), ClientError> {
-    let joined = Vec::from_iter(full.status.spaces.iter().filter(|space| space.state == JoinState::Joined));
+async fn absences(client: &Client, status: &Status) -> Result<(Vec<Cause>, Vec<String>), ClientError> {
+    let joined = Vec::from_iter(status.spaces.iter().filter(|space| space.state == JoinState::Joined));
     let mut absent = BTreeMap::new();
     let mut needs = BTreeSet::new();
     for spaces in joined.chunks(SPACES_AT_ONCE_MAX) {
@@ -130,13 +130,13 @@ async fn absences(client: &Client, full: &FullStatus) -> Result<(Vec<Cause>, Vec
             .zip(try_join_all(spaces.iter().map(|space| client.expected_members(&space.id))).await?)
         {
             for member in members.items {
-                if let Some(kind) = absence(full, &member) {
+                if let Some(kind) = absence(status, &member) {
                     if space.role != Some(Role::Admin) || space.prefix.is_some() {
                         needs.insert("need an admin's node or --admin-key FILE");
                     }
                     if space.founders.contains(&member.key) {
                         needs.insert("revoke a founder only with a founder's key in --admin-key FILE");
-                    } else if member.role == Role::Admin && !space.founders.contains(&full.status.key) {
+                    } else if member.role == Role::Admin && !space.founders.contains(&status.key) {
                         needs.insert("revoke an admin only as a founder or as the admin who appointed it");
                     }
                     if matches!(client.address(), NodeAddress::Http { .. }) {
@@ -184,12 +184,12 @@ fn advice(key: &str, needs: &BTreeSet<&str>, spaces: usize) -> Vec<String> {
 }
 
 /// The code and the words for a member that counts as absent.
-fn absence(full: &FullStatus, member: &Member) -> Option<(&'static str, &'static str)> {
+fn absence(status: &Status, member: &Member) -> Option<(&'static str, &'static str)> {
     match member.state {
-        _ if health::is_written_off(member) || !follows(full, member.state) => None,
+        _ if health::is_written_off(member) || !follows(status, member.state) => None,
         MemberState::Own | MemberState::Alive => None,
         // A node without a peer, as after a restart in a partition, would hear no refutation.
-        MemberState::Suspect if member.since_ms < Some(SUSPICION_MS_MAX) && full.status.peers > 0 => None,
+        MemberState::Suspect if member.since_ms < Some(SUSPICION_MS_MAX) && status.peers > 0 => None,
         MemberState::Suspect | MemberState::Away | MemberState::Unknown => Some(("away", "unreachable")),
         MemberState::Left => Some(("shut-down", "shut down")),
     }

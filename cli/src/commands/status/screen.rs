@@ -5,10 +5,10 @@ use std::io;
 use futures::future::try_join_all;
 use starling_api::command::suggest;
 use starling_api::fleet::Host;
-use starling_api::member::{FullMember, LagState, MemberState};
+use starling_api::member::{LagState, Member, MemberState};
 use starling_api::past::ConflictsQuery;
 use starling_api::space::{JoinState, Space};
-use starling_api::status::{FreshnessState, FullStatus, SpaceStatus, Warning};
+use starling_api::status::{FreshnessState, Status, Warning};
 use starling_api::{Client, ClientError, warning};
 
 use super::{SPACES_LISTED_MAX, needs_retention, unconfirmed};
@@ -52,42 +52,42 @@ struct Row {
 
 pub(super) async fn show(
     client: &Client,
-    full: &FullStatus,
+    status: &Status,
     all: bool,
     out: &mut Output,
 ) -> Result<(), Failure> {
-    let spaces = &full.status.spaces;
+    let spaces = &status.spaces;
     let mut sections = Vec::new();
     if all || spaces.len() <= SPACES_LISTED_MAX {
         for labels in across::labels(spaces).chunks(SPACES_AT_ONCE_MAX) {
             let found =
                 labels.iter().filter_map(|label| Some((spaces.iter().find(|it| it.id == label.id)?, label)));
             sections.extend(
-                try_join_all(found.map(|(space, label)| read_space(client, full, space, &label.text)))
+                try_join_all(found.map(|(space, label)| read_space(client, status, space, &label.text)))
                     .await?,
             );
         }
     } else {
-        sections.push(read_fleet(client, full).await);
+        sections.push(read_fleet(client, status).await);
     }
-    Ok(print(full, &sections, all, out)?)
+    Ok(print(status, &sections, all, out)?)
 }
 
 async fn read_space(
     client: &Client,
-    full: &FullStatus,
+    status: &Status,
     space: &Space,
     label: &str,
 ) -> Result<Section, ClientError> {
-    let members = match full.status.spaces.len() <= SPACES_LISTED_MAX {
+    let members = match status.spaces.len() <= SPACES_LISTED_MAX {
         true => lag::current(client, &space.id).await?,
-        false => client.full_expected_members(&space.id).await?.items,
+        false => client.expected_members(&space.id).await?.items,
     };
     let mut conflicts = None;
     let is_warned = |it: &Warning| {
         it.code == warning::CONFLICTS.code && it.message.contains(&format!("{:?}", space.name))
     };
-    let is_warned = full.status.warnings.iter().any(is_warned);
+    let is_warned = status.warnings.iter().any(is_warned);
     if is_warned || (space.state == JoinState::Joined && space.documents <= DOCUMENTS_SEARCHED_MAX) {
         let page = client.space_conflicts(&space.id, &ConflictsQuery::default()).await?;
         conflicts = match (page.items.len() as u64, page.next) {
@@ -97,23 +97,23 @@ async fn read_space(
             (count, Some(_)) => Some(format!("{count} or more conflicts")),
         };
     }
-    Ok(space_section(full, space, label, members, conflicts))
+    Ok(space_section(status, space, label, members, conflicts))
 }
 
 fn space_section(
-    full: &FullStatus,
+    status: &Status,
     space: &Space,
     label: &str,
-    mut members: Vec<FullMember>,
+    mut members: Vec<Member>,
     conflicts: Option<String>,
 ) -> Section {
     // A written-off member is one that an admin has declared lost, so its absence is no finding.
-    members.retain(|it| !health::is_written_off(&it.member));
+    members.retain(|it| !health::is_written_off(it));
     let total = members.len();
-    members.retain(|it| it.member.state != MemberState::Own && follows(full, it.member.state));
-    let mut findings = Vec::from_iter(own_state(full, space));
+    members.retain(|it| it.state != MemberState::Own && follows(status, it.state));
+    let mut findings = Vec::from_iter(own_state(status, space));
     if space.state == JoinState::Joined {
-        let states = Vec::from_iter(members.iter().map(|it| it.member.state));
+        let states = Vec::from_iter(members.iter().map(|it| it.state));
         findings.extend(absences(&states, total, "member"));
         findings.extend(lags(&members));
     } else {
@@ -143,26 +143,26 @@ fn space_section(
         findings,
         facts: format!("{}{role}", counted(space.documents, "document")),
         rows: members.iter().map(|member| member_row(member, &members)).collect(),
-        selector: (full.status.spaces.len() > 1)
+        selector: (status.spaces.len() > 1)
             .then(|| if label == space.name { label.to_owned() } else { space.id.clone() }),
         has_conflicts,
         delivered: members
             .iter()
-            .any(|it| it.member.state == MemberState::Alive && health::is_in_sync(it) == Some(true))
+            .any(|it| it.state == MemberState::Alive && health::is_in_sync(it) == Some(true))
             .then(|| space.id.clone()),
     }
 }
 
 /// A leaf hears only from its neighbours.
-pub(super) fn follows(full: &FullStatus, state: MemberState) -> bool {
+pub(super) fn follows(status: &Status, state: MemberState) -> bool {
     state != MemberState::Unknown
-        || !full.network.as_ref().is_some_and(|network| network.leaf || network.metered)
+        || !status.network.as_ref().is_some_and(|network| network.leaf || network.metered)
 }
 
 /// The reason that this node's copy cannot be relied on, if there is one.
-pub(super) fn own_state(full: &FullStatus, space: &Space) -> Option<Finding> {
-    let first_sync = full.first_syncs.iter().find(|progress| progress.space == space.id);
-    let freshness = full.freshness.iter().find(|freshness| freshness.space == space.id);
+pub(super) fn own_state(status: &Status, space: &Space) -> Option<Finding> {
+    let first_sync = status.first_syncs.iter().find(|progress| progress.space == space.id);
+    let freshness = status.freshness.iter().find(|freshness| freshness.space == space.id);
     Some(match (space.state, first_sync) {
         (JoinState::Joining, _) if space.is_revoked() => (Health::Bad, "this node is revoked".to_owned()),
         (JoinState::Joining, _) => (Health::Bad, "not joined yet".to_owned()),
@@ -188,10 +188,9 @@ fn absences(states: &[MemberState], total: usize, noun: &str) -> impl Iterator<I
     })
 }
 
-fn lags(members: &[FullMember]) -> Vec<Finding> {
-    let differing = members
-        .iter()
-        .filter(|it| it.member.state == MemberState::Alive && health::is_in_sync(it) == Some(false));
+fn lags(members: &[Member]) -> Vec<Finding> {
+    let differing =
+        members.iter().filter(|it| it.state == MemberState::Alive && health::is_in_sync(it) == Some(false));
     let (ahead, others): (Vec<_>, Vec<_>) =
         differing.partition(|it| it.lag.is_some_and(|lag| lag.state == LagState::Ahead));
     let own = (!ahead.is_empty()).then(|| "this node is behind".to_owned());
@@ -200,9 +199,8 @@ fn lags(members: &[FullMember]) -> Vec<Finding> {
     own.into_iter().chain(others).map(|text| (Health::Doubtful, text)).collect()
 }
 
-fn member_row(full: &FullMember, all: &[FullMember]) -> Row {
-    let member = &full.member;
-    let sync = health::sync(full);
+fn member_row(member: &Member, all: &[Member]) -> Row {
+    let sync = health::sync(member);
     let cells = match member.state {
         MemberState::Alive => [sync.unwrap_or_else(|| "alive".to_owned()), health::round_trip(member)],
         // What it held when it was last heard says nothing about what it has written since.
@@ -212,23 +210,23 @@ fn member_row(full: &FullMember, all: &[FullMember]) -> Row {
         ],
     };
     Row {
-        health: health::of(full),
-        name: health::distinct(&member.name, &member.key, all.iter().map(|it| &it.member.name)),
+        health: health::of(member),
+        name: health::distinct(&member.name, &member.key, all.iter().map(|it| &it.name)),
         cells,
     }
 }
 
 /// Summarises all spaces of a hub.
-async fn read_fleet(client: &Client, full: &FullStatus) -> Section {
-    let spaces = &full.status.spaces;
-    let hosts = Vec::from_iter(full.hosts.iter().filter(|host| follows(full, host.state)));
+async fn read_fleet(client: &Client, status: &Status) -> Section {
+    let spaces = &status.spaces;
+    let hosts = Vec::from_iter(status.hosts.iter().filter(|host| follows(status, host.state)));
     // Each site is the summary of one space.
     let sites = client.fleet().await.map(|fleet| fleet.sites).unwrap_or_default();
     let states = Vec::from_iter(hosts.iter().map(|host| host.state));
     let mut findings = Vec::from_iter(absences(&states, hosts.len() + 1, "host"));
     let conflicted = sites.iter().filter(|site| site.conflicts > 0).count();
     let counts = [
-        (spaces.iter().filter(|space| own_state(full, space).is_some()).count(), "not ready"),
+        (spaces.iter().filter(|space| own_state(status, space).is_some()).count(), "not ready"),
         (sites.iter().filter(|site| site.state == "behind").count(), "behind"),
         (conflicted, "with conflicts"),
     ];
@@ -266,8 +264,7 @@ fn host_row(host: &Host, spaces: u64) -> Row {
     Row { health, name: host.name.clone(), cells: [health::state(host.state, host.since_ms), detail] }
 }
 
-fn print(full: &FullStatus, sections: &[Section], all: bool, out: &mut Output) -> io::Result<()> {
-    let status = &full.status;
+fn print(status: &Status, sections: &[Section], all: bool, out: &mut Output) -> io::Result<()> {
     // The verdicts already state these.
     let is_covered = |code: &str| [warning::CONFLICTS.code, warning::MEMBERS_AWAY.code].contains(&code);
     let warnings = Vec::from_iter(status.warnings.iter().filter(|it| !is_covered(&it.code)));
@@ -294,11 +291,11 @@ fn print(full: &FullStatus, sections: &[Section], all: bool, out: &mut Output) -
         rows.sort_by_key(|row| if lists_all { Health::Good } else { row.health });
         print_rows(&rows, if all { usize::MAX } else { MEMBERS_LISTED_MAX }, out)?;
     }
-    let mut undelivered = unconfirmed::without_member_in_sync(full);
-    undelivered.retain(|it| sections.iter().all(|section| section.delivered.as_ref() != Some(&it.space.id)));
+    let mut undelivered = unconfirmed::without_member_in_sync(status);
+    undelivered.retain(|it| sections.iter().all(|section| section.delivered.as_ref() != Some(&it.id)));
     unconfirmed::print(&undelivered, out)?;
     warnings.into_iter().try_for_each(|warning| print_warning(warning, out))?;
-    let Some(next) = next_step(full, sections) else { return Ok(()) };
+    let Some(next) = next_step(status, sections) else { return Ok(()) };
     out.line("")?;
     out.next("next: ", &next)
 }
@@ -339,7 +336,7 @@ fn print_rows(rows: &[&Row], listed_max: usize, out: &mut Output) -> io::Result<
     Ok(())
 }
 
-fn next_step(full: &FullStatus, sections: &[Section]) -> Option<String> {
+fn next_step(status: &Status, sections: &[Section]) -> Option<String> {
     let in_space = |command: String, space: Option<&String>| match space {
         Some(space) => starling_api::command::in_space(&command, space),
         None => command,
@@ -350,17 +347,17 @@ fn next_step(full: &FullStatus, sections: &[Section]) -> Option<String> {
     if sections.iter().flat_map(|section| &section.rows).any(|row| row.health == Health::Bad) {
         return Some("starling doctor".to_owned());
     }
-    let prunable = full.usage.iter().find(|usage| needs_retention(usage))?;
+    let prunable = status.usage.iter().find(|usage| needs_retention(usage))?;
     let retention = suggest("space retention").to_string();
-    let command = in_space(retention, Some(&prunable.space).filter(|_| full.status.spaces.len() > 1));
+    let command = in_space(retention, Some(&prunable.space).filter(|_| status.spaces.len() > 1));
     Some(format!("{command}  # mostly history; an admin can prune it"))
 }
 
 /// The status of a node that does not run.
-pub(super) fn print_stopped(spaces: &[SpaceStatus], version: &str, out: &mut Output) -> io::Result<()> {
+pub(super) fn print_stopped(spaces: &[Space], version: &str, out: &mut Output) -> io::Result<()> {
     out.pieces(&[(Some(Colour::Red), "stopped"), (None, &format!(" · Starling {version}"))])?;
     out.line("")?;
-    for SpaceStatus { space, .. } in spaces.iter().take(SPACES_LISTED_MAX) {
+    for space in spaces.iter().take(SPACES_LISTED_MAX) {
         let role = space.role.map_or(progress::state(space), |role| role.name());
         let facts = format!(
             "{} · {} · {role}",

@@ -10,7 +10,7 @@ use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Color, Modifier, Style};
 use ratatui::text::{Line as TextLine, Span};
 use ratatui::widgets::{Block, Cell, Paragraph, Row, Sparkline, Table, TableState};
-use starling_api::member::{FullMember, MemberState};
+use starling_api::member::{Member, MemberState};
 use starling_api::peer::{Direction, Peer};
 use starling_api::space::Space;
 
@@ -212,8 +212,7 @@ fn documents(frame: &mut Frame<'_>, area: Rect, state: &State) {
 }
 
 fn members(frame: &mut Frame<'_>, area: Rect, state: &State, palette: Palette) {
-    let rows = state.members.iter().map(|full| {
-        let member = &full.member;
+    let rows = state.members.iter().map(|member| {
         let style = match member.state {
             MemberState::Own | MemberState::Alive => palette.good(),
             MemberState::Suspect | MemberState::Unknown => palette.warning(),
@@ -224,7 +223,7 @@ fn members(frame: &mut Frame<'_>, area: Rect, state: &State, palette: Palette) {
         Row::new([
             Cell::new(safe(&member.name)),
             Cell::new(member.state.name()).style(style),
-            Cell::new(lag(full)),
+            Cell::new(lag(member)),
             Cell::new(heard),
         ])
     });
@@ -240,11 +239,11 @@ fn members(frame: &mut Frame<'_>, area: Rect, state: &State, palette: Palette) {
 }
 
 /// Describes a member's lag behind this node, as of its last report.
-fn lag(full: &FullMember) -> Cow<'static, str> {
-    match health::sync(full) {
-        _ if full.member.state == MemberState::Own => "".into(),
+fn lag(member: &Member) -> Cow<'static, str> {
+    match health::sync(member) {
+        _ if member.state == MemberState::Own => "".into(),
         Some(verdict) => verdict.into(),
-        None if full.member.changes.is_some() => "unknown".into(),
+        None if member.changes.is_some() => "unknown".into(),
         None => "not heard".into(),
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use starling_api::document::WatchEvent;
-use starling_api::member::FullMemberList;
+use starling_api::member::MemberList;
 use starling_api::past::HistoryPage;
 use starling_api::peer::PeerList;
 use starling_api::status::Status;
@@ -20,7 +20,7 @@ pub(super) enum Event {
     /// The node's status.
     Status { status: Box<Status> },
     /// The members of the space.
-    Members { list: FullMemberList },
+    Members { list: MemberList },
     /// The peers of the node.
     Peers { list: PeerList },
     /// The node's counters.

@@ -72,7 +72,7 @@ async fn ask(client: &Client, space: &str, to: &mpsc::Sender<Event>) {
 
 async fn once(client: &Client, space: &str, to: &mpsc::Sender<Event>) -> Result<(), ClientError> {
     emit(to, Event::Status { status: Box::new(client.status().await?) }).await;
-    emit(to, Event::Members { list: client.full_expected_members(space).await? }).await;
+    emit(to, Event::Members { list: client.expected_members(space).await? }).await;
     emit(to, Event::Peers { list: client.peers().await? }).await;
     let figures = Metrics::read(&client.metrics().await?);
     emit(to, Event::Metrics { figures }).await;

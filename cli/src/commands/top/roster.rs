@@ -1,7 +1,7 @@
 //! Sorts and summarises the members for `starling top`, so that problems stay visible when they do not all fit on the
 //! screen.
 
-use starling_api::member::{FullMember, MemberState};
+use starling_api::member::{Member, MemberState};
 
 use crate::fleet::health;
 use crate::terminal::format::counted;
@@ -11,11 +11,10 @@ const TROUBLE: [MemberState; 4] =
     [MemberState::Away, MemberState::Suspect, MemberState::Left, MemberState::Unknown];
 
 /// Members in trouble first, then those out of sync, then by name with `s2` before `s10`.
-pub(super) fn sorted(mut members: Vec<FullMember>) -> Vec<FullMember> {
-    members.sort_by_cached_key(|full| {
-        let member = &full.member;
+pub(super) fn sorted(mut members: Vec<Member>) -> Vec<Member> {
+    members.sort_by_cached_key(|member| {
         let urgency = TROUBLE.iter().position(|state| *state == member.state).unwrap_or(TROUBLE.len());
-        (urgency, health::is_in_sync(full) != Some(false), natural(&member.name))
+        (urgency, health::is_in_sync(member) != Some(false), natural(&member.name))
     });
     members
 }
@@ -27,10 +26,10 @@ fn natural(name: &str) -> Vec<(usize, Vec<u8>)> {
 }
 
 /// Summarises the members, as in `50 members, 2 away, 1 suspect`.
-pub(super) fn summary(members: &[FullMember]) -> String {
+pub(super) fn summary(members: &[Member]) -> String {
     let mut text = counted(members.len() as u64, "member");
     for state in TROUBLE {
-        let count = members.iter().filter(|full| full.member.state == state).count();
+        let count = members.iter().filter(|member| member.state == state).count();
         if count > 0 {
             text += &format!(", {count} {state}");
         }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use starling_api::member::FullMember;
+use starling_api::member::Member;
 use starling_api::past::ChangeItem;
 use starling_api::peer::Peer;
 use starling_api::status::Status;
@@ -104,7 +104,7 @@ pub(super) struct State {
     /// The space's ID.
     pub(super) space: String,
     pub(super) status: Option<Box<Status>>,
-    pub(super) members: Vec<FullMember>,
+    pub(super) members: Vec<Member>,
     pub(super) peers: Vec<Peer>,
     pub(super) rates: Rates,
     /// Changes per second, oldest first.
@@ -161,7 +161,7 @@ impl State {
 
     /// Returns a member's name, or the first digits of an unknown key.
     pub(super) fn name<'a>(&'a self, key: &'a str) -> &'a str {
-        let named = self.members.iter().map(|full| &full.member).find(|member| member.key == key);
+        let named = self.members.iter().find(|member| member.key == key);
         named.map_or_else(|| key.get(..8).unwrap_or(key), |member| member.name.as_str())
     }
 

@@ -6,9 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use starling_api::member::{
-    FullWait, FullWaited, Holder, Member, Nodes, WAIT_DOCUMENTS_MAX, Wait, WaitQuery, Waited,
-};
+use starling_api::member::{FullWait, Holder, Member, Nodes, WAIT_DOCUMENTS_MAX, Wait, WaitQuery, Waited};
 use starling_api::{Code, ExitCode as Exit, NodeAddress, fleet};
 
 use super::{WaitArgs, divided};
@@ -48,7 +46,7 @@ pub(super) async fn wait(
     space: &str,
     args: &WaitArgs,
     timeout: Duration,
-) -> Result<FullWaited, Failure> {
+) -> Result<Waited, Failure> {
     let deadline = Instant::now() + timeout.min(Duration::from_secs(u32::MAX.into()));
     let mut members = matching(session, space, &args.members).await?;
     let query = pinned(session, space, args).await;
@@ -75,18 +73,22 @@ pub(super) async fn wait(
             answer => answer?,
         };
         // Without heads, another node behind a load balancer would wait for other changes.
-        let node = answer.waited.holders.first().map(|own| own.key.clone());
+        let node = answer.holders.first().map(|own| own.key.clone());
         let counts = answer.problem.is_none()
             && (query.heads.is_some() || node == *first_node.get_or_insert(node.clone()));
         let known = holders.len();
-        holders.extend(answer.waited.holders.iter().filter(|_| counts).map(|holder| holder.key.clone()));
+        holders.extend(answer.holders.iter().filter(|_| counts).map(|holder| holder.key.clone()));
         let has_nodes = match args.nodes {
-            Nodes::All => counts && answer.waited.satisfied,
+            Nodes::All => counts && answer.satisfied,
             Nodes::AtLeast(count) => holders.len() >= count as usize,
         };
-        answer.waited = sort(&members, &holders, has_nodes);
+        answer = Waited {
+            problem: answer.problem,
+            position: answer.position,
+            ..sort(&members, &holders, has_nodes)
+        };
         let is_hopeless = answer.problem.is_some() && is_final(asked, Duration::from_millis(timeout_ms));
-        if answer.waited.satisfied || is_hopeless || Instant::now() + PAUSE.0 >= deadline {
+        if answer.satisfied || is_hopeless || Instant::now() + PAUSE.0 >= deadline {
             return Ok(answer);
         }
         if holders.len() == known {

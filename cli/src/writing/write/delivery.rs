@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 
 use starling_api::NodeAddress;
 use starling_api::document::Confirmed;
-use starling_api::member::WAIT_TIME_MAX;
-use starling_api::member::{DocumentVersion, FullWait, FullWaited, Holder, Nodes, Wait, WaitQuery};
+use starling_api::member::{
+    DocumentVersion, FullWait, Holder, Nodes, WAIT_TIME_MAX, Wait, WaitQuery, Waited,
+};
 use starling_api::{ClientError, Code, ExitCode as Exit, fleet};
 
 use super::confirm::{UNCONFIRMED_HINT, is_final};
@@ -28,7 +29,7 @@ pub(crate) struct Delivery<'a> {
 }
 
 /// An answer, and the duration of the request.
-type Timed = (FullWaited, Duration);
+type Timed = (Waited, Duration);
 
 impl Delivery<'_> {
     /// A timeout is no error here; see [`ConfirmArgs::judge`].
@@ -48,12 +49,12 @@ impl Delivery<'_> {
             let time = left.min(time_max);
             let asked = Instant::now();
             let (answer, took) = self.ask(nodes, time).await?;
-            let has_timed_out = !answer.waited.satisfied;
+            let has_timed_out = !answer.satisfied;
             left = left.saturating_sub(if has_timed_out { time } else { took });
             if !has_timed_out {
                 // Behind a load balancer, the node may have counted the one that answered first, so ask for one more.
                 let count = if let Nodes::AtLeast(count) = nodes { count } else { 0 };
-                nodes = Nodes::AtLeast(count.max(answer.waited.holders.len() as u32) + 1);
+                nodes = Nodes::AtLeast(count.max(answer.holders.len() as u32) + 1);
             }
             let confirmed = holders.add(answer, self.args);
             if confirmed.satisfied || left.is_zero() || (confirmed.problem.is_some() && is_final(asked, time))
@@ -96,7 +97,7 @@ struct Holders {
 }
 
 impl Holders {
-    fn add(&mut self, FullWaited { waited, problem, .. }: FullWaited, args: &ConfirmArgs) -> Confirmed {
+    fn add(&mut self, waited: Waited, args: &ConfirmArgs) -> Confirmed {
         for holder in waited.holders {
             if *self.own.get_or_insert_with(|| holder.key.clone()) != holder.key {
                 self.others.retain(|other| other.key != holder.key);
@@ -121,6 +122,7 @@ impl Holders {
         not_waited_for.retain(|member| {
             !holders.contains(member) && !missing.contains(member) && args.confirm.is_some()
         });
+        let problem = waited.problem;
         let satisfied = has_count && unmet.is_none() && problem.is_none();
         Confirmed { asked, count: holders.len() as u64, satisfied, holders, missing, not_waited_for, problem }
     }

@@ -36,7 +36,7 @@ impl OwnWrites {
         let mut own = Self::since(session, args, None);
         if args.is_given() {
             let wait = Wait { doc: None, nodes: Nodes::AtLeast(1), timeout_ms: 0 };
-            match session.client.full_wait(space, &wait, &own.query).await {
+            match session.client.wait(space, &wait).await {
                 Ok(answer) => own.query.since = answer.position,
                 Err(error) => own.is_limited_to_prefix = error.exit_code() == Exit::NotAllowed,
             }

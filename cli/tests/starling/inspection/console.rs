@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use starling_api::changes::ChangesPage;
+use starling_api::past::HistoryPage;
 
 use crate::command_line::routes::ask;
 use crate::support::json_schema::fits;
@@ -54,9 +54,9 @@ fn a_limit_per_document_keeps_a_busy_one_from_filling_the_recent_changes() {
         let mut after = Some(String::new());
         while let Some(cursor) = after {
             let path = format!("/v1/spaces/shop/history?per_document=2&limit={limit}{cursor}");
-            let page: ChangesPage = serde_json::from_str(&ask(&node, &path)).expect("a page");
+            let page: HistoryPage = serde_json::from_str(&ask(&node, &path)).expect("a page");
             assert!(page.items.len() <= limit);
-            listed.extend(page.items.iter().map(|change| format!("{}{}", change.item.doc, change.item.seq)));
+            listed.extend(page.items.iter().map(|change| format!("{}{}", change.doc, change.seq)));
             after = page.next.map(|next| format!("&after={next}"));
         }
         assert_eq!(listed, ["c4", "c3", "b3", "b2", "a1"], "pages of {limit}");

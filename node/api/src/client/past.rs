@@ -2,11 +2,9 @@
 
 use super::{Client, ClientError};
 use crate::{
-    changes::{ChangesPage, ChangesQuery},
     evidence::{ForksPage, ForksQuery, QuarantinePage, QuarantineQuery},
     past::{
-        BlamePage, BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, FullBlamePage, HistoryPage,
-        HistoryQuery, WithWins,
+        BlamePage, BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, HistoryPage, HistoryQuery,
     },
     route,
 };
@@ -22,19 +20,6 @@ impl Client {
         name: Option<&str>,
         query: &HistoryQuery,
     ) -> Result<HistoryPage, ClientError> {
-        self.changes(space, name, &query.clone().into()).await.map(HistoryPage::from)
-    }
-
-    /// Like [`Client::history`], with annotations and more filters.
-    ///
-    /// # Errors
-    /// See [`ClientError`].
-    pub async fn changes(
-        &self,
-        space: &str,
-        name: Option<&str>,
-        query: &ChangesQuery,
-    ) -> Result<ChangesPage, ClientError> {
         let limit = query.limit.map(|limit| limit.to_string());
         let per_document = query.per_document.map(|count| count.to_string());
         let path = match name {
@@ -59,19 +44,6 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn blame(&self, space: &str, name: &str, query: &BlameQuery) -> Result<BlamePage, ClientError> {
-        self.full_blame(space, name, query).await.map(|full| full.page)
-    }
-
-    /// Like [`Client::blame`], and names the changes whose authors are only attested.
-    ///
-    /// # Errors
-    /// See [`ClientError`].
-    pub async fn full_blame(
-        &self,
-        space: &str,
-        name: &str,
-        query: &BlameQuery,
-    ) -> Result<FullBlamePage, ClientError> {
         let skip = query.skip.map(|skip| skip.to_string());
         let limit = query.limit.map(|limit| limit.to_string());
         let parameters = [
@@ -123,18 +95,6 @@ impl Client {
         space: &str,
         query: &ConflictsQuery,
     ) -> Result<ConflictsPage, ClientError> {
-        Ok(self.full_space_conflicts(space, query).await?.conflicts)
-    }
-
-    /// Like [`Self::space_conflicts`], and names the writes that were made to win.
-    ///
-    /// # Errors
-    /// See [`ClientError`].
-    pub async fn full_space_conflicts(
-        &self,
-        space: &str,
-        query: &ConflictsQuery,
-    ) -> Result<WithWins<ConflictsPage>, ClientError> {
         let parameters = [("prefix", query.prefix.as_deref()), ("after", query.after.as_deref())];
         self.read_json(&route::with_query(&route::space_conflicts(space), &parameters)).await
     }

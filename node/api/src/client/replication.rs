@@ -7,7 +7,7 @@ use hyper::Method;
 use super::{Client, ClientError, WAIT_TIME_EXTRA};
 use crate::{
     compare::{Compare, ComparedList},
-    member::{FullMemberList, FullWait, FullWaited, MemberList, Wait, WaitQuery, Waited},
+    member::{FullWait, MemberList, Wait, WaitQuery, Waited},
     route,
 };
 
@@ -23,14 +23,6 @@ impl Client {
         self.read_json(&route::with_query(&route::members(space), &[("gone", Some("false"))])).await
     }
 
-    /// Like [`Self::full_members`], without those that have left for good.
-    ///
-    /// # Errors
-    /// See [`ClientError`].
-    pub async fn full_expected_members(&self, space: &str) -> Result<FullMemberList, ClientError> {
-        self.read_json(&route::with_query(&route::members(space), &[("gone", Some("false"))])).await
-    }
-
     /// The members that a query selects.
     ///
     /// # Errors
@@ -39,7 +31,7 @@ impl Client {
         &self,
         space: &str,
         query: &crate::member::MemberQuery,
-    ) -> Result<FullMemberList, ClientError> {
+    ) -> Result<MemberList, ClientError> {
         let parameters = [
             ("gone", query.gone.map(|gone| if gone { "true" } else { "false" })),
             ("has", query.has.as_deref()),
@@ -53,23 +45,10 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn wait(&self, space: &str, wait: &Wait) -> Result<Waited, ClientError> {
-        Ok(self.full_wait(space, wait, &WaitQuery::default()).await?.waited)
+        self.wait_for(space, &wait.clone().into(), &WaitQuery::default()).await
     }
 
-    /// Like [`Self::wait`], for the writes that `query` names. The answer says why it failed.
-    ///
-    /// # Errors
-    /// See [`ClientError`].
-    pub async fn full_wait(
-        &self,
-        space: &str,
-        wait: &Wait,
-        query: &WaitQuery,
-    ) -> Result<FullWaited, ClientError> {
-        self.wait_for(space, &wait.clone().into(), query).await
-    }
-
-    /// Like [`Self::full_wait`], with the fields that need a node of 0.7.0 or later.
+    /// Like [`Self::wait`], with every option, and for the writes that `query` names.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -78,7 +57,7 @@ impl Client {
         space: &str,
         wait: &FullWait,
         query: &WaitQuery,
-    ) -> Result<FullWaited, ClientError> {
+    ) -> Result<Waited, ClientError> {
         let parameters = [
             ("since", query.since.as_deref()),
             ("change", query.change.as_deref()),
@@ -91,19 +70,11 @@ impl Client {
         self.parse(status, &body)
     }
 
-    /// Compares the node with other members. An unreachable member is not an error.
+    /// Compares the node with other members, optionally under a prefix. An unreachable member is not an error.
     ///
     /// # Errors
     /// See [`ClientError`].
-    pub async fn compare(&self, space: &str, compare: &Compare) -> Result<ComparedList, ClientError> {
-        self.compare_under(space, None, compare).await
-    }
-
-    /// Like [`Self::compare`], for the documents under a prefix.
-    ///
-    /// # Errors
-    /// See [`ClientError`].
-    pub async fn compare_under(
+    pub async fn compare(
         &self,
         space: &str,
         prefix: Option<&str>,

@@ -132,6 +132,8 @@ pub struct BatchResult {
     pub doc: Option<String>,
     /// The heads after the write, or the reason it was rejected.
     pub outcome: Result<Heads, Problem>,
+    /// True if an earlier request with the same ID made the write.
+    pub replayed: bool,
 }
 
 /// The wire format of a [`BatchResult`].
@@ -146,6 +148,9 @@ pub(crate) struct BatchResultWire {
     heads: Option<Heads>,
     #[serde(skip_serializing_if = "Option::is_none", default)]
     error: Option<Problem>,
+    /// True if an earlier request with the same ID made the write.
+    #[serde(skip_serializing_if = "is_false", default)]
+    replayed: bool,
 }
 
 impl From<BatchResult> for BatchResultWire {
@@ -155,7 +160,7 @@ impl From<BatchResult> for BatchResultWire {
             Ok(heads) => (Some(heads), None),
             Err(problem) => (None, Some(problem)),
         };
-        Self { doc: result.doc, ok, heads, error }
+        Self { doc: result.doc, ok, heads, error, replayed: result.replayed }
     }
 }
 
@@ -168,6 +173,6 @@ impl TryFrom<BatchResultWire> for BatchResult {
             (false, None, Some(problem)) => Err(problem),
             _ => return Err("a batch result is either ok with heads or an error"),
         };
-        Ok(Self { doc: wire.doc, outcome })
+        Ok(Self { doc: wire.doc, outcome, replayed: wire.replayed })
     }
 }

@@ -5,9 +5,11 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use super::{Evaluator, Filter};
-use crate::problem::RULE_PREFIX;
 use crate::transaction::RuleList;
 use crate::{Code, Problem};
+
+/// The start of a violation's text. The rule's prefix follows as a JSON string.
+const RULE_PREFIX: &str = "the rule for ";
 
 /// Time limit for the regular expressions of one document. Other writes wait meanwhile.
 const CHECK_TIME_MAX: Duration = Duration::from_millis(250);
@@ -125,10 +127,18 @@ impl Rule {
     }
 }
 
+/// The prefix of the rule that a violation names. Only that text passes through the replica, and reaches the result of
+/// a batch line.
+#[must_use]
+pub fn rule_of(violation: &str) -> Option<String> {
+    serde_json::Deserializer::from_str(violation.strip_prefix(RULE_PREFIX)?).into_iter().next()?.ok()
+}
+
 /// The problem for a result of [`Rules::violation`] or [`Rules::fault`].
 #[must_use]
 pub fn refusal(violation: String) -> Problem {
-    Problem::new(Code::BadValue, violation)
+    let rule = rule_of(&violation);
+    Problem { rule, ..Problem::new(Code::BadValue, violation) }
         .with_hint("correct the value, or the rule in the document .starling-rules")
 }
 
@@ -153,7 +163,7 @@ mod tests {
         ] {
             let problem = rules.violation(name, &json!({ "n": n })).map(|text| refusal(text).at_line(3));
             assert_eq!(
-                problem.map(|it| (it.line(), it.rule())),
+                problem.map(|it| (it.line, it.rule)),
                 rule.map(|rule| (Some(3), Some(rule.to_owned())))
             );
         }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{FullMember, MemberState};
+use super::{Member, MemberState};
 
 /// Highest lag that writes in flight explain. The compatibility guarantees do not cover it.
 #[doc(hidden)]
@@ -44,17 +44,16 @@ impl Lag {
     /// Judges a member by its other fields and the node's own number of changes.
     #[doc(hidden)]
     #[must_use]
-    pub fn judge(full: &FullMember, own_changes: Option<u64>) -> Option<Self> {
-        let member = &full.member;
-        let ms = full.lag_ms.filter(|lag| *lag > IN_FLIGHT_MAX_MS);
+    pub fn judge(member: &Member, own_changes: Option<u64>) -> Option<Self> {
+        let ms = member.lag_ms.filter(|lag| *lag > IN_FLIGHT_MAX_MS);
         let surplus = |a: Option<u64>, b: Option<u64>| a?.checked_sub(b?);
         let behind = member.changes_behind.or(surplus(own_changes, member.changes));
         let (state, ms, changes) = match (behind, surplus(member.changes, own_changes)) {
-            _ if full.keeps_up || member.in_sync == Some(true) => (LagState::InSync, None, None),
+            _ if member.keeps_up || member.in_sync == Some(true) => (LagState::InSync, None, None),
             // A leaf does not follow this member, so its last report may be of any age.
             _ if member.state == MemberState::Unknown => return None,
             _ if ms.is_some() => (LagState::Behind, ms, None),
-            _ if full.ahead => (LagState::Ahead, None, None),
+            _ if member.ahead => (LagState::Ahead, None, None),
             _ if member.in_sync.is_none() => return None,
             (Some(1..), _) => (LagState::Behind, None, behind),
             // A prune or an erasure lowers the count of this node first.

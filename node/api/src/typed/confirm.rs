@@ -6,7 +6,7 @@ use super::error::require_confirmed;
 use super::{SpaceClient, SpaceError};
 use crate::client::Confirm;
 use crate::document::{Confirmed, Written};
-use crate::member::{DocumentVersion, FullWait, FullWaited, Nodes, Wait, WaitQuery};
+use crate::member::{DocumentVersion, FullWait, Nodes, Wait, WaitQuery, Waited};
 use crate::transaction::Committed;
 use crate::{ClientError, Code, Heads, NodeAddress, Problem};
 
@@ -49,7 +49,7 @@ pub(super) async fn transaction(
     let answer = outcome.unwrap_or_else(|error| {
         let problem =
             error.problem().cloned().unwrap_or_else(|| Problem::new(Code::RequestTimeout, error.to_string()));
-        FullWaited { problem: Some(problem), ..FullWaited::default() }
+        Waited { problem: Some(problem), ..Waited::default() }
     });
     require_confirmed(answer.into_confirmed(confirm.nodes))
 }
@@ -59,13 +59,13 @@ async fn one_document(
     version: &DocumentVersion,
     query: &WaitQuery,
     confirm: Confirm,
-) -> Result<FullWaited, ClientError> {
+) -> Result<Waited, ClientError> {
     let query =
         &WaitQuery { heads: (!version.heads.is_empty()).then(|| version.heads.to_string()), ..query.clone() };
     let ask = |left| async move {
         space
             .client()
-            .full_wait(space.space(), &request(Some(version.doc.clone()), confirm.nodes, left), query)
+            .wait_for(space.space(), &request(Some(version.doc.clone()), confirm.nodes, left).into(), query)
             .await
     };
     space.shared.wait(space.retry_timeout, confirm.timeout, ask).await

@@ -121,7 +121,7 @@ impl SharedClient {
         };
         match error {
             ClientError::Unreachable(attempts) => !self.is_embedded && !attempts.iter().any(is_final),
-            ClientError::Refused(problem) if problem.is_while_joining() => true,
+            ClientError::Refused(problem) if problem.joining => true,
             ClientError::Refused(problem) if problem.status == INSUFFICIENT_STORAGE => false,
             _ => error.is_transient(),
         }

@@ -263,9 +263,7 @@ impl fmt::Debug for SpaceClient {
 /// A node that is still joining cannot tell that a document is absent, so its answer remains an error.
 pub(super) fn unless_absent<T>(outcome: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
     match outcome {
-        Err(ClientError::Refused(problem))
-            if problem.code == Code::UnknownDocument && !problem.is_while_joining() =>
-        {
+        Err(ClientError::Refused(problem)) if problem.code == Code::UnknownDocument && !problem.joining => {
             Ok(None)
         }
         outcome => outcome.map(Some),

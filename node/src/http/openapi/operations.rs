@@ -5,7 +5,7 @@ mod charter;
 use serde_json::json;
 use starling_api::{
     Code,
-    changes::{AnnotationQuery, ChangesPage, ChangesQuery},
+    changes::AnnotationQuery,
     compare::{Compare, CompareQuery, ComparedList},
     document::{
         AUTOMERGE_MEDIA_TYPE, BatchLine, BatchQuery, BatchResult, ConflictList, JSON_PATCH_MEDIA_TYPE,
@@ -16,12 +16,14 @@ use starling_api::{
     fleet::Fleet,
     keep::{BACKUP_MEDIA_TYPE, Compacted, Verification, Verify},
     listing::{Listing, ListingQuery},
-    member::{FullMemberList, FullWait, FullWaited, MemberQuery, WaitQuery},
-    past::{BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, FullBlamePage, WithWins},
+    member::{FullWait, MemberList, MemberQuery, WaitQuery, Waited},
+    past::{
+        BlamePage, BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, HistoryPage, HistoryQuery,
+    },
     peer::{AddPeer, BlockPeer, PeerAdded, PeerList, RemovePeer},
     route,
     space::{CreateInvite, CreateSpace, Invite, Join, Joined, LeaveQuery, Space, SpaceLeft, SpaceList},
-    status::{FullStatus, Health, LogLevel},
+    status::{Health, LogLevel, Status},
     token::{CreateToken, Token, TokenList},
     transaction::{Committed, RuleList, WRITES_MAX},
     undo::{DiffPage, Revert, SpaceDiffQuery, Undo},
@@ -94,7 +96,7 @@ pub(super) fn write(to: &mut Writer) {
 }
 
 fn node(to: &mut Writer) {
-    let status = to.schema::<FullStatus>();
+    let status = to.schema::<Status>();
     let operation = Operation::new("status", "Get the node's identity, spaces, store and warnings.")
         .answers(200, "The status.", status)
         .refuses(&[INBOX]);
@@ -208,7 +210,7 @@ fn spaces(to: &mut Writer) {
         .answers(200, "The space, and the members that confirmed having a copy.", left)
         .refuses(&[SPACE, INBOX, &[Code::OnlyCopy]]);
     to.operation(route::SPACE, "delete", operation);
-    let members = to.schema::<FullMemberList>();
+    let members = to.schema::<MemberList>();
     let operation = Operation::new("list_members", "List members and their state as seen by this node.")
         .parameters(to.query::<MemberQuery>())
         .answers(200, "Sorted by name.", members)
@@ -222,7 +224,7 @@ fn spaces(to: &mut Writer) {
         .refuses(&[SPACE, BODY, INBOX, &[Code::NotAllowed, Code::WithoutEffect, Code::LimitReached]]);
     to.operation(route::INVITES, "post", operation);
     let body = to.schema::<FullWait>();
-    let waited = to.schema::<FullWaited>();
+    let waited = to.schema::<Waited>();
     let operation =
         Operation::new("wait", "Wait until enough nodes, including this one, have this node's current data.")
             .parameters(to.query::<WaitQuery>())
@@ -283,7 +285,7 @@ fn documents(to: &mut Writer) {
         .with_headers(&[200, 304], HEADS)
         .refuses(&[SPACE, READ, STATE, &[Code::BadPointer, Code::UnknownPointer, Code::PreconditionFailed]]);
     to.operation(route::DOCUMENT, "get", operation);
-    let conflicts = to.schema::<WithWins<ConflictList>>();
+    let conflicts = to.schema::<ConflictList>();
     let operation = Operation::new("list_conflicts", "List the conflicts in a document.")
         .answers(200, "The winning value comes first.", conflicts)
         .refuses(&[SPACE, READ, INBOX]);
@@ -298,8 +300,8 @@ fn documents(to: &mut Writer) {
 }
 
 fn past(to: &mut Writer) {
-    let query = to.query::<ChangesQuery>();
-    let page = to.schema::<ChangesPage>();
+    let query = to.query::<HistoryQuery>();
+    let page = to.schema::<HistoryPage>();
     let history = |id, summary| {
         Operation::new(id, summary)
             .parameters(query.clone())
@@ -315,7 +317,7 @@ fn past(to: &mut Writer) {
     let operation = history("space_history", "List the changes to all documents.");
     to.operation(route::SPACE_HISTORY, "get", operation);
     let query = to.query::<BlameQuery>();
-    let page = to.schema::<FullBlamePage>();
+    let page = to.schema::<BlamePage>();
     let operation = Operation::new("blame", "Show who wrote each value of a document.")
         .parameters(query)
         .answers(200, "In document order; pass `next` as `skip` and `heads` as `at`.", page)
@@ -329,7 +331,7 @@ fn past(to: &mut Writer) {
         .refuses(&[SPACE, READ, STATE]);
     to.operation(route::DIFF, "get", operation);
     let query = to.query::<ConflictsQuery>();
-    let page = to.schema::<WithWins<ConflictsPage>>();
+    let page = to.schema::<ConflictsPage>();
     let operation = Operation::new("list_space_conflicts", "List the conflicts in a space.")
         .parameters(query)
         .answers(200, "Sorted by document name; pass `next` as `after`.", page)

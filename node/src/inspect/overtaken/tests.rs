@@ -62,9 +62,9 @@ fn read(inspector: &mut Inspector<'_>, reader: &str, first: &str, author: Author
     let is_of_space = ["space history", "conflicts", "undo"].contains(&reader);
     let answer = inspector.consistently(Some(name).filter(|_| !is_of_space), |it| {
         Ok(match reader {
-            "history" => format!("{:?}", it.changes(Some(name), &Default::default())?),
-            "space history" => format!("{:?}", it.changes(None, &Default::default())?),
-            "blame" => format!("{:?}", it.full_blame(name, &Default::default())?),
+            "history" => format!("{:?}", it.history(Some(name), &Default::default())?),
+            "space history" => format!("{:?}", it.history(None, &Default::default())?),
+            "blame" => format!("{:?}", it.blame(name, &Default::default())?),
             "old version" => format!("{:?}", it.read(name, Some(first), None)?),
             "conflicts" => format!("{:?}", it.space_conflicts(&Default::default())?),
             "undo" => format!("{:?}", it.plan_undo(&undo, author, &Annotation::default())?.page.items),

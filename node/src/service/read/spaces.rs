@@ -33,5 +33,6 @@ pub fn space_summary(reader: &Reader, id: SpaceId, own: Option<AuthorKey>) -> Re
         fingerprint: None,
         join_refused: None,
         created: report::time(genesis.time()),
+        unconfirmed: None,
     })
 }

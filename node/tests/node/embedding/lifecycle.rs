@@ -221,7 +221,7 @@ async fn a_copied_directory_opens_without_its_peers() -> Outcome {
         std::fs::copy(original.path().join(file), copy.path().join(file))?;
     }
     let node = local(copy.path()).start().await?;
-    assert_eq!(node.client().full_status().await?.first_syncs.len(), 1);
+    assert_eq!(node.client().status().await?.first_syncs.len(), 1);
     assert_eq!(node.open_or_create("shop").await?.get("a").await?, Some(Number { n: 1 }));
     Ok(())
 }

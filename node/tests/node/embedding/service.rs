@@ -92,7 +92,7 @@ fn an_embedded_node_joins_and_counts_on_from_the_founders_value() {
     let running = runtime.spawn(node.run(stopping));
     // A ticket carries the addresses that the node has when it is made.
     let listens = async {
-        while service.status().await.expect("a status").status.listen.is_empty() {
+        while service.status().await.expect("a status").listen.is_empty() {
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     };

@@ -71,7 +71,7 @@ async fn a_transaction_is_stored_whole_or_not_at_all() -> Outcome {
     sale().confirm(Nodes::All, TIMEOUT).commit().await?;
     assert_eq!(fleet.space(1).get("order").await?, Some(Number { n: 1 }));
     let refused = sale().commit().await.expect_err("the order exists");
-    assert_eq!(refused.problem().and_then(|problem| problem.line()), Some(2));
+    assert_eq!(refused.problem().and_then(|problem| problem.line), Some(2));
     assert_eq!(fleet.space(0).get("stock").await?, Some(json!({"n": {"$counter": -1}})));
     Ok(())
 }

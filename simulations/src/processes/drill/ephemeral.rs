@@ -81,11 +81,11 @@ async fn until_listed(
     };
     for &node in agreement.roster.keys.keys() {
         let agrees = async || {
-            let Ok(members) = site.fleet.client(node).full_members(SPACE).await else { return false };
-            let found = members.items.iter().find(|full| full.member.key == key);
+            let Ok(members) = site.fleet.client(node).members(SPACE).await else { return false };
+            let found = members.items.iter().find(|member| member.key == key);
             // A leaf does not follow the other members' states.
-            let is_leaf = members.items.iter().any(|full| full.member.state == MemberState::Unknown);
-            found.map(|full| full.gone) == gone || (is_leaf && found.is_some() == gone.is_some())
+            let is_leaf = members.items.iter().any(|member| member.state == MemberState::Unknown);
+            found.map(|member| member.gone) == gone || (is_leaf && found.is_some() == gone.is_some())
         };
         agreement.until(node, fault, agrees).await?;
     }

@@ -49,9 +49,7 @@ pub(super) async fn run(site: &mut Site<'_>, agreement: &Agreement) -> Result<()
             stored.set(stored.get() + 1);
             agreement.count(Outcome::TransferStored);
             match transfer(&client, stored.get(), OVERDRAFT).await {
-                Err(ClientError::Refused(problem))
-                    if problem.line() == Some(2) && problem.rule().is_some() =>
-                {
+                Err(ClientError::Refused(problem)) if problem.line == Some(2) && problem.rule.is_some() => {
                     agreement.count(Outcome::TransferRefused)
                 }
                 _ => break,
