@@ -116,13 +116,12 @@ fn main() -> ExitCode {
         }
         let loaded = load(&here.join(&pair.scenario)).expect("a sound scenario");
         for seed in &pair.seeds {
-            let mut outcome = run(loaded.clone(), *seed);
-            if let Outcome::Judged(record) = &mut outcome {
-                record.scenario_toml.clone_from(&loaded.toml);
-                if let Some(directory) = directory.as_deref().filter(|_| record.verdict != Verdict::Held) {
-                    let path = stored::path_of(Path::new(directory), record, "json");
-                    stored::write(&path, &stored::json(record)).expect("a place to store the run");
-                }
+            let outcome = run(loaded.clone(), *seed);
+            if let Outcome::Judged(record) = &outcome
+                && let Some(directory) = directory.as_deref().filter(|_| record.verdict != Verdict::Held)
+            {
+                let path = stored::path_of(Path::new(directory), record, "json");
+                stored::write(&path, &stored::json(record)).expect("a place to store the run");
             }
             let shown = Shown { pair: format!("{} {seed}", loaded.scenario.name), outcome };
             eprintln!("  {}: {}", shown.pair, shown.first_words());

@@ -10,119 +10,24 @@ mod processes;
 mod run;
 mod shrink;
 mod stored;
-pub(crate) mod sweep;
+mod sweep;
 
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::path::PathBuf;
 
-use clap::{ArgMatches, Args, FromArgMatches, Subcommand};
+use clap::Subcommand;
 
 pub use processes::ProcessesArgs;
 pub use run::{RunArgs, Seeds};
 pub use shrink::ShrinkArgs;
-pub use sweep::SweepArgs;
 
 use crate::scenario::Complaint;
 
 /// Every command of `sim`.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub enum Command {
-    /// The commands of release 0.1.0.
-    Base(SimCommand),
-    /// Reduces a failing run to a minimal scenario file.
-    Shrink(ShrinkArgs),
-    /// Runs a scenario on real processes.
-    Processes(ProcessesArgs),
-    /// `run` with `--set` or `--strict`.
-    Sweep(SweepArgs),
-    /// `lint --strict` of these scenarios.
-    StrictLint(Vec<PathBuf>),
-}
-
-/// [`Command`] as clap derives it, without the options that [`RunArgs`] has no field for.
-#[derive(Subcommand)]
-#[command(about = None, long_about = None)]
-enum Derived {
-    #[command(flatten)]
-    Base(SimCommand),
-    /// Reduce a failing run to a minimal scenario file.
-    Shrink(ShrinkArgs),
-    /// Run a scenario in real time on real `starling` processes (Linux, no root needed).
-    Processes(ProcessesArgs),
-}
-
-impl Subcommand for Command {
-    fn augment_subcommands(command: clap::Command) -> clap::Command {
-        let command = Derived::augment_subcommands(command);
-        command.mut_subcommands(|below| match (below.get_name(), below.get_about().cloned()) {
-            ("run", Some(about)) => {
-                let long_about = below.get_long_about().unwrap_or(&about).clone();
-                sweep::Options::augment_args(below).about(about).long_about(long_about)
-            }
-            ("lint", _) => {
-                below.arg(clap::arg!(--strict "Fail on warnings too, such as a fault that is cut short"))
-            }
-            _ => below,
-        })
-    }
-
-    fn augment_subcommands_for_update(command: clap::Command) -> clap::Command {
-        Self::augment_subcommands(command)
-    }
-
-    fn has_subcommand(name: &str) -> bool {
-        Derived::has_subcommand(name)
-    }
-}
-
-impl FromArgMatches for Command {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let options = matches.subcommand_matches("run").map(sweep::Options::from_arg_matches).transpose()?;
-        let is_strict = matches.subcommand_matches("lint").is_some_and(|lint| lint.get_flag("strict"));
-        Ok(
-            match (
-                Derived::from_arg_matches(matches)?,
-                options.filter(|options| options.strict || !options.set.is_empty()),
-            ) {
-                (Derived::Base(SimCommand::Run(run)), Some(options)) => {
-                    Self::Sweep(SweepArgs { run, options })
-                }
-                (Derived::Base(SimCommand::Lint { scenarios, schema: false }), _) if is_strict => {
-                    Self::StrictLint(scenarios)
-                }
-                (Derived::Base(command), _) => Self::Base(command),
-                (Derived::Shrink(args), _) => Self::Shrink(args),
-                (Derived::Processes(args), _) => Self::Processes(args),
-            },
-        )
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        Self::from_arg_matches(matches).map(|command| *self = command)
-    }
-}
-
-impl Command {
-    /// Runs the command and returns its exit code.
-    ///
-    /// # Errors
-    /// If output cannot be written.
-    pub fn execute(&self, console: &mut Console<'_>) -> io::Result<u8> {
-        match self {
-            Self::Base(command) => execute(command, console),
-            Self::Processes(args) => processes::run(args, console),
-            Self::Shrink(args) => shrink::shrink(args, console),
-            Self::StrictLint(scenarios) => lint::lint(scenarios, CHECK_FAILED, console),
-            Self::Sweep(args) => sweep::run(args, console),
-        }
-    }
-}
-
-/// The commands that run, check and report on scenarios in virtual time.
 #[derive(Clone, Debug, Subcommand)]
-pub enum SimCommand {
+#[command(about = None, long_about = None)]
+pub enum Command {
     /// Run scenarios in virtual time and check the results.
     ///
     /// A run holds if, with its seed, every fault began, the scripted writes were made, and no assertion, expectation or
@@ -136,6 +41,9 @@ pub enum SimCommand {
         /// Print the JSON Schema of scenario files instead.
         #[arg(long)]
         schema: bool,
+        /// Fail on warnings too, such as a fault that is cut short.
+        #[arg(long)]
+        strict: bool,
     },
     /// List the built-in scenarios.
     List,
@@ -168,6 +76,43 @@ pub enum SimCommand {
         #[arg(value_name = "RUN")]
         run: PathBuf,
     },
+    /// Reduce a failing run to a minimal scenario file.
+    Shrink(ShrinkArgs),
+    /// Run a scenario in real time on real `starling` processes (Linux, no root needed).
+    Processes(ProcessesArgs),
+}
+
+impl Command {
+    /// Runs the command and returns its exit code.
+    ///
+    /// # Errors
+    /// If output cannot be written.
+    pub fn execute(&self, console: &mut Console<'_>) -> io::Result<u8> {
+        match self {
+            Self::Run(args) => sweep::run(args, console),
+            Self::Lint { schema: true, .. } => {
+                writeln!(console.out, "{:#}", crate::scenario::schema::schema())?;
+                Ok(HELD)
+            }
+            Self::Lint { scenarios, strict, .. } => {
+                lint::lint(scenarios, if *strict { CHECK_FAILED } else { HELD }, console)
+            }
+            Self::List => lint::list(console),
+            Self::New { file, from } => lint::new(file, from.as_deref(), console),
+            Self::Replay { run } => stored::replay(run, console),
+            Self::Report { run, out } => stored::report(run, out.as_deref(), console),
+            Self::Explain { run } => stored::explain(run, console),
+            Self::Shrink(args) => shrink::shrink(args, console),
+            Self::Processes(args) => processes::run(args, console),
+        }
+    }
+
+    /// Makes the command fit its table to a terminal of this width.
+    pub fn fit_to_terminal(&mut self, columns: usize) {
+        if let Self::Run(args) = self {
+            args.columns = Some(columns);
+        }
+    }
 }
 
 /// Output format.
@@ -220,25 +165,3 @@ const USAGE: u8 = 2;
 const NOT_FOUND: u8 = 3;
 /// A check failed.
 const CHECK_FAILED: u8 = 8;
-
-/// Runs `command` and returns its exit code.
-///
-/// # Errors
-/// If output cannot be written.
-pub fn execute(command: &SimCommand, console: &mut Console<'_>) -> io::Result<u8> {
-    match command {
-        SimCommand::Run(args) => {
-            sweep::run(&SweepArgs { run: args.clone(), options: sweep::Options::default() }, console)
-        }
-        SimCommand::Lint { schema: true, .. } => {
-            writeln!(console.out, "{:#}", crate::scenario::schema::schema())?;
-            Ok(HELD)
-        }
-        SimCommand::Lint { scenarios, .. } => lint::lint(scenarios, HELD, console),
-        SimCommand::List => lint::list(console),
-        SimCommand::New { file, from } => lint::new(file, from.as_deref(), console),
-        SimCommand::Replay { run } => stored::replay(run, console),
-        SimCommand::Report { run, out } => stored::report(run, out.as_deref(), console),
-        SimCommand::Explain { run } => stored::explain(run, console),
-    }
-}

@@ -23,13 +23,12 @@ use self::writes::Tallies;
 pub(crate) use self::writes::{OwnWrite, plan, write_deadline};
 use crate::record::coverage::Coverage;
 use crate::record::data::{
-    Checked, Conflict, Data, Failure, Fates, Final, FullRecord, Stale, Step, Timeline, cut, display,
+    Checked, Conflict, Data, Failure, Fates, Final, Stale, Step, Timeline, cut, display,
 };
 use crate::record::{RunRecord, Verdict, Violation};
 use crate::runner::expected::at_most;
 use crate::runner::summarise::not_as_expected;
-use crate::scenario::Scenario;
-use crate::scenario::extensions::{Expect, Extensions};
+use crate::scenario::{Expect, Scenario};
 use crate::world::founding::document_name;
 use crate::world::queue::Time;
 
@@ -88,18 +87,18 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    pub(crate) fn new(scenario: &Scenario, extensions: &Extensions, writes: &[OwnWrite]) -> Self {
+    pub(crate) fn new(scenario: &Scenario, writes: &[OwnWrite]) -> Self {
         let check = |assertion| Check::new(assertion, scenario);
-        let mut workloads = extensions.spaces.iter().map(|space| &space.workload).chain([&scenario.workload]);
-        let is_own = !extensions.application.is_empty();
+        let mut workloads = scenario.spaces.iter().map(|space| &space.workload).chain([&scenario.workload]);
+        let is_own = !scenario.application.is_empty();
         Self {
-            checks: extensions.application.assertions.iter().map(check).collect(),
-            expect: extensions.expect.clone(),
+            checks: scenario.application.assertions.iter().map(check).collect(),
+            expect: scenario.expect.clone(),
             outcome: (is_own && workloads.all(|workload| workload.rate == 0.0)).then(Sha256::new),
             unused: (is_own && scenario.workload.rate == 0.0).then(|| document_name(0).as_str().to_owned()),
             stride: scenario.nodes().len().div_ceil(TIMELINE_NODES_MAX).max(1),
-            tables: Tallies::new(extensions, writes),
-            data: Data { is_own, is_untimed: extensions.forgets(), ..Data::default() },
+            tables: Tallies::new(scenario, writes),
+            data: Data { is_own, is_untimed: scenario.forgets(), ..Data::default() },
             ..Self::default()
         }
     }
@@ -325,7 +324,7 @@ impl Journal {
         mut record: RunRecord,
         mut coverage: Coverage,
         dependencies: impl Fn(&str, &str) -> Vec<String>,
-    ) -> FullRecord {
+    ) -> RunRecord {
         let mut gaps = self.tables.gaps();
         for check in std::mem::take(&mut self.checks) {
             check.add_gaps(self.now, &mut gaps);
@@ -359,7 +358,7 @@ impl Journal {
         } else if !record.undecided.is_empty() {
             record.verdict = Verdict::Undecided;
         }
-        FullRecord { data: Some(self.data), coverage: Some(coverage), ..record.into() }
+        RunRecord { data: Some(self.data), coverage: Some(coverage), ..record }
     }
 
     fn add_expectations(&self, record: &mut RunRecord) {

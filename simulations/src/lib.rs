@@ -3,10 +3,12 @@
 //! A [`scenario`] describes a fleet, a workload and faults. The [`runner`] executes it and returns a
 //! [`record::RunRecord`], from which every [`report`] is rendered. [`command`] implements the command line. The
 //! [`charter_model`] is a separate model of the access control rules.
+//!
+//! This crate is internal to Starling and has no stable API: any item may change in any release. Use the simulator
+//! through `starling sim`.
 
 pub mod charter_model;
 pub mod command;
-#[doc(hidden)]
 pub mod internal;
 mod journal;
 pub mod oracle;

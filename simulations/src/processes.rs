@@ -34,7 +34,6 @@ use self::fleet::Fleet;
 use self::sandbox::Sandbox;
 use crate::record::RunRecord;
 use crate::record::coverage::Coverage;
-use crate::record::data::FullRecord;
 use crate::scenario::Loaded;
 use crate::world::queue::Time;
 
@@ -90,31 +89,29 @@ pub(crate) fn run(
     simulated: &RunRecord,
     binary: &Path,
     logs: Option<&Path>,
-) -> Result<FullRecord, ProcessError> {
+) -> Result<RunRecord, ProcessError> {
     let scenario = &loaded.scenario;
-    let extensions = loaded.extensions().map_err(|error| ProcessError::Setup(error.to_string()))?;
     if simulated.timings.virtual_us < scenario.end().0 {
         return Err(ProcessError::Setup("the simulated run, which schedules the faults, ended early".into()));
     }
     let sandbox = Sandbox::new(logs)?;
     in_real_time(async {
-        let mut fleet = Fleet::start(&sandbox, scenario, &extensions, simulated.seed, binary).await?;
-        application::load(&fleet, scenario, &extensions).await?;
-        let (mut observed, application) =
-            Driver::new(&mut fleet, scenario, &extensions, simulated).run().await?;
+        let mut fleet = Fleet::start(&sandbox, scenario, simulated.seed, binary).await?;
+        application::load(&fleet, scenario).await?;
+        let (mut observed, application) = Driver::new(&mut fleet, scenario, simulated).run().await?;
         let contents = Contents::read(fleet.serving()).await?;
         let Recorded { journal, counts, acknowledged } = application.finish(&contents).await?;
         observed.add_writes(counts, acknowledged);
-        let coverage = Coverage::new(scenario, &extensions, observed.played.finish(scenario.end().0));
-        let record = judge::record(scenario, &extensions, simulated, observed, &contents);
+        let coverage = Coverage::new(scenario, observed.played.finish(scenario.end().0));
+        let record = judge::record(scenario, simulated, observed, &contents);
         Ok(journal.finish(record, coverage, |document, change| contents.dependencies(document, change)))
     })
 }
 
 /// Executes a run on this thread, and records how long it took.
 fn in_real_time(
-    run: impl Future<Output = Result<FullRecord, ProcessError>>,
-) -> Result<FullRecord, ProcessError> {
+    run: impl Future<Output = Result<RunRecord, ProcessError>>,
+) -> Result<RunRecord, ProcessError> {
     let began = Clock::start();
     let mut record = block_on(run)?;
     record.timings.real_us = began.now();

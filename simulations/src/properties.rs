@@ -31,13 +31,14 @@ pub mod selffork;
 pub(crate) mod separation;
 pub mod sessions;
 
-/// Number and name of the properties of release 0.1.0. [`all`] includes later ones.
-pub const ALL: [(u32, &str); 16] = [
+/// Number and name of every property, in numeric order.
+pub const ALL: &[(u32, &str)] = &[
     (1, "convergence"),
     (2, "liveness"),
     (3, "no-acknowledged-write-lost"),
     (4, "causal-closure"),
     (5, "authenticity"),
+    (authority::FORKS, "forks-do-not-split"),
     (7, "no-honest-node-forks-itself"),
     (8, "session-guarantees"),
     (9, "idempotence"),
@@ -46,15 +47,10 @@ pub const ALL: [(u32, &str); 16] = [
     (12, "one-bad-never-blocks-another"),
     (13, "availability"),
     (14, "quiescence"),
+    (authority::REVOCATION, "revocation-holds"),
     (16, "no-panic"),
     (17, "determinism"),
     (18, "every-fault-fired"),
-];
-
-/// Later properties. The length of [`ALL`] is part of its type, so it cannot grow.
-const ADDED: &[(u32, &str)] = &[
-    (authority::FORKS, "forks-do-not-split"),
-    (authority::REVOCATION, "revocation-holds"),
     (confirmation::NUMBER, "confirmations-succeed"),
     (membership::NUMBER, "accurate-membership"),
     (merging::NUMBER, "merges-keep-intent"),
@@ -76,11 +72,6 @@ const ADDED: &[(u32, &str)] = &[
     (retention::NO_FALSE_DELETION, "no-false-deletion"),
     (retention::FINISHES, "erasures-and-prunes-finish"),
 ];
-
-/// Number and name of every property, in numeric order.
-pub fn all() -> impl Iterator<Item = &'static (u32, &'static str)> {
-    ALL.iter().chain(ADDED).collect::<std::collections::BTreeSet<_>>().into_iter()
-}
 
 /// A violation of a property.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -144,5 +135,5 @@ impl Finding {
 
 /// The name of a property.
 pub fn name(number: u32) -> &'static str {
-    all().find(|(known, _)| *known == number).map_or("unknown", |(_, name)| name)
+    ALL.iter().find(|(known, _)| *known == number).map_or("unknown", |(_, name)| name)
 }

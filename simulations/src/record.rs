@@ -12,7 +12,12 @@ mod missed;
 #[cfg(test)]
 mod schema;
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
+
+use coverage::Coverage;
+use data::{Data, SUMMARY_ITEMS_MAX};
 
 pub use curves::{Bytes, Divergence, Lag, Propagation, Quantile, Resources, SAMPLES_MAX};
 pub use missed::{MISSED_MAX, Missed, Received, Waited};
@@ -96,6 +101,15 @@ pub struct RunRecord {
     /// Totals of late and lost writes per node and fault. Complete even if [`RunRecord::missed`] is truncated.
     #[serde(default)]
     pub waits: Vec<Waited>,
+    /// What happened to the documents. Absent for a drill, and in runs that were saved before 0.4.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) data: Option<Data>,
+    /// The faults and writes that the run exercised. Absent in runs that were saved before 0.5.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) coverage: Option<Coverage>,
+    /// For a drill, how often each action and outcome took effect.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) effects: BTreeMap<String, u64>,
 }
 
 /// The verdict of a run.
@@ -273,16 +287,39 @@ impl RunRecord {
         self.verdict.exit_code()
     }
 
-    /// Drops the time series and late writes, which only the HTML report and `explain` use. They make up most of a
-    /// record, and thousands of runs would exhaust memory.
-    #[doc(alias = "drop_time_series")]
-    pub fn forget_curves(&mut self) {
+    pub(crate) fn warnings(&self) -> &[String] {
+        self.coverage.as_ref().map_or(&[], |coverage| &coverage.warnings)
+    }
+
+    /// Applies `--strict`: a run with a warning does not hold.
+    pub(crate) fn make_strict(&mut self) {
+        let Some(coverage) = &mut self.coverage else { return };
+        coverage.strict = true;
+        self.undecided.extend_from_slice(&coverage.warnings);
+        if !coverage.warnings.is_empty() {
+            self.verdict = self.verdict.max(Verdict::Undecided);
+        }
+    }
+
+    pub(crate) fn is_strict(&self) -> bool {
+        self.coverage.as_ref().is_some_and(|coverage| coverage.strict)
+    }
+
+    /// Drops what only the report of this one run would show, so that thousands of runs fit in memory.
+    pub(crate) fn forget_details(&mut self) {
         self.bytes = self.bytes.pop().into_iter().collect();
         self.lag = Lag::default();
         self.divergence = Vec::new();
         self.resources = Vec::new();
         self.missed = Vec::new();
         self.waits = Vec::new();
+        if let Some(data) = &mut self.data {
+            data.timeline = None;
+            data.documents.truncate(SUMMARY_ITEMS_MAX);
+            data.conflicts.truncate(SUMMARY_ITEMS_MAX);
+            data.lost.truncate(SUMMARY_ITEMS_MAX);
+            data.fates.iter_mut().for_each(|fates| fates.listed.truncate(SUMMARY_ITEMS_MAX));
+        }
     }
 
     /// Returns true if the run used real processes, in real time.
@@ -292,7 +329,7 @@ impl RunRecord {
 
     /// Returns true if some of its writes are expiring entries, which delivery and convergence times leave out.
     pub(crate) fn has_entries(&self) -> bool {
-        crate::scenario::extensions::keys_in(&self.scenario_toml).iter().any(|key| key == "write.ttl")
+        crate::scenario::verbatim::keys_in(&self.scenario_toml).iter().any(|key| key == "write.ttl")
     }
 
     /// The intervals during which a node was revoked, each with the index of its action.

@@ -6,7 +6,6 @@ mod act;
 mod application;
 mod blame;
 mod commands;
-mod compat;
 mod entries;
 pub(crate) mod expected;
 mod fates;
@@ -51,13 +50,10 @@ use std::thread;
 use starling_crdt::identity::remembering;
 use starling_crdt::internal::{lock, unpoisoned};
 
-pub use self::compat::{run, run_seeds};
 use self::faults::PlannedFault;
 use crate::properties::exceptions::Exceptions;
 use crate::properties::{self, determinism};
-use crate::record::data::FullRecord;
 use crate::record::{RunRecord, Verdict, Violation};
-use crate::scenario::extensions::Extensions;
 use crate::scenario::layout::{self, Layout};
 use crate::scenario::{Loaded, Scenario};
 use crate::world::founding::{FoundedSpace, Founding};
@@ -77,7 +73,6 @@ pub fn planted() -> Option<&'static str> {
 /// A prepared scenario with its initial fleet state, reusable for any number of seeds.
 pub struct Stage<'a> {
     scenario: &'a Scenario,
-    extensions: Extensions,
     /// The complete scenario text, which is saved in each run record.
     toml: String,
     founding: Founding,
@@ -88,38 +83,28 @@ pub struct Stage<'a> {
 }
 
 impl<'a> Stage<'a> {
-    /// Creates the fleet of a loaded scenario, with all of its keys.
+    /// Creates the fleet of a loaded scenario.
     ///
     /// # Errors
     /// [`RunError`] when the core refuses it, or if it is a drill.
     pub fn load(loaded: &'a Loaded) -> Result<Self, RunError> {
-        let extensions = loaded.extensions().map_err(|error| RunError(error.to_string()))?;
-        if extensions.bootstrap {
+        if loaded.is_drill() {
             return Err(RunError("a drill (bootstrap = true) needs `sim processes`".into()));
         }
-        Self::found(&loaded.scenario, extensions, loaded.toml.clone())
+        Self::found(&loaded.scenario, loaded.toml.clone())
     }
 
-    /// Like [`Stage::load`], with defaults for the keys that [`Scenario`] has no field for.
-    ///
-    /// # Errors
-    /// [`RunError`] when the core refuses it.
-    pub fn new(scenario: &'a Scenario) -> Result<Self, RunError> {
-        Self::found(scenario, Extensions::default(), toml::to_string(scenario).unwrap_or_default())
-    }
-
-    fn found(scenario: &'a Scenario, extensions: Extensions, toml: String) -> Result<Self, RunError> {
-        let mut plans = layout::spaces(scenario, &extensions);
-        plans[layout::SHARED].data = extensions.application.documents().into_iter().collect();
-        plans[layout::SHARED].gone_after = extensions
-            .ephemeral
-            .map(|time| std::time::Duration::from_secs(time.0.div_ceil(1_000_000).max(1)));
+    fn found(scenario: &'a Scenario, toml: String) -> Result<Self, RunError> {
+        let mut plans = layout::spaces(scenario);
+        plans[layout::SHARED].data = scenario.application.documents().into_iter().collect();
+        plans[layout::SHARED].gone_after =
+            scenario.ephemeral.map(|time| std::time::Duration::from_secs(time.0.div_ceil(1_000_000).max(1)));
         let layout = Layout::new(plans).map_err(|error| RunError(error.to_string()))?;
         let (founding, spaces) =
-            remembering(|| Founding::of_spaces(&layout.spaces, extensions.secret, extensions.keys))
+            remembering(|| Founding::of_spaces(&layout.spaces, scenario.secret, scenario.keys))
                 .map_err(|error| RunError(error.to_string()))?;
         let exceptions = Exceptions::default();
-        Ok(Self { scenario, extensions, toml, founding, layout: Arc::new(layout), spaces, exceptions })
+        Ok(Self { scenario, toml, founding, layout: Arc::new(layout), spaces, exceptions })
     }
 
     /// Runs one seed.
@@ -127,47 +112,41 @@ impl<'a> Stage<'a> {
     /// # Errors
     /// [`RunError`] if a node's store cannot be created.
     pub fn run(&self, seed: u64) -> Result<RunRecord, RunError> {
-        self.run_logged(seed, None)
-    }
-
-    /// Runs one seed and streams its events to `log`, if given.
-    ///
-    /// # Errors
-    /// [`RunError`] if a node's store cannot be created.
-    pub fn run_logged(&self, seed: u64, log: Option<EventLog>) -> Result<RunRecord, RunError> {
-        self.run_and_blame(seed, log).map(|full| full.record)
+        self.run_and_blame(seed, None)
     }
 
     /// Runs one seed, and repeats it with less going wrong to find the cause of each violation.
-    pub(crate) fn run_and_blame(&self, seed: u64, log: Option<EventLog>) -> Result<FullRecord, RunError> {
-        let faults = faults::plan_with(self.scenario, &self.extensions, seed);
+    pub(crate) fn run_and_blame(&self, seed: u64, log: Option<EventLog>) -> Result<RunRecord, RunError> {
+        let faults = faults::plan(self.scenario, seed);
         let mut record = self.execute(seed, faults.clone(), log)?;
         blame::verify(&mut record, |suspect| {
             // The fault keeps its index, so the others make the same random choices.
             let mut faults = faults.clone();
             faults[suspect as usize].occurrences.clear();
-            self.execute(seed, faults, None).map(|full| full.record)
+            self.execute(seed, faults, None)
         })?;
         if let Some(lossless) = blame::without_loss(self.scenario).filter(|_| !record.violations.is_empty()) {
-            let control = Stage::found(&lossless, self.extensions.clone(), String::new())?.run_once(seed)?;
+            let control = Stage::found(&lossless, String::new())?.run_once(seed)?;
             blame::verify_loss(&mut record, &control);
         }
         Ok(record)
     }
 
-    pub(crate) fn run_full(&self, seed: u64, turns: Turns) -> Result<FullRecord, RunError> {
-        let mut full = self.run_and_blame(seed, None)?;
-        if turns == Turns::Twice {
-            full.record = compared(full.record, &self.run_once(seed)?);
-        }
-        Ok(full)
+    /// Runs one seed once or twice. Different traces are a determinism violation.
+    pub(crate) fn run_turns(&self, seed: u64, turns: Turns) -> Result<RunRecord, RunError> {
+        let record = self.run(seed)?;
+        Ok(match turns {
+            Turns::Once => record,
+            Turns::Twice => compared(record, &self.run_once(seed)?),
+        })
     }
 
     /// Runs one seed without the extra runs that establish which fault caused a violation.
-    #[doc(hidden)]
+    ///
+    /// # Errors
+    /// [`RunError`] if a node's store cannot be created.
     pub fn run_once(&self, seed: u64) -> Result<RunRecord, RunError> {
-        self.execute(seed, faults::plan_with(self.scenario, &self.extensions, seed), None)
-            .map(|full| full.record)
+        self.execute(seed, faults::plan(self.scenario, seed), None)
     }
 
     fn execute(
@@ -175,37 +154,9 @@ impl<'a> Stage<'a> {
         seed: u64,
         faults: Vec<PlannedFault>,
         log: Option<EventLog>,
-    ) -> Result<FullRecord, RunError> {
+    ) -> Result<RunRecord, RunError> {
         let run = || run::Run::new(self, seed, faults, log).map(|run| run.finish(&self.toml));
         remembering(run).map_err(RunError)
-    }
-
-    /// Runs one seed twice and reports a determinism violation if the traces differ.
-    ///
-    /// # Errors
-    /// [`RunError`] if a node's store cannot be created.
-    pub fn run_twice(&self, seed: u64) -> Result<RunRecord, RunError> {
-        self.run_full(seed, Turns::Twice).map(|full| full.record)
-    }
-
-    /// Runs seeds on `jobs` threads and calls `done` as each finishes, in any order. Returns the records in seed order,
-    /// including any changes that `done` made.
-    ///
-    /// # Errors
-    /// [`RunError`] if any run could not start.
-    pub fn run_seeds(
-        &self,
-        seeds: &[u64],
-        turns: Turns,
-        jobs: usize,
-        done: impl Fn(&mut RunRecord) + Sync,
-    ) -> Result<Vec<RunRecord>, RunError> {
-        let run = |seed: &u64| {
-            let mut record = self.run_full(*seed, turns)?.record;
-            done(&mut record);
-            Ok(record)
-        };
-        in_parallel(seeds, jobs, run).into_iter().collect()
     }
 }
 

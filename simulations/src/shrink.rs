@@ -184,7 +184,7 @@ impl Shrinker {
         file.remove("random");
         file.insert("fault".into(), Value::try_from(all).ok()?);
         let mut file = file.into();
-        crate::scenario::extensions::copy_fault_keys(&self.file, &mut file);
+        crate::scenario::verbatim::copy_fault_keys(&self.file, &mut file);
         Some(file)
     }
 }

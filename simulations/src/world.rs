@@ -112,7 +112,7 @@ pub struct World {
     /// Keepers prune without asking each other.
     pub(crate) has_old_keepers: bool,
     local: bool,
-    transport: Option<crate::scenario::extensions::Transport>,
+    transport: Option<crate::scenario::Transport>,
     traffic: Traffic,
     trace: Trace,
     tickets: u64,

@@ -39,7 +39,7 @@ pub(crate) fn run(args: &SimArgs, out: &Output) -> Outcome {
     };
     let mut command = args.command.clone();
     if out.is_terminal() {
-        starling_simulations::internal::fit_to_terminal(&mut command, out.columns());
+        command.fit_to_terminal(out.columns());
     }
     let failure = match command.execute(&mut console)? {
         0 => return Ok(Exit::Done),

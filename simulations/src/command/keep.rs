@@ -3,7 +3,6 @@
 use starling_api::command::quote;
 use std::path::{Path, PathBuf};
 
-use crate::record::data::FullRecord;
 use crate::record::{RunRecord, Verdict};
 use crate::report::page::{self, Beside};
 use crate::report::stored::{self, StoredError};
@@ -26,18 +25,14 @@ pub(super) fn directory(out: Option<&Path>) -> &Path {
 }
 
 /// Saves one run and returns its path.
-pub(super) fn store(directory: &Path, record: &FullRecord) -> Result<PathBuf, StoredError> {
+pub(super) fn store(directory: &Path, record: &RunRecord) -> Result<PathBuf, StoredError> {
     let path = stored::path_of(directory, record, "json");
-    stored::write(&path, &stored::serialised(record))?;
+    stored::write(&path, &stored::json(record))?;
     Ok(path)
 }
 
 /// Writes the requested files. Returns the files written for each run.
-pub(super) fn keep(
-    args: &Files<'_>,
-    records: &[FullRecord],
-    program: &str,
-) -> Result<Vec<Kept>, StoredError> {
+pub(super) fn keep(args: &Files<'_>, records: &[RunRecord], program: &str) -> Result<Vec<Kept>, StoredError> {
     let directory = directory(args.out);
     let pages = if args.report { most_informative(records) } else { Vec::new() };
     let mut kept = vec![Kept::default(); records.len()];
@@ -50,17 +45,17 @@ pub(super) fn keep(
     for place in pages {
         let record = &records[place];
         let path = stored::path_of(directory, record, "html");
-        stored::write(&path, &page::page_with(record, &beside(record, records)))?;
+        stored::write(&path, &page::page(record, &beside(record, records)))?;
         kept[place].page = Some(path.to_string_lossy().into_owned());
     }
     if let Some(path) = args.junit {
-        stored::write(path, &junit::junit(&Vec::from_iter(records.iter().map(|full| full.record.clone()))))?;
+        stored::write(path, &junit::junit(records))?;
     }
     Ok(kept)
 }
 
 /// The index of each scenario's worst run.
-fn most_informative(records: &[FullRecord]) -> Vec<usize> {
+fn most_informative(records: &[RunRecord]) -> Vec<usize> {
     let mut most: Vec<usize> = Vec::new();
     for (place, record) in records.iter().enumerate() {
         match most.iter_mut().find(|best| same(&records[**best], record)) {
@@ -72,7 +67,7 @@ fn most_informative(records: &[FullRecord]) -> Vec<usize> {
     most
 }
 
-fn beside(record: &RunRecord, records: &[FullRecord]) -> Vec<Beside> {
+fn beside(record: &RunRecord, records: &[RunRecord]) -> Vec<Beside> {
     let runs = records.iter().filter(|other| same(record, other));
     runs.map(|run| Beside { seed: run.seed, verdict: run.verdict }).collect()
 }
@@ -90,6 +85,6 @@ mod tests {
     fn the_worst_run_of_each_scenario_gets_the_report() {
         let mut other = held();
         other.scenario_digest = "another".into();
-        assert_eq!(most_informative(&[held(), violated(), other, held()].map(FullRecord::from)), [1, 2]);
+        assert_eq!(most_informative(&[held(), violated(), other, held()]), [1, 2]);
     }
 }

@@ -23,7 +23,7 @@ pub(super) fn lint(scenarios: &[PathBuf], on_warning: u8, console: &mut Console<
     for path in scenarios {
         let loaded = scenario::load(path);
         if let Ok(loaded) = &loaded {
-            for words in clipping::warnings(&loaded.scenario, &loaded.extensions().unwrap_or_default()) {
+            for words in clipping::warnings(&loaded.scenario) {
                 writeln!(console.err, "{}: warning: {words}", loaded.label)?;
                 warnings.push(json!({ "file": loaded.label, "words": words }));
                 code = code.max(on_warning);

@@ -15,7 +15,6 @@ use super::{Console, FAILED, USAGE};
 use crate::processes::drill::{Drill, Drilled};
 use crate::processes::{self, Binaries, support};
 use crate::record::RunRecord;
-use crate::record::data::FullRecord;
 use crate::report::figures::{several, time};
 use crate::report::stored;
 use crate::report::terminal::harmless;
@@ -108,7 +107,7 @@ pub(super) fn run(args: &ProcessesArgs, console: &mut Console<'_>) -> io::Result
 }
 
 /// Prints how often the actions and outcomes of drills took effect, in all seeds together.
-fn print_effects(records: &[FullRecord], console: &mut Console<'_>) -> io::Result<()> {
+fn print_effects(records: &[RunRecord], console: &mut Console<'_>) -> io::Result<()> {
     let mut counts = BTreeMap::<&str, u64>::new();
     for (name, count) in records.iter().flat_map(|record| &record.effects) {
         *counts.entry(name).or_default() += count;
@@ -125,12 +124,12 @@ fn print_effects(records: &[FullRecord], console: &mut Console<'_>) -> io::Resul
 
 /// The result of one seed.
 enum Run {
-    Scenario(FullRecord),
+    Scenario(RunRecord),
     Drill(Drilled),
 }
 
 impl Run {
-    fn into_record(self) -> FullRecord {
+    fn into_record(self) -> RunRecord {
         match self {
             Self::Scenario(record) => record,
             Self::Drill(drilled) => drilled.record,
@@ -188,7 +187,7 @@ fn refusal(args: &ProcessesArgs, loaded: &Loaded, seeds: &[u64], program: &str) 
             "real processes do not support: {unsupported}\nnext: change the scenario{other}"
         ));
     }
-    let upgrades = loaded.extensions().ok()?.actions.iter().any(|action| action.kind == Kind::Upgrade);
+    let upgrades = loaded.scenario.actions.iter().any(|action| action.kind == Kind::Upgrade);
     match &args.old_binary {
         None if upgrades => {
             Some("this drill upgrades hosts\nnext: name the earlier release with --old-binary".into())
@@ -244,7 +243,7 @@ fn run_seed(
     if loaded.is_drill() {
         let drilled =
             drill(args, loaded, binary, seed).run(logs.as_deref()).map_err(|error| error.to_string())?;
-        let RunRecord { verdict, timings, violations, .. } = &*drilled.record;
+        let RunRecord { verdict, timings, violations, .. } = &drilled.record;
         let first = violations.first().map(|first| format!(": {}, {}", first.name, first.words));
         let words =
             format!("{} after {}{}", verdict.word(), time(timings.real_us), first.unwrap_or_default());
@@ -255,7 +254,7 @@ fn run_seed(
     let record =
         processes::run(loaded, &simulated, binary, logs.as_deref()).map_err(|error| error.to_string())?;
     let [real, simulated] =
-        [&*record, &simulated].map(|record| record.timings.convergence_us.map_or("never".to_owned(), time));
+        [&record, &simulated].map(|record| record.timings.convergence_us.map_or("never".to_owned(), time));
     Ok((
         Run::Scenario(record),
         format!("convergence after the last heal: {real} real, {simulated} simulated"),

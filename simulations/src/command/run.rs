@@ -13,9 +13,9 @@ use serde_json::json;
 use starling_crdt::internal::lock;
 
 use super::keep::{self, Files, keep};
-use super::{Console, FAILED, NOT_FOUND, OutputFormat, SweepArgs, USAGE};
-use crate::record::Verdict;
-use crate::record::data::FullRecord;
+use super::sweep::Setting;
+use super::{Console, FAILED, NOT_FOUND, OutputFormat, USAGE};
+use crate::record::{RunRecord, Verdict};
 use crate::report::terminal::{self, Kept};
 use crate::report::{stored, trace};
 use crate::runner::{RunError, Stage, Turns, in_parallel};
@@ -58,6 +58,19 @@ pub struct RunArgs {
     /// Inject a defect (needs a build with STARLING_PLANTED=1).
     #[arg(long, value_name = "DEFECT", hide = true)]
     pub plant: Option<String>,
+    /// Run with each of these values for a key, such as network.loss=0,0.2 or group.west.count=3,30. Repeat it to run
+    /// every combination.
+    #[arg(long, value_name = "KEY=VALUES")]
+    pub(super) set: Vec<Setting>,
+    /// Write the table of the combinations as CSV.
+    #[arg(long, value_name = "FILE", requires = "set", conflicts_with = "trace")]
+    pub(super) csv: Option<PathBuf>,
+    /// Make a run with a warning undecided, such as one whose fault was cut short.
+    #[arg(long)]
+    pub(super) strict: bool,
+    /// The width of the terminal that shows the table.
+    #[arg(skip)]
+    pub(super) columns: Option<usize>,
 }
 
 /// The seeds to run.
@@ -157,13 +170,12 @@ pub(super) fn prepare(args: &RunArgs, console: &mut Console<'_>) -> io::Result<R
 
 /// Runs scenarios that `options` may have changed.
 pub(super) fn run_loaded(
-    all: &SweepArgs,
+    args: &RunArgs,
     loaded: &[Loaded],
     options: &str,
     console: &mut Console<'_>,
 ) -> io::Result<u8> {
-    let args = &all.run;
-    let records = match run_all(all, loaded, options, console) {
+    let records = match run_all(args, loaded, options, console) {
         Ok(records) => records,
         Err(why) => return console.fail(FAILED, why),
     };
@@ -183,7 +195,7 @@ pub(super) fn load(path: &Path, console: &mut Console<'_>) -> io::Result<Result<
 }
 
 /// Saves and prints finished runs, and returns their exit code.
-pub(super) fn finish(files: &Files<'_>, records: &[FullRecord], console: &mut Console<'_>) -> io::Result<u8> {
+pub(super) fn finish(files: &Files<'_>, records: &[RunRecord], console: &mut Console<'_>) -> io::Result<u8> {
     let (kept, failed) = match keep(files, records, console.program) {
         Ok(kept) => (kept, None),
         Err(error) => (Vec::new(), Some(error)),
@@ -194,7 +206,7 @@ pub(super) fn finish(files: &Files<'_>, records: &[FullRecord], console: &mut Co
         shown => shown?,
     }
     match failed {
-        None => Ok(FullRecord::verdict_of(records).exit_code()),
+        None => Ok(crate::report::verdict(records).exit_code()),
         Some(error) => console.fail(FAILED, error),
     }
 }
@@ -216,11 +228,11 @@ fn duplicate_name(loaded: &[Loaded]) -> Option<String> {
 
 /// Runs every scenario.
 fn run_all(
-    SweepArgs { run: args, options: further }: &SweepArgs,
+    args: &RunArgs,
     loaded: &[Loaded],
     options: &str,
     console: &mut Console<'_>,
-) -> Result<Vec<FullRecord>, String> {
+) -> Result<Vec<RunRecord>, String> {
     let trace = args.trace.as_deref().map(stored::create).transpose().map_err(|error| error.to_string())?;
     let mut records = Vec::new();
     let curves = args.out.is_some() || args.report || console.format == OutputFormat::Json;
@@ -237,7 +249,7 @@ fn run_all(
             failing: Some(keep::directory(args.out.as_deref())),
             curves,
             options,
-            strict: further.strict,
+            strict: args.strict,
         };
         let runs = batch.out(scenario, console);
         records.extend(runs.map_err(|error| format!("{}: {error}", scenario.label))?);
@@ -269,13 +281,13 @@ impl Batch<'_> {
         &self,
         loaded: &Loaded,
         console: &mut Console<'_>,
-    ) -> Result<Vec<FullRecord>, BatchError> {
+    ) -> Result<Vec<RunRecord>, BatchError> {
         let name = terminal::harmless(&loaded.scenario.name).replace('\n', " ");
         let all = self.seeds.len();
         let shown = console.progress;
         let program = console.program;
         let progress = Mutex::new((&mut *console.err, 0usize, 0usize));
-        let show_progress = |record: Option<&FullRecord>| {
+        let show_progress = |record: Option<&RunRecord>| {
             let mut state = lock(&progress);
             let (err, done, failed) = &mut *state;
             if let Some(record) = record {
@@ -289,7 +301,7 @@ impl Batch<'_> {
                 let _ = err.flush();
             }
         };
-        let done = |record: &mut FullRecord| {
+        let done = |record: &mut RunRecord| {
             if self.strict {
                 record.make_strict();
             }
@@ -310,7 +322,7 @@ impl Batch<'_> {
             None => {
                 let runs = Stage::load(loaded).and_then(|stage| {
                     let run = |seed: &u64| {
-                        let mut record = stage.run_full(*seed, self.turns)?;
+                        let mut record = stage.run_turns(*seed, self.turns)?;
                         done(&mut record);
                         Ok(record)
                     };
@@ -340,8 +352,8 @@ fn traced(
     loaded: &Loaded,
     seeds: &[u64],
     mut trace: &File,
-    done: impl Fn(&mut FullRecord),
-) -> Result<Vec<FullRecord>, BatchError> {
+    done: impl Fn(&mut RunRecord),
+) -> Result<Vec<RunRecord>, BatchError> {
     let stage = Stage::load(loaded)?;
     let mut records = Vec::new();
     for seed in seeds {
@@ -357,7 +369,7 @@ fn traced(
 }
 
 /// Adds the command that repeats the run, which only the caller knows.
-pub(super) fn complete(record: &mut FullRecord, loaded: &Loaded, options: &str, program: &str) {
+pub(super) fn complete(record: &mut RunRecord, loaded: &Loaded, options: &str, program: &str) {
     let plant = record.planted.as_ref().map_or(String::new(), |defect| format!(" --plant {defect}"));
     let strict = if record.is_strict() { " --strict" } else { "" };
     record.replay =
@@ -365,13 +377,13 @@ pub(super) fn complete(record: &mut FullRecord, loaded: &Loaded, options: &str, 
 }
 
 /// Prints the runs and the files written for them.
-pub(super) fn show(records: &[FullRecord], kept: &[Kept], console: &mut Console<'_>) -> io::Result<()> {
+pub(super) fn show(records: &[RunRecord], kept: &[Kept], console: &mut Console<'_>) -> io::Result<()> {
     match console.format {
         OutputFormat::Table => {
-            write!(console.out, "{}", terminal::full_summary(records, kept, console.colour))
+            write!(console.out, "{}", terminal::summary(records, kept, console.colour))
         }
         OutputFormat::Json => {
-            let verdict = FullRecord::verdict_of(records);
+            let verdict = crate::report::verdict(records);
             writeln!(console.out, "{:#}", json!({ "version": 1, "verdict": verdict, "runs": records }))
         }
     }
@@ -380,7 +392,6 @@ pub(super) fn show(records: &[FullRecord], kept: &[Kept], console: &mut Console<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::RunRecord;
     use crate::report::terminal::Colour;
 
     /// Runs a short scenario with this traffic limit. Returns the record and its saved copy, if any.
@@ -414,7 +425,7 @@ mod tests {
             options: "",
             strict: false,
         };
-        let run = batch.out(&loaded, &mut console).expect("it runs").remove(0).record;
+        let run = batch.out(&loaded, &mut console).expect("it runs").remove(0);
         let stored = stored::read(&stored::path_of(&directory, &run, "json")).ok();
         std::fs::remove_dir_all(&directory).expect("the directory goes");
         (run, stored)

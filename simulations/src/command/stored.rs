@@ -7,15 +7,15 @@ use std::path::Path;
 use serde_json::json;
 
 use super::{Console, FAILED, HELD, NOT_FOUND, OutputFormat, USAGE, run};
-use crate::record::data::FullRecord;
+use crate::record::RunRecord;
 use crate::report::terminal::{Kept, harmless};
 use crate::report::{explain, page, stored};
 use crate::runner::Turns;
 use crate::scenario;
 
 /// Reads a saved run. On failure, prints the error and returns the exit code.
-pub(super) fn read(path: &Path, console: &mut Console<'_>) -> io::Result<Result<FullRecord, u8>> {
-    match stored::read_full(path) {
+pub(super) fn read(path: &Path, console: &mut Console<'_>) -> io::Result<Result<RunRecord, u8>> {
+    match stored::read(path) {
         Ok(record) => Ok(Ok(record)),
         Err(error) => console.fail(if path.exists() { USAGE } else { NOT_FOUND }, error).map(Err),
     }
@@ -28,14 +28,14 @@ pub(super) fn explain(path: &Path, console: &mut Console<'_>) -> io::Result<u8> 
     };
     if console.format == OutputFormat::Json {
         let explained = json!({
-            "version": 1, "verdict": record.verdict, "cause": crate::report::words::cause_with(&record, record.data.as_ref()),
+            "version": 1, "verdict": record.verdict, "cause": crate::report::words::cause(&record),
             "violations": record.violations, "missed": record.missed,
             "missed_total": record.missed_total, "waits": crate::report::words::waits(&record), "replay": record.replay,
             "data": record.data, "coverage": record.coverage,
         });
         writeln!(console.out, "{explained:#}")?;
     } else {
-        write!(console.out, "{}", harmless(&explain::explain_with(&record, record.data.as_ref())))?;
+        write!(console.out, "{}", harmless(&explain::explain(&record)))?;
     }
     Ok(HELD)
 }
@@ -46,7 +46,7 @@ pub(super) fn report(path: &Path, out: Option<&Path>, console: &mut Console<'_>)
         Err(code) => return Ok(code),
     };
     let target = out.map_or_else(|| path.with_extension("html"), Path::to_path_buf);
-    match stored::write(&target, &page::page_with(&record, &[])) {
+    match stored::write(&target, &page::page(&record, &[])) {
         Ok(()) => {
             writeln!(console.out, "{}", target.display())?;
             Ok(HELD)
@@ -97,7 +97,7 @@ pub(super) fn replay(path: &Path, console: &mut Console<'_>) -> io::Result<u8> {
     let same = again.iter().all(|record| record.trace_hash == before.trace_hash);
     if same {
         writeln!(console.err, "the replay has the same trace as the saved run")?;
-        return Ok(FullRecord::verdict_of(&again).exit_code());
+        return Ok(crate::report::verdict(&again).exit_code());
     }
     let planted = before.planted.as_ref();
     let planted = planted.map_or(String::new(), |planted| format!(" with the injected defect {planted}"));

@@ -3,20 +3,17 @@
 
 use starling_api::command::quote;
 use std::io;
-use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use clap::Args;
 use serde_json::json;
 use starling_crdt::internal::{lock, unpoisoned};
 use toml::Value;
 
 use super::run::{self, RunArgs};
 use super::{Console, FAILED, OutputFormat, USAGE, keep};
-use crate::record::Verdict;
-use crate::record::data::FullRecord;
+use crate::record::{RunRecord, Verdict};
 use crate::report::sweep::{self, Row};
 use crate::report::terminal::harmless;
 use crate::report::{junit, stored};
@@ -29,39 +26,6 @@ const COMBINATIONS_MAX: usize = 200;
 const RUNS_MAX: usize = 100_000;
 /// Width of the progress bar, in characters.
 const BAR: usize = 30;
-
-/// The options that `run` has beyond [`RunArgs`].
-#[derive(Clone, Debug, Default, Args)]
-#[command(about = None, long_about = None)]
-pub(super) struct Options {
-    /// Run with each of these values for a key, such as network.loss=0,0.2 or group.west.count=3,30. Repeat it to run
-    /// every combination.
-    #[arg(long, value_name = "KEY=VALUES")]
-    pub(super) set: Vec<Setting>,
-    /// Write the table of the combinations as CSV.
-    #[arg(long, value_name = "FILE", requires = "set", conflicts_with = "trace")]
-    csv: Option<PathBuf>,
-    /// Make a run with a warning undecided, such as one whose fault was cut short.
-    #[arg(long)]
-    pub(super) strict: bool,
-    /// The width of the terminal that shows the table.
-    #[arg(skip)]
-    columns: Option<usize>,
-}
-
-/// Arguments of `run` with `--set` or `--strict`.
-#[derive(Clone, Debug)]
-pub struct SweepArgs {
-    pub(super) run: RunArgs,
-    pub(super) options: Options,
-}
-
-/// Makes a command fit its table to a terminal of this width.
-pub fn fit_to_terminal(command: &mut super::Command, columns: usize) {
-    if let super::Command::Sweep(args) = command {
-        args.options.columns = Some(columns);
-    }
-}
 
 /// A key and the values to try, as they were written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,30 +67,29 @@ struct Combination {
     options: String,
 }
 
-pub(super) fn run(all: &SweepArgs, console: &mut Console<'_>) -> io::Result<u8> {
-    let SweepArgs { run: args, options } = all;
-    if args.scenarios.len() != 1 && !options.set.is_empty() {
+pub(super) fn run(args: &RunArgs, console: &mut Console<'_>) -> io::Result<u8> {
+    if args.scenarios.len() != 1 && !args.set.is_empty() {
         return console.fail(USAGE, "--set takes one scenario at a time");
     }
     let base = match run::prepare(args, console)? {
-        Ok(loaded) if options.set.is_empty() => return run::run_loaded(all, &loaded, "", console),
+        Ok(loaded) if args.set.is_empty() => return run::run_loaded(args, &loaded, "", console),
         Ok(mut loaded) => loaded.remove(0),
         Err(code) => return Ok(code),
     };
-    let combinations = match combine(&base, &options.set) {
+    let combinations = match combine(&base, &args.set) {
         Ok(combinations) => combinations,
         Err(why) => return console.fail(USAGE, harmless(&format!("{}: {why}", args.scenarios[0].display()))),
     };
     match &combinations[..] {
-        [one] if options.csv.is_none() => {
-            run::run_loaded(all, std::slice::from_ref(&one.loaded), &one.options, console)
+        [one] if args.csv.is_none() => {
+            run::run_loaded(args, std::slice::from_ref(&one.loaded), &one.options, console)
         }
         _ if args.trace.is_some() => console.fail(USAGE, "--trace needs one value for each --set"),
         _ if combinations.len() * args.seeds(0).len() > RUNS_MAX => {
             console.fail(USAGE, format!("that is more than {RUNS_MAX} runs: use fewer seeds or values"))
         }
-        _ => match run_all(all, &combinations, console) {
-            Ok(runs) => show(args, options, (&base, &combinations), &runs, console),
+        _ => match run_all(args, &combinations, console) {
+            Ok(runs) => show(args, (&base, &combinations), &runs, console),
             Err(why) => console.fail(FAILED, why),
         },
     }
@@ -187,10 +150,10 @@ fn place<'a>(file: &'a mut Value, key: &str) -> Result<&'a mut Value, String> {
 
 /// Runs every seed of every combination. Only the worst run of each keeps its time series.
 fn run_all(
-    SweepArgs { run: args, options }: &SweepArgs,
+    args: &RunArgs,
     combinations: &[Combination],
     console: &mut Console<'_>,
-) -> Result<Vec<Vec<FullRecord>>, String> {
+) -> Result<Vec<Vec<RunRecord>>, String> {
     let stages = combinations.iter().map(|one| Stage::load(&one.loaded).map_err(|error| error.to_string()));
     let stages = stages.collect::<Result<Vec<_>, _>>()?;
     let seeds = |index: usize| {
@@ -200,10 +163,10 @@ fn run_all(
     let done = AtomicUsize::new(0);
     let program = console.program;
     let shown = console.progress;
-    let shared = Mutex::new((&mut *console.err, vec![Vec::<FullRecord>::new(); combinations.len()]));
+    let shared = Mutex::new((&mut *console.err, vec![Vec::<RunRecord>::new(); combinations.len()]));
     let results = in_parallel(&tasks, run::jobs(args.jobs), |&(index, seed)| {
-        let mut record = stages[index].run_full(seed, args.turns())?;
-        if options.strict {
+        let mut record = stages[index].run_turns(seed, args.turns())?;
+        if args.strict {
             record.make_strict();
         }
         run::complete(&mut record, &combinations[index].loaded, &combinations[index].options, program);
@@ -226,8 +189,8 @@ fn run_all(
 }
 
 /// Adds a run. The worst comes first, and the others keep only what the table needs.
-fn keep_worst_first(runs: &mut Vec<FullRecord>, mut record: FullRecord) {
-    let severity = |run: &FullRecord| (crate::report::telling(run), std::cmp::Reverse(run.seed));
+fn keep_worst_first(runs: &mut Vec<RunRecord>, mut record: RunRecord) {
+    let severity = |run: &RunRecord| (crate::report::telling(run), std::cmp::Reverse(run.seed));
     match runs.first_mut() {
         Some(worst) if severity(&record) > severity(worst) => std::mem::swap(worst, &mut record),
         Some(_) => {}
@@ -240,12 +203,11 @@ fn keep_worst_first(runs: &mut Vec<FullRecord>, mut record: FullRecord) {
 
 fn show(
     args: &RunArgs,
-    options: &Options,
     (base, combinations): (&Loaded, &[Combination]),
-    runs: &[Vec<FullRecord>],
+    runs: &[Vec<RunRecord>],
     console: &mut Console<'_>,
 ) -> io::Result<u8> {
-    let keys = Vec::from_iter(options.set.iter().map(|setting| setting.key.as_str()));
+    let keys = Vec::from_iter(args.set.iter().map(|setting| setting.key.as_str()));
     let rows =
         Vec::from_iter(combinations.iter().zip(runs).map(|(one, runs)| Row::of(&keys, &one.values, runs)));
     let verdict = runs.iter().flatten().map(|run| run.verdict).max().unwrap_or(Verdict::Undecided);
@@ -253,10 +215,10 @@ fn show(
     let chart = directory.join(format!("{}-sweep.html", stored::plain_name(&base.scenario.name)));
     let worst = Vec::from_iter(runs.iter().map(|runs| runs[0].clone()));
     let files = keep::Files { out: args.out.as_deref(), report: args.report, junit: None };
-    let all = || Vec::from_iter(runs.iter().flatten().map(|run| run.record.clone()));
+    let all = || Vec::from_iter(runs.iter().flatten().cloned());
     let written = keep::keep(&files, &worst, console.program).and_then(|kept| {
         stored::write(&chart, &crate::report::page::sweep(&base.scenario.name, &rows))?;
-        options.csv.iter().try_for_each(|path| stored::write(path, &sweep::csv(&rows)))?;
+        args.csv.iter().try_for_each(|path| stored::write(path, &sweep::csv(&rows)))?;
         args.junit.iter().try_for_each(|path| stored::write(path, &junit::junit(&all())))?;
         Ok(kept)
     });
@@ -264,7 +226,7 @@ fn show(
         OutputFormat::Json => {
             writeln!(console.out, "{:#}", json!({ "version": 1, "verdict": verdict, "combinations": rows }))
         }
-        OutputFormat::Table => write!(console.out, "{}", harmless(&sweep::table(&rows, options.columns))),
+        OutputFormat::Table => write!(console.out, "{}", harmless(&sweep::table(&rows, args.columns))),
     };
     // A closed pipe must not change the exit code.
     shown.or_else(|error| if error.kind() == io::ErrorKind::BrokenPipe { Ok(()) } else { Err(error) })?;

@@ -9,7 +9,6 @@ use crate::record::coverage::WriteTable;
 use crate::runner::faults::some_of;
 use crate::scenario::Scenario;
 use crate::scenario::application::Operation;
-use crate::scenario::extensions::Extensions;
 use crate::world::chance::{Chance, Purpose};
 use crate::world::queue::Time;
 
@@ -29,10 +28,10 @@ pub(crate) struct OwnWrite {
 }
 
 /// The scenario's own writes, in time order.
-pub(crate) fn plan(scenario: &Scenario, extensions: &Extensions, seed: u64) -> Vec<OwnWrite> {
+pub(crate) fn plan(scenario: &Scenario, seed: u64) -> Vec<OwnWrite> {
     let nodes = scenario.nodes();
     let mut all = Vec::new();
-    for (table, write) in extensions.application.writes.iter().enumerate() {
+    for (table, write) in scenario.application.writes.iter().enumerate() {
         let mut draws = Chance::new(seed).stream(Purpose::Workload, STREAM, table as u64);
         // Lint has refused the operations that do not parse.
         let on_node = |node: usize| Some((node, Rc::new(write.on_node(&nodes[node]).ok()?)));
@@ -80,8 +79,8 @@ pub(super) struct Gaps {
 }
 
 impl Tallies {
-    pub(super) fn new(extensions: &Extensions, writes: &[OwnWrite]) -> Self {
-        let tables = extensions.application.writes.iter();
+    pub(super) fn new(scenario: &Scenario, writes: &[OwnWrite]) -> Self {
+        let tables = scenario.application.writes.iter();
         let mut tallies = Self(
             tables
                 .map(|table| Tally {

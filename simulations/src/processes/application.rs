@@ -23,7 +23,6 @@ use super::{Clock, POLL, ProcessError, SPACE};
 use crate::journal::{self, Journal, Version};
 use crate::record::Writes;
 use crate::record::data::{Authored, Conflict, display_conflicting};
-use crate::scenario::extensions::Extensions;
 use crate::scenario::{Role, Scenario};
 
 /// The time for the initial documents to reach every node.
@@ -46,12 +45,8 @@ pub(super) struct Application {
 }
 
 /// Writes the initial documents, and waits until every node has them. Returns their heads.
-pub(super) async fn load(
-    fleet: &Fleet<'_>,
-    scenario: &Scenario,
-    extensions: &Extensions,
-) -> Result<Vec<String>, ProcessError> {
-    let documents = extensions.application.documents();
+pub(super) async fn load(fleet: &Fleet<'_>, scenario: &Scenario) -> Result<Vec<String>, ProcessError> {
+    let documents = scenario.application.documents();
     let writer = scenario.nodes().iter().position(|node| node.group.role != Role::Reader);
     let Some(client) = writer.filter(|_| !documents.is_empty()).map(|node| fleet.client(node)) else {
         return Ok(Vec::new());
@@ -80,16 +75,9 @@ pub(super) async fn load(
 
 impl Application {
     /// Starts the writes on `clock`.
-    pub(super) fn start(
-        fleet: &Fleet<'_>,
-        scenario: &Scenario,
-        extensions: &Extensions,
-        seed: u64,
-        clock: Clock,
-    ) -> Self {
-        let planned = journal::plan(scenario, extensions, seed);
-        let recorded =
-            Recorded { journal: Journal::new(scenario, extensions, &planned), ..Recorded::default() };
+    pub(super) fn start(fleet: &Fleet<'_>, scenario: &Scenario, seed: u64, clock: Clock) -> Self {
+        let planned = journal::plan(scenario, seed);
+        let recorded = Recorded { journal: Journal::new(scenario, &planned), ..Recorded::default() };
         let recorded = Rc::new(RefCell::new(recorded));
         let mut writers = JoinSet::new();
         let mut followers = JoinSet::new();
@@ -104,7 +92,7 @@ impl Application {
             let script = Script { recorded: Rc::clone(&recorded), client, clock, names };
             writers.spawn_local(script.run(writes, journal::write_deadline(scenario)));
         }
-        for node in (0..fleet.size()).filter(|_| !extensions.application.is_empty()) {
+        for node in (0..fleet.size()).filter(|_| !scenario.application.is_empty()) {
             followers.spawn_local(follow(Rc::clone(&recorded), fleet.client(node), node, clock));
         }
         Self { recorded, clock, writers, followers }

@@ -55,11 +55,9 @@ use super::{Binaries, ProcessError, timeline};
 use crate::properties::Finding;
 use crate::record::RunRecord;
 use crate::record::coverage::Coverage;
-use crate::record::data::FullRecord;
 use crate::runner::Stage;
 use crate::scenario::drill::Step;
-use crate::scenario::extensions::Extensions;
-use crate::scenario::{Loaded, Scenario, Span};
+use crate::scenario::{Loaded, Span};
 
 /// The property that a procedure violates by failing or by never finishing: liveness.
 const PROGRESS: u32 = 2;
@@ -98,7 +96,7 @@ impl From<ClientError> for Halt {
 
 /// A finished drill.
 pub(crate) struct Drilled {
-    pub(crate) record: FullRecord,
+    pub(crate) record: RunRecord,
     /// A shell script with the commands up to the first violation.
     pub(crate) script: String,
     /// The steps up to the first violation.
@@ -115,9 +113,8 @@ pub(crate) struct Drill<'a> {
 
 impl Drill<'_> {
     pub(crate) fn run(self, logs: Option<&Path>) -> Result<Drilled, ProcessError> {
-        let extensions = self.extensions()?;
         let upgrade = self.binaries.old.map(|_| plan::Upgrade);
-        self.take(&plan::steps(&self.loaded.scenario, &extensions, self.seed, upgrade), logs)
+        self.take(&plan::steps(&self.loaded.scenario, self.seed, upgrade), logs)
     }
 
     /// Repeats a violated run with fewer steps, at most `trials` times, and returns the shortest script that also
@@ -135,25 +132,18 @@ impl Drill<'_> {
         script
     }
 
-    fn extensions(self) -> Result<Extensions, ProcessError> {
-        self.loaded.extensions().map_err(|error| ProcessError::Setup(error.to_string()))
-    }
-
     fn take(self, steps: &[Step], logs: Option<&Path>) -> Result<Drilled, ProcessError> {
-        let loaded = self.loaded;
-        let extensions = self.extensions()?;
-        // The simulated run only schedules the faults, so it needs no writes.
-        let mut quiet = Scenario { drain: Span::seconds(1), ..loaded.scenario.clone() };
-        quiet.workload.rate = 0.0;
-        let simulated = Stage::new(&quiet).and_then(|stage| stage.run_once(self.seed));
-        let mut simulated = simulated.map_err(|error| ProcessError::Setup(error.to_string()))?;
-        simulated.scenario_toml = loaded.toml.clone();
-        simulated.scenario_digest = loaded.digest.clone();
+        // The simulated run only schedules the faults, so it needs no operator and no writes.
+        let mut quiet = self.loaded.clone();
+        quiet.scenario.bootstrap = false;
+        quiet.scenario.drain = Span::seconds(1);
+        quiet.scenario.workload.rate = 0.0;
+        let simulated = Stage::load(&quiet).and_then(|stage| stage.run_once(self.seed));
+        let simulated = simulated.map_err(|error| ProcessError::Setup(error.to_string()))?;
         let sandbox = Sandbox::new(logs)?;
         let mut found = Default::default();
         let record = super::in_real_time(async {
-            let Drilled { record, script, steps } =
-                self.rehearse(&sandbox, &extensions, &simulated, steps).await?;
+            let Drilled { record, script, steps } = self.rehearse(&sandbox, &simulated, steps).await?;
             found = (script, steps);
             Ok(record)
         })?;
@@ -163,12 +153,11 @@ impl Drill<'_> {
     async fn rehearse(
         self,
         sandbox: &Sandbox,
-        extensions: &Extensions,
         simulated: &RunRecord,
         steps: &[Step],
     ) -> Result<Drilled, ProcessError> {
         let scenario = &self.loaded.scenario;
-        let site = match Site::found(sandbox, scenario, extensions, self.seed, self.binaries).await {
+        let site = match Site::found(sandbox, scenario, self.seed, self.binaries).await {
             Ok(site) => site,
             Err(Halt::Failed(error)) => return Err(error),
             Err(Halt::Violated(findings)) => {
@@ -176,12 +165,12 @@ impl Drill<'_> {
                 return Err(ProcessError::Setup(reasons.join("; ")));
             }
         };
-        let schedule = timeline::plan(scenario, extensions, simulated);
+        let schedule = timeline::plan(scenario, simulated);
         let ledger = Ledger::new(scenario, simulated, &schedule);
         let clients: Vec<_> = (0..site.fleet.size()).map(|node| site.fleet.client(node)).collect();
         for (node, client) in clients.iter().enumerate() {
             spawn_local(traffic::observe(Rc::clone(&ledger), node, Rc::clone(client)));
-            if extensions.busy {
+            if scenario.busy {
                 spawn_local(busy::write(Rc::clone(&ledger), node, Rc::clone(client)));
             }
         }
@@ -190,7 +179,7 @@ impl Drill<'_> {
         let script = Rc::clone(&site.script);
         spawn_local(traffic::play(Rc::clone(&ledger), schedule, network, clients, Rc::clone(&script)));
 
-        let mut operator = Operator::new(site, Rc::clone(&ledger), scenario, extensions).await?;
+        let mut operator = Operator::new(site, Rc::clone(&ledger), scenario).await?;
         let mut actions = Vec::new();
         match operator.run(steps, &mut actions).await {
             Ok(()) => {}
@@ -198,13 +187,12 @@ impl Drill<'_> {
             Err(Halt::Failed(error)) => return Err(error),
         }
         let (taken, observed) = operator.finish_script(steps.len());
-        let record =
-            record::record(scenario, extensions, simulated, observed, &actions, &mut ledger.borrow_mut());
+        let record = record::record(scenario, simulated, observed, &actions, &mut ledger.borrow_mut());
         let played = ledger.borrow_mut().played.finish(record.timings.virtual_us);
-        let mut coverage = Coverage::new(scenario, extensions, played);
+        let mut coverage = Coverage::new(scenario, played);
         coverage.warnings.extend(record::delayed_actions(&actions, &coverage.faults, &ledger.borrow().names));
         let coverage = Some(coverage);
-        let record = FullRecord { coverage, effects: ledger.borrow().effects.0.clone(), ..record.into() };
+        let record = RunRecord { coverage, effects: ledger.borrow().effects.0.clone(), ..record };
         Ok(Drilled { record, script: script.borrow().render(), steps: steps[..taken].to_vec() })
     }
 }

@@ -26,7 +26,6 @@ use crate::properties::{Finding, availability, confirmation, idempotence, member
 use crate::record::{RunRecord, SAMPLES_MAX};
 use crate::runner::workload::PlannedWrite;
 use crate::scenario::Scenario;
-use crate::scenario::extensions::Extensions;
 use crate::world::founding::document_name;
 use crate::world::queue::{MILLISECOND, SECOND, Time};
 
@@ -59,7 +58,6 @@ enum Reply {
 pub(super) struct Driver<'a, 'sandbox> {
     fleet: &'a mut Fleet<'sandbox>,
     scenario: &'a Scenario,
-    extensions: &'a Extensions,
     simulated: &'a RunRecord,
     clock: Clock,
     requests: JoinSet<Done>,
@@ -78,13 +76,11 @@ impl<'a, 'sandbox> Driver<'a, 'sandbox> {
     pub(super) fn new(
         fleet: &'a mut Fleet<'sandbox>,
         scenario: &'a Scenario,
-        extensions: &'a Extensions,
         simulated: &'a RunRecord,
     ) -> Self {
         Self {
             fleet,
             scenario,
-            extensions,
             simulated,
             clock: Clock::start(),
             requests: JoinSet::new(),
@@ -99,11 +95,9 @@ impl<'a, 'sandbox> Driver<'a, 'sandbox> {
 
     /// Runs to the end of the drain.
     pub(super) async fn run(mut self) -> Result<(Observed, Application), ProcessError> {
-        let mut actions =
-            timeline::plan(self.scenario, self.extensions, self.simulated).into_iter().peekable();
+        let mut actions = timeline::plan(self.scenario, self.simulated).into_iter().peekable();
         let mut sightings = self.start_watches().await?;
-        let application =
-            Application::start(self.fleet, self.scenario, self.extensions, self.simulated.seed, self.clock);
+        let application = Application::start(self.fleet, self.scenario, self.simulated.seed, self.clock);
         let setup_bytes = self.fleet.network().counts().bytes;
         let mut ticks = 0;
         while ticks * TICK <= self.scenario.end().0 {
@@ -296,13 +290,13 @@ impl<'a, 'sandbox> Driver<'a, 'sandbox> {
     }
 
     fn confirm(&mut self, node: usize, write: u64, document: &str) {
-        let Some(confirm) = self.extensions.confirmation(write) else { return };
+        let Some(confirm) = self.scenario.workload.confirmation(write) else { return };
         let asked = match confirm.nodes {
             Nodes::All => self.fleet.size() - 1,
             Nodes::AtLeast(count) => count as usize,
         };
         let mut wait = clients::confirmation(document, confirm);
-        wait.doc.take_if(|_| self.extensions.workload.confirm_space);
+        wait.doc.take_if(|_| self.scenario.workload.confirm_space);
         let client = self.fleet.client(node);
         self.request(node, async move {
             Reply::Confirmed { write, asked, result: client.wait(SPACE, &wait).await }

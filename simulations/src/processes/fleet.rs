@@ -18,7 +18,6 @@ use super::proxy::{Host, Network};
 use super::sandbox::Sandbox;
 use super::{POLL, ProcessError, SPACE};
 use crate::runner::fleet::{links, regions, topology};
-use crate::scenario::extensions::Extensions;
 use crate::scenario::{Preset, Region, Role, Scenario, word};
 use crate::world::chance::Chance;
 use crate::world::founding::{DOCUMENT_FIRST, document_name};
@@ -74,11 +73,10 @@ impl<'a> Fleet<'a> {
     pub(super) async fn start(
         sandbox: &'a Sandbox,
         scenario: &Scenario,
-        extensions: &Extensions,
         seed: u64,
         binary: &Path,
     ) -> Result<Self, ProcessError> {
-        let mut fleet = Self::new(sandbox, scenario, extensions, seed, binary).await?;
+        let mut fleet = Self::new(sandbox, scenario, seed, binary).await?;
         let plans = scenario.nodes();
         let founder = fleet.hubs.iter().copied().filter(|node| plans[*node].group.role != Role::Reader);
         let founder = founder.min_by_key(|node| plans[*node].group.role != Role::Admin);
@@ -88,7 +86,7 @@ impl<'a> Fleet<'a> {
             fleet.launch(node).await?;
         }
         fleet.create_space(scenario, founder).await?;
-        fleet.use_scenario_links(scenario, extensions, seed);
+        fleet.use_scenario_links(scenario, seed);
         Ok(fleet)
     }
 
@@ -96,14 +94,13 @@ impl<'a> Fleet<'a> {
     pub(super) async fn new(
         sandbox: &'a Sandbox,
         scenario: &Scenario,
-        extensions: &Extensions,
         seed: u64,
         binary: &Path,
     ) -> Result<Self, ProcessError> {
         let plans = scenario.nodes();
-        let behind_nat = extensions.behind_nat(scenario);
+        let behind_nat = scenario.behind_nat();
         let count = plans.len();
-        let leaves = extensions.leaves(scenario);
+        let leaves = scenario.leaves();
         let perfect = Link::new(&Preset::Lan.link(Region::Europe, Region::Europe));
         let mut reach = Reach::new(count, vec![perfect], vec![0; count * count]);
         reach.put_behind_nat(behind_nat.clone());
@@ -118,7 +115,7 @@ impl<'a> Fleet<'a> {
             let mut arguments = vec![
                 format!(
                     "--profile={}",
-                    if leaves[node] { "leaf".to_owned() } else { word(extensions.profile(scenario)) }
+                    if leaves[node] { "leaf".to_owned() } else { word(scenario.profile()) }
                 ),
                 format!("--advertise={}", addresses[node]),
             ];
@@ -157,10 +154,10 @@ impl<'a> Fleet<'a> {
         node
     }
 
-    pub(super) fn use_scenario_links(&self, scenario: &Scenario, extensions: &Extensions, seed: u64) {
+    pub(super) fn use_scenario_links(&self, scenario: &Scenario, seed: u64) {
         let (links, link_of) = links(scenario, &regions(scenario), &Chance::new(seed));
         let mut reach = Reach::new(self.size(), links, link_of);
-        reach.put_behind_nat(extensions.behind_nat(scenario));
+        reach.put_behind_nat(scenario.behind_nat());
         self.network.change(|current| *current = reach);
     }
 

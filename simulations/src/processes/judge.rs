@@ -18,7 +18,6 @@ use crate::report::words;
 use crate::runner::expected::{at_least, at_most};
 use crate::runner::findings::{Findings, cut_between};
 use crate::runner::summarise::{distribution, not_as_expected};
-use crate::scenario::extensions::Extensions;
 use crate::scenario::{Expect, Scenario, Span};
 use crate::world::queue::{SECOND, Time};
 
@@ -80,7 +79,6 @@ pub(super) struct Delivery {
 /// The record of a real run. Only the scenario and its schedule come from `simulated`.
 pub(super) fn record(
     scenario: &Scenario,
-    extensions: &Extensions,
     simulated: &RunRecord,
     mut observed: Observed,
     contents: &Contents,
@@ -108,7 +106,7 @@ pub(super) fn record(
     if scenario.workload.rate > 0.0 && deliveries.is_empty() {
         findings.undecided.push("no write was acknowledged".into());
     }
-    conclude(scenario, extensions, record, findings)
+    conclude(scenario, record, findings)
 }
 
 /// Sets the convergence time of a run in which every write arrived.
@@ -120,18 +118,10 @@ pub(super) fn add_convergence(record: &mut RunRecord, deliveries: &[Delivery]) {
 }
 
 /// Adds the faults that never fired and the failed expectations to the findings, and gives the verdict.
-pub(super) fn conclude(
-    scenario: &Scenario,
-    extensions: &Extensions,
-    record: RunRecord,
-    mut findings: Findings,
-) -> RunRecord {
+pub(super) fn conclude(scenario: &Scenario, record: RunRecord, mut findings: Findings) -> RunRecord {
     let end = record.timings.virtual_us;
-    let requested = record
-        .faults
-        .iter()
-        .zip(0..)
-        .filter(|(fault, index)| !fault.drawn && !extensions.is_optional(*index));
+    let requested =
+        record.faults.iter().zip(0..).filter(|(fault, index)| !fault.drawn && !scenario.is_optional(*index));
     let requested = requested.map(|(fault, _)| (fault.kind.as_str(), fault.fired));
     findings.count_checks(18, scenario.faults.len() as u64);
     findings
@@ -404,7 +394,6 @@ mod tests {
         });
         record(
             &scenario,
-            &Extensions::default(),
             &simulated,
             observed,
             &Contents { nodes: (0..).zip(ends).collect(), ..Contents::default() },

@@ -36,7 +36,6 @@ use super::played::Target;
 use super::sandbox::Sandbox;
 use super::timeline::Action;
 use super::{Clock, POLL, ProcessError, SPACE, block_on};
-use crate::scenario::extensions::Extensions;
 use crate::scenario::{Loaded, Selector};
 use crate::world::queue::Time;
 
@@ -115,7 +114,6 @@ pub enum NodeChange {
 /// A *selection* is the name of a node, the name of a group, or `all`.
 pub struct Lab<'a> {
     loaded: &'a Loaded,
-    extensions: Extensions,
     sandbox: &'a Sandbox,
     nodes: RefCell<Nodes<'a>>,
     links: RefCell<Links>,
@@ -157,14 +155,12 @@ impl<'a> Lab<'a> {
         binary: &Path,
         schedule: Vec<(Time, Action)>,
     ) -> Result<Self, ProcessError> {
-        let extensions = loaded.extensions().map_err(|error| ProcessError::Setup(error.to_string()))?;
         let mut scenario = loaded.scenario.clone();
         scenario.workload.documents = 0;
-        let fleet = Fleet::start(sandbox, &scenario, &extensions, scenario.seed, binary).await?;
-        let loads = application::load(&fleet, &scenario, &extensions).await?;
+        let fleet = Fleet::start(sandbox, &scenario, scenario.seed, binary).await?;
+        let loads = application::load(&fleet, &scenario).await?;
         let lab = Self {
             loaded,
-            extensions,
             loads,
             application: RefCell::default(),
             sandbox,
@@ -195,8 +191,7 @@ impl<'a> Lab<'a> {
         let clock = self.schedule.borrow_mut().start();
         let scenario = &self.loaded.scenario;
         let origin = Origin { time: Timestamp::now(), changes: self.loads.clone() };
-        let application =
-            Application::start(&self.nodes.borrow().fleet, scenario, &self.extensions, scenario.seed, clock);
+        let application = Application::start(&self.nodes.borrow().fleet, scenario, scenario.seed, clock);
         self.application.replace(Some((application, origin)));
         // A fault at 0 s precedes the command.
         self.play_due();

@@ -2,12 +2,12 @@
 
 use crate::runner::faults;
 use crate::scenario::application::When;
-use crate::scenario::{Behaviour, Clock, Expect, FaultKind, Loaded, extensions};
+use crate::scenario::{Behaviour, Clock, Expect, FaultKind, Loaded, verbatim};
 
 /// The largest fleet: about 5 GiB of memory.
 const NODES_MAX: usize = 100;
 
-/// The added scenario keys that real runs accept. Their report says that `transport` has no effect.
+/// The [`verbatim`] keys that real runs accept. Their report says that `transport` has no effect.
 const KEYS: [&str; 15] = [
     "transport",
     "expect.conflicts_max",
@@ -33,8 +33,7 @@ pub(crate) fn unsupported(loaded: &Loaded, seed: u64) -> Vec<String> {
     let mut found: Vec<String> = faults.map(|fault| format!("fault {}", fault.kind.name())).collect();
     let groups = || scenario.groups.iter();
     let links = || scenario.network.links.iter().map(|link| link.shape).chain([scenario.network.all]);
-    let assertions =
-        loaded.extensions().map(|extensions| extensions.application.assertions).unwrap_or_default();
+    let assertions = &scenario.application.assertions;
     let has_running_sum = assertions.iter().any(|it| it.sum.is_some() && it.when != When::End);
     let settings = [
         ("group.behaviour", groups().any(|group| group.behaviour != Behaviour::Honest)),
@@ -47,7 +46,7 @@ pub(crate) fn unsupported(loaded: &Loaded, seed: u64) -> Vec<String> {
         ("network.reorder", links().any(|link| link.reorder > Some(0.0))),
     ];
     found.extend(settings.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.to_owned()));
-    found.extend(extensions::keys_in(&loaded.toml).into_iter().filter(|key| {
+    found.extend(verbatim::keys_in(&loaded.toml).into_iter().filter(|key| {
         !KEYS.contains(&key.as_str())
             && !["action.", "data.", "write.", "fault.", "assert."].iter().any(|table| key.starts_with(table))
     }));

@@ -9,7 +9,6 @@ use super::proxy::Network;
 use crate::record::{Band, FaultSpan, RunRecord};
 use crate::runner::faults::{self, PlannedFault, PlannedOccurrence};
 use crate::runner::workload::{self, PlannedWrite};
-use crate::scenario::extensions::Extensions;
 use crate::scenario::{FaultKind, Scenario};
 use crate::world::chance::Chance;
 use crate::world::cut::Cut;
@@ -66,12 +65,8 @@ impl Action {
 }
 
 /// Every action of a run, in time order.
-pub(super) fn plan(
-    scenario: &Scenario,
-    extensions: &Extensions,
-    simulated: &RunRecord,
-) -> Vec<(Time, Action)> {
-    let faults = faults::plan_with(scenario, extensions, simulated.seed);
+pub(super) fn plan(scenario: &Scenario, simulated: &RunRecord) -> Vec<(Time, Action)> {
+    let faults = faults::plan(scenario, simulated.seed);
     let mut timeline = Timeline { actions: Vec::new(), chance: Chance::new(simulated.seed) };
     for band in &simulated.bands {
         timeline.partition(band, &faults[band.fault as usize]);
@@ -164,9 +159,9 @@ mod tests {
             group = [{ name = 'n', count = 2 }]\nworkload.documents = 1\nexpect.no_lost_writes = true
             fault = [{ kind = 'churn', up = '3s', down = '1s', at = '1s', for = '20s' },
                      { kind = 'partition', shape = 'halves', heal_over = '4s', at = '2s', for = '3s' }]";
-        let scenario = load_text("s", text, None).expect("it loads").scenario;
-        let simulated = crate::runner::run(&scenario, 1).expect("it runs");
-        let actions = plan(&scenario, &Extensions::default(), &simulated);
+        let loaded = load_text("s", text, None).expect("it loads");
+        let simulated = crate::runner::Stage::load(&loaded).and_then(|stage| stage.run(1)).expect("it runs");
+        let actions = plan(&loaded.scenario, &simulated);
         let seconds = |is: fn(&Action) -> bool| -> Vec<u64> {
             actions.iter().filter(|(_, action)| is(action)).map(|(at, _)| at / 1_000_000).collect()
         };

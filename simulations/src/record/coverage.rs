@@ -5,8 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::scenario::extensions::{Extensions, Transport};
-use crate::scenario::{Scenario, clipping};
+use crate::scenario::{Scenario, Transport, clipping};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Coverage {
@@ -59,11 +58,7 @@ pub(crate) struct WriteTable {
 
 impl Coverage {
     /// The coverage of a run without writes. `played` has the index of a fault with each period in which it was active.
-    pub(crate) fn new(
-        scenario: &Scenario,
-        extensions: &Extensions,
-        mut played: Vec<(usize, Period)>,
-    ) -> Self {
+    pub(crate) fn new(scenario: &Scenario, mut played: Vec<(usize, Period)>) -> Self {
         let mut faults = Vec::from_iter(scenario.faults.iter().map(|fault| FaultTable {
             kind: fault.kind.name().to_owned(),
             declared_from_us: fault.at.0,
@@ -79,6 +74,6 @@ impl Coverage {
                 _ => table.actual.push(period),
             }
         }
-        Self { faults, warnings: clipping::warnings(scenario, extensions), ..Self::default() }
+        Self { faults, warnings: clipping::warnings(scenario), ..Self::default() }
     }
 }

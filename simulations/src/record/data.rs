@@ -4,13 +4,11 @@
 //! Values are JSON text for people: counters and texts are plain, and long values are cut.
 
 use std::collections::BTreeMap;
-use std::ops::{Deref, DerefMut};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::coverage::Coverage;
-use super::{RunRecord, Verdict};
+use super::RunRecord;
 
 /// Longest value, in characters.
 const VALUE_CHARS_MAX: usize = 300;
@@ -20,22 +18,6 @@ const FINAL_CHARS_MAX: usize = 64 * 1024;
 
 /// Most items of each kind in the summary of a run.
 pub(crate) const SUMMARY_ITEMS_MAX: usize = 5;
-
-/// A run with the members that [`RunRecord`] has no field for.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct FullRecord {
-    #[serde(flatten)]
-    pub(crate) record: RunRecord,
-    /// Absent for a drill, and in runs that were saved before 0.4.0.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) data: Option<Data>,
-    /// Absent in runs that were saved before 0.5.0.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) coverage: Option<Coverage>,
-    /// For a drill, how often each action and outcome took effect.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) effects: BTreeMap<String, u64>,
-}
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Data {
@@ -202,43 +184,6 @@ pub(crate) struct Step {
     pub(crate) text: String,
 }
 
-impl FullRecord {
-    /// As [`crate::report::verdict`].
-    pub(crate) fn verdict_of(records: &[Self]) -> Verdict {
-        records.iter().map(|record| record.verdict).max().unwrap_or_default()
-    }
-
-    pub(crate) fn warnings(&self) -> &[String] {
-        self.coverage.as_ref().map_or(&[], |coverage| &coverage.warnings)
-    }
-
-    /// Applies `--strict`: a run with a warning does not hold.
-    pub(crate) fn make_strict(&mut self) {
-        let Some(coverage) = &mut self.coverage else { return };
-        coverage.strict = true;
-        self.record.undecided.extend_from_slice(&coverage.warnings);
-        if !coverage.warnings.is_empty() {
-            self.record.verdict = self.record.verdict.max(Verdict::Undecided);
-        }
-    }
-
-    pub(crate) fn is_strict(&self) -> bool {
-        self.coverage.as_ref().is_some_and(|coverage| coverage.strict)
-    }
-
-    /// Drops what only the report of this one run would show, so that thousands of runs fit in memory.
-    pub(crate) fn forget_details(&mut self) {
-        self.record.forget_curves();
-        if let Some(data) = &mut self.data {
-            data.timeline = None;
-            data.documents.truncate(SUMMARY_ITEMS_MAX);
-            data.conflicts.truncate(SUMMARY_ITEMS_MAX);
-            data.lost.truncate(SUMMARY_ITEMS_MAX);
-            data.fates.iter_mut().for_each(|fates| fates.listed.truncate(SUMMARY_ITEMS_MAX));
-        }
-    }
-}
-
 impl Final {
     pub(crate) fn new(name: &str, value: &Value) -> Self {
         Self { name: name.to_owned(), value: cut(&plain(value).to_string(), FINAL_CHARS_MAX) }
@@ -299,25 +244,5 @@ fn plain(value: &Value) -> Value {
         },
         Value::Array(items) => items.iter().map(plain).collect(),
         other => other.clone(),
-    }
-}
-
-impl From<RunRecord> for FullRecord {
-    fn from(record: RunRecord) -> Self {
-        Self { record, data: None, coverage: None, effects: BTreeMap::new() }
-    }
-}
-
-impl Deref for FullRecord {
-    type Target = RunRecord;
-
-    fn deref(&self) -> &RunRecord {
-        &self.record
-    }
-}
-
-impl DerefMut for FullRecord {
-    fn deref_mut(&mut self) -> &mut RunRecord {
-        &mut self.record
     }
 }

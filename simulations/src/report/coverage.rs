@@ -1,11 +1,12 @@
 //! Report text about a run's coverage: the faults, writes and assertions that it exercised.
 
 use super::figures::{count, several, time};
+use crate::record::RunRecord;
 use crate::record::coverage::{FaultTable, Period, WriteTable};
-use crate::record::data::{Checked, FullRecord};
+use crate::record::data::Checked;
 
 /// The lines of a summary, as (label, text), with at most `listed_max` tables of each kind, and periods of each fault.
-pub(crate) fn lines(record: &FullRecord, listed_max: usize) -> Vec<(&'static str, String)> {
+pub(crate) fn lines(record: &RunRecord, listed_max: usize) -> Vec<(&'static str, String)> {
     let Some(coverage) = &record.coverage else { return Vec::new() };
     let faults = coverage
         .faults
@@ -30,7 +31,7 @@ pub(crate) fn lines(record: &FullRecord, listed_max: usize) -> Vec<(&'static str
 }
 
 /// The lines that stay when many runs are summarised.
-pub(crate) fn caveats(record: &FullRecord) -> Vec<(&'static str, String)> {
+pub(crate) fn caveats(record: &RunRecord) -> Vec<(&'static str, String)> {
     let mut lines = Vec::from_iter(record.warnings().iter().map(|warning| ("warning", warning.clone())));
     if record.coverage.as_ref().is_some_and(|coverage| coverage.transport.is_none()) {
         let advice = if record.trace_hash.is_empty() { "only `sim run` has it, with" } else { "set" };

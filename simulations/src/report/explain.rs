@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use super::{figures, words};
-use crate::record::data::{Data, Step};
+use crate::record::data::Step;
 use crate::record::{Judged, Missed, RunRecord, Violation, Waited};
 
 /// Maximum entries per section.
@@ -14,16 +14,12 @@ const LINES_MAX: usize = 12;
 /// Maximum (node, fault) rows in the section on late writes.
 const WAITS_MAX: usize = 24;
 
-/// The explanation as text.
+/// The explanation as text, starting with what happened to the data.
 pub fn explain(record: &RunRecord) -> String {
-    explain_with(record, None)
-}
-
-/// Like [`explain`], starting with what happened to the data.
-pub(crate) fn explain_with(record: &RunRecord, data: Option<&Data>) -> String {
+    let data = record.data.as_ref();
     let mut out = String::new();
     let _ = writeln!(out, "{}: {} (seed {})", record.verdict.word(), record.scenario, record.seed);
-    let _ = writeln!(out, "{}", words::cause_with(record, data));
+    let _ = writeln!(out, "{}", words::cause(record));
     if let Some(planted) = &record.planted {
         let _ = writeln!(out, "This build has an injected defect: {planted}.");
     }

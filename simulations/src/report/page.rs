@@ -18,7 +18,6 @@ use std::fmt::Write as _;
 use super::figures;
 use super::junit::escape;
 use super::words;
-use crate::record::data::{Data, FullRecord};
 use crate::record::{RunRecord, Verdict};
 use crate::scenario::application::DEFAULTS;
 
@@ -33,15 +32,12 @@ pub struct Beside {
 }
 
 /// Renders the report for `record`. `beside` lists all runs of the same scenario, for the count in the header.
+///
+/// It starts with what happened to the data. Starling's own measurements then fold away below.
 pub fn page(record: &RunRecord, beside: &[Beside]) -> String {
-    page_with(&record.clone().into(), beside)
-}
-
-/// Like [`page`], starting with what happened to the data. Starling's own measurements then fold away below.
-pub(crate) fn page_with(record: &FullRecord, beside: &[Beside]) -> String {
     let data = record.data.as_ref();
     document(&format!("{}: {}", record.verdict.word(), record.scenario), |out| {
-        head(record, data, beside, out);
+        head(record, beside, out);
         if let Some(data) = data {
             data::section(record, data, out);
         }
@@ -58,16 +54,14 @@ pub(crate) fn page_with(record: &FullRecord, beside: &[Beside]) -> String {
         fleet::pictures(record, out);
         curves::pictures(record, out);
         tables(record, out);
-        let _ = write!(
-            out,
-            "<section><h2>Details</h2><pre>{}</pre></section></details>",
-            escape(&super::explain::explain(record))
-        );
+        // The data has its own section above.
+        let details = super::explain::explain(&RunRecord { data: None, ..record.clone() });
+        let _ = write!(out, "<section><h2>Details</h2><pre>{}</pre></section></details>", escape(&details));
         foot(record, out);
     })
 }
 
-fn coverage(record: &FullRecord, out: &mut String) {
+fn coverage(record: &RunRecord, out: &mut String) {
     let lines = super::coverage::lines(record, usize::MAX);
     let rows = String::from_iter(
         lines.iter().map(|(label, text)| format!("<tr><th>{label}</th><td>{}</td></tr>", escape(text))),
@@ -98,9 +92,9 @@ fn document(title: &str, body: impl FnOnce(&mut String)) -> String {
 
 const STYLE: &str = include_str!("page/page.css");
 
-fn head(record: &RunRecord, data: Option<&Data>, beside: &[Beside], out: &mut String) {
+fn head(record: &RunRecord, beside: &[Beside], out: &mut String) {
     let word = record.verdict.word();
-    let gone = match record.writes.lost_with_disks + data.map_or(0, super::data::taken) {
+    let gone = match record.writes.lost_with_disks + record.data.as_ref().map_or(0, super::data::taken) {
         0 => String::new(),
         count => {
             format!("<span class=\"gone\">{} lost</span>", figures::several(count, "acknowledged write"))
@@ -119,7 +113,7 @@ fn head(record: &RunRecord, data: Option<&Data>, beside: &[Beside], out: &mut St
         name = escape(&record.scenario),
         seed = number("/seed", record.seed, record.seed.to_string()),
         summary = escape(&record.summary),
-        cause = escape(&words::cause_with(record, data)),
+        cause = escape(&words::cause(record)),
         replay = escape(&record.replay),
     );
     let file = toml::from_str::<toml::Table>(&record.scenario_toml).unwrap_or_default();

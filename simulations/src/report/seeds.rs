@@ -5,17 +5,18 @@ use std::collections::BTreeMap;
 
 use super::data;
 use super::figures::{count, several};
-use crate::record::data::{Data, Final, FullRecord, SUMMARY_ITEMS_MAX, cut};
+use crate::record::RunRecord;
+use crate::record::data::{Data, Final, SUMMARY_ITEMS_MAX, cut};
 
 /// Most outcomes that are listed.
 const OUTCOMES_MAX: usize = 20;
 /// Longest value of an outcome.
 const VALUE_CHARS_MAX: usize = 100;
 
-type Run<'a> = (&'a FullRecord, &'a Data);
+type Run<'a> = (&'a RunRecord, &'a Data);
 
 /// The lines of a summary, as (label, text). Each finding is that of the run in which it is worst.
-pub(crate) fn lines<'a>(runs: impl IntoIterator<Item = &'a FullRecord>) -> Vec<(&'static str, String)> {
+pub(crate) fn lines<'a>(runs: impl IntoIterator<Item = &'a RunRecord>) -> Vec<(&'static str, String)> {
     let mut runs = Vec::from_iter(runs.into_iter().filter_map(|run| Some((run, run.data.as_ref()?))));
     runs.sort_by_key(|(run, _)| run.seed);
     let mut lines = outcomes(&runs);

@@ -3,7 +3,6 @@
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use crate::record::data::FullRecord;
 use crate::record::{RECORD_VERSION, RunRecord};
 
 /// Maximum size of a saved run. A run of 2,000 nodes takes a tenth of it.
@@ -68,10 +67,6 @@ pub fn create(path: &Path) -> Result<std::fs::File, StoredError> {
 
 /// Serialises a run for saving.
 pub fn json(record: &RunRecord) -> String {
-    serialised(record)
-}
-
-pub(crate) fn serialised(record: &impl serde::Serialize) -> String {
     // Serialisation cannot fail: a record has only numbers, strings and lists.
     serde_json::to_string_pretty(record).unwrap_or_default() + "\n"
 }
@@ -81,17 +76,13 @@ pub(crate) fn serialised(record: &impl serde::Serialize) -> String {
 /// # Errors
 /// If the file cannot be read or is not a run in this format version.
 pub fn read(path: &Path) -> Result<RunRecord, StoredError> {
-    read_full(path).map(|full| full.record)
-}
-
-pub(crate) fn read_full(path: &Path) -> Result<FullRecord, StoredError> {
     let file = |error| StoredError::File { path: path.to_owned(), error };
     let not = |words: String| StoredError::NotARun { path: path.to_owned(), words };
     if std::fs::metadata(path).map_err(file)?.len() > FILE_BYTES_MAX {
         return Err(not("it is too large".into()));
     }
     let text = std::fs::read_to_string(path).map_err(file)?;
-    let record: FullRecord = serde_json::from_str(&text).map_err(|error| {
+    let record: RunRecord = serde_json::from_str(&text).map_err(|error| {
         let is_scenario = path.extension().is_some_and(|ending| ending == "toml");
         not(if is_scenario { SCENARIO_WORDS.into() } else { error.to_string() })
     })?;

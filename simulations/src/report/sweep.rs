@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Serialize, Serializer};
 
 use super::figures;
-use crate::record::Verdict;
-use crate::record::data::FullRecord;
+use crate::record::{RunRecord, Verdict};
 
 /// The runs of one combination. A measurement is the median of them unless its name says otherwise.
 #[derive(Debug, Serialize)]
@@ -39,8 +38,8 @@ impl Row {
         Vec::from_iter(self.set.iter().map(|(key, value)| format!("{key}={value}"))).join(" ")
     }
 
-    pub(crate) fn of(keys: &[&str], values: &[String], runs: &[FullRecord]) -> Self {
-        let sorted = |measure: &dyn Fn(&FullRecord) -> u64| {
+    pub(crate) fn of(keys: &[&str], values: &[String], runs: &[RunRecord]) -> Self {
+        let sorted = |measure: &dyn Fn(&RunRecord) -> u64| {
             let mut all = Vec::from_iter(runs.iter().map(measure));
             all.sort_unstable();
             all
@@ -156,7 +155,7 @@ mod tests {
     #[test]
     fn a_run_that_never_converged_is_the_slowest_and_text_stays_text() {
         let runs = [Some(1), None, Some(5)].map(|us| {
-            let mut run = FullRecord::from(held());
+            let mut run = held();
             run.timings.convergence_us = us;
             run.bytes = Vec::new();
             run

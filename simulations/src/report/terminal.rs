@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use super::{coverage, data, figures, seeds, words};
-use crate::record::data::{FullRecord, SUMMARY_ITEMS_MAX};
+use crate::record::data::SUMMARY_ITEMS_MAX;
 use crate::record::{RunRecord, Verdict};
 
 /// Maximum number of runs to show in full. Beyond it, only those that did not hold are shown in full.
@@ -37,13 +37,8 @@ pub fn harmless(text: &str) -> String {
 
 /// Formats the summary of several runs. `kept` lists the files written for each.
 pub fn summary(records: &[RunRecord], kept: &[Kept], colour: Colour) -> String {
-    full_summary(&Vec::from_iter(records.iter().cloned().map(FullRecord::from)), kept, colour)
-}
-
-/// Like [`summary`], with what happened to the data.
-pub(crate) fn full_summary(records: &[FullRecord], kept: &[Kept], colour: Colour) -> String {
     let mut out = String::new();
-    let verdict = FullRecord::verdict_of(records);
+    let verdict = super::verdict(records);
     let number = |verdict| records.iter().filter(|record| record.verdict == verdict).count() as u64;
     let held = number(Verdict::Held);
     let all = records.len() as u64;
@@ -114,7 +109,7 @@ fn badge(verdict: Verdict, colour: Colour) -> String {
     }
 }
 
-fn run(record: &FullRecord, colour: Colour, out: &mut String) {
+fn run(record: &RunRecord, colour: Colour, out: &mut String) {
     let _ = writeln!(
         out,
         "{}  {}  seed {}  {}",
@@ -123,16 +118,16 @@ fn run(record: &FullRecord, colour: Colour, out: &mut String) {
         record.seed,
         words::verdict(record),
     );
-    // Releases before 0.4.0 print the cause first, and could not run a scenario with its own data.
+    // A scenario with its own data shows that data before the cause.
     let is_own = record.data.as_ref().is_some_and(|data| data.is_own);
     if !is_own {
-        line(out, "", &words::cause_with(record, record.data.as_ref()));
+        line(out, "", &words::cause(record));
     }
     for (label, text) in record.data.iter().flat_map(|data| data::lines(record, data, SUMMARY_ITEMS_MAX)) {
         line(out, label, &text.replace('\n', " "));
     }
     if is_own {
-        line(out, "outcome", &words::cause_with(record, record.data.as_ref()));
+        line(out, "outcome", &words::cause(record));
     }
     if let Some(planted) = &record.planted {
         line(out, "planted", &format!("this build has an injected defect: {planted}"));
@@ -220,7 +215,7 @@ fn line(out: &mut String, name: &str, text: &str) {
 }
 
 /// Sums up the runs of each scenario.
-fn table(records: &[FullRecord], out: &mut String) {
+fn table(records: &[RunRecord], out: &mut String) {
     let mut names: Vec<&str> = records.iter().map(|record| record.scenario.as_str()).collect();
     names.sort_unstable();
     names.dedup();

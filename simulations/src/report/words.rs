@@ -74,11 +74,6 @@ pub fn title(violation: &Violation) -> String {
 /// Explains the verdict: the first violation and its likely cause, the reasons for an undecided run, or the faults and
 /// outcome of a run that held.
 pub fn cause(record: &RunRecord) -> String {
-    cause_with(record, None)
-}
-
-/// Like [`cause`], with the writes that are gone for another reason than a lost disk.
-pub(crate) fn cause_with(record: &RunRecord, data: Option<&crate::record::data::Data>) -> String {
     if let Some(violation) = record.violations.first() {
         return violated(record, violation) + &filled(record);
     }
@@ -108,7 +103,8 @@ pub(crate) fn cause_with(record: &RunRecord, data: Option<&crate::record::data::
         0 => "none lost".to_owned(),
         lost => format!("{} lost with a disk", count(lost)),
     };
-    let kept = match data.and_then(|data| data.fates.as_ref()).filter(|fates| fates.taken() > 0) {
+    let fates = record.data.as_ref().and_then(|data| data.fates.as_ref());
+    let kept = match fates.filter(|fates| fates.taken() > 0) {
         Some(fates) => format!(
             " Of {}, {} dropped, hidden or erased, and {} lost with a disk.",
             several(fates.total, "acknowledged change"),

@@ -11,7 +11,6 @@ use super::scripted::Scripts;
 use crate::journal::{self, Journal, Version};
 use crate::record::data::{Authored, Conflict, Step, display_conflicting};
 use crate::scenario::Scenario;
-use crate::scenario::extensions::Extensions;
 use crate::scenario::layout::SHARED;
 
 pub(super) struct Application {
@@ -24,13 +23,8 @@ pub(super) struct Application {
 }
 
 impl Application {
-    pub(super) fn new(
-        scenario: &Scenario,
-        extensions: &Extensions,
-        initial: &[(DocumentName, Json)],
-        seed: u64,
-    ) -> Self {
-        let writes = journal::plan(scenario, extensions, seed);
+    pub(super) fn new(scenario: &Scenario, initial: &[(DocumentName, Json)], seed: u64) -> Self {
+        let writes = journal::plan(scenario, seed);
         let written = writes
             .iter()
             .filter(|write| write.operation.entry.is_none())
@@ -38,7 +32,7 @@ impl Application {
         let bytes =
             |(name, value): &(DocumentName, Json)| 2_000 + 8 * (name.as_str().len() + value.to_text().len());
         Self {
-            journal: Journal::new(scenario, extensions, &writes),
+            journal: Journal::new(scenario, &writes),
             names: initial.iter().map(|(name, _)| name).chain(written).cloned().collect(),
             initial_bytes: initial.iter().map(bytes).sum::<usize>() as u64,
             scripts: Scripts::new(writes),

@@ -18,7 +18,7 @@ use super::run::{Agenda, Run};
 use crate::properties::exceptions::Exception;
 use crate::record::{FaultRecord, FaultSpan};
 use crate::scenario::Selector;
-use crate::scenario::extensions::CommandKind;
+use crate::scenario::events::CommandKind;
 use crate::world::chance::Purpose;
 use crate::world::founding::FoundedSpace;
 use crate::world::queue::{SECOND, Time};
@@ -59,7 +59,7 @@ pub(super) struct Commands {
 
 impl Run<'_> {
     pub(super) fn plan_commands(&mut self) {
-        for (index, command) in self.extensions.commands.iter().enumerate() {
+        for (index, command) in self.scenario.commands.iter().enumerate() {
             self.put(command.at.0, Agenda::Guarded(Guarded::Command(index)));
         }
     }
@@ -77,7 +77,7 @@ impl Run<'_> {
     }
 
     fn node_of_command(&self, index: usize) -> usize {
-        self.extensions.commands[index].by.candidates(self.scenario)[0]
+        self.scenario.commands[index].by.candidates(self.scenario)[0]
     }
 
     fn keys_of(&self, nodes: &[Selector]) -> Vec<AuthorKey> {
@@ -90,7 +90,7 @@ impl Run<'_> {
 
     /// Returns true if a command has written a member off by now.
     pub(super) fn is_written_off(&self, key: AuthorKey) -> bool {
-        let mut commands = self.extensions.commands.iter().filter(|command| command.at.0 <= self.world.now());
+        let mut commands = self.scenario.commands.iter().filter(|command| command.at.0 <= self.world.now());
         self.exceptions.has(Exception::WrittenOff)
             && commands.any(|command| {
                 matches!(&command.kind, CommandKind::WriteOff { member } if self.keys_of(std::slice::from_ref(member)) == [key])
@@ -99,19 +99,19 @@ impl Run<'_> {
 
     /// Returns true if a command has begun to replace the bootstrap secret.
     pub(super) fn has_closed_secret(&self) -> bool {
-        let mut started = self.extensions.commands.iter().filter(|command| command.at.0 <= self.world.now());
+        let mut started = self.scenario.commands.iter().filter(|command| command.at.0 <= self.world.now());
         started.any(|command| matches!(command.kind, CommandKind::Reissue))
     }
 
     /// Returns true if the keepers have changed once, and nothing else can have kept them apart since shortly before.
     pub(super) fn is_orderly_handover(&self) -> bool {
         let now = self.world.now();
-        let started = self.extensions.commands.iter().filter(|command| command.at.0 <= now);
+        let started = self.scenario.commands.iter().filter(|command| command.at.0 <= now);
         let changes = started
             .filter(|it| matches!(it.kind, CommandKind::SetKeepers { .. } | CommandKind::WriteOff { .. }));
         let [change] = Vec::from_iter(changes)[..] else { return false };
         let mut spans = self.faults.iter().flat_map(|fault| &fault.spans);
-        self.extensions.revoke.iter().all(|revoke| revoke.at.0 > now)
+        self.scenario.revoke.iter().all(|revoke| revoke.at.0 > now)
             && self.retention.power_cuts == 0
             && !(0..self.plans.len()).any(|node| self.loses_disk(node))
             && spans.all(|span| span.from_us > now || span.to_us.saturating_add(ASK_TIME) < change.at.0)
@@ -120,12 +120,12 @@ impl Run<'_> {
     /// Makes a command's first request. Returns its ticket, unless the node is down or refuses.
     fn start_command(&mut self, index: usize) -> Option<(u64, Awaited)> {
         let node = self.node_of_command(index);
-        match &self.extensions.commands[index].kind {
+        match &self.scenario.commands[index].kind {
             CommandKind::SetKeepers { keepers } => {
                 let keys = self.keys_of(keepers);
                 let old = self.world.charter(self.founding.space, node)?.keepers();
                 let former = old.into_iter().filter(|key| !keys.contains(key)).collect();
-                let policy = self.extensions.retention.as_ref()?.policy(keys).ok()?;
+                let policy = self.scenario.retention.as_ref()?.policy(keys).ok()?;
                 Some((self.issue(node, |planner| planner.retention(policy))?, Awaited::Policy(former)))
             }
             CommandKind::AcceptPrune => {
@@ -260,7 +260,7 @@ impl Run<'_> {
     /// The commands that finished, as actions of the run record.
     pub(super) fn command_records(&self) -> Vec<FaultRecord> {
         let record = |index: &usize| {
-            let command = &self.extensions.commands[*index];
+            let command = &self.scenario.commands[*index];
             let node = self.node_of_command(*index);
             let span = FaultSpan { from_us: command.at.0, to_us: command.at.0, nodes: vec![node as u32] };
             let kind = command.kind.name();
@@ -271,7 +271,7 @@ impl Run<'_> {
 
     /// Makes the run undecided for each command that did not end.
     pub(super) fn check_commands(&mut self) {
-        let failed = (0..self.extensions.commands.len()).filter(|index| !self.commands.done.contains(index));
+        let failed = (0..self.scenario.commands.len()).filter(|index| !self.commands.done.contains(index));
         let words =
             failed.map(|index| format!("command {index} did not finish: its node was down or refused"));
         self.findings.undecided.extend(words);

@@ -34,7 +34,7 @@ impl Run<'_> {
     /// Checks every node, submits the puts that are due, and reschedules itself in one second.
     pub(super) fn entries_due(&mut self) {
         let now = self.world.now();
-        let count = self.extensions.workload.entries;
+        let count = self.scenario.workload.entries;
         self.put(now + SECOND, Agenda::Entries);
         self.check_entries();
         let until = self.scenario.workload.until.unwrap_or(self.scenario.duration).0;

@@ -94,8 +94,7 @@ impl Run<'_> {
             Vec::from_iter(all.filter(|node| self.is_honest(*node) && ledger.replicates(*node, name)));
         let holders =
             Vec::from_iter(members.iter().copied().filter(|node| ledger.holds(*node, name, change)));
-        let may_be_hidden =
-            !self.is_honest(*author) || !self.extensions.revoke.is_empty() || self.has_forks();
+        let may_be_hidden = !self.is_honest(*author) || !self.scenario.revoke.is_empty() || self.has_forks();
         let is_hidden = may_be_hidden && holders.iter().any(|node| self.is_hidden(*node, document, *change));
         let is_excused = ledger.change(name, change).is_some_and(|(.., entry)| entry.excused);
         let is_reissued =
@@ -112,7 +111,7 @@ impl Run<'_> {
     }
 
     fn has_forks(&self) -> bool {
-        self.world.nodes().len() > self.plans.len() || !self.extensions.equivocate.is_empty()
+        self.world.nodes().len() > self.plans.len() || !self.scenario.equivocate.is_empty()
     }
 
     fn is_hidden(&self, node: usize, name: &DocumentName, change: Hash) -> bool {

@@ -7,7 +7,6 @@
 //! on both sides, and the sides of a *non-transitive* partition form a ring. Large constants in the key of a random
 //! stream, such as `1 << 40`, only keep it apart from other streams.
 
-use crate::scenario::extensions::Extensions;
 use crate::scenario::fault::{DISK_KINDS, Occurrence, Partition, Shape};
 use crate::scenario::fleet::{DiskKind, Hostility};
 use crate::scenario::{Fault, FaultKind, Scenario, Selector, Span, word};
@@ -66,20 +65,6 @@ impl PlannedOccurrence {
     }
 }
 
-/// Like [`plan`], with the `sides` of each loss.
-pub(crate) fn plan_with(scenario: &Scenario, extensions: &Extensions, seed: u64) -> Vec<PlannedFault> {
-    let mut all = plan(scenario, seed);
-    for (number, (fault, keys)) in (0..).zip(all.iter_mut().zip(&extensions.faults)) {
-        let Some(sides) = keys.sides.as_ref().filter(|_| added(&fault.kind).is_some()) else { continue };
-        for (time, occurrence) in (0..).zip(&mut fault.occurrences) {
-            occurrence.sides =
-                selected(scenario, sides, &mut Chance::new(seed).stream(Purpose::Fault, number, time));
-            occurrence.nodes.retain(|node| occurrence.sides.iter().any(|side| side.contains(node)));
-        }
-    }
-    all
-}
-
 /// Plans every fault of a run.
 pub fn plan(scenario: &Scenario, seed: u64) -> Vec<PlannedFault> {
     let chance = Chance::new(seed);
@@ -105,9 +90,14 @@ fn planned(scenario: &Scenario, chance: &Chance, number: usize, fault: &Fault, d
             nodes.retain(|node| plans[*node].group.disk.kind == DiskKind::Redb);
         }
         some_of(&mut nodes, &fault.on, &mut draws);
-        let sides = match &fault.kind {
-            FaultKind::Partition(partition) => sides(scenario, partition, &nodes, &mut draws),
-            _ => Vec::new(),
+        let sides = if let FaultKind::Partition(partition) = &fault.kind {
+            sides(scenario, partition, &nodes, &mut draws)
+        } else if let Some(selectors) = fault.kind.loss_sides() {
+            let sides = selected(scenario, selectors, &mut draws);
+            nodes.retain(|node| sides.iter().any(|side| side.contains(node)));
+            sides
+        } else {
+            Vec::new()
         };
         PlannedOccurrence { when, nodes, sides }
     });
@@ -189,8 +179,8 @@ pub fn cut(fault: usize, shape: Shape, sides: &[Vec<usize>]) -> Cut {
 #[doc(alias = "impairment")]
 pub fn added(kind: &FaultKind) -> Option<Added> {
     Some(match kind {
-        FaultKind::Loss { rate } => Added::Loss(ppm(*rate)),
-        FaultKind::Burst { rate, length } => Added::Burst(ppm(*rate), length.max(1.0) as u32),
+        FaultKind::Loss { rate, .. } => Added::Loss(ppm(*rate)),
+        FaultKind::Burst { rate, length, .. } => Added::Burst(ppm(*rate), length.max(1.0) as u32),
         FaultKind::Duplicate { rate } => Added::Duplicate(ppm(*rate)),
         FaultKind::Reorder { rate } => Added::Reorder(ppm(*rate)),
         FaultKind::Slow { latency } => Added::Slow(*latency),
@@ -251,7 +241,7 @@ pub(crate) fn drawn(scenario: &Scenario, chance: &Chance) -> Vec<Fault> {
         if let FaultKind::Partition(_) = kind {
             on.percent = None;
         }
-        faults.push(Fault { at: Span(at), lasts, every: None, until: None, on, kind });
+        faults.push(Fault { at: Span(at), lasts, every: None, until: None, on, optional: false, kind });
     }
     faults
 }
@@ -280,8 +270,8 @@ fn drawn_kind(name: &str, draws: &mut Draws) -> Option<FaultKind> {
             flap: None,
             heal_over: None,
         }),
-        "loss" => FaultKind::Loss { rate },
-        "burst" => FaultKind::Burst { rate, length: draws.between(2, 10) as f64 },
+        "loss" => FaultKind::Loss { rate, sides: None },
+        "burst" => FaultKind::Burst { rate, length: draws.between(2, 10) as f64, sides: None },
         "duplicate" => FaultKind::Duplicate { rate },
         "reorder" => FaultKind::Reorder { rate },
         "slow" => {
@@ -320,7 +310,7 @@ pub fn words(kind: &FaultKind, sides: &[Vec<usize>], named: impl Fn(&[usize]) ->
             let alone = partition.shape == Shape::Isolate && sides.iter().any(|side| side.len() > 1);
             format!("{shape}: {side_names}{}", if alone { ", each alone" } else { "" })
         }
-        FaultKind::Loss { rate } | FaultKind::Burst { rate, .. } => {
+        FaultKind::Loss { rate, .. } | FaultKind::Burst { rate, .. } => {
             format!("{} % of frames lost", rate * 100.0)
         }
         FaultKind::Duplicate { rate } => format!("{} % of frames doubled", rate * 100.0),

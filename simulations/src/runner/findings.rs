@@ -79,7 +79,7 @@ impl Findings {
 
     /// The number of checks and violations of each property.
     pub(crate) fn counts(&self) -> Vec<PropertyCount> {
-        let counts = properties::all().map(|(number, name)| PropertyCount {
+        let counts = properties::ALL.iter().map(|(number, name)| PropertyCount {
             number: *number,
             name: (*name).to_owned(),
             checks: self.checks.get(number).copied().unwrap_or(0),

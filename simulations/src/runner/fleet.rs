@@ -6,10 +6,9 @@ use starling_crdt::id::StoreId;
 use starling_crdt::store::{Store, WriteBatch};
 
 use super::faults::some_of;
-use crate::scenario::extensions::{Extensions, Profile};
 use crate::scenario::fleet::DiskKind as PlannedDisk;
 use crate::scenario::network::{REGIONS, Topology};
-use crate::scenario::{Region, Scenario, Selector};
+use crate::scenario::{Profile, Region, Scenario, Selector};
 use crate::world::WorldSetup;
 use crate::world::chance::{Chance, Draws, Purpose};
 use crate::world::clock::Clock;
@@ -24,18 +23,12 @@ const SEEDS_GIVEN_MAX: usize = 16;
 /// connections, and the fleet would spend its first minutes pruning them.
 const SEEDS_SAMPLED: usize = 8;
 
-/// Builds the initial state of a world.
+/// Builds the initial state of a world. `further` returns the rows of a node's further spaces.
 ///
 /// # Errors
 /// The store's error message if a node's store cannot be created.
-pub fn setup(scenario: &Scenario, founding: &Founding, seed: u64) -> Result<WorldSetup, String> {
-    setup_with(scenario, &Extensions::default(), founding, |_| Vec::new(), seed)
-}
-
-/// Like [`setup`], with the added keys. `further` returns the rows of a node's further spaces.
-pub(super) fn setup_with<'a>(
+pub(super) fn setup<'a>(
     scenario: &Scenario,
-    extensions: &Extensions,
     founding: &Founding,
     further: impl Fn(usize) -> Vec<&'a WriteBatch>,
     seed: u64,
@@ -43,13 +36,13 @@ pub(super) fn setup_with<'a>(
     let chance = Chance::new(seed);
     let plans = scenario.nodes();
     let regions = regions(scenario);
-    let behind_nat = extensions.behind_nat(scenario);
+    let behind_nat = scenario.behind_nat();
     let mut seeds = topology(scenario, &behind_nat, &chance);
-    if extensions.secret && scenario.topology == Topology::Full {
+    if scenario.secret && scenario.topology == Topology::Full {
         // The hosts share one configuration, which names them too.
         (0..plans.len()).filter(|node| !behind_nat[*node]).for_each(|node| seeds[node].push(node));
     }
-    let is_late = |node: usize| extensions.joins(plans[node].group_index).is_some();
+    let is_late = |node: usize| plans[node].group.joins.is_some();
     if scenario.topology == Topology::Full {
         seeds.iter_mut().for_each(|seeds| seeds.retain(|seed| !is_late(*seed)));
     }
@@ -84,7 +77,7 @@ pub(super) fn setup_with<'a>(
     }
     let (links, link_of) = links(scenario, &regions, &chance);
     let epoch_key = founding.ticket.epoch_key.clone();
-    let local = extensions.profile(scenario) == Profile::Lan;
+    let local = scenario.profile() == Profile::Lan;
     Ok(WorldSetup { seed, nodes, space: founding.space, epoch_key, links, link_of, local })
 }
 

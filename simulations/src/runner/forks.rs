@@ -23,14 +23,14 @@ pub(super) struct Forks {
 
 impl Run<'_> {
     pub(super) fn plan_forks(&mut self) {
-        for (event, fork) in self.extensions.equivocate.iter().enumerate() {
+        for (event, fork) in self.scenario.equivocate.iter().enumerate() {
             self.oracle.hostile.extend(fork.by.candidates(self.scenario));
             self.put(fork.at.0, Agenda::Equivocate(event));
         }
     }
 
     pub(super) fn equivocate(&mut self, event: usize) {
-        let fork = &self.extensions.equivocate[event];
+        let fork = &self.scenario.equivocate[event];
         let author = fork.by.candidates(self.scenario)[0];
         let name = document_name(fork.document);
         for (branch, side) in fork.sides.iter().enumerate() {
@@ -74,7 +74,7 @@ impl Run<'_> {
     /// Checks that no node shows a branch and that dependent writes were recovered. The liveness check covers
     /// agreement, and the idempotence check covers re-issued increments.
     pub(super) fn check_forks(&mut self) {
-        for fork in &self.extensions.equivocate {
+        for fork in &self.scenario.equivocate {
             let name = document_name(fork.document);
             for node in self.sound() {
                 let heads =

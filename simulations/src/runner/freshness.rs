@@ -53,12 +53,12 @@ impl Run<'_> {
 
     /// Returns true unless the node waits for a sync.
     pub(super) fn has_current_copy(&self, node: usize) -> bool {
-        !self.extensions.secret || self.is_current(node)
+        !self.scenario.secret || self.is_current(node)
     }
 
     /// Handles the loss of a node's disk, which leaves it waiting for this reason.
     pub(super) fn lose_copy(&mut self, node: usize, reason: WaitReason) {
-        if !self.extensions.secret {
+        if !self.scenario.secret {
             return;
         }
         self.world.await_sync(node, reason);
@@ -112,7 +112,7 @@ impl Run<'_> {
 
     /// Runs a command. With a secret, it must first pass the check that a real node makes.
     pub(super) fn attempt(&mut self, command: Guarded) {
-        if !self.extensions.secret {
+        if !self.scenario.secret {
             return self.carry_out(command);
         } else if self.freshness.accepted.contains(&command) {
             return;
@@ -120,10 +120,10 @@ impl Run<'_> {
         self.put(self.world.now() + REPEAT_AFTER, Agenda::Guarded(command));
         let (by, member) = match command {
             Guarded::Revoke(event) => {
-                (&self.extensions.revoke[event].by, Some(&self.extensions.revoke[event].member))
+                (&self.scenario.revoke[event].by, Some(&self.scenario.revoke[event].member))
             }
-            Guarded::Erase(event) => (&self.extensions.erase[event].by, None),
-            Guarded::Command(event) => (&self.extensions.commands[event].by, None),
+            Guarded::Erase(event) => (&self.scenario.erase[event].by, None),
+            Guarded::Command(event) => (&self.scenario.commands[event].by, None),
         };
         let admin = by.candidates(self.scenario)[0];
         let revoked = member.map(|member| self.world.node(member.candidates(self.scenario)[0]).key);
@@ -166,19 +166,19 @@ impl Run<'_> {
 
     /// Checks that the healed fleet is ready. One that has lost every current copy may need an operator.
     pub(super) fn check_ready(&mut self) {
-        if !self.extensions.secret {
+        if !self.scenario.secret {
             return;
         }
         // `check_commands` reports the commands that did not happen.
         let accepted = self.freshness.accepted.iter().filter(|it| !matches!(it, Guarded::Command(_)));
-        if accepted.count() < self.extensions.revoke.len() + self.extensions.erase.len() {
+        if accepted.count() < self.scenario.revoke.len() + self.scenario.erase.len() {
             self.findings
                 .undecided
                 .push("a revoke or erase did not happen: its node never had a current copy".to_owned());
         }
         let nodes = self.sound();
         // Restored hosts become current together, unless they wait for the address of a revoked one.
-        let may_need_operator = !(self.freshness.wiped.is_empty() && self.extensions.revoke.is_empty());
+        let may_need_operator = !(self.freshness.wiped.is_empty() && self.scenario.revoke.is_empty());
         if nodes.len() > 1 && (!may_need_operator || nodes.iter().any(|node| self.is_current(*node))) {
             self.count_check(CURRENT);
             // With `true`, the copy must also be current on more than the node's own word.

@@ -142,7 +142,7 @@ impl Run<'_> {
             .faults
             .iter()
             .zip(0..)
-            .filter(|(fault, index)| !fault.drawn && !self.extensions.is_optional(*index));
+            .filter(|(fault, index)| !fault.drawn && !self.scenario.is_optional(*index));
         let requested: Vec<(&str, u64)> =
             requested.map(|(fault, _)| (fault.kind.name(), fault.fired)).collect();
         self.findings.count_checks(18, (requested.len() + self.acts.len()) as u64);
@@ -162,8 +162,7 @@ impl Run<'_> {
         if sound.is_empty() {
             self.findings.undecided.push("no honest node was left to check".to_owned());
         }
-        let mut workloads =
-            self.layout.spaces.iter().map(|space| space.workload(self.scenario, self.extensions));
+        let mut workloads = self.layout.spaces.iter().map(|space| space.workload(self.scenario));
         if workloads.any(|workload| workload.rate > 0.0) && self.clients.counts.acknowledged == 0 {
             self.findings.undecided.push("no write was acknowledged".to_owned());
         }
@@ -362,7 +361,7 @@ impl Run<'_> {
         // In the network model, two processes with the same key take over each other's connections indefinitely.
         let twins = self.world.nodes().len() > self.plans.len();
         // A keeper sets a mark in every retention period, and scenarios use periods of seconds.
-        let prunes = self.extensions.retention.is_some();
+        let prunes = self.scenario.retention.is_some();
         if seconds < 10 || !rests || twins || prunes || !self.oracle.hostile.is_empty() {
             return;
         }

@@ -67,10 +67,10 @@ impl Run<'_> {
 
     /// Waits for confirmation of an acknowledged write, if the workload asks for it.
     pub(super) fn confirm(&mut self, node: usize, write: u64, document: &DocumentName, heads: &[Hash]) {
-        let is_whole_space = self.extensions.workload.confirm_space;
+        let is_whole_space = self.scenario.workload.confirm_space;
         self.probes.recent.push_front((write, document.clone(), heads.to_vec()));
         self.probes.recent.truncate(if is_whole_space { RECENT_MAX } else { 1 });
-        let Some(confirm) = self.extensions.confirmation(write) else { return };
+        let Some(confirm) = self.scenario.workload.confirmation(write) else { return };
         let space = self.layout.space_of(document.as_str());
         let (nodes, asked) = match confirm.nodes {
             Nodes::All => (replica::Nodes::All, self.layout.spaces[space].members.len() - 1),

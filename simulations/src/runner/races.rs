@@ -55,7 +55,7 @@ impl Run<'_> {
     pub(super) fn plan_races(&mut self, count: usize) {
         let chance = Chance::new(self.seed);
         let workload = &self.scenario.workload;
-        let writers = workload::writers(self.scenario, &chance);
+        let writers = workload::writers(self.scenario, self.layout, &chance);
         let from = workload.from.0;
         let end = self.scenario.duration.0;
         let until = workload.until.map_or(end, |until| until.0.min(end));

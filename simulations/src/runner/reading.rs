@@ -167,7 +167,7 @@ impl Run<'_> {
         }
         // Until revocations and proofs have spread, equal changes need not give equal documents.
         if occasion == Occasion::Heal
-            && !(self.extensions.revoke.is_empty() && self.extensions.equivocate.is_empty())
+            && !(self.scenario.revoke.is_empty() && self.scenario.equivocate.is_empty())
         {
             return;
         }

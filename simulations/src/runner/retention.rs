@@ -31,7 +31,7 @@ use crate::oracle::archive::{Archive, Changes, Erasure};
 use crate::properties::exceptions::Exception;
 use crate::properties::retention::{NO_RESURRECTION, NOT_APPLICABLE};
 use crate::record::{FaultRecord, FaultSpan};
-use crate::scenario::extensions::Erase;
+use crate::scenario::events::Erase;
 use crate::scenario::layout::SHARED;
 use crate::world::chance::Purpose;
 use crate::world::link::ppm;
@@ -127,15 +127,15 @@ impl Retention {
 
 impl Run<'_> {
     pub(super) fn plan_retention(&mut self) {
-        let extensions = self.extensions;
-        if !extensions.forgets() {
+        let scenario = self.scenario;
+        if !scenario.forgets() {
             return;
         }
-        let short_lived = extensions.retention.as_ref().map_or(0, |retention| retention.short_lived);
+        let short_lived = scenario.retention.as_ref().map_or(0, |retention| retention.short_lived);
         let planned = self.layout.spaces.iter().flat_map(|space| space.documents());
         let mut names = Vec::from_iter(planned.map(|document| self.layout.name(document).clone()));
         let first_short_lived = names.len();
-        if let Some(retention) = &extensions.retention {
+        if let Some(retention) = &scenario.retention {
             let name =
                 |number| DocumentName::new(format!("{}{number:04}", retention.short_lived_prefix())).ok();
             names.extend((names.len()..).take(short_lived as usize).filter_map(name));
@@ -145,9 +145,9 @@ impl Run<'_> {
         self.retention.archives.resize_with(names.len(), Archive::default);
         self.retention.names = Names::new(names, short_lived_numbers);
         self.findings.not_applicable = NOT_APPLICABLE;
-        let policy = extensions.retention.iter().map(|retention| (retention.at.0, Due::Policy));
-        let erasures = (0..).zip(&extensions.erase).map(|(event, erase)| (erase.at.0, Due::Erase(event)));
-        let readmits = (0..).zip(&extensions.readmit).map(|(event, one)| (one.at.0, Due::Readmit(event)));
+        let policy = scenario.retention.iter().map(|retention| (retention.at.0, Due::Policy));
+        let erasures = (0..).zip(&scenario.erase).map(|(event, erase)| (erase.at.0, Due::Erase(event)));
+        let readmits = (0..).zip(&scenario.readmit).map(|(event, one)| (one.at.0, Due::Readmit(event)));
         let write = (short_lived > 0 && self.scenario.workload.rate > 0.0)
             .then_some((self.scenario.workload.from.0, Due::Write(0)));
         for (at, due) in policy.chain(erasures).chain(readmits).chain(write).chain([(POLL, Due::Poll)]) {
@@ -224,7 +224,7 @@ impl Run<'_> {
 
     /// Sets the policy in each space in which a keeper may write everything.
     fn set_policy(&mut self) {
-        let Some(retention) = &self.extensions.retention else { return };
+        let Some(retention) = &self.scenario.retention else { return };
         for (plan, space) in self.layout.spaces.iter().zip(self.spaces) {
             let mut keepers = retention.keepers(self.scenario);
             keepers.retain(|node| plan.members.get(node).is_some_and(|rights| rights.may_write("")));
@@ -240,7 +240,7 @@ impl Run<'_> {
     }
 
     pub(super) fn erase(&mut self, event: usize) {
-        let erase = &self.extensions.erase[event];
+        let erase = &self.scenario.erase[event];
         let admin = erase.by.candidates(self.scenario)[0];
         let document = self.erased_document(erase);
         let erased = Erased::Document(self.name_of(document));
@@ -344,7 +344,7 @@ impl Run<'_> {
     }
 
     fn readmit(&mut self, event: usize) {
-        let mut nodes = self.extensions.readmit[event].on.candidates(self.scenario);
+        let mut nodes = self.scenario.readmit[event].on.candidates(self.scenario);
         nodes.retain(|node| self.is_honest(*node) && !self.is_harmed(*node));
         for &node in &nodes {
             self.retention.readmitted.insert(node, self.world.now());
@@ -371,7 +371,7 @@ impl Run<'_> {
         if next < plan.until.unwrap_or(self.scenario.duration).min(self.scenario.duration).0 {
             self.put(next, Agenda::Retention(Due::Write(number + 1)));
         }
-        let node = *draws.pick(&workload::writers(self.scenario, &chance))?;
+        let node = *draws.pick(&workload::writers(self.scenario, self.layout, &chance))?;
         let short_lived = &self.retention.names.short_lived;
         let index = draws.between(short_lived.start as u64, short_lived.end as u64 - 1);
         let space = self.founding.space;
@@ -402,7 +402,7 @@ impl Run<'_> {
     /// May cut the power of a node that has just committed part of a prune.
     fn maybe_cut_power(&mut self, node: usize) {
         let now = self.world.now();
-        let share = self.extensions.retention.as_ref().map_or(0.0, |it| it.power_cuts);
+        let share = self.scenario.retention.as_ref().map_or(0.0, |it| it.power_cuts);
         let mut draws = self.world.chance().stream(Purpose::Fault, u64::MAX - node as u64, now);
         if now + DOWN < self.scenario.duration.0 && !self.is_harmed(node) && draws.happens(ppm(share)) {
             self.retention.power_cuts += 1;
@@ -417,7 +417,7 @@ impl Run<'_> {
     /// The policy with its effects, and the operator's actions, for the run record.
     pub(super) fn retention_records(&self) -> Vec<FaultRecord> {
         let Retention { prunes, power_cuts, archives, actions, .. } = &self.retention;
-        let policy = self.extensions.retention.iter().map(|retention| {
+        let policy = self.scenario.retention.iter().map(|retention| {
             let changes = archives.iter().flat_map(|archive| &archive.changes);
             let hidden = changes.filter(|change| change.listed.is_some()).count();
             let replaced: usize = archives.iter().map(|archive| archive.replaced.len()).sum();

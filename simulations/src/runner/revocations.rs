@@ -36,7 +36,7 @@ pub(super) struct Revocation {
 
 impl Run<'_> {
     pub(super) fn plan_revocations(&mut self) {
-        for (event, revoke) in self.extensions.revoke.iter().enumerate() {
+        for (event, revoke) in self.scenario.revoke.iter().enumerate() {
             // Counting the member as hostile exempts it from the checks of honest nodes.
             self.oracle.hostile.extend(revoke.member.candidates(self.scenario));
             self.put(revoke.at.0, Agenda::Guarded(Guarded::Revoke(event)));
@@ -45,7 +45,7 @@ impl Run<'_> {
 
     /// Revokes a member in every space that it shares with the admin.
     pub(super) fn revoke(&mut self, event: usize) {
-        let revoke = &self.extensions.revoke[event];
+        let revoke = &self.scenario.revoke[event];
         let [admin, member] = [&revoke.by, &revoke.member].map(|node| node.candidates(self.scenario)[0]);
         self.inspect_store(admin, None);
         let ledger = &self.oracle.ledger;
@@ -99,7 +99,7 @@ impl Run<'_> {
     }
 
     pub(super) fn is_to_be_revoked(&self, node: usize) -> bool {
-        self.extensions.revoke.iter().any(|revoke| revoke.member.candidates(self.scenario) == [node])
+        self.scenario.revoke.iter().any(|revoke| revoke.member.candidates(self.scenario) == [node])
     }
 
     /// A node that is to be revoked keeps writing, to a field that the workload's checks ignore.

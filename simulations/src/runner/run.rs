@@ -28,8 +28,7 @@ use super::{Stage, fleet, judge};
 use crate::oracle::Oracle;
 use crate::properties::exceptions::Exceptions;
 use crate::properties::{self, quiescence};
-use crate::record::{Band, SAMPLES_MAX, Waited, data::FullRecord};
-use crate::scenario::extensions::Extensions;
+use crate::record::{Band, RunRecord, SAMPLES_MAX, Waited};
 use crate::scenario::layout::{Layout, SHARED};
 use crate::scenario::{NodePlan, Scenario};
 use crate::world::disk::Disk;
@@ -152,7 +151,6 @@ struct Pace {
 /// A run in progress.
 pub(super) struct Run<'a> {
     pub(super) scenario: &'a Scenario,
-    pub(super) extensions: &'a Extensions,
     /// The nodes as the scenario defines them, without clones.
     pub(super) plans: Vec<NodePlan<'a>>,
     pub(super) founding: &'a Founding,
@@ -217,14 +215,14 @@ impl<'a> Run<'a> {
         log: Option<EventLog>,
     ) -> Result<Self, String> {
         let began = Instant::now();
-        let Stage { scenario, extensions, founding, layout, spaces, .. } = stage;
+        let Stage { scenario, founding, layout, spaces, .. } = stage;
         let further = |node| layout.further_spaces(node).iter().map(|space| &spaces[*space].rows).collect();
-        let mut world = World::new(fleet::setup_with(scenario, extensions, founding, further, seed)?);
+        let mut world = World::new(fleet::setup(scenario, founding, further, seed)?);
         spaces.iter().for_each(|space| world.add_space(space.id, space.ticket.epoch_key.clone()));
-        world.put_behind_nat(extensions.behind_nat(scenario));
-        world.set_transport(extensions.transport);
-        world.set_leaves(extensions.leaves(scenario));
-        world.has_old_keepers = extensions.retention.as_ref().is_some_and(|it| it.old_keepers);
+        world.put_behind_nat(scenario.behind_nat());
+        world.set_transport(scenario.transport);
+        world.set_leaves(scenario.leaves());
+        world.has_old_keepers = scenario.retention.as_ref().is_some_and(|it| it.old_keepers);
         if let Some(log) = log {
             world.log_to(log);
         }
@@ -239,7 +237,6 @@ impl<'a> Run<'a> {
         let hostile: BTreeSet<usize> = hostile.collect();
         let mut run = Self {
             scenario,
-            extensions,
             plans,
             founding,
             layout,
@@ -247,7 +244,7 @@ impl<'a> Run<'a> {
             seed,
             oracle: Oracle::watching(hostile),
             agenda: Vec::new(),
-            writes: workload::plan_spaces(scenario, extensions, &layout.spaces, seed),
+            writes: workload::plan_spaces(scenario, &layout.spaces, seed),
             faults: faults.into_iter().map(StagedFault::from).collect(),
             bands: Vec::new(),
             handles: BTreeMap::new(),
@@ -258,7 +255,7 @@ impl<'a> Run<'a> {
             clients: Clients::default(),
             races: Races::default(),
             transfers: Transfers::default(),
-            application: Application::new(scenario, extensions, &layout.spaces[SHARED].data, seed),
+            application: Application::new(scenario, &layout.spaces[SHARED].data, seed),
             receipts: Receipts::new(),
             waited: BTreeMap::new(),
             healed: None,
@@ -286,7 +283,7 @@ impl<'a> Run<'a> {
         };
         run.oracle.set_layout(Arc::clone(layout), spaces.iter().map(|space| space.id).collect());
         run.begin(nodes);
-        run.plan_races(extensions.workload.races);
+        run.plan_races(scenario.workload.races);
         run.plan_own_writes();
         Ok(run)
     }
@@ -294,7 +291,7 @@ impl<'a> Run<'a> {
     fn begin(&mut self, nodes: usize) {
         for node in 0..nodes {
             self.samples.add_node();
-            if self.extensions.secret {
+            if self.scenario.secret {
                 self.world.await_sync(node, starling_crdt::internal::WaitReason::Founding);
             }
             if let Some(at) = self.joins_at(node) {
@@ -316,7 +313,7 @@ impl<'a> Run<'a> {
         self.plan_revocations();
         self.plan_forks();
         self.plan_commands();
-        if self.extensions.workload.entries > 0 {
+        if self.scenario.workload.entries > 0 {
             self.put(self.scenario.workload.from.0, Agenda::Entries);
         }
         let end = self.scenario.end().0;
@@ -338,7 +335,7 @@ impl<'a> Run<'a> {
     }
 
     /// Runs to completion and returns the record.
-    pub(super) fn finish(mut self, scenario_toml: &str) -> FullRecord {
+    pub(super) fn finish(mut self, scenario_toml: &str) -> RunRecord {
         let mut pace = Pace::default();
         loop {
             let goes_on = match self.world.go_on() {

@@ -22,7 +22,7 @@ impl Run<'_> {
     /// The size of a write's value, which the workload of its space sets.
     pub(super) fn value_bytes(&self, write: &PlannedWrite) -> u64 {
         let space = self.layout.space_of(self.layout.name(write.document).as_str());
-        self.layout.spaces[space].workload(self.scenario, self.extensions).value.0
+        self.layout.spaces[space].workload(self.scenario).value.0
     }
 
     /// Builds the request for a planned write.
@@ -38,7 +38,7 @@ impl Run<'_> {
 
     /// The time at which a node joins, unless it is a member from the start.
     pub(super) fn joins_at(&self, node: usize) -> Option<Time> {
-        self.extensions.joins(self.plans.get(node)?.group_index).map(|at| at.0)
+        self.plans.get(node)?.group.joins.map(|at| at.0)
     }
 
     /// Starts a node for the first time. Convergence is measured from here, as from the end of a fault.

@@ -57,7 +57,7 @@ impl Run<'_> {
 
     /// Returns true if a late joiner knows that the revocation of another node has removed it too.
     pub(super) fn is_revoked_with_witness(&self, node: usize) -> bool {
-        !self.extensions.revoke.is_empty()
+        !self.scenario.revoke.is_empty()
             && self.exceptions.has(Exception::RevokedWitness)
             && self.is_locked_out(node)
     }

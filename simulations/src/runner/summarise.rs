@@ -14,7 +14,6 @@ use super::naming;
 use super::planted;
 use super::run::Run;
 use crate::record::coverage::{Coverage, Period};
-use crate::record::data::FullRecord;
 use crate::record::{
     FaultRecord, Judged, NodeRecord, Propagation, Quantile, RECORD_VERSION, RunRecord, Timings, Violation,
     Writes,
@@ -51,7 +50,7 @@ pub(crate) fn not_as_expected(judged: &Judged, at_us: Time) -> Violation {
 
 impl Run<'_> {
     /// Builds the record of the finished run.
-    pub(super) fn summarise(mut self, scenario_toml: String) -> FullRecord {
+    pub(super) fn summarise(mut self, scenario_toml: String) -> RunRecord {
         self.note_final_values();
         self.oracle.delays.sort_unstable();
         self.put_twins_on_sides();
@@ -110,6 +109,7 @@ impl Run<'_> {
             missed,
             missed_total,
             waits,
+            ..RunRecord::default()
         };
         let ledger = &self.oracle.ledger;
         self.application.journal.finish(record, coverage, |document, hash| {
@@ -129,10 +129,7 @@ impl Run<'_> {
                 played.extend(fault.spans.iter().map(|span| (index, period(span.from_us, span.to_us))));
             }
         }
-        Coverage {
-            transport: self.extensions.transport,
-            ..Coverage::new(self.scenario, self.extensions, played)
-        }
+        Coverage { transport: self.scenario.transport, ..Coverage::new(self.scenario, played) }
     }
 
     /// Adds each clone to its original's side in the recorded partitions.

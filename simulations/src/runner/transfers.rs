@@ -55,7 +55,7 @@ impl Run<'_> {
         let node = self.writes[planned].node;
         let number = self.writes[planned].number;
         let mix = self.scenario.workload.mix;
-        let weight = self.extensions.workload.mix.transfer;
+        let weight = mix.transfer;
         if weight == 0
             || !self.is_honest(node)
             || !self.layout.spaces[SHARED].documents().contains(&self.writes[planned].document)

@@ -152,7 +152,7 @@ impl Run<'_> {
             self.oracle.ledger.spaces_of(node).flat_map(|space| self.layout.spaces[space].documents());
         let mut names = Vec::from_iter(numbers.map(|number| self.layout.name(number).clone()));
         names.extend(self.application.names.iter().cloned());
-        if self.extensions.workload.mix.transfer > 0 {
+        if self.scenario.workload.mix.transfer > 0 {
             names.extend(super::transfers::accounts());
         }
         names

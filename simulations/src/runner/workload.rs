@@ -7,8 +7,7 @@ use starling_crdt::id::{DocumentName, SpaceId};
 use starling_crdt::replica::{Condition, LocalRequest, Write};
 
 use super::faults::some_of;
-use crate::scenario::extensions::Extensions;
-use crate::scenario::layout::{self, SpacePlan};
+use crate::scenario::layout::{self, Layout, SHARED, SpacePlan};
 use crate::scenario::workload::WRITES_MAX;
 use crate::scenario::{Behaviour, Scenario, Span, Workload};
 use crate::world::chance::{Chance, Draws, Purpose};
@@ -62,21 +61,15 @@ struct Writer {
 
 /// Plans all writes of a run, in time order.
 pub fn plan(scenario: &Scenario, seed: u64) -> Vec<PlannedWrite> {
-    let extensions = Extensions::default();
-    plan_spaces(scenario, &extensions, &layout::spaces(scenario, &extensions), seed)
+    plan_spaces(scenario, &layout::spaces(scenario), seed)
 }
 
 /// Plans the writes of all spaces, in time order. Each workload has its own random streams.
-pub(super) fn plan_spaces(
-    scenario: &Scenario,
-    extensions: &Extensions,
-    spaces: &[SpacePlan],
-    seed: u64,
-) -> Vec<PlannedWrite> {
+pub(super) fn plan_spaces(scenario: &Scenario, spaces: &[SpacePlan], seed: u64) -> Vec<PlannedWrite> {
     let chance = Chance::new(seed);
     let mut all = Vec::new();
     for (stream, spaces) in (0..).zip(spaces.chunk_by(|one, other| one.table == other.table)) {
-        let workload = spaces[0].workload(scenario, extensions);
+        let workload = spaces[0].workload(scenario);
         let writers = selected(scenario, workload, spaces, &mut chance.stream(Purpose::Workload, 1, stream));
         let numbered = all.iter().map(|write: &PlannedWrite| write.number).max().unwrap_or(0);
         let writes =
@@ -159,10 +152,9 @@ fn plan_workload(
 }
 
 /// The nodes that write in the shared space.
-pub(super) fn writers(scenario: &Scenario, chance: &Chance) -> Vec<usize> {
-    let shared = layout::spaces(scenario, &Extensions::default());
-    let writers =
-        selected(scenario, &scenario.workload, &shared, &mut chance.stream(Purpose::Workload, 1, 0));
+pub(super) fn writers(scenario: &Scenario, layout: &Layout, chance: &Chance) -> Vec<usize> {
+    let shared = std::slice::from_ref(&layout.spaces[SHARED]);
+    let writers = selected(scenario, &scenario.workload, shared, &mut chance.stream(Purpose::Workload, 1, 0));
     writers.into_iter().map(|writer| writer.node).collect()
 }
 

@@ -30,7 +30,7 @@ pub(crate) const DEFAULTS: [(&str, &str); 4] = [
     ("expect", "expect = { no_lost_writes = true }"),
 ];
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub(crate) struct Application {
     pub(crate) data: Vec<Data>,
@@ -41,13 +41,13 @@ pub(crate) struct Application {
 }
 
 /// A `[[data]]`, after its file has been embedded.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
 pub(crate) struct Data {
     json: String,
 }
 
 /// A `[[write]]`.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
 pub(crate) struct Write {
     #[serde(default)]
     pub(crate) on: Selector,
@@ -73,7 +73,7 @@ pub(crate) struct Write {
 }
 
 /// An `[[assert]]`.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
 pub(crate) struct Assertion {
     pub(crate) name: String,
     #[serde(default)]
@@ -278,7 +278,7 @@ impl Write {
             wins: self.wins,
             confirm: self
                 .confirming_nodes()
-                .map(|nodes| super::extensions::confirm(nodes, self.confirm_timeout)),
+                .map(|nodes| super::workload::confirm(nodes, self.confirm_timeout)),
         })
     }
 

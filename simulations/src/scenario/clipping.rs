@@ -1,6 +1,5 @@
 //! Warns of the faults and writes that a scenario declares beyond its `duration`, because a run cuts them short.
 
-use super::extensions::Extensions;
 use super::{Fault, FaultKind, Scenario, Span, Until};
 
 /// The time until which a fault asks to be played. `None` if it lasts as long as the run does.
@@ -18,11 +17,11 @@ pub(crate) fn declared_end(fault: &Fault) -> Option<Span> {
 }
 
 /// One warning for each table that is cut short, unless it is optional.
-pub(crate) fn warnings(scenario: &Scenario, extensions: &Extensions) -> Vec<String> {
+pub(crate) fn warnings(scenario: &Scenario) -> Vec<String> {
     let duration = scenario.duration;
-    let faults = scenario.faults.iter().enumerate().filter(|(index, _)| !extensions.is_optional(*index));
+    let faults = scenario.faults.iter().enumerate().filter(|(_, fault)| !fault.optional);
     let faults = faults.map(|(index, fault)| (format!("[[fault]] {}", index + 1), declared_end(fault)));
-    let writes = extensions.application.writes.iter().zip(1..).filter(|(write, _)| !write.optional);
+    let writes = scenario.application.writes.iter().zip(1..).filter(|(write, _)| !write.optional);
     let writes = writes.map(|(write, table)| (format!("[[write]] {table}"), write.until));
     let tables = faults.chain(writes).chain([("[workload]".to_owned(), scenario.workload.until)]);
     let warning = |(table, end): (String, Option<Span>)| {

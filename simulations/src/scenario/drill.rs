@@ -10,7 +10,6 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::rules::Rules;
-use super::extensions::Extensions;
 use super::tree::{Complaint, Node};
 use super::{Role, Scenario, Selector, Span, Topology};
 use crate::world::chance::{Chance, Draws, Purpose};
@@ -32,7 +31,7 @@ pub(super) const ROUNDS_MAX: usize = 20;
 pub(crate) const DOCUMENTS: usize = 2;
 
 /// An `[[action]]`.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
 pub(crate) struct Action {
     pub(crate) kind: Kind,
     at: Span,
@@ -231,8 +230,8 @@ pub(crate) fn kinds() -> impl Iterator<Item = &'static str> {
 }
 
 /// The scripted steps in time order, each with its position in the file.
-pub(crate) fn scripted(scenario: &Scenario, extensions: &Extensions) -> Vec<(usize, Step)> {
-    let mut actions: Vec<(usize, &Action)> = extensions.actions.iter().enumerate().collect();
+pub(crate) fn scripted(scenario: &Scenario) -> Vec<(usize, Step)> {
+    let mut actions: Vec<(usize, &Action)> = scenario.actions.iter().enumerate().collect();
     actions.sort_by_key(|(_, action)| action.at);
     let node = |selector: Option<&Selector>| selector?.candidates(scenario).first().copied();
     let count = scenario.nodes().len();
@@ -273,32 +272,28 @@ pub(crate) fn scripted(scenario: &Scenario, extensions: &Extensions) -> Vec<(usi
 }
 
 /// The position of the first step that cannot be taken after those before it, and the reason.
-pub(crate) fn first_impossible(
-    scenario: &Scenario,
-    extensions: &Extensions,
-    steps: &[Step],
-) -> Option<(usize, String)> {
-    let mut rules = Rules::new(scenario, extensions);
+pub(crate) fn first_impossible(scenario: &Scenario, steps: &[Step]) -> Option<(usize, String)> {
+    let mut rules = Rules::new(scenario);
     steps.iter().enumerate().find_map(|(position, step)| Some((position, rules.take(step).err()?)))
 }
 
 /// Returns every error in a scenario's drill keys.
-pub(super) fn lint(scenario: &Scenario, extensions: &Extensions, tree: &Node) -> Vec<Complaint> {
-    if !extensions.bootstrap {
+pub(super) fn lint(scenario: &Scenario, tree: &Node) -> Vec<Complaint> {
+    if !scenario.bootstrap {
         let used: [(&[&str], bool); 7] = [
-            (&["busy"], extensions.busy),
-            (&["two_keepers"], extensions.two_keepers),
-            (&["rounds"], extensions.rounds > 0),
-            (&["sites"], extensions.sites),
-            (&["action"], !extensions.actions.is_empty()),
-            (&["random", "actions"], extensions.random.actions > 0),
-            (&["random", "forgets"], extensions.random.forgets),
+            (&["busy"], scenario.busy),
+            (&["two_keepers"], scenario.two_keepers),
+            (&["rounds"], scenario.rounds > 0),
+            (&["sites"], scenario.sites),
+            (&["action"], !scenario.actions.is_empty()),
+            (&["random", "actions"], scenario.random.as_ref().is_some_and(|random| random.actions > 0)),
+            (&["random", "forgets"], scenario.random.as_ref().is_some_and(|random| random.forgets)),
         ];
         let used = used.into_iter().filter(|(_, is_used)| *is_used);
         return used.map(|(path, _)| tree.at(path).place.complain("actions need bootstrap = true")).collect();
     }
-    let mut found = unsupported(scenario, extensions, tree);
-    for (index, action) in extensions.actions.iter().enumerate() {
+    let mut found = unsupported(scenario, tree);
+    for (index, action) in scenario.actions.iter().enumerate() {
         let at = |key| &tree.at(&["action", &index.to_string(), key]).place;
         if action.at >= scenario.duration {
             found.push(at("at").complain("this must happen before the end of the duration"));
@@ -310,8 +305,8 @@ pub(super) fn lint(scenario: &Scenario, extensions: &Extensions, tree: &Node) ->
         }
     }
     if found.is_empty() {
-        let (indexes, steps): (Vec<usize>, Vec<Step>) = scripted(scenario, extensions).into_iter().unzip();
-        found.extend(first_impossible(scenario, extensions, &steps).map(|(position, words)| {
+        let (indexes, steps): (Vec<usize>, Vec<Step>) = scripted(scenario).into_iter().unzip();
+        found.extend(first_impossible(scenario, &steps).map(|(position, words)| {
             tree.at(&["action", &indexes[position].to_string(), "kind"]).place.complain(words)
         }));
     }
@@ -319,34 +314,35 @@ pub(super) fn lint(scenario: &Scenario, extensions: &Extensions, tree: &Node) ->
 }
 
 /// Reports the settings that a drill would ignore or could not judge.
-fn unsupported(scenario: &Scenario, extensions: &Extensions, tree: &Node) -> Vec<Complaint> {
+fn unsupported(scenario: &Scenario, tree: &Node) -> Vec<Complaint> {
     let workload = &scenario.workload;
     let faults = format!("has only these faults: {}", FAULTS.join(", "));
     let is_allowed = |kind: &str| FAULTS.contains(&kind);
     let mut random = scenario.random.iter().map(|random| &random.kinds);
     let draws_others = random.any(|kinds| kinds.is_empty() || !kinds.iter().all(|kind| is_allowed(kind)));
+    // This leaves out the limits on conflicts and lost disks, which are verbatim keys.
     let mut expectations = toml::Table::try_from(&scenario.expect).unwrap_or_default();
     expectations.retain(|key, _| !EXPECTATIONS.contains(&key));
-    let kinds = || extensions.actions.iter().map(|action| action.kind);
+    let kinds = || scenario.actions.iter().map(|action| action.kind);
     let procedures = kinds().filter(|kind| !kind.needs_documents() || *kind == Kind::Invite);
-    let hubs = extensions.behind_nat(scenario).into_iter().filter(|is_behind| !is_behind).count();
+    let hubs = scenario.behind_nat().into_iter().filter(|is_behind| !is_behind).count();
     let rows: [(&[&str], bool, &str); 13] = [
         (&["group"], scenario.nodes().len() < 2, "needs two or more nodes"),
         (&["group"], scenario.groups.iter().any(|group| group.role == Role::Reader), "has no readers"),
         (&["topology"], scenario.topology != Topology::Full, "needs the full topology"),
         (&["workload", "mix"], workload.mix.text + workload.mix.counter > 0, "has only map and list edits"),
         (&["workload", "retries"], workload.retries > 0.0, "has no retries"),
-        (&["workload", "confirm"], extensions.workload.confirm.is_some(), "confirms every write itself"),
-        (&["revoke"], !extensions.revoke.is_empty(), "revokes with an [[action]] of kind \"revoke\""),
+        (&["workload", "confirm"], scenario.workload.confirm.is_some(), "confirms every write itself"),
+        (&["revoke"], !scenario.revoke.is_empty(), "revokes with an [[action]] of kind \"revoke\""),
         (
             &["action"],
             procedures.count() > ACTIONS_MAX,
             &format!("has at most {ACTIONS_MAX} actions that can start a process"),
         ),
-        (&["action"], extensions.actions.len() > STEPS_MAX, &format!("has at most {STEPS_MAX} actions")),
+        (&["action"], scenario.actions.len() > STEPS_MAX, &format!("has at most {STEPS_MAX} actions")),
         (
             &["sites"],
-            extensions.sites && (hubs < 2 || hubs == scenario.nodes().len()),
+            scenario.sites && (hubs < 2 || hubs == scenario.nodes().len()),
             "with sites needs two hubs, and a host behind NAT",
         ),
         (&["fault"], !scenario.faults.iter().all(|fault| is_allowed(fault.kind.name())), &faults),

@@ -18,6 +18,12 @@ pub struct Expect {
     /// lost disk.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub no_lost_writes: Option<bool>,
+    /// Maximum acknowledged writes that only lost disks held.
+    #[serde(skip_serializing)]
+    pub(crate) lost_with_disks_max: Option<u64>,
+    /// Maximum open conflicts at the end.
+    #[serde(skip_serializing)]
+    pub(crate) conflicts_max: Option<u64>,
     /// Minimum fraction of attempted writes that running, healthy nodes acknowledge, from 0 to 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub writes_accepted_min: Option<f64>,

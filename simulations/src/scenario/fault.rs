@@ -28,6 +28,9 @@ pub struct Fault {
     /// The affected nodes.
     #[serde(default)]
     pub on: Selector,
+    /// True if the run may pass although the fault has no effect, or is cut short.
+    #[serde(default, skip_serializing)]
+    pub(crate) optional: bool,
     /// The kind of fault and its parameters.
     #[serde(flatten)]
     pub kind: FaultKind,
@@ -52,6 +55,9 @@ pub enum FaultKind {
     Loss {
         /// Fraction lost, from 0 to 1.
         rate: f64,
+        /// Limits it to the links between these two sides.
+        #[serde(default, skip_serializing)]
+        sides: Option<Vec<Selector>>,
     },
     /// Links of the selected nodes lose frames in bursts.
     Burst {
@@ -59,6 +65,9 @@ pub enum FaultKind {
         rate: f64,
         /// Mean length of a burst, in frames.
         length: f64,
+        /// Limits it to the links between these two sides.
+        #[serde(default, skip_serializing)]
+        sides: Option<Vec<Selector>>,
     },
     /// Links of the selected nodes deliver frames twice.
     Duplicate {
@@ -280,6 +289,14 @@ impl FaultKind {
             Self::DiskFull => "disk-full",
             Self::BitRot { .. } => "bit-rot",
             Self::Hostile { .. } => "hostile",
+        }
+    }
+
+    /// The sides between which frames are lost, if this is a loss that names them.
+    pub(crate) fn loss_sides(&self) -> Option<&[Selector]> {
+        match self {
+            Self::Loss { sides, .. } | Self::Burst { sides, .. } => sides.as_deref(),
+            _ => None,
         }
     }
 

@@ -16,9 +16,21 @@ pub struct Group {
     /// Their role in the space.
     #[serde(default)]
     pub role: Role,
+    /// Their write prefix in the shared space, as written.
+    #[serde(default, skip_serializing)]
+    pub(crate) prefix: Option<String>,
     /// Their region in the preset's latency matrix. By default, nodes are assigned to regions round-robin.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<Region>,
+    /// True if each is behind its own NAT.
+    #[serde(default, skip_serializing)]
+    pub(crate) nat: bool,
+    /// True if they have the profile `leaf`, which implies `nat`.
+    #[serde(default, skip_serializing)]
+    pub(crate) leaf: bool,
+    /// The time at which they join, unless they are members from the start.
+    #[serde(default, skip_serializing)]
+    pub(crate) joins: Option<Span>,
     /// Their clock offset and drift.
     #[serde(default)]
     pub clock: Clock,
@@ -118,8 +130,6 @@ pub enum Hostility {
 pub struct NodePlan<'a> {
     /// `group-ordinal`.
     pub name: String,
-    /// The group's index in the file.
-    pub group_index: usize,
     /// The node's index in its group.
     pub ordinal: u32,
     /// The group.

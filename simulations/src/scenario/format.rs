@@ -2,9 +2,9 @@
 //!
 //! Validation and the JSON Schema are both derived from it.
 //!
-//! `must` declares a required key and `may` an optional one. `added` declares an optional key that is read into
-//! `Extensions`, because the public `Scenario` type cannot gain fields. `Whole` is an integer in an inclusive range,
-//! `Span` a duration, and `Selector` a choice of nodes.
+//! `must` declares a required key and `may` an optional one. `verbatim` declares an optional key that is
+//! [saved as it was written](super::verbatim). `Whole` is an integer in an inclusive range, `Span` a duration, and
+//! `Selector` a choice of nodes.
 
 pub(super) mod actions;
 mod application;
@@ -14,7 +14,7 @@ mod network;
 mod spaces;
 
 use super::drill::{ACTIONS_MAX, ROUNDS_MAX};
-use super::shape::{Field, Shape, added, may, must};
+use super::shape::{Field, Shape, may, must, verbatim};
 use super::{NODES_MAX, SCENARIO_VERSION};
 use actions::ACTION;
 use application::{ASSERT, DATA, WRITE};
@@ -55,68 +55,72 @@ pub(crate) const SCENARIO: Shape = Shape::Table(&[
     must("duration", Shape::Span, "How long the workload runs; at its end every fault is healed."),
     may("drain", Shape::Span, "How long the healed fleet may take to converge. Default 120s."),
     may("seed", Shape::Whole(0, i64::MAX), "The seed to use when none is given. Default 1."),
-    added(
+    verbatim(
         "profile",
         Shape::Choice(&["lan", "wan"]),
         "The nodes' --profile. Default: lan with the lan preset, otherwise wan.",
     ),
-    added(
+    verbatim(
         "transport",
         Shape::Choice(&["tcp", "quic"]),
         "Simulate this transport's retransmission delay after a partition. Default: no delay.",
     ),
-    added(
+    verbatim(
         "bootstrap",
         Shape::Flag,
         "Run a drill: found the fleet with `space init` and allow actions. Needs `sim processes`. Default false.",
     ),
-    added(
+    verbatim(
         "secret",
         Shape::Flag,
         "Hosts start as a new fleet, and rejoin with a bootstrap secret after a wipe. Revocations and erasures wait for a current copy. Default false.",
     ),
-    added(
+    verbatim(
         "ephemeral",
         Shape::Span,
         "Writers of the whole space, except the first and the keepers, are gone after this absence. Default: never.",
     ),
-    added(
+    verbatim(
         "sites",
         Shape::Flag,
         "In a drill, each host behind NAT also has its own space with the hubs. Default false.",
     ),
-    added(
+    verbatim(
         "two_keepers",
         Shape::Flag,
         "Each of a drill's rounds separates two keepers for longer than the grace period. Default false.",
     ),
-    added(
+    verbatim(
         "busy",
         Shape::Flag,
         "A drill runs beside 50 writes a second that never pause, and checks everyday commands after each procedure. Default false.",
     ),
-    added(
+    verbatim(
         "rounds",
         Shape::Whole(0, ROUNDS_MAX as i64),
         "Number of random rounds of commands in a drill, after its duration. Default 0.",
     ),
-    added("keys", Shape::Whole(0, u32::MAX as i64), "Chooses the nodes' keys, which break ties. Default 0."),
+    verbatim(
+        "keys",
+        Shape::Whole(0, u32::MAX as i64),
+        "Chooses the nodes' keys, which break ties. Default 0.",
+    ),
     must("group", Shape::List(&GROUP), "The fleet: groups of identical nodes."),
     may("network", NETWORK, "Link properties."),
     may("topology", TOPOLOGY, "Which addresses each node knows at the start."),
     may("workload", WORKLOAD, "What is written."),
-    added("data", Shape::List(&DATA), "Your own initial documents."),
-    added("write", Shape::List(&WRITE), "Your own writes."),
-    added("assert", Shape::List(&ASSERT), "What must hold of your documents."),
-    added("space", Shape::List(&SPACE), "Further spaces, each with its own members and workload."),
+    verbatim("data", Shape::List(&DATA), "Your own initial documents."),
+    verbatim("write", Shape::List(&WRITE), "Your own writes."),
+    verbatim("assert", Shape::List(&ASSERT), "What must hold of your documents."),
+    verbatim("space", Shape::List(&SPACE), "Further spaces, each with its own members and workload."),
     may("fault", Shape::List(&FAULT), "What goes wrong, and when."),
-    added("revoke", Shape::List(&REVOKE), "Revocations of members."),
-    added("equivocate", Shape::List(&EQUIVOCATE), "Forks: an author signs rival changes."),
-    added("retention", RETENTION, "A retention policy, which the founder sets."),
-    added("erase", Shape::List(&ERASE), "Erasures of a document's history."),
-    added("readmit", Shape::List(&READMIT), "Readmissions of all hidden changes."),
-    added("command", Shape::List(&COMMAND), "Other commands of an admin, such as a change of keepers."),
-    added("action", Shape::List(&ACTION), "What the operator does in a drill, and when."),
+    verbatim("revoke", Shape::List(&REVOKE), "Revocations of members."),
+    verbatim("equivocate", Shape::List(&EQUIVOCATE), "Forks: an author signs rival changes."),
+    verbatim("retention", RETENTION, "A retention policy, which the founder sets."),
+    verbatim("erase", Shape::List(&ERASE), "Erasures of a document's history."),
+    verbatim("readmit", Shape::List(&READMIT), "Readmissions of all hidden changes."),
+    verbatim("command", Shape::List(&COMMAND), "Other commands of an admin, such as a change of keepers."),
+    verbatim("action", Shape::List(&ACTION), "What the operator does in a drill, and when."),
     may("random", RANDOM, "Random faults, chosen from the seed."),
     must("expect", EXPECT, "Limits to check in addition to the invariants."),
 ]);
@@ -125,23 +129,23 @@ const GROUP: Shape = Shape::Table(&[
     must("name", Shape::Text, "Its name; nodes are called name-0, name-1, …."),
     must("count", NODES, "How many nodes."),
     may("role", ROLE, "Their role in the shared space. Default writer."),
-    added(
+    verbatim(
         "prefix",
         Shape::Text,
         "Limits their writes there to names with this prefix. {node} is the node's name.",
     ),
     may("region", Shape::Choice(REGION_NAMES), "Their wan-8 region. Default: spread over all regions."),
-    added(
+    verbatim(
         "nat",
         Shape::Flag,
         "Each node is behind its own NAT: it dials, but cannot be dialled. Default false.",
     ),
-    added(
+    verbatim(
         "leaf",
         Shape::Flag,
         "The nodes have --profile leaf: they connect to hubs only. It implies nat. Default false.",
     ),
-    added(
+    verbatim(
         "joins",
         Shape::Span,
         "When the nodes start with empty disks and join. Default: they are members from the start.",
@@ -227,24 +231,24 @@ const WORKLOAD: Shape = Shape::Table(&[
     may("from", Shape::Span, "When writing begins. Default 0s."),
     may("until", Shape::Span, "When it ends. Default: the end of the duration."),
     may("mix", Shape::Table(MIX), "How often each kind of edit is chosen. Default only map."),
-    added(
+    verbatim(
         "races",
         Shape::Whole(0, 10_000),
         "Extra documents that three nodes create, then replace, edit or delete concurrently. Default 0.",
     ),
-    added(
+    verbatim(
         "entries",
         Shape::Whole(0, 2_000),
         "Expiring entries that nodes refresh, abandon and put again. Default 0.",
     ),
-    added(
+    verbatim(
         "confirm",
         Shape::CountOrAll,
         "Wait for this many other nodes to confirm each write, like --confirm.",
     ),
-    added("confirm_timeout", Shape::Span, "How long to wait for confirmation. Default 5s."),
-    added("confirm_share", SHARE, "Fraction of writes that ask for confirmation. Default 1."),
-    added(
+    verbatim("confirm_timeout", Shape::Span, "How long to wait for confirmation. Default 5s."),
+    verbatim("confirm_share", SHARE, "Fraction of writes that ask for confirmation. Default 1."),
+    verbatim(
         "confirm_space",
         Shape::Flag,
         "Confirmations wait for the whole space, as `starling wait` does. Default false.",
@@ -257,13 +261,17 @@ const MIX: &[Field] = &[
     may("list", WEIGHT, "Appending to a list."),
     may("text", WEIGHT, "Replacing a text."),
     may("counter", WEIGHT, "Adding to a counter."),
-    added("transfer", WEIGHT, "A transaction between two counters. One in four is refused."),
+    verbatim("transfer", WEIGHT, "A transaction between two counters. One in four is refused."),
 ];
 
 const RANDOM: Shape = Shape::Table(&[
     must("faults", Shape::Whole(1, 1_000), "Maximum number of random faults per run."),
-    added("actions", Shape::Whole(0, ACTIONS_MAX as i64), "Number of random actions in a drill. Default 0."),
-    added("forgets", Shape::Flag, "Add a retain and an erase action to a drill. Default false."),
+    verbatim(
+        "actions",
+        Shape::Whole(0, ACTIONS_MAX as i64),
+        "Number of random actions in a drill. Default 0.",
+    ),
+    verbatim("forgets", Shape::Flag, "Add a retain and an erase action to a drill. Default false."),
     may("longest", Shape::Span, "Maximum duration of a random fault. Default 30s."),
     may(
         "kinds",
@@ -280,12 +288,12 @@ const EXPECT: Shape = Shape::Table(&[
         Shape::Flag,
         "Every acknowledged write reaches every honest node, unless its only copy was on a lost disk.",
     ),
-    added(
+    verbatim(
         "lost_with_disks_max",
         Shape::Whole(0, 1_000_000),
         "Maximum acknowledged writes that only lost disks held.",
     ),
-    added("conflicts_max", Shape::Whole(0, 1_000_000), "Maximum open conflicts at the end."),
+    verbatim("conflicts_max", Shape::Whole(0, 1_000_000), "Maximum open conflicts at the end."),
     may("writes_accepted_min", SHARE, "Minimum fraction of writes that healthy nodes acknowledge."),
     may("propagation_p99_max", Shape::Span, "Maximum 99th percentile of delivery latency."),
     may("bytes_max", Shape::Size, "Maximum bytes sent by the whole fleet."),

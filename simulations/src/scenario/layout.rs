@@ -7,11 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use serde::Deserialize;
 use starling_crdt::document::Json;
 use starling_crdt::id::{DocumentName, IdError};
 
-use super::extensions::{Extensions, Space};
-use super::{Role, Scenario, Workload};
+use super::{Role, Scenario, Selector, Workload};
 
 /// The number of the shared space.
 pub(crate) const SHARED: usize = 0;
@@ -39,6 +39,24 @@ impl Rights {
     pub(crate) fn may_write(&self, document: &str) -> bool {
         self.role != Role::Reader && self.prefix.as_ref().is_none_or(|prefix| document.starts_with(prefix))
     }
+}
+
+/// A `[[space]]`.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+pub(crate) struct Space {
+    pub(super) name: String,
+    pub(super) per: Option<Selector>,
+    pub(super) members: Vec<Members>,
+    pub(crate) workload: Workload,
+}
+
+/// Members of a `[[space]]` that have the same rights.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+pub(super) struct Members {
+    pub(super) nodes: Selector,
+    #[serde(default)]
+    pub(super) role: Role,
+    pub(super) prefix: Option<String>,
 }
 
 /// One space of the fleet.
@@ -82,8 +100,8 @@ impl SpacePlan {
     }
 
     /// The workload that writes to this space.
-    pub(crate) fn workload<'a>(&self, scenario: &'a Scenario, extensions: &'a Extensions) -> &'a Workload {
-        self.table.map_or(&scenario.workload, |table| &extensions.spaces[table].workload)
+    pub(crate) fn workload<'a>(&self, scenario: &'a Scenario) -> &'a Workload {
+        self.table.map_or(&scenario.workload, |table| &scenario.spaces[table].workload)
     }
 
     /// The number of the first document that a node writes. `None` if it writes none.
@@ -126,20 +144,19 @@ impl SpacePlan {
 }
 
 /// Every space of a scenario, with the shared space first.
-pub(crate) fn spaces(scenario: &Scenario, extensions: &Extensions) -> Vec<SpacePlan> {
+pub(crate) fn spaces(scenario: &Scenario) -> Vec<SpacePlan> {
     let nodes = scenario.nodes();
-    let rights = nodes
-        .iter()
-        .map(|node| Rights::of_node(&node.name, node.group.role, extensions.prefix(node.group_index)));
+    let rights =
+        nodes.iter().map(|node| Rights::of_node(&node.name, node.group.role, node.group.prefix.as_deref()));
     let mut shared = SpacePlan { members: rights.enumerate().collect(), ..SpacePlan::shared(&[], 0) };
     let mut next = 0;
     let writers = |workload: &Workload| workload.writers.candidates(scenario).into_iter().collect();
     // Beside the scenario's own documents, a prefix gets none of a workload that never writes.
-    let is_idle = scenario.workload.rate == 0.0 && !extensions.application.is_empty();
+    let is_idle = scenario.workload.rate == 0.0 && !scenario.application.is_empty();
     let writing = if is_idle { BTreeSet::new() } else { writers(&scenario.workload) };
     shared.add_documents(&writing, scenario.workload.documents, &mut next);
     let mut all = vec![shared];
-    for (table, space) in extensions.spaces.iter().enumerate() {
+    for (table, space) in scenario.spaces.iter().enumerate() {
         let writers = writers(&space.workload);
         for (name, members) in copies(scenario, space) {
             let mut plan = SpacePlan {
@@ -157,7 +174,7 @@ pub(crate) fn spaces(scenario: &Scenario, extensions: &Extensions) -> Vec<SpaceP
     }
     for plan in &mut all {
         let members = plan.members.keys().copied();
-        plan.late = members.filter(|node| extensions.joins(nodes[*node].group_index).is_some()).collect();
+        plan.late = members.filter(|node| nodes[*node].group.joins.is_some()).collect();
     }
     all
 }
@@ -251,7 +268,7 @@ mod tests {
 
     fn chain() -> Layout {
         let loaded = load_text("chain", CHAIN, None).unwrap_or_else(|found| panic!("{found:#?}"));
-        Layout::new(spaces(&loaded.scenario, &loaded.extensions().unwrap())).unwrap()
+        Layout::new(spaces(&loaded.scenario)).unwrap()
     }
 
     #[test]

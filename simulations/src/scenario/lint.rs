@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use starling_crdt::charter::Label;
 
-use super::extensions::{CommandKind, Extensions, Retention};
+use super::events::{CommandKind, Retention};
 use super::fault::{DISK_KINDS, FLAPS_MAX, FaultKind, OCCURRENCES_MAX, Partition, Shape};
 use super::fleet::{DiskKind, Role};
 use super::network::{Latency, Topology};
@@ -18,7 +18,7 @@ use super::{Expect, Fault, NODES_MAX, Scenario, Selector, Span, Until};
 use crate::world::founding::identity;
 
 /// Returns every error in a scenario whose keys, types and ranges are valid.
-pub(crate) fn lint(scenario: &Scenario, extensions: &Extensions, tree: &Node) -> Vec<Complaint> {
+pub(crate) fn lint(scenario: &Scenario, tree: &Node) -> Vec<Complaint> {
     let count: u64 = scenario.groups.iter().map(|group| u64::from(group.count)).sum();
     if count > u64::from(NODES_MAX) {
         // Stop here: the other checks visit each node, and a 1 MB file can declare millions.
@@ -28,7 +28,7 @@ pub(crate) fn lint(scenario: &Scenario, extensions: &Extensions, tree: &Node) ->
     let names = scenario.nodes().into_iter().map(|node| node.name);
     let groups = scenario.groups.iter().map(|group| group.name.clone());
     let known = groups.chain(names).collect();
-    let mut lint = Lint { scenario, extensions, tree, known, writes: 0.0, found: Vec::new() };
+    let mut lint = Lint { scenario, tree, known, writes: 0.0, found: Vec::new() };
     lint.fleet();
     lint.network();
     lint.shared_workload();
@@ -42,13 +42,12 @@ pub(crate) fn lint(scenario: &Scenario, extensions: &Extensions, tree: &Node) ->
     lint.application();
     lint.random();
     lint.expect();
-    lint.found.extend(super::drill::lint(scenario, extensions, tree));
+    lint.found.extend(super::drill::lint(scenario, tree));
     lint.found
 }
 
 struct Lint<'a> {
     scenario: &'a Scenario,
-    extensions: &'a Extensions,
     tree: &'a Node,
     known: BTreeSet<String>,
     /// Expected number of writes in the workloads checked so far.
@@ -63,7 +62,7 @@ impl Lint<'_> {
     }
 
     fn authority(&mut self) {
-        let Extensions { revoke, equivocate, .. } = self.extensions;
+        let Scenario { revoke, equivocate, .. } = self.scenario;
         for (index, event) in revoke.iter().enumerate() {
             self.event(
                 ["revoke", &index.to_string()],
@@ -86,7 +85,7 @@ impl Lint<'_> {
 
     fn retention(&mut self) {
         let scenario = self.scenario;
-        let Extensions { retention, erase, readmit, .. } = self.extensions;
+        let Scenario { retention, erase, readmit, .. } = self.scenario;
         let mut documents = scenario.workload.documents;
         if let Some(retention) = retention {
             documents += retention.short_lived;
@@ -110,26 +109,26 @@ impl Lint<'_> {
         for (index, event) in readmit.iter().enumerate() {
             let path = ["readmit", &index.to_string()];
             self.selector(&event.on, &path);
-            if !self.extensions.forgets() || event.at >= scenario.end() {
+            if !self.scenario.forgets() || event.at >= scenario.end() {
                 self.complain(
                     &path,
                     "this needs \"retention\" or \"erase\", and must happen before the run ends",
                 );
             }
         }
-        if self.extensions.workload.mix.transfer > 0
-            && (self.extensions.forgets()
-                || self.extensions.has_prefixes()
-                || !self.extensions.revoke.is_empty()
-                || !self.extensions.equivocate.is_empty())
+        if self.scenario.workload.mix.transfer > 0
+            && (self.scenario.forgets()
+                || self.scenario.has_prefixes()
+                || !self.scenario.revoke.is_empty()
+                || !self.scenario.equivocate.is_empty())
         {
             self.complain(
                 &["workload", "mix", "transfer"],
                 "transfers cannot be combined with retention, erase, revoke, equivocate or a prefix",
             );
         }
-        if self.extensions.forgets()
-            && (!self.extensions.equivocate.is_empty() || self.extensions.workload.races > 0)
+        if self.scenario.forgets()
+            && (!self.scenario.equivocate.is_empty() || self.scenario.workload.races > 0)
         {
             let path = if retention.is_some() { "retention" } else { "erase" };
             self.complain(
@@ -156,24 +155,24 @@ impl Lint<'_> {
     }
 
     fn commands(&mut self) {
-        let extensions = self.extensions;
-        for (index, command) in extensions.commands.iter().enumerate() {
+        let scenario = self.scenario;
+        for (index, command) in scenario.commands.iter().enumerate() {
             let path = ["command", &index.to_string()];
             self.one_node(path, "by", &command.by);
             if command.at >= self.scenario.end() {
                 self.complain(&[path[0], path[1], "at"], "this must happen before the run ends");
             }
-            match (&command.kind, &extensions.retention) {
+            match (&command.kind, &scenario.retention) {
                 (CommandKind::SetKeepers { keepers }, Some(retention)) => {
                     self.keepers(retention, keepers, &path)
                 }
                 (CommandKind::SetKeepers { .. } | CommandKind::AcceptPrune, None) => {
                     self.complain(&path, "this needs \"retention\"");
                 }
-                (CommandKind::Discard | CommandKind::Dismiss, _) if !extensions.forgets() => {
+                (CommandKind::Discard | CommandKind::Dismiss, _) if !scenario.forgets() => {
                     self.complain(&path, "this needs \"retention\" or \"erase\"");
                 }
-                (CommandKind::Reissue, _) if !extensions.secret => {
+                (CommandKind::Reissue, _) if !scenario.secret => {
                     self.complain(&path, "this needs \"secret\"")
                 }
                 (CommandKind::WriteOff { member }, _) => self.one_node(path, "member", member),
@@ -199,7 +198,7 @@ impl Lint<'_> {
         let mut seen = BTreeSet::new();
         let twin = if self.has_twins() { "-twin" } else { "" };
         for (index, group) in self.scenario.groups.iter().enumerate() {
-            let joins = self.extensions.joins(index);
+            let joins = group.joins;
             let index = index.to_string();
             let path = ["group", &index, "name"];
             let longest = format!("{}-{}{twin}", group.name, group.count.saturating_sub(1));
@@ -235,7 +234,7 @@ impl Lint<'_> {
     }
 
     fn network(&mut self) {
-        let behind_nat = self.extensions.behind_nat(self.scenario);
+        let behind_nat = self.scenario.behind_nat();
         if behind_nat.len() > 1 && !behind_nat.contains(&false) {
             self.complain(
                 &["group", "0", "nat"],
@@ -288,14 +287,14 @@ impl Lint<'_> {
     }
 
     fn fault(&mut self, index: usize, fault: &Fault) {
-        let sides = self.extensions.faults.get(index).and_then(|added| added.sides.as_ref());
+        let sides = fault.kind.loss_sides();
         let index = index.to_string();
         let path = |key| ["fault", index.as_str(), key];
         self.selector(&fault.on, &path("on"));
         self.times(fault, &index);
         match &fault.kind {
             FaultKind::Partition(partition) => self.partition(fault, partition, &index),
-            _ if sides.is_some() => self.loss_sides(fault, sides.map_or(&[], Vec::as_slice), &path("sides")),
+            _ if sides.is_some() => self.loss_sides(fault, sides.unwrap_or_default(), &path("sides")),
             FaultKind::Slow { latency } => self.latency(*latency, &path("latency")),
             FaultKind::Restore { age } if *age > fault.at => {
                 self.complain(
@@ -460,10 +459,9 @@ impl Lint<'_> {
         let expect = &self.scenario.expect;
         // `no_lost_writes = false` does not count as an expectation.
         let no_lost_writes = expect.no_lost_writes.filter(|wanted| *wanted);
-        let has_own = self.extensions.expect.conflicts_max.is_some()
-            || self.extensions.expect.lost_with_disks_max.is_some()
-            || !self.extensions.application.is_empty();
-        if !has_own && (Expect { no_lost_writes, ..expect.clone() }) == Expect::default() {
+        if self.scenario.application.is_empty()
+            && (Expect { no_lost_writes, ..expect.clone() }) == Expect::default()
+        {
             self.complain(
                 &["expect"],
                 "no expectations: set at least one, such as converges_within = \"30s\"",

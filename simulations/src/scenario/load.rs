@@ -11,11 +11,10 @@ use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 
-use super::extensions::{self, Extensions};
 use super::network::Topology;
 use super::shape::{check, suggestion};
 use super::tree::{self, Complaint, Node, Place};
-use super::{Scenario, application, format, lint, shipped};
+use super::{Scenario, application, format, lint, shipped, verbatim};
 
 /// Maximum number of files in one chain of `extends`.
 const EXTENDS_MAX: usize = 8;
@@ -37,14 +36,9 @@ pub struct Loaded {
 }
 
 impl Loaded {
-    /// The keys that `scenario` has no field for.
-    pub(crate) fn extensions(&self) -> Result<Extensions, toml::de::Error> {
-        toml::from_str(&self.toml)
-    }
-
     /// Returns true if the scenario is a drill, which only real processes can run.
     pub(crate) fn is_drill(&self) -> bool {
-        self.extensions().is_ok_and(|extensions| extensions.bootstrap)
+        self.scenario.bootstrap
     }
 }
 
@@ -79,17 +73,15 @@ pub fn load_text(label: &str, text: &str, path: Option<&Path>) -> Result<Loaded,
         application::embed_data(&mut merged, &mut found);
     }
     if found.is_empty() {
-        let mut value = merged.plain();
-        let added = extensions::split_off(&mut value, &format::SCENARIO);
-        match (value.try_into::<Scenario>(), merged.plain().try_into::<Extensions>()) {
-            (Ok(mut scenario), Ok(extensions)) => {
+        match merged.plain().try_into::<Scenario>() {
+            Ok(mut scenario) => {
                 read_pairs(&mut scenario, &merged, path, &mut found);
-                found.extend(lint::lint(&scenario, &extensions, &merged));
+                found.extend(lint::lint(&scenario, &merged));
                 if found.is_empty() {
-                    return Ok(complete(label, scenario, added));
+                    return Ok(complete(label, scenario, merged.plain()));
                 }
             }
-            (Err(error), _) | (_, Err(error)) => found.push(merged.place.complain(error.message())),
+            Err(error) => found.push(merged.place.complain(error.message())),
         }
     }
     found.sort();
@@ -97,12 +89,12 @@ pub fn load_text(label: &str, text: &str, path: Option<&Path>) -> Result<Loaded,
     Err(found)
 }
 
-/// Serialises the scenario and computes its digest.
-fn complete(label: &str, scenario: Scenario, added: Option<toml::Value>) -> Loaded {
-    let toml = match added {
+/// Serialises the scenario, with the verbatim keys of its `file`, and computes its digest.
+fn complete(label: &str, scenario: Scenario, mut file: toml::Value) -> Loaded {
+    let toml = match verbatim::split_off(&mut file, &format::SCENARIO) {
         None => toml::to_string(&scenario),
-        Some(added) => toml::Value::try_from(&scenario).and_then(|mut value| {
-            extensions::merge(&mut value, added);
+        Some(written) => toml::Value::try_from(&scenario).and_then(|mut value| {
+            verbatim::merge(&mut value, written);
             toml::to_string(&value)
         }),
     };

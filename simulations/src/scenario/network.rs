@@ -135,6 +135,22 @@ pub enum Preset {
     Satellite,
 }
 
+/// The nodes' `--profile`, which sets how soon they close a silent connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Profile {
+    Lan,
+    Wan,
+}
+
+/// The transport whose retransmissions are simulated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Transport {
+    Tcp,
+    Quic,
+}
+
 /// A region of the `wan-8` matrix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

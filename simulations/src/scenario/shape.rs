@@ -49,8 +49,8 @@ pub(crate) struct Field {
     pub words: &'static str,
     pub shape: Shape,
     pub required: bool,
-    /// True if it is read into `Extensions` instead of `Scenario`.
-    pub added: bool,
+    /// True if it is saved as it was written.
+    pub verbatim: bool,
 }
 
 /// The members that belong to one value of a tag.
@@ -63,17 +63,17 @@ pub(crate) struct Variant {
 
 /// A required member.
 pub(crate) const fn must(name: &'static str, shape: Shape, words: &'static str) -> Field {
-    Field { name, words, shape, required: true, added: false }
+    Field { name, words, shape, required: true, verbatim: false }
 }
 
 /// An optional member.
 pub(crate) const fn may(name: &'static str, shape: Shape, words: &'static str) -> Field {
-    Field { name, words, shape, required: false, added: false }
+    Field { name, words, shape, required: false, verbatim: false }
 }
 
-/// An optional member that is read into [`Extensions`](super::extensions::Extensions).
-pub(crate) const fn added(name: &'static str, shape: Shape, words: &'static str) -> Field {
-    Field { added: true, ..may(name, shape, words) }
+/// An optional member that is [saved as it was written](super::verbatim).
+pub(crate) const fn verbatim(name: &'static str, shape: Shape, words: &'static str) -> Field {
+    Field { verbatim: true, ..may(name, shape, words) }
 }
 
 /// The members of a selector written as a table.

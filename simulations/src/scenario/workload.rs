@@ -1,6 +1,10 @@
 //! The workload: the writes that a scenario performs.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
+use starling_api::client::Confirm;
+use starling_api::member::Nodes;
 
 use super::quantity::{Size, Span};
 use super::selector::Selector;
@@ -31,6 +35,24 @@ pub struct Workload {
     pub until: Option<Span>,
     /// The relative frequency of each kind of edit.
     pub mix: Mix,
+    /// The number of extra documents that three nodes write concurrently.
+    #[serde(skip_serializing)]
+    pub(crate) races: usize,
+    /// The number of expiring entries.
+    #[serde(skip_serializing)]
+    pub(crate) entries: usize,
+    /// The nodes that must confirm a write.
+    #[serde(skip_serializing)]
+    pub(crate) confirm: Option<Nodes>,
+    /// The time to wait for them.
+    #[serde(skip_serializing)]
+    pub(crate) confirm_timeout: Option<Span>,
+    /// Fraction of writes that ask for confirmation, from 0 to 1.
+    #[serde(skip_serializing)]
+    pub(crate) confirm_share: Option<f64>,
+    /// True if confirmations wait for the whole space.
+    #[serde(skip_serializing)]
+    pub(crate) confirm_space: bool,
     /// Fraction of writes sent a second time with the same request ID, from 0 to 1.
     pub retries: f64,
 }
@@ -47,6 +69,25 @@ pub struct Mix {
     pub text: u32,
     /// Adding to a counter.
     pub counter: u32,
+    /// A transaction between two counters.
+    #[serde(skip_serializing)]
+    pub(crate) transfer: u64,
+}
+
+impl Workload {
+    /// The confirmation that the write with this number, counted from 1, asks for. Such writes are evenly spaced.
+    pub(crate) fn confirmation(&self, write: u64) -> Option<Confirm> {
+        let nodes = self.confirm?;
+        let share = self.confirm_share.unwrap_or(1.0);
+        let chosen_among = |writes: u64| (writes as f64 * share) as u64;
+        (chosen_among(write) > chosen_among(write.saturating_sub(1)))
+            .then(|| confirm(nodes, self.confirm_timeout))
+    }
+}
+
+/// A confirmation with the default timeout of a scenario.
+pub(super) fn confirm(nodes: Nodes, timeout: Option<Span>) -> Confirm {
+    Confirm { nodes, timeout: Duration::from_micros(timeout.unwrap_or(Span::seconds(5)).0) }
 }
 
 impl Default for Workload {
@@ -61,6 +102,12 @@ impl Default for Workload {
             from: Span(0),
             until: None,
             mix: Mix::default(),
+            races: 0,
+            entries: 0,
+            confirm: None,
+            confirm_timeout: None,
+            confirm_share: None,
+            confirm_space: false,
             retries: 0.0,
         }
     }
@@ -68,6 +115,6 @@ impl Default for Workload {
 
 impl Default for Mix {
     fn default() -> Self {
-        Self { map: 1, list: 0, text: 0, counter: 0 }
+        Self { map: 1, list: 0, text: 0, counter: 0, transfer: 0 }
     }
 }

@@ -11,10 +11,6 @@ pub enum Purpose {
     Latency = 1,
     /// Packet loss.
     Loss = 2,
-    /// Unused, and kept for compatibility.
-    Mesh = 3,
-    /// Unused, and kept for compatibility.
-    Lazy = 4,
     /// The time to detect a dead connection.
     Detection = 5,
     /// The seed of a replica's random number generator.

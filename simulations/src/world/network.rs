@@ -86,12 +86,7 @@ impl World {
         self.reachability_changed();
     }
 
-    /// Applies an impairment to every link of these nodes, and returns its handle.
-    pub fn add_to_links(&mut self, fault: usize, mut nodes: Vec<usize>, added: Added) -> u64 {
-        nodes.sort_unstable();
-        self.impair(fault, Scope::Nodes(nodes), added)
-    }
-
+    /// Applies an impairment to the links in `scope`, and returns its handle.
     pub(crate) fn impair(&mut self, fault: usize, scope: Scope, added: Added) -> u64 {
         self.reach.add(fault, scope, added)
     }

@@ -10,7 +10,7 @@ use super::connections::Connection;
 use super::event::Event;
 use super::link::{Carriage, DIAL_RETRANSMITS};
 use super::queue::{MILLISECOND, SECOND, Time};
-use crate::scenario::extensions::Transport;
+use crate::scenario::Transport;
 
 /// Linux's first timeout beyond the round trip: 200 ms, and the slack of its timers. It then doubles (RFC 6298).
 const TCP_TIMEOUT: Time = 208 * MILLISECOND;

@@ -83,7 +83,7 @@ const INSTANTANEOUS: [&str; 3] = ["'clone'", "'clock-step'", "'bit-rot'"];
 
 fn run(text: &str) -> RunRecord {
     let loaded = load_text("one-fault.toml", text, None).unwrap_or_else(|found| panic!("{text}\n{found:#?}"));
-    runner::run(&loaded.scenario, 1).expect("the run begins")
+    runner::Stage::load(&loaded).and_then(|stage| stage.run(1)).expect("the run begins")
 }
 
 fn with(fault: &str) -> String {

@@ -88,7 +88,7 @@ idle_bytes_per_second_max = 7200
 
 fn run(text: &str, seed: u64) -> RunRecord {
     let loaded = load_text("presence.toml", text, None).unwrap_or_else(|found| panic!("{found:#?}"));
-    runner::run(&loaded.scenario, seed).expect("the run begins")
+    runner::Stage::load(&loaded).and_then(|stage| stage.run(seed)).expect("the run begins")
 }
 
 fn measured(record: &RunRecord, name: &str) -> String {

@@ -29,8 +29,8 @@ use super::{reading, repairs};
 use crate::processes::fleet::Outage;
 use crate::properties::Finding;
 use crate::properties::retention::{ERASURE, EXPIRY};
+use crate::scenario::Scenario;
 use crate::scenario::drill::{Kind, State, Step};
-use crate::scenario::extensions::Extensions;
 use crate::world::queue::{SECOND, Time};
 
 /// The operator repeats an erasure that is pending for this long in a healthy fleet.
@@ -67,10 +67,10 @@ fn lease() -> String {
 }
 
 impl Forgetting {
-    pub(super) fn new(extensions: &Extensions) -> Self {
+    pub(super) fn new(scenario: &Scenario) -> Self {
         Self {
-            grace: if extensions.busy { BUSY_GRACE } else { GRACE },
-            standbys: if extensions.two_keepers { 1 } else { 2 },
+            grace: if scenario.busy { BUSY_GRACE } else { GRACE },
+            standbys: if scenario.two_keepers { 1 } else { 2 },
             ..Self::default()
         }
     }

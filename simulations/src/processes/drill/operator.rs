@@ -30,7 +30,6 @@ use crate::properties::Finding;
 use crate::properties::recovery::CURRENT;
 use crate::record::Violation;
 use crate::scenario::drill::{Arrival, Kind, Rules, State, Step};
-use crate::scenario::extensions::Extensions;
 use crate::scenario::{Role, Scenario, Span};
 use crate::world::cut::Hearing;
 use crate::world::queue::Time;
@@ -85,7 +84,6 @@ impl<'a> Operator<'a> {
         site: Site<'a>,
         ledger: Shared,
         scenario: &Scenario,
-        extensions: &Extensions,
     ) -> Result<Self, ProcessError> {
         let mut roster = Roster::default();
         let nodes = scenario.nodes();
@@ -99,12 +97,12 @@ impl<'a> Operator<'a> {
             hosts: Hosts::new(site, agreement, Rc::clone(&ledger)),
             ledger,
             documents: Documents::default(),
-            forgetting: Forgetting::new(extensions),
-            rules: Rules::new(scenario, extensions),
+            forgetting: Forgetting::new(scenario),
+            rules: Rules::new(scenario),
             cut: 0,
             has_amended_apart: false,
             unfinished: Vec::new(),
-            is_busy: extensions.busy,
+            is_busy: scenario.busy,
             duration: scenario.duration.0,
             violated_after: None,
         })

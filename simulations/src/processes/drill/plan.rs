@@ -4,7 +4,6 @@
 //! plan stays possible. Upgrades from an earlier release, and the rounds of `rounds.rs`, are added last.
 
 use crate::scenario::drill::{self, Kind, Step};
-use crate::scenario::extensions::Extensions;
 use crate::scenario::{Role, Scenario, Span};
 use crate::world::chance::{Chance, Draws, Purpose};
 
@@ -33,30 +32,26 @@ const STREAM: u64 = 1 << 41;
 pub(super) struct Upgrade;
 
 /// Every step, in order.
-pub(super) fn steps(
-    scenario: &Scenario,
-    extensions: &Extensions,
-    seed: u64,
-    upgrade: Option<Upgrade>,
-) -> Vec<Step> {
-    let mut steps: Vec<Step> =
-        drill::scripted(scenario, extensions).into_iter().map(|(_, step)| step).collect();
+pub(super) fn steps(scenario: &Scenario, seed: u64, upgrade: Option<Upgrade>) -> Vec<Step> {
+    let mut steps: Vec<Step> = drill::scripted(scenario).into_iter().map(|(_, step)| step).collect();
     let mut draws = Chance::new(seed).stream(Purpose::Fault, STREAM, 0);
-    let forgetting = [Kind::Retain, Kind::Erase].into_iter().filter(|_| extensions.random.forgets).map(Some);
-    for kind in std::iter::repeat_n(None, extensions.random.actions).chain(forgetting) {
+    let actions = scenario.random.as_ref().map_or(0, |random| random.actions);
+    let forgets = scenario.random.as_ref().is_some_and(|random| random.forgets);
+    let forgetting = [Kind::Retain, Kind::Erase].into_iter().filter(|_| forgets).map(Some);
+    for kind in std::iter::repeat_n(None, actions).chain(forgetting) {
         for _ in 0..ATTEMPTS_MAX {
             let mut more = [steps.clone(), draw(scenario, kind, &mut draws)].concat();
             more.sort_by_key(|step| step.at);
-            if drill::first_impossible(scenario, extensions, &more).is_none() {
+            if drill::first_impossible(scenario, &more).is_none() {
                 steps = more;
                 break;
             }
         }
     }
-    if upgrade.is_some() && extensions.random.actions > 0 {
+    if upgrade.is_some() && actions > 0 {
         (0..scenario.nodes().len()).for_each(|node| add_upgrade(&mut steps, node, scenario, &mut draws));
     }
-    super::rounds::add(&mut steps, scenario, extensions, seed, upgrade);
+    super::rounds::add(&mut steps, scenario, seed, upgrade);
     steps
 }
 
@@ -112,12 +107,11 @@ mod tests {
     fn seeds_give_repeatable_possible_plans_with_every_kind_of_action() {
         let loaded = load_text("t", "extends = 'random-drill'", None).expect("it loads");
         let scenario = &loaded.scenario;
-        let extensions = loaded.extensions().expect("they parse");
         let mut kinds = BTreeSet::new();
         for seed in 1..=50 {
-            let plan = steps(scenario, &extensions, seed, Some(Upgrade));
-            assert_eq!(plan, steps(scenario, &extensions, seed, Some(Upgrade)));
-            assert_eq!(drill::first_impossible(scenario, &extensions, &plan), None, "seed {seed}");
+            let plan = steps(scenario, seed, Some(Upgrade));
+            assert_eq!(plan, steps(scenario, seed, Some(Upgrade)));
+            assert_eq!(drill::first_impossible(scenario, &plan), None, "seed {seed}");
             assert_eq!(plan.iter().filter(|step| DRAWN.contains(&step.kind)).count(), 5, "seed {seed}");
             kinds.extend(plan.iter().map(|step| step.kind));
         }

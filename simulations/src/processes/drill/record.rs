@@ -10,7 +10,6 @@ use crate::record::coverage::{FaultTable, Period};
 use crate::record::{FaultRecord, FaultSpan, RunRecord, SAMPLES_MAX};
 use crate::report::figures::time;
 use crate::scenario::drill::{Arrival, Kind, Step};
-use crate::scenario::extensions::Extensions;
 use crate::scenario::{Scenario, word};
 use crate::world::queue::Time;
 
@@ -23,7 +22,6 @@ pub(super) struct Taken {
 
 pub(super) fn record(
     scenario: &Scenario,
-    extensions: &Extensions,
     simulated: &RunRecord,
     mut observed: Observed,
     actions: &[Taken],
@@ -66,7 +64,7 @@ pub(super) fn record(
         findings.undecided.push("no write was confirmed".into());
     }
     record.expectations = judge::expectations(&scenario.expect, &record, &observed, &deliveries);
-    judge::conclude(scenario, extensions, record, findings)
+    judge::conclude(scenario, record, findings)
 }
 
 /// Warns of the scenario's actions that were due during a fault, and ended only after it.

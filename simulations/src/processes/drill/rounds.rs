@@ -18,7 +18,6 @@ use crate::scenario::drill::Kind::{
     Undo,
 };
 use crate::scenario::drill::{Arrival, DOCUMENTS, Kind, Rules, State, Step};
-use crate::scenario::extensions::Extensions;
 use crate::scenario::{Scenario, Span};
 use crate::world::chance::{Chance, Draws, Purpose};
 
@@ -83,22 +82,16 @@ struct Rounds<'a> {
 }
 
 /// Appends the rounds to `steps`.
-pub(super) fn add(
-    steps: &mut Vec<Step>,
-    scenario: &Scenario,
-    extensions: &Extensions,
-    seed: u64,
-    upgrade: Option<Upgrade>,
-) {
-    if extensions.rounds == 0 {
+pub(super) fn add(steps: &mut Vec<Step>, scenario: &Scenario, seed: u64, upgrade: Option<Upgrade>) {
+    if scenario.rounds == 0 {
         return;
     }
-    let mut rules = Rules::new(scenario, extensions);
-    let behind_nat = extensions.behind_nat(scenario);
+    let mut rules = Rules::new(scenario);
+    let behind_nat = scenario.behind_nat();
     steps.retain(|step| rules.take(step).is_ok());
     let hosts = behind_nat.len();
     let hubs = Vec::from_iter((0..behind_nat.len()).filter(|host| !behind_nat[*host]));
-    let spaces = 1 + if extensions.sites { hosts - hubs.len() } else { 0 };
+    let spaces = 1 + if scenario.sites { hosts - hubs.len() } else { 0 };
     let draws = Chance::new(seed).stream(Purpose::Fault, STREAM, 0);
     // Rounds run beside the workload, if there is one.
     let at = if scenario.workload.rate > 0.0 {
@@ -116,14 +109,14 @@ pub(super) fn add(
         space: 0,
         document: 0,
         old: upgrade.map(|_| hosts - 1),
-        has_two_keepers: extensions.two_keepers,
+        has_two_keepers: scenario.two_keepers,
     };
     rounds.replace_stolen();
     for host in (0..hosts - 1).filter(|_| upgrade.is_some()) {
         rounds.push(Kind::Upgrade, &[host]);
     }
-    for round in 0..extensions.rounds {
-        if let Some(old) = rounds.old.take_if(|_| 3 * round >= extensions.rounds) {
+    for round in 0..scenario.rounds {
+        if let Some(old) = rounds.old.take_if(|_| 3 * round >= scenario.rounds) {
             rounds.push(Kind::Upgrade, &[old]);
         }
         // Followers watch the shared space, so it gets at least half of the rounds.
@@ -272,12 +265,11 @@ mod tests {
     fn seeds_run_every_command_connected_and_on_a_host_in_each_state() {
         for name in ["fleet-drill", "sites-drill"] {
             let loaded = load_text("t", &format!("extends = '{name}'"), None).expect("it loads");
-            let extensions = loaded.extensions().expect("they parse");
             let mut found = BTreeSet::new();
             for seed in 1..=2_000 {
                 let mut steps = Vec::new();
                 let mut isolation = None;
-                add(&mut steps, &loaded.scenario, &extensions, seed, None);
+                add(&mut steps, &loaded.scenario, seed, None);
                 for step in steps {
                     let host = if step.kind.uses_member() { step.by } else { step.on };
                     found

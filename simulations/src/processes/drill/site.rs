@@ -26,7 +26,6 @@ use super::secrets::{SHARED, Secret, Secrets, Slot};
 use crate::processes::fleet::{Fleet, Outage};
 use crate::processes::sandbox::Sandbox;
 use crate::processes::{Binaries, ProcessError};
-use crate::scenario::extensions::Extensions;
 use crate::scenario::{Role, Scenario};
 use crate::world::cut::{Cut, Hearing};
 use crate::world::founding::{DOCUMENT_FIRST, document_name};
@@ -61,15 +60,12 @@ impl<'a> Site<'a> {
     pub(super) async fn found(
         sandbox: &'a Sandbox,
         scenario: &Scenario,
-        extensions: &Extensions,
         seed: u64,
         binaries: Binaries<'a>,
     ) -> Result<Self, Halt> {
-        let fleet =
-            Fleet::new(sandbox, scenario, extensions, seed, binaries.old.unwrap_or(binaries.new)).await?;
+        let fleet = Fleet::new(sandbox, scenario, seed, binaries.old.unwrap_or(binaries.new)).await?;
         let names = Vec::from_iter((0..fleet.size()).map(|node| fleet.name(node).to_owned()));
-        let sites =
-            (0..fleet.size()).filter(|node| extensions.sites && !fleet.hubs().contains(node)).collect();
+        let sites = (0..fleet.size()).filter(|node| scenario.sites && !fleet.hubs().contains(node)).collect();
         let secrets = Secrets::new(&names, sites, text(&sandbox.path("space-0/admin.pem")));
         let script = Rc::new(RefCell::new(Script::new(&sandbox.path(""))));
         let mut site = Self { fleet, secrets, script, binaries, sandbox, names, files: 0 };
@@ -88,7 +84,7 @@ impl<'a> Site<'a> {
         {
             site.promote(node).await?;
         }
-        site.fleet.use_scenario_links(scenario, extensions, seed);
+        site.fleet.use_scenario_links(scenario, seed);
         Ok(site)
     }
 

@@ -72,17 +72,19 @@ pub(super) async fn judge(
     // A fault has *fired* if it stopped a process or affected traffic. The schedule has recorded the first kind, and
     // the proxies have counted the second.
     lab.schedule.borrow_mut().fired.extend(lab.nodes.borrow().fleet.network().counts().fired.keys());
-    let (coverage, undecided) = lab.schedule.borrow_mut().judge(scenario, &lab.extensions);
+    let (coverage, undecided) = lab.schedule.borrow_mut().judge(scenario);
     let record = RunRecord { nodes, undecided, ..RunRecord::default() };
-    let full = journal.finish(record, coverage, |document, change| contents.dependencies(document, change));
-    let mut lines =
-        full.data.as_ref().map_or_else(Vec::new, |data| report::data::lines(&full, data, SUMMARY_ITEMS_MAX));
+    let record = journal.finish(record, coverage, |document, change| contents.dependencies(document, change));
+    let mut lines = record
+        .data
+        .as_ref()
+        .map_or_else(Vec::new, |data| report::data::lines(&record, data, SUMMARY_ITEMS_MAX));
     // A lab does not measure when writes arrive, and has no seeds.
     lines.retain(|(label, _)| ![report::data::STALE, report::data::LUCK].contains(label));
-    lines.extend(report::coverage::lines(&full, TABLES_LISTED_MAX));
+    lines.extend(report::coverage::lines(&record, TABLES_LISTED_MAX));
     lines.extend(ignored(scenario).map(|names| ("ignored", names)));
-    let warnings = full.warnings().to_vec();
-    let RunRecord { violations, undecided, .. } = full.record;
+    let warnings = record.warnings().to_vec();
+    let RunRecord { violations, undecided, .. } = record;
     let failed =
         violations.into_iter().map(|it| if it.name.starts_with(ASSERTION) { it.name } else { it.words });
     Ok(Judgement { lines, failed: failed.collect(), undecided, warnings })
@@ -90,6 +92,7 @@ pub(super) async fn judge(
 
 /// Names the parts of a scenario that a lab neither runs nor checks.
 fn ignored(scenario: &Scenario) -> Option<String> {
+    // This leaves out the limits on conflicts and lost disks, which are verbatim keys. A lab checks those.
     let expectations =
         toml::Table::try_from(&scenario.expect).unwrap_or_default().into_iter().map(|(name, _)| name);
     let names = Vec::from_iter(

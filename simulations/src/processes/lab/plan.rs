@@ -80,8 +80,7 @@ fn schedule(loaded: &Loaded) -> Result<Vec<(Time, Action)>, LabError> {
     if simulated.timings.virtual_us < scenario.end().0 {
         return Err(LabError::Failed("the simulated run, which schedules the faults, ended early".into()));
     }
-    let extensions = loaded.extensions().map_err(|error| LabError::Failed(error.to_string()))?;
-    let mut actions = timeline::plan(scenario, &extensions, &simulated);
+    let mut actions = timeline::plan(scenario, &simulated);
     actions.retain(|(_, action)| !matches!(action, Action::Write(_)));
     Ok(actions)
 }

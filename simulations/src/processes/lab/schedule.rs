@@ -11,7 +11,6 @@ use crate::processes::timeline::Action;
 use crate::record::coverage::Coverage;
 use crate::report::figures::time;
 use crate::scenario::Scenario;
-use crate::scenario::extensions::Extensions;
 use crate::world::queue::Time;
 
 pub(super) struct Schedule {
@@ -74,16 +73,16 @@ impl Schedule {
     }
 
     /// Returns what was played, and the reasons why that decides nothing.
-    pub(super) fn judge(&mut self, scenario: &Scenario, extensions: &Extensions) -> (Coverage, Vec<String>) {
+    pub(super) fn judge(&mut self, scenario: &Scenario) -> (Coverage, Vec<String>) {
         const ADVICE: &str = "make the command wait for it, or set optional = true";
         let played = self.played.finish(self.clock.now());
         let has_met_random = played
             .iter()
             .any(|(fault, period)| *fault >= scenario.faults.len() && period.from_us <= self.command_end);
-        let mut coverage = Coverage::new(scenario, extensions, played);
+        let mut coverage = Coverage::new(scenario, played);
         let mut undecided = Vec::new();
         for (index, fault) in
-            coverage.faults.iter().enumerate().filter(|(index, _)| !extensions.is_optional(*index))
+            coverage.faults.iter().enumerate().filter(|(index, _)| !scenario.is_optional(*index))
         {
             let name = format!("[[fault]] {} ({})", index + 1, fault.kind);
             let due = time(fault.declared_from_us);

@@ -27,7 +27,7 @@ impl Run<'_> {
                 .push(format!("erase {} did not happen: its node did not commit it", event + 1));
         }
         self.check_erasures_ended();
-        let Some(retention) = &self.extensions.retention else { return };
+        let Some(retention) = &self.scenario.retention else { return };
         let causes =
             Vec::from_iter((0..self.retention.archives.len()).map(|document| self.check_pruned(document)));
         if self.retention.prunes == 0 {
@@ -65,7 +65,7 @@ impl Run<'_> {
         let erasures = self.retention.archives.iter().flat_map(|archive| &archive.erasures);
         erasures.filter(|erasure| self.world.node(erasure.issuer).key == writer).any(|erasure| {
             let revocation = self
-                .extensions
+                .scenario
                 .revoke
                 .iter()
                 .find(|revoke| revoke.member.candidates(self.scenario) == [erasure.issuer]);
@@ -83,7 +83,7 @@ impl Run<'_> {
 
     /// Returns true if a revoking node has lost its disk since, and so perhaps the baseline that it refers to.
     fn has_lost_baseline_of_revocation(&self) -> bool {
-        let mut revocations = self.extensions.revoke.iter();
+        let mut revocations = self.scenario.revoke.iter();
         revocations
             .any(|revoke| self.has_lost_disk_since(revoke.by.candidates(self.scenario)[0], revoke.at.0))
     }
@@ -96,7 +96,7 @@ impl Run<'_> {
     }
 
     fn check_erasures_ended(&mut self) {
-        if self.extensions.erase.is_empty() || self.quiet_since() + ERASE_TIME > self.world.now() {
+        if self.scenario.erase.is_empty() || self.quiet_since() + ERASE_TIME > self.world.now() {
             return;
         }
         for node in self.sound() {
@@ -116,7 +116,7 @@ impl Run<'_> {
 
     /// Checks that no node still stores a document's old changes. Returns the cause if that cannot be expected.
     fn check_pruned(&mut self, document: usize) -> Option<&'static str> {
-        let retention = self.extensions.retention.as_ref()?;
+        let retention = self.scenario.retention.as_ref()?;
         let name = self.name_of(document);
         let space = self.space_id(name.as_str());
         let nodes = Vec::from_iter(self.sound().into_iter().filter(|node| self.replicates(*node, document)));
@@ -141,8 +141,8 @@ impl Run<'_> {
         // A change misses at most one mark. Each keeper waits half a period longer than the one before it.
         let periods = 3 * retention.period.0 + retention.period.0 / 2 * status.keepers.len() as Time;
         let absence =
-            if nodes.len() < self.plans.len() - self.extensions.revoke.len() { retention.grace.0 } else { 0 };
-        let handover = if self.extensions.commands.is_empty() { 0 } else { HANDOVER };
+            if nodes.len() < self.plans.len() - self.scenario.revoke.len() { retention.grace.0 } else { 0 };
+        let handover = if self.scenario.commands.is_empty() { 0 } else { HANDOVER };
         let archive = &self.retention.archives[document];
         let written = archive.changes.iter().map(|change| change.born).max().unwrap_or(0);
         let due = written.max(self.quiet_since()) + 2 * RECONNECT + handover.max(absence) + periods;

@@ -26,7 +26,7 @@ use crate::properties::retention::{
 use crate::report::figures;
 use crate::runner::fates::Fate;
 use crate::runner::run::Run;
-use crate::scenario::extensions::CommandKind;
+use crate::scenario::events::CommandKind;
 use crate::world::disk::rows_of;
 use crate::world::queue::{SECOND, Time};
 
@@ -193,7 +193,7 @@ impl Run<'_> {
 
     /// Checks an expiry that a keeper has just made.
     pub(super) fn check_expiry(&mut self, keeper: usize, document: usize, expiry: usize) {
-        let Some(age) = self.extensions.retention.as_ref().and_then(|retention| retention.expire) else {
+        let Some(age) = self.scenario.retention.as_ref().and_then(|retention| retention.expire) else {
             return;
         };
         let archive = &self.retention.archives[document];
@@ -328,9 +328,9 @@ impl Run<'_> {
     /// The time from which an edit may be overdue: the first revocation, write-off, change of keepers, lost disk, clone,
     /// or run of faults that may outlast the grace period. A very short grace period can end without any fault.
     fn in_touch_until(&self) -> Time {
-        let grace = self.extensions.retention.as_ref().map_or(Time::MAX, |retention| retention.grace.0);
+        let grace = self.scenario.retention.as_ref().map_or(Time::MAX, |retention| retention.grace.0);
         // Keepers also stop waiting for an ephemeral host once it counts as gone.
-        let wait = self.extensions.ephemeral.map_or(grace, |gone_after| gone_after.0.min(grace));
+        let wait = self.scenario.ephemeral.map_or(grace, |gone_after| gone_after.0.min(grace));
         let spans = self.faults.iter().flat_map(|fault| &fault.spans);
         let mut spans =
             Vec::from_iter(spans.map(|span| (span.from_us, span.to_us.saturating_add(RECONNECT))));
@@ -346,8 +346,8 @@ impl Run<'_> {
             .iter()
             .filter(|fault| ["wipe", "restore", "bit-rot", "clone"].contains(&fault.kind.name()));
         let destructive = destructive.flat_map(|fault| &fault.spans).map(|span| span.from_us);
-        let revocations = self.extensions.revoke.iter().map(|revoke| revoke.at.0);
-        let commands = self.extensions.commands.iter().filter(|command| match command.kind {
+        let revocations = self.scenario.revoke.iter().map(|revoke| revoke.at.0);
+        let commands = self.scenario.commands.iter().filter(|command| match command.kind {
             // A former keeper's prune can be withdrawn.
             CommandKind::SetKeepers { .. } => self.exceptions.has(Exception::WithdrawnPrune),
             CommandKind::WriteOff { .. } => self.exceptions.has(Exception::WrittenOff),
@@ -365,7 +365,7 @@ impl Run<'_> {
     fn check_overdue(&mut self, document: usize) {
         let archive = &self.retention.archives[document];
         let until = self.in_touch_until();
-        let erasures = self.extensions.erase.iter().filter(|erase| self.erased_document(erase) == document);
+        let erasures = self.scenario.erase.iter().filter(|erase| self.erased_document(erase) == document);
         let until = erasures.map(|erase| erase.at.0).fold(until, Time::min);
         let is_contested =
             |number: &usize| archive.past([*number]).iter().any(|below| archive.changes[*below].is_contested);

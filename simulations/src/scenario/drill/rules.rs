@@ -10,7 +10,6 @@
 use std::collections::BTreeSet;
 
 use super::{Kind, State, Step};
-use crate::scenario::extensions::Extensions;
 use crate::scenario::{Scenario, word};
 
 /// The fleet after some steps.
@@ -31,13 +30,13 @@ pub(crate) struct Rules {
 }
 
 impl Rules {
-    pub(crate) fn new(scenario: &Scenario, extensions: &Extensions) -> Self {
+    pub(crate) fn new(scenario: &Scenario) -> Self {
         let names = Vec::from_iter(scenario.nodes().into_iter().map(|node| node.name));
         Self {
             members: (0..names.len()).collect(),
             names,
-            behind_nat: extensions.behind_nat(scenario),
-            has_sites: extensions.sites,
+            behind_nat: scenario.behind_nat(),
+            has_sites: scenario.sites,
             done: BTreeSet::new(),
             isolated: Vec::new(),
             state: State::Apart,

@@ -2,7 +2,7 @@
 
 use super::network::LATENCY;
 use super::{BEHAVIOURS, NODES};
-use crate::scenario::shape::{Field, Shape, Variant, added, may, must};
+use crate::scenario::shape::{Field, Shape, Variant, may, must, verbatim};
 
 /// A non-zero fraction. With zero, the fault would never fire.
 const NONZERO_SHARE: Shape = Shape::Number(0.000_001, 1.0);
@@ -21,7 +21,7 @@ const FLAP: Shape = Shape::Table(&[
 const SHAPES: &[&str] = &["halves", "ways", "isolate", "bridge", "one-way", "non-transitive", "swizzle-clog"];
 
 const RATE: Field = must("rate", NONZERO_SHARE, "Fraction of frames, above 0 to 1.");
-const SIDES: Field = added(
+const SIDES: Field = verbatim(
     "sides",
     Shape::List(&Shape::Selector),
     "Affect only the links between these two sides, in place of `on`.",
@@ -40,7 +40,7 @@ pub(super) const FAULT: Shape = Shape::Tagged {
             "When it stops, or stops repeating; \"healed\" is the end of the duration.",
         ),
         may("on", Shape::Selector, "The affected nodes. Default all."),
-        added("optional", Shape::Flag, "The run may pass if this fault has no effect, or is cut short."),
+        verbatim("optional", Shape::Flag, "The run may pass if this fault has no effect, or is cut short."),
     ],
     variants: &KINDS,
 };

@@ -7,9 +7,8 @@ use starling_api::member::Nodes;
 use starling_crdt::id::DocumentName;
 
 use super::Lint;
-use crate::scenario::Span;
 use crate::scenario::application::{Assertion, When, Write};
-use crate::scenario::extensions::Extensions;
+use crate::scenario::{Scenario, Span};
 
 /// Maximum writes of all `[[write]]` tables in one run.
 const WRITES_MAX: usize = 100_000;
@@ -18,9 +17,9 @@ const CONFIRM_TIMEOUT_MAX: Span = Span::seconds(600);
 
 impl Lint<'_> {
     pub(super) fn application(&mut self) {
-        let extensions = self.extensions;
-        let application = &self.extensions.application;
-        let taken = crate::scenario::layout::spaces(self.scenario, extensions);
+        let scenario = self.scenario;
+        let application = &self.scenario.application;
+        let taken = crate::scenario::layout::spaces(self.scenario);
         let taken = || taken.iter().flat_map(|space| space.document_names()).flatten();
         let mut names = BTreeSet::new();
         for (index, data) in application.data.iter().enumerate() {
@@ -81,20 +80,20 @@ impl Lint<'_> {
                 self.complain(&["assert", &index, "name"], "another assertion has this name");
             }
         }
-        if extensions.bootstrap && extensions.expect.conflicts_max.is_some() {
+        if scenario.bootstrap && scenario.expect.conflicts_max.is_some() {
             self.complain(
                 &["expect", "conflicts_max"],
                 "a drill resolves its conflicts, so it cannot limit them",
             );
         }
-        if !application.is_empty() && extensions.bootstrap {
+        if !application.is_empty() && scenario.bootstrap {
             self.complain(&[], "a drill cannot have \"data\", \"write\" or \"assert\"");
         }
     }
 
     /// Checks the keys that erase or expire the scenario's own documents.
     fn forgotten(&mut self, own: &BTreeSet<DocumentName>, mut workload: impl Iterator<Item = DocumentName>) {
-        let Extensions { erase, retention, .. } = self.extensions;
+        let Scenario { erase, retention, .. } = self.scenario;
         for (index, event) in erase.iter().enumerate() {
             if event.doc.as_ref().is_some_and(|doc| own.iter().all(|name| name.as_str() != doc)) {
                 self.complain(

@@ -7,8 +7,7 @@ use starling_crdt::charter::{Label, Prefix};
 use starling_crdt::limits::SPACES_MAX;
 
 use super::Lint;
-use crate::scenario::extensions::Space;
-use crate::scenario::layout::{self, DOCUMENTS_MAX, NODE, SpacePlan};
+use crate::scenario::layout::{self, DOCUMENTS_MAX, NODE, Space, SpacePlan};
 use crate::scenario::{NODES_MAX, Role, Selector};
 
 /// Maximum further spaces in a fleet: two for each node of the largest one.
@@ -21,10 +20,10 @@ impl Lint<'_> {
     pub(super) fn spaces(&mut self) {
         let before = self.found.len();
         for (index, group) in self.scenario.groups.iter().enumerate() {
-            self.prefix(group.role, self.extensions.prefix(index), &["group", &index.to_string(), "prefix"]);
+            self.prefix(group.role, group.prefix.as_deref(), &["group", &index.to_string(), "prefix"]);
         }
         let mut count = 0;
-        for (index, space) in self.extensions.spaces.iter().enumerate() {
+        for (index, space) in self.scenario.spaces.iter().enumerate() {
             count += space.per.as_ref().map_or(1, |per| per.candidates(self.scenario).len());
             if count > FURTHER_SPACES_MAX {
                 let words = format!("a scenario can declare at most {FURTHER_SPACES_MAX} spaces");
@@ -34,13 +33,13 @@ impl Lint<'_> {
         }
         self.unsupported_with_prefixes();
         // The remaining checks expand the tables, and would only repeat the errors so far.
-        if self.found.len() == before && (count > 0 || self.extensions.has_prefixes()) {
-            let spaces = layout::spaces(self.scenario, self.extensions);
+        if self.found.len() == before && (count > 0 || self.scenario.has_prefixes()) {
+            let spaces = layout::spaces(self.scenario);
             self.layout_limits(&spaces);
             self.expanded_spaces(&spaces);
         } else if self.found.len() == before
-            && (0..self.scenario.groups.len()).any(|group| self.extensions.joins(group).is_some())
-            && let Some(shared) = layout::spaces(self.scenario, self.extensions).first()
+            && self.scenario.groups.iter().any(|group| group.joins.is_some())
+            && let Some(shared) = layout::spaces(self.scenario).first()
             && let Some((key, words)) = self.fault_of_space(shared, &[])
         {
             self.complain_of(shared, &[key], words);
@@ -102,15 +101,15 @@ impl Lint<'_> {
 
     /// Reports the features whose checks assume writers without a prefix.
     fn unsupported_with_prefixes(&mut self) {
-        let extensions = self.extensions;
+        let scenario = self.scenario;
         let rows: [(&[&str], bool); 5] = [
-            (&["retention"], extensions.retention.is_some()),
-            (&["erase"], !extensions.erase.is_empty()),
-            (&["equivocate"], !extensions.equivocate.is_empty()),
-            (&["workload", "races"], extensions.workload.races > 0),
-            (&["workload", "entries"], extensions.workload.entries > 0),
+            (&["retention"], scenario.retention.is_some()),
+            (&["erase"], !scenario.erase.is_empty()),
+            (&["equivocate"], !scenario.equivocate.is_empty()),
+            (&["workload", "races"], scenario.workload.races > 0),
+            (&["workload", "entries"], scenario.workload.entries > 0),
         ];
-        for (path, _) in rows.into_iter().filter(|(_, is_used)| *is_used && extensions.has_prefixes()) {
+        for (path, _) in rows.into_iter().filter(|(_, is_used)| *is_used && scenario.has_prefixes()) {
             self.complain(path, "this cannot be combined with a group's \"prefix\"");
         }
     }
@@ -134,7 +133,7 @@ impl Lint<'_> {
     /// Reports the first faulty space of each table, since its other spaces usually have the same fault.
     fn expanded_spaces(&mut self, spaces: &[SpacePlan]) {
         let one = |selector: &Selector| selector.candidates(self.scenario).first().copied();
-        let revocations = self.extensions.revoke.iter();
+        let revocations = self.scenario.revoke.iter();
         let revocations: Vec<_> =
             revocations.filter_map(|event| one(&event.by).zip(one(&event.member))).collect();
         let mut names = BTreeSet::new();
@@ -181,7 +180,7 @@ impl Lint<'_> {
         };
         if let Err(error) = Label::new(name.as_str()) {
             Some(("name", format!("{name:?} is an invalid name: {error}")))
-        } else if matches!(self.extensions.workload.confirm, Some(Nodes::AtLeast(count)) if count as usize > others)
+        } else if matches!(self.scenario.workload.confirm, Some(Nodes::AtLeast(count)) if count as usize > others)
         {
             Some((
                 "members",

@@ -58,7 +58,7 @@ impl Lint<'_> {
     }
 
     fn confirm(&mut self) {
-        let workload = &self.extensions.workload;
+        let workload = &self.scenario.workload;
         let others = self.scenario.nodes().len().saturating_sub(1);
         match workload.confirm {
             Some(Nodes::AtLeast(count)) if count as usize > others => {
