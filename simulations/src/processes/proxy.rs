@@ -144,7 +144,7 @@ impl Network {
         let mut state = self.state.borrow_mut();
         state.find_owners();
         if state.owners.keys().any(|(local, remote)| state.owners.contains_key(&(*remote, *local))) {
-            state.fail(&"two nodes connected directly (release 0.1.0 reveals its listen address), so faults miss them");
+            state.fail(&"two nodes connected directly, so faults miss them");
         }
     }
 

@@ -22,7 +22,7 @@ pub(crate) const EXCLUDED: u32 = 28;
 pub(crate) const FOLLOWED: u32 = 37;
 pub(crate) const REPAIRED: u32 = 38;
 
-/// Warnings that tell an operator about hidden changes, in any release.
+/// Warnings that tell an operator about hidden changes.
 const HIDING_WARNINGS: [&str; 4] = ["hidden-changes", "quarantine", "fork", "revoked"];
 /// Warnings that tell an operator about a struck revocation or membership.
 const REVERSAL_WARNINGS: [&str; 2] = ["struck", "revoked"];

@@ -196,7 +196,7 @@ impl Kind {
             && !self.forgets()
     }
 
-    /// Returns true if the action decides which history the fleet drops, which needs the current release on every host.
+    /// Returns true if the action decides which history the fleet drops.
     pub(crate) fn forgets(self) -> bool {
         matches!(self, Self::Retain | Self::Expire | Self::RetentionOff | Self::Erase)
     }

@@ -31,7 +31,7 @@ pub(super) async fn revoke_stolen(
     }
     if has_sites {
         command.push("--all-spaces");
-    } else if site.offers(by, &["revoke"], "--close-invites").await? {
+    } else {
         command.push("--close-invites");
     }
     let Some(output) = agreement.amend(site, (by, SHARED), &command, Needs::Sync).await? else {
@@ -123,9 +123,7 @@ pub(super) async fn supply(
         let is_alone = !site.secrets.has_sites() && !agreement.roster.keys.contains_key(&on);
         match site.secrets.current.get(&slot).cloned() {
             Some(secret) if !agreement.roster.closed.contains_key(&secret.invite) => continue,
-            Some(old) if is_alone && site.offers(on, &["space", "bootstrap"], "--from").await? => {
-                issue(site, agreement, (on, slot), &["--from", &old.file]).await?
-            }
+            Some(old) if is_alone => issue(site, agreement, (on, slot), &["--from", &old.file]).await?,
             _ => issue(site, agreement, (by, slot), &[]).await?,
         };
         has_issued = true;

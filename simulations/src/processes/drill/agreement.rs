@@ -162,17 +162,13 @@ impl Agreement {
         matches!(self.state(node), Some(State::Restored | State::Empty))
     }
 
-    /// Returns true if no fault or older release excuses a host's failed wait for all members. An older member that is
-    /// not the host's neighbour confirms only an equal copy.
+    /// Returns true if no fault excuses a host's failed wait for all members.
     pub(super) fn must_confirm(&self, site: &Site<'_>, host: usize) -> bool {
         let is_hub = |node: &usize| site.fleet.hubs().contains(node);
-        let can_answer =
-            |node: &usize| !site.is_old(*node) || (*node != host && (is_hub(node) || is_hub(&host)));
         self.partition.is_none()
             && self.now() >= self.ledger.borrow().healed
             && self.roster.keys.contains_key(&host)
             && self.roster.keys.keys().any(is_hub)
-            && self.roster.keys.keys().all(can_answer)
     }
 
     pub(super) fn now(&self) -> Time {

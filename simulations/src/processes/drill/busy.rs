@@ -76,9 +76,6 @@ pub(super) async fn await_revocation(
     by: usize,
     key: &str,
 ) -> Result<(), Halt> {
-    if site.is_old(by) {
-        return Ok(());
-    }
     let output = wait(site, agreement, by).await?;
     let waited: Waited = serde_json::from_str(output.stdout.lines().next().unwrap_or_default())
         .map_err(|error| Halt::stuck(by, format!("`starling wait` printed no result: {error}")))?;

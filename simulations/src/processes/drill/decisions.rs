@@ -31,7 +31,7 @@ use crate::properties::retention::NO_RESURRECTION;
 use crate::world::chance::Draws;
 use crate::world::queue::{SECOND, Time};
 
-/// A quarantine that stays the same for this long waits for a person. Release 0.4.0 writes edits 3 s after a sync.
+/// A quarantine that stays the same for this long waits for a person.
 const QUIET: Time = 6 * SECOND;
 
 /// A space once its members have done all that they do by themselves.

@@ -19,9 +19,6 @@ use crate::scenario::drill::Step;
 /// The host writes and stops, returns and is killed. It is revoked at the end, because a member may be rolled back.
 pub(super) async fn visit(site: &mut Site<'_>, agreement: &Agreement, step: Step) -> Result<(), Halt> {
     let members = Vec::from_iter(agreement.roster.keys.keys().copied());
-    if members.iter().any(|node| site.is_old(*node)) {
-        return Ok(());
-    }
     let Some(worker) = prepare(site, agreement, step.by).await? else { return Ok(()) };
     let name = format!("worker/{}", step.choice);
     let mut key = String::new();

@@ -124,7 +124,7 @@ pub(super) async fn undo_author(site: &Site<'_>, agreement: &Agreement, step: St
 
 /// Applies a directory. If that succeeds, every member must already show it, on either side of a partition.
 pub(super) async fn apply(site: &mut Site<'_>, agreement: &Agreement, step: Step) -> Result<(), Halt> {
-    if site.is_old(step.on) || agreement.is_unaware(step.on) {
+    if agreement.is_unaware(step.on) {
         return Ok(());
     }
     let directory = site.unused_path("applied");
@@ -150,28 +150,25 @@ pub(super) async fn apply(site: &mut Site<'_>, agreement: &Agreement, step: Step
 
 /// Writes off a member that is running, which must last only until it is heard from.
 pub(super) async fn write_off(site: &Site<'_>, agreement: &Agreement, step: Step) -> Result<(), Halt> {
-    if site.offers(step.by, &["dismiss"], "--member").await? {
-        let key = &agreement.roster.keys[&step.on];
-        if agreement.side(step.on) != agreement.side(step.by) {
-            let is_missed = async || {
-                let members = site.fleet.client(step.by).members(crate::processes::SPACE).await;
-                members.is_ok_and(|all| {
-                    all.items.iter().all(|it| it.key != *key || it.state != MemberState::Alive)
-                })
-            };
-            agreement.until(step.by, "shows a member that is cut off as alive", is_missed).await?;
-        }
-        let output = site
-            .attempt_in(
-                step.by,
-                SHARED,
-                &["dismiss", "members-away", "--member", key, "--admin-key", &site.secrets.admin_key],
-            )
-            .await?;
-        // A member that is alive is refused, and an old copy may know neither it nor the admin key.
-        if output.succeeded_or(&[Exit::Precondition, Exit::NotFound, Exit::NotAllowed])?.is_success() {
-            agreement.count_action(Kind::WriteOff);
-        }
+    let key = &agreement.roster.keys[&step.on];
+    if agreement.side(step.on) != agreement.side(step.by) {
+        let is_missed = async || {
+            let members = site.fleet.client(step.by).members(crate::processes::SPACE).await;
+            members
+                .is_ok_and(|all| all.items.iter().all(|it| it.key != *key || it.state != MemberState::Alive))
+        };
+        agreement.until(step.by, "shows a member that is cut off as alive", is_missed).await?;
+    }
+    let output = site
+        .attempt_in(
+            step.by,
+            SHARED,
+            &["dismiss", "members-away", "--member", key, "--admin-key", &site.secrets.admin_key],
+        )
+        .await?;
+    // A member that is alive is refused, and an old copy may know neither it nor the admin key.
+    if output.succeeded_or(&[Exit::Precondition, Exit::NotFound, Exit::NotAllowed])?.is_success() {
+        agreement.count_action(Kind::WriteOff);
     }
     Ok(())
 }

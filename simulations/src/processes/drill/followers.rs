@@ -106,7 +106,7 @@ impl Followers {
     fn keep_sync_running(&mut self, site: &Site<'_>, hosts: &[usize]) -> Result<(), Halt> {
         // As under a service manager, `sync` starts again if it exits.
         let is_running = self.sync.as_mut().is_some_and(|sync| matches!(sync.try_wait(), Ok(None)));
-        if !is_running && hosts.contains(&SYNC_HOST) && !site.is_old(SYNC_HOST) {
+        if !is_running && hosts.contains(&SYNC_HOST) {
             let sync = ["sync", DATA, "--to", &self.directory, "--settle", "20ms", "--space", SPACE];
             self.sync = Some(site.spawn(SYNC_HOST, &sync)?);
         }

@@ -220,13 +220,9 @@ impl<'a> Hosts<'a> {
     }
 
     /// Checks that a restored host that is cut off does not report that it has synced.
-    pub(super) async fn check_waits(&self, on: usize, saved: &Saved) -> Result<(), Halt> {
-        // A release without `dismiss` does not claim to know that it was restored.
-        if self.site.offers(on, &["dismiss"], "").await? {
-            let is_synced = self.reports_synced(on).await;
-            self.check_current(on, saved, is_synced.then_some("reported that it had synced"));
-        }
-        Ok(())
+    pub(super) async fn check_waits(&self, on: usize, saved: &Saved) {
+        let is_synced = self.reports_synced(on).await;
+        self.check_current(on, saved, is_synced.then_some("reported that it had synced"));
     }
 
     /// Restores a backup or rolls back to a copy. If its key has been rotated since, the host must be replaced.
@@ -253,7 +249,7 @@ impl<'a> Hosts<'a> {
         let cut = self.site.disconnect(Hearing::Alone, &[vec![on]]);
         self.site.start(on).await?;
         if step.kind == Kind::Restore {
-            self.check_waits(on, &saved).await?;
+            self.check_waits(on, &saved).await;
         }
         self.site.reconnect(cut);
         if saved.key.as_ref() != self.agreement.roster.keys.get(&on) {

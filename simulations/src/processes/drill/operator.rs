@@ -361,7 +361,7 @@ impl<'a> Operator<'a> {
             hosts.site.start(on).await?;
         }
         if let Some(backup) = &backup {
-            hosts.check_waits(on, backup).await?;
+            hosts.check_waits(on, backup).await;
         } else if state == State::Empty {
             hosts.agreement.roster.replace(on, Some(hosts.site.key(on).await?));
         } else if !hosts.agreement.briefly(async || hosts.site.is_ready(on).await).await {

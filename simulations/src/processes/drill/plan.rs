@@ -89,7 +89,6 @@ fn add_upgrade(steps: &mut Vec<Step>, node: usize, scenario: &Scenario, draws: &
     let needs_it = |step: &&Step| {
         step.on == node && !matches!(step.kind, Kind::Backup | Kind::Copy)
             || step.by == node && step.kind.uses_member()
-            || step.kind.forgets()
     };
     let at = Span(draws.below(steps.iter().find(needs_it).map_or(scenario.duration, |step| step.at).0));
     let step = Step { is_drawn: true, ..Step::new(Kind::Upgrade, at, node) };

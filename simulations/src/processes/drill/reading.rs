@@ -158,8 +158,7 @@ pub(super) async fn history_during<T>(
     };
     // The last read is awaited too, so that one which hangs is a finding.
     let reading = async {
-        let current = hosts.iter().filter(|host| !site.is_old(**host));
-        for &host in current.cycle().take_while(|_| !is_done.get()) {
+        for &host in hosts.iter().cycle().take_while(|_| !is_done.get()) {
             let page = site
                 .fleet
                 .client(host)

@@ -2,8 +2,7 @@
 //!
 //! The simulated operator pastes each warning's command, and then takes the step that the manual names.
 //!
-//! Hosts that still run the earlier release (`is_old`) are exempt. The *roster* is the expected membership, and side 0
-//! has all members unless there is a partition.
+//! The *roster* is the expected membership, and side 0 has all members unless there is a partition.
 
 use starling_api::ExitCode as Exit;
 use starling_api::status::Warning;
@@ -21,8 +20,7 @@ use crate::properties::Finding;
 use crate::properties::recovery::REPAIRED;
 
 /// Warnings about the machine that runs the drill, or about an upgrade that is not finished.
-const EXPECTED: [&str; 7] =
-    ["rules-ignored", "no-room", "low-room", "low-memory", "clock-unset", "versions", "old-version"];
+const EXPECTED: [&str; 6] = ["no-room", "low-room", "low-memory", "clock-unset", "versions", "old-version"];
 /// Warnings that a restart clears. Most report an event of the last ten minutes.
 const UNTIL_RESTART: [&str; 7] =
     ["erase-pending", "same-identity", "turned-away", "cannot-sync", "slow-peer", "slow-watch", "busy"];
@@ -34,7 +32,7 @@ const EXIT_DENIED: i32 = 4;
 
 /// Pastes the command of each warning on each member. Adds only the flags that a refusal asks for.
 pub(super) async fn paste_all(site: &Site<'_>, agreement: &Agreement) -> Result<(), Halt> {
-    for &node in agreement.roster.keys.keys().filter(|node| !site.is_old(**node)) {
+    for &node in agreement.roster.keys.keys() {
         for warning in site.full_warnings(node).await {
             paste(site, agreement, node, &warning).await?;
         }
@@ -129,7 +127,7 @@ pub(super) async fn resolve_all(
     space: usize,
 ) -> Result<(), Halt> {
     let hosts = agreement.hosts(site, space, 0);
-    let Some(&host) = hosts.iter().find(|host| !site.is_old(**host)) else { return Ok(()) };
+    let Some(&host) = hosts.first() else { return Ok(()) };
     let client = site.fleet.client(host);
     let name = &site.secrets.spaces[space].name;
     let listing = reading::list(site, host, space, "").await?;
@@ -161,7 +159,7 @@ pub(super) async fn clear(
     let since = agreement.now();
     loop {
         let mut left = Vec::new();
-        for &node in agreement.roster.keys.keys().filter(|node| !site.is_old(**node)).collect::<Vec<_>>() {
+        for &node in agreement.roster.keys.keys().collect::<Vec<_>>() {
             let mut warnings = site.full_warnings(node).await;
             warnings.retain(|warning| !EXPECTED.contains(&warning.code.as_str()));
             for warning in &warnings {

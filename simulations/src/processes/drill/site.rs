@@ -228,10 +228,8 @@ impl<'a> Site<'a> {
             .map_err(|error| ProcessError::Spawn { binary: self.fleet.binary(node).to_owned(), error })?;
         let [stdout, stderr] =
             [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-        if !arguments.contains(&"--help") {
-            self.sandbox
-                .log_operator(&format!("{}$ starling {line}\n{stdout}{stderr}", self.fleet.name(node)))?;
-        }
+        self.sandbox
+            .log_operator(&format!("{}$ starling {line}\n{stdout}{stderr}", self.fleet.name(node)))?;
         self.script.borrow_mut().resume();
         Ok(Output {
             code: output.status.code(),
@@ -259,12 +257,6 @@ impl<'a> Site<'a> {
         };
         self.script.borrow_mut().capture(&value, &format!("field {}", quote(&format!(".{path}"))));
         Ok(value)
-    }
-
-    /// Returns true if the host's release has this command, and its help mentions `word`.
-    pub(super) async fn offers(&self, node: usize, command: &[&str], word: &str) -> Result<bool, Halt> {
-        let help = self.execute(node, self.command(node), &[command, &["--help"]].concat()).await?;
-        Ok(help.is_success() && help.stdout.contains(word))
     }
 
     /// Returns a time that is later than every change so far, and earlier than the next.
@@ -371,7 +363,7 @@ impl<'a> Site<'a> {
     }
 
     /// Returns true if a host still runs the earlier release.
-    pub(super) fn is_old(&self, node: usize) -> bool {
+    fn is_old(&self, node: usize) -> bool {
         self.fleet.binary(node) != self.binaries.new
     }
 

@@ -31,18 +31,11 @@ const TRANSFERS_MIN: i64 = 5;
 /// Every member must show each transfer once, including the interrupted one, which is retried.
 pub(super) async fn run(site: &mut Site<'_>, agreement: &Agreement) -> Result<(), Halt> {
     let hosts = agreement.hosts(site, SHARED, 0);
-    let Some(&host) = hosts.iter().find(|host| !site.is_old(**host)) else { return Ok(()) };
-    // The binary under test may itself be an earlier release.
-    if !site.offers(host, &["batch"], "--atomic").await? {
-        return Ok(());
-    }
-    let has_states = site.offers(host, &["sql"], "--hold").await?;
+    let Some(&host) = hosts.first() else { return Ok(()) };
     site.run_in(host, SHARED, &["put", ".starling-rules", RULES]).await?;
     let client = site.fleet.client(host);
-    let reader = hosts.iter().copied().find(|other| *other != host && !site.is_old(*other));
-    let reader = reader
-        .filter(|_| has_states)
-        .map(|reader| (reader, spawn_local(wrong_total(site.fleet.client(reader)))));
+    let reader = hosts.iter().copied().find(|other| *other != host);
+    let reader = reader.map(|reader| (reader, spawn_local(wrong_total(site.fleet.client(reader)))));
     let stored = Cell::new(0);
     let transfers = async {
         while transfer(&client, stored.get(), 1).await.is_ok() {
