@@ -74,7 +74,6 @@ pub const PREFIX_BYTES_MAX: usize = DOCUMENT_NAME_BYTES_MAX;
 pub const FOUNDERS_MAX: usize = 64;
 
 /// Longest gossip payload, in bytes, encryption included. Larger deltas are announced and fetched.
-/// gossipsub errors on frames near its own limit, which the shell sets 16 KiB above this one.
 pub const GOSSIP_BYTES_MAX: usize = 48 * 1024;
 /// Longest sync message, in bytes: one chunk of deltas, or one page of a list.
 #[doc(alias = "sync")]

@@ -1,7 +1,8 @@
 //! Gossip encryption: secret topic names and encrypted payloads.
 //!
-//! gossipsub delivers to any subscriber, so the topic name is a keyed hash of the space, and every payload is encrypted
-//! under the space's *epoch key*, a shared key that every removal of a member replaces.
+//! A removed member still gets gossip from the nodes that have not yet learnt of its removal. So every payload is
+//! encrypted under the space's *epoch key*, a shared key that every removal of a member replaces. The topic name is a
+//! keyed hash of the space.
 //!
 //! Encryption is deterministic, so that gossip recognises a repeated delta by its hash. [`open`] accepts no other
 //! ciphertext for a plaintext, so a key holder cannot flood the network with variants of one payload. Observers can see

@@ -52,8 +52,7 @@ pub const NAME_BYTES_MAX: usize = starling_crdt::limits::LABEL_BYTES_MAX;
 
 /// Default log filter. It quietens libp2p, which logs internal details at `info` and whose Kademlia warns at every
 /// start without peers.
-pub const LOG_LEVEL_DEFAULT: &str =
-    "info,libp2p_gossipsub=error,libp2p_kad=error,libp2p_mdns=warn,libp2p_swarm=warn";
+pub const LOG_LEVEL_DEFAULT: &str = "info,libp2p_kad=error,libp2p_mdns=warn,libp2p_swarm=warn";
 
 /// Default memory budget for built documents.
 pub const DOCUMENTS_MEMORY_DEFAULT: ByteSize = ByteSize::of(DOCUMENTS_BYTES_MAX as u64);

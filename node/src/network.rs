@@ -8,9 +8,9 @@
 //!   anti-entropy recovers them. *Essential* events, such as connection changes and the results of commands, are queued
 //!   in order instead. If too many are queued, the swarm pauses.
 //! - Gossip is forwarded only after the driver's [`Verdict`].
-//! - A publish goes to every subscribed neighbour as soon as the task reads it, with no timer.
-//!   `network/gossip/routing.rs` says which protocol carries it, and the core's router which neighbours get only its ID
-//!   when it is forwarded.
+//! - Gossip is sent only to the members of its space (`network/gossip/routing.rs`).
+//! - A publish goes out as soon as the task reads it, with no timer. The core's router decides which neighbours get only
+//!   its ID.
 //!
 //! The core decides which peers to dial, keep or drop, and interprets messages.
 //!
@@ -153,8 +153,6 @@ pub(crate) struct Link {
     /// True also on a metered node.
     pub(crate) is_leaf: bool,
     pub(crate) is_metered: bool,
-    /// Gossips as release 0.4 does. Only tests set it.
-    pub(crate) lacks_push_streams: bool,
     pub(crate) diagnostics: Diagnostics,
 }
 

@@ -164,11 +164,7 @@ impl Intake {
                 self.inbox.push_unchecked(starling_crdt::replica::Event::GossipDropped(*peer));
                 None
             }
-            Event::Follows { .. }
-            | Event::Unfollows { .. }
-            | Event::Gossip { .. }
-            | Event::Request { .. }
-            | Event::Response { .. } => None,
+            Event::Gossip { .. } | Event::Request { .. } | Event::Response { .. } => None,
         }
     }
 

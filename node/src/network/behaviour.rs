@@ -12,13 +12,12 @@ use super::connections::mdns::start_mdns;
 use super::directory::{NonDiallingKademlia, directory};
 use super::gossip::direct_only::DirectOnly;
 use super::gossip::push::{PUSH_PROTOCOL, PushStreams};
-use super::gossip::{Gossip, SubscribedTopics, gossip};
 use super::limits::{EXCHANGE_STREAMS_MAX, REQUEST_TIME_MAX, REQUEST_TIMEOUT};
 use super::liveness::pings::{METERED_PROTOCOL, Pings};
 use super::members::Members;
 use super::nat::Nat;
 use super::sync::framing::{DEFLATE_PROTOCOL, EXCHANGE_PROTOCOL, FrameCodec};
-use super::{Link, NetworkConfig, NetworkError};
+use super::{Link, NetworkConfig};
 
 /// The protocol version sent in identify. A peer that sends another is not a Starling node.
 pub(crate) const PROTOCOL: &str = "/starling/0";
@@ -30,9 +29,9 @@ const METERED_IDENTIFY_INTERVAL: std::time::Duration = std::time::Duration::from
 pub(crate) struct Protocols {
     pub(crate) blocked: allow_block_list::Behaviour<BlockedPeers>,
     pub(crate) limiter: ConnectionLimiter,
-    pub(crate) gossip: DirectOnly<Gossip>,
+    /// Only for 0.8.0: receives on [`PUSH_PROTOCOL`].
     pub(crate) push: DirectOnly<request_response::Behaviour<FrameCodec>>,
-    pub(crate) push_streams: DirectOnly<Toggle<PushStreams>>,
+    pub(crate) push_streams: DirectOnly<PushStreams>,
     pub(crate) exchange: request_response::Behaviour<FrameCodec>,
     pub(crate) identify: identify::Behaviour,
     pub(crate) ping: Pings,
@@ -48,10 +47,9 @@ impl Protocols {
         keypair: &Keypair,
         config: &NetworkConfig,
         link: &Link,
-        subscribed: SubscribedTopics,
         members: Members,
         nat: Nat,
-    ) -> Result<Self, NetworkError> {
+    ) -> Self {
         let mut identify = identify::Config::new(PROTOCOL.to_owned(), keypair.public())
             .with_agent_version(super::connections::duplicate_keys::with_instance(&config.agent))
             .with_hide_listen_addrs(true)
@@ -63,15 +61,14 @@ impl Protocols {
         let announced = announced.map(|protocol| (protocol, ProtocolSupport::Inbound));
         let exchange = request_response::Config::default().with_max_concurrent_streams(EXCHANGE_STREAMS_MAX);
         let mdns = config.mdns.then(|| start_mdns(mdns::Config::default(), keypair.public().to_peer_id()));
-        Ok(Self {
+        Self {
             blocked: allow_block_list::Behaviour::default(),
             limiter: ConnectionLimiter::new(&config.connections, keypair.public().to_peer_id(), members),
-            gossip: DirectOnly::new(gossip(subscribed, config.patience)?),
             push: DirectOnly::new(request_response::Behaviour::new(
-                [(PUSH_PROTOCOL, ProtocolSupport::Full)],
+                [(PUSH_PROTOCOL, ProtocolSupport::Inbound)],
                 exchange.clone().with_request_timeout(REQUEST_TIMEOUT),
             )),
-            push_streams: DirectOnly::new((!link.lacks_push_streams).then(PushStreams::default).into()),
+            push_streams: DirectOnly::new(PushStreams::default()),
             nat,
             exchange: request_response::Behaviour::new(
                 announced.chain([(EXCHANGE_PROTOCOL, ProtocolSupport::Full)]),
@@ -82,6 +79,6 @@ impl Protocols {
             mdns: mdns.flatten().into(),
             mdns_v6: None.into(),
             directory: directory(keypair.public().to_peer_id(), !config.listen.is_empty() && !link.is_leaf),
-        })
+        }
     }
 }

@@ -20,7 +20,6 @@ pub struct MessageToken {
     pub(crate) from: AuthorKey,
     /// Kept for forwarding.
     pub(crate) message: Message,
-    pub(crate) is_pushed: bool,
     /// The neighbours to which it is not pushed on.
     pub(crate) withheld_from: Vec<AuthorKey>,
 }
@@ -29,37 +28,32 @@ pub struct MessageToken {
 impl MessageToken {
     /// A dummy token, for tests of code that only passes tokens on.
     pub(crate) fn of(from: AuthorKey, id: Vec<u8>) -> Self {
-        Self {
-            from,
-            message: super::gossip::flooded(Topic([0; 32]), &id),
-            is_pushed: false,
-            withheld_from: Vec::new(),
-        }
+        Self { from, message: super::gossip::flooded(Topic([0; 32]), &id), withheld_from: Vec::new() }
     }
 }
 
 /// A command for the network task.
 #[derive(Debug)]
 pub enum Command {
-    /// Subscribes to a topic. gossipsub carries at most 100.
+    /// Starts delivering the messages of a topic. Peers are not told.
     Subscribe {
         /// The topic.
         topic: Topic,
     },
-    /// Unsubscribes from a topic.
+    /// Stops delivering the messages of a topic.
     Unsubscribe {
         /// The topic.
         topic: Topic,
     },
-    /// Publishes a payload to a topic's subscribers. A duplicate payload or a topic without subscribers is not an
-    /// error. A full send queue is reported as [`super::Event::SlowPeer`].
+    /// Publishes a payload to the connected members of a topic's space. A duplicate payload or a lack of recipients is
+    /// not an error. A full send queue is reported as [`super::Event::SlowPeer`].
     Publish {
         /// The topic.
         topic: Topic,
         /// At most `GOSSIP_BYTES_MAX` bytes.
         payload: Vec<u8>,
     },
-    /// Reports a message's validation result. It has no effect after about five seconds.
+    /// Reports a message's validation result.
     Verdict {
         /// The message.
         message: MessageToken,

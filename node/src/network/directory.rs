@@ -1,7 +1,7 @@
 //! The peer directory, through which members find each other via any node that both can reach, even a non-member.
 //!
-//! It is a Kademlia DHT with its own protocol name. A node registers under a hash of each subscribed topic (the topic
-//! itself is keyed by the space). It looks up the other subscribers while few of them are neighbours. Results are only
+//! It is a Kademlia DHT with its own protocol name. A node registers under a hash of each listed topic (the topic
+//! itself is keyed by the space). It looks up the other members while few of them are neighbours. Results are only
 //! candidate addresses: the peer still has to authenticate, and membership is checked as usual.
 //!
 //! The directory stores only registrations, with a per-peer limit and an expiry. It queries only neighbours. A node
@@ -51,8 +51,8 @@ pub(crate) fn directory(local: PeerId, listens: bool) -> NonDiallingKademlia {
     NonDiallingKademlia(directory)
 }
 
-/// The record key under which subscribers of `topic` register. It is a hash of the topic, although gossip reveals the
-/// topic anyway.
+/// The record key under which members of `topic` register. It is a hash, so that a node outside the space does not
+/// learn the topic.
 pub(crate) fn record_key(topic: &Topic) -> RecordKey {
     let mut hash = Sha256::new();
     hash.update(b"starling/directory");

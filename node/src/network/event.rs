@@ -215,21 +215,6 @@ pub enum Event {
         /// The source of the addresses.
         how: Discovery,
     },
-    /// A peer subscribed to a topic, so later publishes reach it. Also reported for topics to which this node is not
-    /// subscribed. May be dropped under load.
-    Follows {
-        /// The peer.
-        peer: AuthorKey,
-        /// The topic.
-        topic: Topic,
-    },
-    /// A peer unsubscribed from a topic. May be dropped under load.
-    Unfollows {
-        /// The peer.
-        peer: AuthorKey,
-        /// The topic.
-        topic: Topic,
-    },
     /// Messages to a peer were dropped because it reads too slowly. May be dropped under load.
     SlowPeer {
         /// The peer.

@@ -126,13 +126,13 @@ impl NetworkHandle {
         self.commands.send(queued).map_err(|_| SendError::Stopped)
     }
 
-    /// Sets the members of this node's spaces. They get all gossip and may use this node as a relay.
+    /// Sets the members of this node's spaces. They may use this node as a relay.
     pub fn set_members(&self, members: &[AuthorKey]) {
         self.members.replace(members);
     }
 
-    /// Sets the members of each space. From the first call on, a topic is announced only where that reveals nothing.
-    pub(crate) fn set_topic_members(&self, members: TopicMembers) {
+    /// Sets the members of each space. Only they are sent its gossip.
+    pub fn set_topic_members(&self, members: TopicMembers) {
         self.members.replace_by_topic(members);
     }
 

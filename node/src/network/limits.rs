@@ -28,31 +28,13 @@ pub(crate) const GOSSIP_PENDING_RESERVED: usize = INBOX_INPUTS_MAX / 16;
 /// A topic may use the reserved quota while the peer has fewer pending messages on it than this. The value exceeds what
 /// a person writes by hand while a flood drains.
 pub(crate) const GOSSIP_PENDING_QUIET_TOPIC_MAX: usize = 64;
-/// Maximum subscribed topics. gossipsub's default filter makes peers reject a longer list.
+/// Maximum topics that one node registers in the directory. Further ones are not listed, and not stored for a peer.
 pub(crate) const TOPICS_MAX: usize = 100;
-/// Maximum messages in gossipsub's send queue for one peer: the burst of two full steps. Beyond it messages are dropped
-/// and the peer is reported as slow.
-///
-/// gossipsub does not bound the queue's bytes. A full queue holds about 1 MB of typical writes, or 96 MiB of
-/// maximum-size messages. A shorter queue would also lose more of each burst to fast peers, and anti-entropy may take
-/// half a minute to notice.
-pub(crate) const GOSSIP_QUEUE_MESSAGES_MAX: usize = 2_048;
-/// Maximum message IDs in one IHAVE or IWANT. gossipsub's default of 5,000 makes a frame that the receiver rejects.
-pub(crate) const GOSSIP_CONTROL_IDS_MAX: usize = 400;
-/// Maximum bytes of control data in one received frame. A larger frame breaks the stream.
-pub(crate) const GOSSIP_CONTROL_BYTES_MAX: usize = 16 * 1024;
-// An ID takes 32 bytes plus 2 of framing. The topic and frame take less than 256.
-const _: () = assert!(GOSSIP_CONTROL_IDS_MAX * 34 + 256 <= GOSSIP_CONTROL_BYTES_MAX);
-// The initial subscription list must fit too, at 64 hex digits plus framing per topic.
-
-const _: () = assert!(TOPICS_MAX * 80 <= GOSSIP_CONTROL_BYTES_MAX);
 
 /// Maximum bytes of pushed gossip queued for one peer and priority: the heartbeats of all spaces, twice. Beyond it messages are
 /// dropped and the peer is reported as slow.
 pub(crate) const PUSH_QUEUE_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Size at which a push takes no further message. A link of 50 kbit/s sends it within [`REQUEST_TIMEOUT`].
-pub(crate) const PUSH_BATCH_BYTES: usize = 64 * 1024;
-/// The same on a stream, where a batch costs no round trip. Urgent packets wait behind one batch.
+/// Size at which a batch takes no further packet. Urgent packets wait behind one batch.
 pub(crate) const PUSH_STREAM_BATCH_BYTES: usize = 16 * 1024;
 /// Bulk data that stays queued for this long shows a slow link.
 pub(crate) const PUSH_BULK_DELAY_MAX: Duration = Duration::from_secs(2);
@@ -62,7 +44,7 @@ pub(crate) const PUSH_URGENT_DELAY_MAX: Duration = Duration::from_secs(30);
 /// compressed and does not delay confirmations.
 pub(crate) const PUSH_SLOW_BACKLOG_BYTES_MAX: usize = 16 * 1024;
 /// Maximum size of a batch on a stream, which allows for the largest last message. A larger one closes the stream.
-pub(crate) const PUSH_BATCH_BYTES_MAX: usize = 2 * PUSH_BATCH_BYTES;
+pub(crate) const PUSH_BATCH_BYTES_MAX: usize = 128 * 1024;
 
 /// Maximum outbound requests in flight to one peer. Further requests fail as busy.
 pub(crate) const OUTBOUND_REQUESTS_PER_PEER_MAX: usize =
@@ -85,10 +67,10 @@ pub(crate) const REQUEST_BYTES_PER_CONNECTION_MAX: usize = 2 * EXCHANGE_FRAME_BY
 /// requests cannot starve this node's anti-entropy.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 128 * 1024 * 1024;
 const _: () = assert!(REQUEST_BYTES_MAX > 16 * EXCHANGE_FRAME_BYTES_MAX);
-/// Timeout of a request during which no transfer with its peer makes progress. Also the timeout of a push, and the time
-/// in which this node must begin a response.
+/// Timeout of a request during which no transfer with its peer makes progress. Also the time in
+/// which this node must begin a response.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
-/// Timeout from the last progress. An older peer sends up to 64 KiB at once, which takes 20 s on a shared link of 64 kbit/s.
+/// Timeout from the last progress. Noise delivers up to 64 KiB at once, which takes 20 s on a shared link of 64 kbit/s.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of a request whatever the progress. A link of 16 kbit/s carries the largest change within it.
 pub(crate) const REQUEST_TIME_MAX: Duration = Duration::from_secs(600);
@@ -129,7 +111,7 @@ pub(crate) const DIRECTORY_ANSWER_BYTES_MAX: usize = 64 * 1024;
 /// Maximum bytes of one peer's addresses in the directory: sixteen IPv6 QUIC addresses with their `/p2p` parts. The
 /// rest are omitted, or one peer with long addresses would make every response that includes it oversized.
 pub(crate) const DIRECTORY_ADDRESSES_BYTES_MAX: usize = 1_200;
-// A response lists twenty subscribers and twenty neighbours. Each needs less than 128 bytes for its key and framing.
+// A response lists twenty members and twenty neighbours. Each needs less than 128 bytes for its key and framing.
 const _: () = assert!(2 * 20 * (DIRECTORY_ADDRESSES_BYTES_MAX + 128) <= DIRECTORY_ANSWER_BYTES_MAX);
 /// Maximum peers on the block list. Further blocks are refused and logged.
 pub(crate) const BLOCKED_PEERS_MAX: usize = 10_000;
@@ -151,13 +133,14 @@ pub(crate) const QUIC_CONNECTION_BYTES_MAX: u32 = 8 * 1024 * 1024;
 pub(crate) const DISCOVERED_ADDRESSES_MAX: usize = 32;
 /// Maximum characters displayed of a peer-supplied string.
 pub(crate) const FOREIGN_TEXT_MAX: usize = 64;
-/// Timeout for a connection without streams. Gossip keeps a stream open on every connection, so this closes only broken
-/// ones. The core decides on pruning.
+/// Timeout for a connection without streams. Gossip keeps a stream open between members, and identify opens one every
+/// five minutes, so this closes only broken connections. The core decides on pruning.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Timeout for closing a connection gracefully, which never completes on a full socket. The connection is then dropped
 /// and counts as closed.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Time for the last heartbeat to be sent before the connections close. Gossipsub does not report when it has been.
+/// Time for the last heartbeat to be sent before the connections close. A written batch may still be in the
+/// transport's buffers.
 pub(crate) const GOSSIP_FLUSH_TIME: Duration = Duration::from_millis(50);
 /// Time for QUIC to send its close frames, which libp2p does not wait for. A peer that misses one keeps the connection,
 /// and refuses or closes those of the next process.

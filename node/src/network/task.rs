@@ -36,10 +36,9 @@ use super::connections::mdns::Ipv6Mdns;
 use super::connections::persistent_faults::PersistenceTracker;
 use super::directory::{Agenda, DirectoryTask, record_key};
 use super::event_backlog::{Deliver, Outbox};
-use super::gossip::push::{self, Pushes};
+use super::gossip::push::Pushes;
 use super::gossip::routing::Topics;
 use super::gossip::validation_quota::PendingGossip;
-use super::gossip::{SubscribedTopics, topic_hash};
 use super::handle::{CommandQueue, Instruction, NetworkHandle};
 use super::limits::{
     BACKLOG_RETRY, BLOCKED_PEERS_MAX, CLOSE_FLUSH_TIME, DIAL_CONCURRENCY, GOSSIP_FLUSH_TIME, IDLE_TIMEOUT,
@@ -68,7 +67,6 @@ pub(crate) struct SwarmTask {
     ipv6_mdns: Ipv6Mdns,
     dials: Dials,
     requests: Requests,
-    subscribed: SubscribedTopics,
     topics: Topics,
     pushes: Pushes,
     router: Router,
@@ -146,12 +144,10 @@ impl SwarmTask {
         let addresses = listen_addresses(&config.listen)?;
         let external = advertised(&config.advertise, local)?;
 
-        let subscribed = SubscribedTopics::default();
         let counters = register_counters(registry);
         let (handle, queue) = NetworkHandle::new(author, counters.clone());
         let (nat, circuits) = Nat::new(local, config, &queue.members, &link.egress);
-        let protocols =
-            Protocols::new(&keypair, config, &link, subscribed.clone(), queue.members.clone(), nat)?;
+        let protocols = Protocols::new(&keypair, config, &link, queue.members.clone(), nat);
         let settings = Config::with_tokio_executor()
             // Sends a request with the name of its protocol, which saves a round trip.
             .with_substream_upgrade_protocol_override(Version::V1Lazy)
@@ -191,7 +187,6 @@ impl SwarmTask {
             ipv6_mdns: Ipv6Mdns::new(config),
             dials: Dials::new(link.egress.clone()),
             requests: Requests::new(counters.clone()),
-            subscribed,
             topics: if link.is_leaf { Topics::leaf() } else { Topics::default() },
             pushes: Pushes::default(),
             router: if link.is_leaf { Router::leaf(author) } else { Router::new(author) },
@@ -225,7 +220,7 @@ impl SwarmTask {
             if self.outbox.has_backlog() {
                 self.outbox.retry();
             }
-            // With many topics the choice of subscriptions is slow, so it waits for the periodic tick.
+            // With many topics the choice of those to list is slow, so it waits for the periodic tick.
             if !self.topics.has_many() {
                 self.choose_topics();
             }
@@ -238,7 +233,7 @@ impl SwarmTask {
                     Some(Instruction::Reach { peer, addresses }) => self.reach(peer, addresses),
                     Some(Instruction::Publish { routing, topic, payload, except }) => {
                         self.take_topic_members();
-                        self.publish(topic, payload, routing, &except);
+                        self.publish(topic, &payload, routing, &except);
                     }
                     Some(Instruction::Reroute(peer)) => self.dials.reroute(peer),
                     None => break,
@@ -304,11 +299,12 @@ impl SwarmTask {
     /// Fails the requests and closes the connections that make no progress.
     fn check_timeouts(&mut self) {
         let now = Instant::now();
+        let mut keepalives = Vec::new();
         for (peer, connections) in &self.connections_by_peer {
             let received = self.traffic.read(*peer).unwrap_or_default().received;
             // Only the receiver sees that a large transfer is making progress, so it reports that with keepalives.
             if self.transfers.count(*peer, received, now) {
-                push::send_keepalive(&mut self.swarm.behaviour_mut().push.inner, peer);
+                keepalives.push(*peer);
             }
             // A metered node sends few pings, and a ping may wait behind a transfer.
             if self.link.is_metered
@@ -318,6 +314,10 @@ impl SwarmTask {
                     .iter()
                     .for_each(|link| self.liveness.count_received(link.id, link.bytes.received(), now));
             }
+        }
+        for peer in keepalives {
+            self.pushes.add_keepalive(peer);
+            self.push_next(peer);
         }
         self.requests.expire(now, &self.transfers, &mut self.outbox);
         for connection in self.liveness.dead(now) {
@@ -329,12 +329,8 @@ impl SwarmTask {
     /// Runs the directory registrations and lookups that are due. They fail only if no neighbour has a directory, and
     /// are rescheduled when one connects.
     fn run_directory_tasks(&mut self) {
-        let gossip = &self.swarm.behaviour().gossip.inner;
-        let needs_subscribers = |topic: &Topic| {
-            let topic = topic_hash(topic);
-            gossip.all_peers().filter(|(_, topics)| topics.contains(&&topic)).count() < DEGREE_TARGET
-        };
-        let due_tasks = self.agenda.due(Instant::now(), needs_subscribers, random_fraction);
+        let needs_members = |topic: &Topic| self.topics.recipients(topic).count() < DEGREE_TARGET;
+        let due_tasks = self.agenda.due(Instant::now(), needs_members, random_fraction);
         let directory = &mut self.swarm.behaviour_mut().directory.0;
         for due_task in due_tasks {
             match due_task {
@@ -356,8 +352,10 @@ impl SwarmTask {
         match command {
             Command::Subscribe { topic } => self.topics.hold(topic),
             Command::Unsubscribe { topic } => self.topics.release(&topic),
-            Command::Publish { topic, payload } => self.publish(topic, payload, Routing::BULK.flooded(), &[]),
-            Command::Verdict { message, verdict } => self.apply_verdict(&message, verdict),
+            Command::Publish { topic, payload } => {
+                self.publish(topic, &payload, Routing::BULK.flooded(), &[])
+            }
+            Command::Verdict { message, verdict } => self.apply_verdict(message, verdict),
             Command::Request { peer, id, body } => {
                 let exchange = &mut self.swarm.behaviour_mut().exchange;
                 if let Some(event) = self.requests.send(exchange, peer, id, body) {

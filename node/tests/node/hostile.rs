@@ -11,13 +11,13 @@ mod raw;
 mod victim;
 
 use cases::{DeltaCase, MessageCase, Sent, deltas, messages};
-use member::{Hostile, Member, address};
+use member::{Hostile, Member, address, ticket};
 use minicbor::bytes::ByteVec;
 use serde_json::json;
 use starling_api::space::Role;
-use starling_crdt::codec;
 use starling_crdt::exchange::{Response, encode_message};
-use starling_node::network::{Command, Event};
+use starling_crdt::{codec, seal};
+use starling_node::network::Event;
 use starling_testkit::mesh::rogue::{poison, put};
 use victim::{Expected, Victim};
 
@@ -70,15 +70,15 @@ async fn victim() -> (Victim, tempfile::TempDir) {
 }
 
 async fn gossips(victim: &Victim, number: u8, case: &DeltaCase) {
-    let mut member = Member::join(&victim.client, "rogue", number, Role::Writer).await;
+    let member = Member::join(&victim.client, "rogue", number, Role::Writer).await;
     let good = format!("good/gossip/{number}");
     let bad = format!("bad/gossip/{number}");
     let attack = Attack::begin(victim, format!("{} by gossip", case.name), &case.expected).await;
     let topic = member.rogue.topic();
     let change = member.rogue.change(1, 1, &[], vec![put("good", 1)]);
-    member.peer.gossip(topic, member.rogue.payload(&good, &[&change])).await;
+    member.peer.gossip(topic, member.rogue.payload(&good, &[&change]));
     for delta in (case.deltas)(&member.rogue, &bad) {
-        member.peer.gossip(topic, member.rogue.frame(delta)).await;
+        member.peer.gossip(topic, member.rogue.frame(delta));
     }
     attack.end().await;
     victim.shows(&good, &json!({"good": 1})).await;
@@ -125,12 +125,12 @@ async fn every_bad_fetched_delta_is_reported_once_and_is_harmless() {
 async fn every_other_bad_message_is_reported_once_and_is_harmless() {
     let (victim, _directory) = victim().await;
     for (number, MessageCase { name, build, expected }) in (1..).zip(&messages()) {
-        let mut member = Member::join(&victim.client, "rogue", number, Role::Writer).await;
+        let member = Member::join(&victim.client, "rogue", number, Role::Writer).await;
         let attack = Attack::begin(&victim, (*name).to_owned(), expected).await;
         match build(&member) {
             Sent::Gossip(payload) => {
                 let topic = member.rogue.topic();
-                member.peer.gossip(topic, payload).await;
+                member.peer.gossip(topic, payload);
             }
             Sent::Request(body) => member.peer.ask(body),
             Sent::Answer(answer) => member.answer_a_fetch(&["bad/answer"], answer),
@@ -143,7 +143,7 @@ async fn every_other_bad_message_is_reported_once_and_is_harmless() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reader_that_writes_is_refused_and_the_node_goes_on() {
     let (victim, _directory) = victim().await;
-    let mut member = Member::join(&victim.client, "rogue", 1, Role::Reader).await;
+    let member = Member::join(&victim.client, "rogue", 1, Role::Reader).await;
     let expected = Expected {
         event: "refused",
         code: Some("not_allowed"),
@@ -154,7 +154,7 @@ async fn a_reader_that_writes_is_refused_and_the_node_goes_on() {
     let change = member.rogue.change(1, 1, &[], vec![put("x", 1)]);
     let topic = member.rogue.topic();
     let payload = member.rogue.payload("bad", &[&change]);
-    member.peer.gossip(topic, payload).await;
+    member.peer.gossip(topic, payload);
     attack.end().await;
     member.leave().await;
 }
@@ -162,7 +162,7 @@ async fn a_reader_that_writes_is_refused_and_the_node_goes_on() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn poison_is_quarantined_on_read_and_the_rest_stays_visible() {
     let (victim, _directory) = victim().await;
-    let mut member = Member::join(&victim.client, "rogue", 1, Role::Writer).await;
+    let member = Member::join(&victim.client, "rogue", 1, Role::Writer).await;
     let metric = "starling_quarantined_total";
     let expected = Expected { event: "quarantined", code: None, metric, offence: None };
     let attack = Attack::begin(&victim, "poison".into(), &expected).await;
@@ -170,7 +170,7 @@ async fn poison_is_quarantined_on_read_and_the_rest_stays_visible() {
     let bad = member.rogue.change(2, 2, &[good.hash], vec![poison(member.rogue.actor())]);
     let topic = member.rogue.topic();
     let payload = member.rogue.payload("poisoned", &[&good, &bad]);
-    member.peer.gossip(topic, payload).await;
+    member.peer.gossip(topic, payload);
     victim.shows("poisoned", &json!({"good": 1})).await;
     attack.end().await;
     victim.shows("poisoned", &json!({"good": 1})).await;
@@ -222,9 +222,10 @@ async fn unencrypted_gossip_is_rejected_and_the_node_continues() {
     let (victim, _directory) = victim().await;
     let metric = "starling_deltas_refused_total{code=\"{}\"}";
     let expected = Expected { event: "refused", code: Some("not_sealed"), metric, offence: None };
-    let mut peer = Hostile::connect([202; 32], &address(&victim.client).await).await;
+    let ticket = ticket(&victim.client, Role::Reader).await;
+    let topic = seal::topic(ticket.genesis.space_id(), &ticket.epoch_key);
+    let peer = Hostile::connect([202; 32], &address(&victim.client).await).await;
     let attack = Attack::begin(&victim, "unsealed gossip".into(), &expected).await;
-    let topic = peer.topic().await;
-    peer.send(Command::Publish { topic, payload: vec![0xff; 200] });
+    peer.gossip(topic, vec![0xff; 200]);
     attack.end().await;
 }

@@ -2,7 +2,7 @@
 //!
 //! Each process appends a random instance ID to its identify agent string. Two IDs for one key are normal just after a
 //! restart, while the dead connection lingers. Both processes are provably running once the older instance answers a
-//! ping that was sent after the newer one connected. Version 0.1.0 sends no ID.
+//! ping that was sent after the newer one connected.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};

@@ -1,7 +1,7 @@
 //! Schedules this node's registrations and lookups in the peer directory, the DHT in which members find each other.
 //!
 //! Each topic is registered soon after a neighbour with a directory connects, and renewed before it expires. While more
-//! subscribers are needed, lookups run at intervals that grow from [`SEARCH_FIRST`] to [`SEARCH_MAX`]. Time and
+//! members are needed, lookups run at intervals that grow from [`SEARCH_FIRST`] to [`SEARCH_MAX`]. Time and
 //! randomness are arguments, so the schedule is deterministic. [`TASKS_PER_ROUND_MAX`] bounds each round.
 
 use std::collections::BTreeMap;
@@ -30,9 +30,9 @@ const TASKS_PER_ROUND_MAX: usize = 4;
 /// A directory task that is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DirectoryTask {
-    /// Register as a subscriber of the topic.
+    /// Register as a member of the topic.
     Register(Topic),
-    /// Look up the topic's other subscribers.
+    /// Look up the topic's other members.
     Search(Topic),
 }
 
@@ -51,7 +51,7 @@ pub(crate) struct Agenda {
 }
 
 impl Agenda {
-    /// Adds a subscribed topic.
+    /// Adds a listed topic.
     pub(crate) fn add_topic(&mut self, topic: Topic, now: Instant) {
         let register_at = now + REGISTER_DELAY;
         let search_at = now + SEARCH_FIRST;
@@ -79,12 +79,12 @@ impl Agenda {
         }
     }
 
-    /// Returns the tasks that are due. `needs_subscribers` returns true for a topic that needs more subscribers. `jitter` supplies
+    /// Returns the tasks that are due. `needs_members` returns true for a topic that needs more members. `jitter` supplies
     /// jitter from 0 to 1 for each new deadline, so that nodes that start together do not query together.
     pub(crate) fn due(
         &mut self,
         now: Instant,
-        needs_subscribers: impl Fn(&Topic) -> bool,
+        needs_members: impl Fn(&Topic) -> bool,
         mut jitter: impl FnMut() -> f64,
     ) -> Vec<DirectoryTask> {
         let times = self.topics.iter();
@@ -111,7 +111,7 @@ impl Agenda {
             }
             times.search_at = jittered(times.search_interval);
             times.search_interval = Backoff::new(SEARCH_FIRST, SEARCH_MAX).after(times.search_interval);
-            needs_subscribers(topic)
+            needs_members(topic)
         });
         due.into_iter().map(|(_, due_task)| due_task).collect()
     }
@@ -128,12 +128,12 @@ mod tests {
         agenda: &mut Agenda,
         start: Instant,
         seconds: u64,
-        needs_subscribers: bool,
+        needs_members: bool,
     ) -> Vec<(u64, DirectoryTask)> {
         let ticks = (0..seconds * 2).map(|half| start + Duration::from_millis(half * 500));
         let mut done = Vec::new();
         for now in ticks {
-            let due = agenda.due(now, |_| needs_subscribers, || 1.0);
+            let due = agenda.due(now, |_| needs_members, || 1.0);
             done.extend(due.into_iter().map(|due_task| ((now - start).as_secs(), due_task)));
         }
         done

@@ -29,6 +29,10 @@ impl<B> DirectOnly<B> {
     pub(crate) fn new(inner: B) -> Self {
         Self { inner, connections: BTreeMap::new() }
     }
+
+    pub(crate) fn is_connected(&self, peer: &PeerId) -> bool {
+        self.connections.contains_key(peer)
+    }
 }
 
 impl<B: NetworkBehaviour> NetworkBehaviour for DirectOnly<B> {

@@ -11,39 +11,23 @@ mod wire;
 use std::collections::BTreeMap;
 
 use libp2p::StreamProtocol;
-use libp2p::request_response::{Behaviour, OutboundRequestId};
 use starling_crdt::id::AuthorKey;
 use starling_crdt::internal::router::Packet;
 use tokio::time::Instant;
 
-use crate::network::behaviour::Protocols;
-use crate::network::peer_id;
-use crate::network::sync::framing::{Frame, FrameCodec};
 use queue::Queue;
-pub(crate) use stream::{PushStreams, STREAM_PROTOCOL, StreamEvent};
-pub(crate) use wire::Version;
+pub(crate) use stream::{PushStreams, StreamEvent};
+pub(crate) use wire::{decode, decode_v0};
 
+/// Only for 0.8.0: it sends its keepalives as requests of this protocol, and its gossip too until identify completes.
+/// It sends no gossip to a peer that does not announce the protocol. This node only receives on it.
 pub(crate) const PUSH_PROTOCOL: StreamProtocol = StreamProtocol::new("/starling/push/0");
-
-/// The carrier of a batch in flight.
-#[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Carrier {
-    Request(OutboundRequestId),
-    Stream,
-}
 
 #[derive(Default)]
 struct Sender {
     queue: Queue,
-    in_flight: Option<Carrier>,
-}
-
-/// Sends an empty request, outside the queue. See [`crate::network::liveness::transfer_progress`].
-pub(crate) fn send_keepalive(link: &mut Behaviour<FrameCodec>, peer: &AuthorKey) {
-    let target = peer_id::peer_id(peer);
-    if link.is_connected(&target) {
-        link.send_request(&target, Frame::new(Vec::new()));
-    }
+    is_in_flight: bool,
+    owes_keepalive: bool,
 }
 
 /// The queues of the neighbours that have something to be sent.
@@ -57,37 +41,30 @@ impl Pushes {
         self.queues.entry(peer).or_default().queue.add(packet, Instant::now());
     }
 
+    /// Makes the next batch an empty one. See [`crate::network::liveness::transfer_progress`].
+    pub(crate) fn add_keepalive(&mut self, peer: AuthorKey) {
+        self.queues.entry(peer).or_default().owes_keepalive = true;
+    }
+
     /// Ends the batch in flight. Returns the number of packets dropped meanwhile.
-    pub(crate) fn finish(&mut self, peer: AuthorKey, carrier: Carrier) -> usize {
-        let Some(sender) = self.queues.get_mut(&peer).filter(|sender| sender.in_flight == Some(carrier))
-        else {
+    pub(crate) fn finish(&mut self, peer: AuthorKey) -> usize {
+        let Some(sender) = self.queues.get_mut(&peer).filter(|sender| sender.is_in_flight) else {
             return 0;
         };
-        sender.in_flight = None;
+        sender.is_in_flight = false;
         sender.queue.drop_bursts(Instant::now())
     }
 
-    /// Sends the next batch, unless one is in flight.
-    pub(crate) fn send_next(&mut self, protocols: &mut Protocols, peer: AuthorKey, version: Version) {
-        let Some(Sender { queue, in_flight: in_flight @ None }) = self.queues.get_mut(&peer) else {
-            return;
-        };
-        let target = peer_id::peer_id(&peer);
-        // A request to a peer that is not connected would dial it.
-        if queue.is_empty() || !protocols.push.inner.is_connected(&target) {
-            return self.forget(&peer);
+    /// Takes the next batch, unless one is in flight. It is then in flight until [`Self::finish`].
+    pub(crate) fn take_batch(&mut self, peer: AuthorKey) -> Option<Vec<u8>> {
+        let sender = self.queues.get_mut(&peer).filter(|sender| !sender.is_in_flight)?;
+        let is_keepalive = std::mem::take(&mut sender.owes_keepalive);
+        if !is_keepalive && sender.queue.is_empty() {
+            self.forget(&peer);
+            return None;
         }
-        let carrier = match protocols.push_streams.inner.as_mut().filter(|_| version == Version::V1) {
-            Some(streams) => {
-                streams.send(target, queue.take_batch(Version::V1));
-                Carrier::Stream
-            }
-            None => {
-                let request = Frame::new(queue.take_batch(Version::V0));
-                Carrier::Request(protocols.push.inner.send_request(&target, request))
-            }
-        };
-        *in_flight = Some(carrier);
+        sender.is_in_flight = true;
+        Some(if is_keepalive { Vec::new() } else { sender.queue.take_batch() })
     }
 
     pub(crate) fn forget(&mut self, peer: &AuthorKey) {
@@ -96,5 +73,30 @@ impl Pushes {
 
     pub(crate) fn is_idle(&self) -> bool {
         self.queues.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use starling_crdt::id::Topic;
+
+    use super::*;
+    use crate::network::gossip::flooded;
+
+    #[test]
+    fn a_keepalive_follows_the_batch_in_flight_and_overtakes_the_queue() {
+        let peer = AuthorKey([1; 32]);
+        let packet = Packet::Message(flooded(Topic([7; 32]), b"hi"));
+        let mut pushes = Pushes::default();
+        pushes.add(peer, packet.clone());
+        let batch = pushes.take_batch(peer).expect("nothing is in flight");
+        pushes.add(peer, packet);
+        pushes.add_keepalive(peer);
+        assert_eq!(pushes.take_batch(peer), None);
+        for expected in [Some(Vec::new()), Some(batch), None] {
+            pushes.finish(peer);
+            assert_eq!(pushes.take_batch(peer), expected);
+        }
+        assert!(pushes.is_idle());
     }
 }

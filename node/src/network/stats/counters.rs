@@ -50,18 +50,14 @@ macro_rules! counts {
 counts! {
     /// Payloads published to at least one neighbour.
     published,
-    /// Payloads published to a topic without subscribers.
+    /// Payloads published while no member was connected.
     published_to_nobody,
     /// Payloads that had been published or received before.
     published_again,
-    /// Payloads dropped because every neighbour's send queue was full.
-    publish_no_room,
     /// Gossip messages delivered to the driver.
     gossip_delivered,
     /// Gossip messages ignored because the driver's queue, or the sender's share of it, was full.
     gossip_no_room,
-    /// Verdicts that came too late to have an effect.
-    verdicts_late,
     /// Requests delivered to the driver.
     requests_delivered,
     /// Requests dropped because the driver's queue, or the requester's share of it, was full.
@@ -72,7 +68,7 @@ counts! {
     connections_refused,
     /// Failures to accept a connection, for example for lack of file descriptors.
     accept_failures,
-    /// Directory lookups for other subscribers of a topic.
+    /// Directory lookups for other members of a space.
     directory_searches,
     /// Peers with addresses returned by the directory, counted once per response.
     directory_found,

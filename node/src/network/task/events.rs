@@ -20,7 +20,6 @@ use crate::network::connections::identify_limit::IdentifyKind;
 use crate::network::connections::listen::root_cause;
 use crate::network::directory::{DIRECTORY_PROTOCOL, FoundPeers};
 use crate::network::event::{DialFailure, Discovery, Event, Offence};
-use crate::network::gossip::push::{PUSH_PROTOCOL, STREAM_PROTOCOL, Version};
 use crate::network::limits::{DISCOVERED_ADDRESSES_MAX, FOREIGN_TEXT_MAX};
 use crate::network::liveness::pings::METERED_PROTOCOL;
 use crate::network::sync::framing::DEFLATE_PROTOCOL;
@@ -146,8 +145,6 @@ impl SwarmTask {
         }
         if !relayed {
             self.topics.connected(author);
-            // gossipsub briefly keeps the score from an earlier connection.
-            self.set_push_version(author, self.topics.version(&author));
         }
         let connections = self.connections_by_peer.entry(author).or_default();
         connections.push(PeerConnection { id: connection, relayed, bytes, round_trip_min: None });
@@ -191,8 +188,8 @@ impl SwarmTask {
 
     /// Handles a closed connection, and closes the peer's other connections in two cases:
     ///
-    /// - The closed connection was the peer's oldest direct one. gossipsub keeps its stream there and does not switch
-    ///   to another connection until there is activity on it, so messages sent meanwhile would be lost.
+    /// - The closed connection was the peer's oldest direct one. The push stream runs there, so its queue is lost.
+    ///   A new connection resets the gossip trees at both ends and starts a sync.
     /// - Canaries are in use, and the peer closed a direct connection that had been working. It has probably restarted.
     ///
     /// Relayed connections stay open in both cases.
@@ -246,7 +243,6 @@ impl SwarmTask {
 
     fn handle_protocol_event(&mut self, event: ProtocolsEvent) {
         match event {
-            ProtocolsEvent::Gossip(event) => self.handle_gossip_event(event),
             ProtocolsEvent::Push(event) => self.handle_push_event(event),
             ProtocolsEvent::PushStreams((peer, event)) => self.handle_stream_event(&peer, event),
             ProtocolsEvent::Exchange(event) => self.requests.handle_event(event, &mut self.outbox),
@@ -294,12 +290,6 @@ impl SwarmTask {
             // An error means that the peer is already disconnected.
             let _ = self.swarm.disconnect_peer_id(*peer_id);
             return;
-        }
-        let mut links = self.connections_by_peer.get(&peer).into_iter().flatten();
-        if links.any(|link| link.id == connection && !link.relayed) {
-            self.topics.set_takes_pushes(peer, info.protocols.contains(&PUSH_PROTOCOL));
-            let streams = info.protocols.contains(&STREAM_PROTOCOL) && !self.link.lacks_push_streams;
-            self.set_push_version(peer, if streams { Version::V1 } else { Version::V0 });
         }
         if self.connections_by_peer.contains_key(&peer) {
             self.requests.set_decompresses(peer, info.protocols.contains(&DEFLATE_PROTOCOL));

@@ -39,7 +39,7 @@ fn one_peer_does_not_fill_the_whole_inbox() {
     connect(&mut a, &mut b);
     follow(&mut a, &mut b, TOPIC);
     let share = GOSSIP_PENDING_PER_PEER_MAX as u64;
-    // In two halves, so that gossipsub's own queue towards the peer never fills.
+    // In two halves, so that the send queue towards the peer never fills.
     for half in 0..2 {
         let count = share / 2 + half;
         for n in 0..count {

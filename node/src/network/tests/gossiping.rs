@@ -5,11 +5,12 @@ use starling_crdt::id::Topic;
 use starling_crdt::limits::GOSSIP_BYTES_MAX;
 
 use super::node::{Node, QUIC, TCP, connect, eventually, follow};
-use crate::network::{Command, Event, Link, Verdict};
+use crate::network::{Command, Event, Verdict};
 
 const TOPIC: Topic = Topic([7; 32]);
+const OTHER: Topic = Topic([8; 32]);
 
-/// Number of nodes on one IP address: enough for gossipsub's default peer scoring to cut them off.
+/// Number of nodes on one IP address.
 const CROWD: usize = 20;
 const CROWD_SEED: u8 = 150;
 
@@ -69,7 +70,7 @@ fn a_burst_of_small_payloads_arrives_whole() {
         let heard = b.hear();
         b.send_verdict(&heard, Verdict::Accept);
     }
-    assert_eq!(a.handle.counts().publish_no_room, 0);
+    assert_eq!(a.handle.counts().slow_peers, 0);
 }
 
 #[test]
@@ -81,14 +82,6 @@ fn a_message_travels_on_only_when_accepted() {
     connect(&mut c, &mut b);
     follow(&mut a, &mut b, TOPIC);
     follow(&mut b, &mut c, TOPIC);
-    // The mesh link between B and C is up once either graft has arrived. B publishes first, because a message that C
-    // accepts is not sent back to B and so would prove nothing.
-    b.publish(TOPIC, b"from b");
-    let heard = c.hear();
-    c.send_verdict(&heard, Verdict::Accept);
-    let heard = a.hear();
-    a.send_verdict(&heard, Verdict::Accept);
-
     for (verdict, payload) in [(Verdict::Reject, b"reject"), (Verdict::Ignore, b"ignore")] {
         a.publish(TOPIC, payload);
         let heard = b.hear();
@@ -118,7 +111,7 @@ fn twenty_nodes_behind_one_address_all_hear_each_of_them() {
             follow(one, other, TOPIC);
         }
     }
-    // Each node's message reaches all others: no node is excluded from the mesh because of its address.
+    // Each node's message reaches all others: no node is excluded because of its address.
     for speaker in 0..CROWD {
         let published = [speaker as u8; 300];
         nodes[speaker].publish(TOPIC, &published);
@@ -141,36 +134,28 @@ fn twenty_nodes_behind_one_address_all_hear_each_of_them() {
 fn fresh_nodes_hear_each_other_without_a_heartbeat() {
     let mut a = Node::new(24, TCP);
     let mut b = Node::new(25, TCP);
-    a.send(Command::Subscribe { topic: TOPIC });
-    b.send(Command::Subscribe { topic: TOPIC });
+    follow(&mut a, &mut b, TOPIC);
     let start = Instant::now();
     connect(&mut a, &mut b);
     let connected = start.elapsed();
-    a.wait_follower(b.key(), TOPIC);
-    let known = start.elapsed();
     a.publish(TOPIC, b"first");
     b.hear();
     let heard = start.elapsed();
-    println!("dial to connected {connected:?}, to follower known {known:?}, to first gossip {heard:?}");
+    println!("dial to connected {connected:?}, to first gossip {heard:?}");
 }
 
 #[test]
 fn unfollowed_topics_are_not_delivered() {
     let (mut a, mut b) = pair(26, TCP);
+    follow(&mut a, &mut b, OTHER);
     b.send(Command::Unsubscribe { topic: TOPIC });
-    a.wait("end of following", |event| {
-        matches!(event, Event::Unfollows { peer, .. } if *peer == b.key()).then_some(())
-    });
-    a.publish(TOPIC, b"to nobody");
-    eventually("the publish finds nobody", || a.handle.counts().published_to_nobody == 1);
-    follow_again(&mut a, &mut b);
+    b.flush();
+    a.publish(TOPIC, b"dropped");
+    a.publish(OTHER, b"later");
+    assert_eq!(b.hear().payload, b"later");
+    b.share(TOPIC, a.key());
     a.publish(TOPIC, b"again");
     assert_eq!(b.hear().payload, b"again");
-}
-
-fn follow_again(a: &mut Node, b: &mut Node) {
-    b.send(Command::Subscribe { topic: TOPIC });
-    a.wait_follower(b.key(), TOPIC);
 }
 
 /// Prints the latency from publish to receive on loopback.
@@ -199,68 +184,45 @@ fn latency_on_loopback() {
 }
 
 #[test]
-fn a_small_space_is_pushed_in_order_to_its_members_only() {
-    let mut hub = Node::new(18, TCP);
-    let mut shop = Node::new(19, TCP);
-    let mut other = Node::new(20, TCP);
-    let other_site = Topic([8; 32]);
-    let hub_key = hub.key();
-    hub.handle.set_topic_members(vec![(TOPIC, vec![shop.key()]), (other_site, vec![other.key()])]);
-    // The other shop would take either topic.
-    for node in [&shop, &other] {
-        node.handle.set_topic_members(vec![(TOPIC, vec![hub_key]), (other_site, vec![hub_key])]);
+fn gossip_is_sent_only_to_the_members_of_its_space() {
+    let [mut hub, mut writer, mut reader, mut outsider] =
+        [240, 241, 242, 243].map(|seed| Node::new(seed, TCP));
+    for node in [&mut writer, &mut reader, &mut outsider] {
+        connect(node, &mut hub);
+        follow(node, &mut hub, OTHER);
     }
-    for node in [&hub, &shop, &other] {
-        [TOPIC, other_site].into_iter().for_each(|topic| node.send(Command::Subscribe { topic }));
-    }
-    connect(&mut shop, &mut hub);
-    connect(&mut other, &mut hub);
-    let payloads = Vec::from_iter((0..20).map(|n| vec![n; GOSSIP_BYTES_MAX]));
-    payloads.iter().for_each(|payload| hub.publish(TOPIC, payload));
-    for payload in &payloads {
-        let heard = shop.hear();
-        assert!(heard.payload == *payload);
-        shop.send_verdict(&heard, Verdict::Accept);
-    }
-    hub.publish(other_site, b"for the other");
-    assert_eq!(other.hear().payload, b"for the other");
-    assert!(!other.has(|event| matches!(event, Event::Follows { .. })));
+    // The outsider knows the topic, and would take its messages.
+    outsider.share(TOPIC, hub.key());
+    hub.send(Command::Subscribe { topic: TOPIC });
+    hub.publish(TOPIC, b"before any member is known");
+    eventually("the publish finds nobody", || hub.handle.counts().published_to_nobody == 1);
+    follow(&mut writer, &mut hub, TOPIC);
+    follow(&mut reader, &mut hub, TOPIC);
+
+    hub.publish(TOPIC, b"published");
+    assert_eq!(reader.hear().payload, b"published");
+    writer.publish(TOPIC, b"forwarded");
+    let heard = hub.hear();
+    hub.send_verdict(&heard, Verdict::Accept);
+    assert_eq!(reader.hear().payload, b"forwarded");
+
+    // The verdict comes after the removal.
+    writer.publish(TOPIC, b"forwarded after the removal");
+    let heard = hub.hear();
+    hub.handle.set_member(TOPIC, reader.key(), false, true);
+    hub.send_verdict(&heard, Verdict::Accept);
+    hub.publish(TOPIC, b"published after the removal");
+
+    // Gossip on one link is ordered, so any earlier message would arrive before this one.
+    hub.publish(OTHER, b"for all");
+    assert_eq!(outsider.hear().payload, b"for all");
+    assert_eq!(reader.hear().payload, b"for all");
 }
 
-fn older(seed: u8) -> Node {
-    let link = Link { lacks_push_streams: true, ..Link::default() };
-    Node::on(link, &super::node::config(seed, &[TCP]), 1_000).expect("the network starts")
-}
-
-/// Connects two subscribers, and waits until each knows the other's protocols.
+/// Connects two members.
 fn link(a: &mut Node, b: &mut Node) {
     connect(a, b);
     follow(a, b, TOPIC);
-    for (other, node) in [b.key(), a.key()].into_iter().zip([a, b]) {
-        node.wait("identify", |event| {
-            matches!(event, Event::Discovered { peer, .. } if *peer == other).then_some(())
-        });
-    }
-}
-
-#[test]
-fn a_message_that_arrives_by_both_protocols_reaches_an_older_neighbour() {
-    let [mut writer, mut hub] = [240, 241].map(|seed| Node::new(seed, TCP));
-    let [mut beside, mut behind] = [242, 243].map(older);
-    link(&mut writer, &mut hub);
-    link(&mut beside, &mut hub);
-    link(&mut behind, &mut hub);
-    writer.publish(TOPIC, b"twice");
-    let heard = hub.hear();
-    assert!(heard.token.is_pushed);
-    beside.publish(TOPIC, b"twice");
-    beside.publish(TOPIC, b"once");
-    let later = hub.hear();
-    assert!(later.payload == b"once" && !later.token.is_pushed);
-    hub.send_verdict(&heard, Verdict::Accept);
-    assert_eq!(behind.hear().payload, b"twice");
-    hub.send_verdict(&later, Verdict::Accept);
-    assert_eq!(writer.hear().payload, b"once");
 }
 
 #[test]

@@ -1,8 +1,7 @@
 //! Tests with libp2p peers that violate the protocol or behave differently from the network task.
 
 use futures::prelude::*;
-use libp2p::gossipsub::{self, IdentTopic};
-use libp2p::request_response::{self, Message};
+use libp2p::request_response::{self, Message, ProtocolSupport};
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{Config, ConnectionId, SwarmEvent};
 use libp2p::{Multiaddr, Swarm};
@@ -14,8 +13,7 @@ use super::node::{Node, RUNTIME, TCP, config};
 use super::raw::{Raw, RawEvent, raw};
 use crate::monitoring::metrics::Registry;
 use crate::network::behaviour::{Protocols, ProtocolsEvent};
-use crate::network::gossip::push::{StreamEvent, Version};
-use crate::network::gossip::{SubscribedTopics, topic_hash};
+use crate::network::gossip::push::{PUSH_PROTOCOL, StreamEvent, decode};
 use crate::network::members::Members;
 use crate::network::nat::Nat;
 use crate::network::task::keypair;
@@ -112,19 +110,30 @@ fn a_peer_with_another_protocol_is_disconnected() {
     node.wait_down(key);
 }
 
+/// Only for 0.8.0: it sends gossip as requests until identify completes.
+#[test]
+fn gossip_in_a_request_is_delivered() {
+    let topic = Topic([9; 32]);
+    let mut node = Node::new(138, TCP);
+    node.send(Command::Subscribe { topic });
+    node.flush();
+    let mut swarm = peer_of("/starling/0");
+    swarm.behaviour_mut().exchange =
+        request_response::Behaviour::new([(PUSH_PROTOCOL, ProtocolSupport::Full)], Default::default());
+    let frame = [&38_u32.to_be_bytes()[..], &topic.0, &2_u32.to_be_bytes(), b"hi"].concat();
+    let key = connect_raw(swarm, &mut node, frame, Vec::new());
+    let heard = node.hear();
+    assert_eq!((heard.from, heard.payload.as_slice()), (key, b"hi".as_slice()));
+}
+
 /// A peer with the node's own protocols, driven step by step by the test.
-fn steered(seed: u8, topic: Topic) -> Swarm<Protocols> {
+fn steered(seed: u8) -> Swarm<Protocols> {
     let _inside = RUNTIME.enter();
     let settings = config(seed, &[]);
     let keypair = keypair(&settings.identity_seed).expect("a key");
-    let followed = SubscribedTopics::default();
-    followed.insert(topic_hash(&topic));
     let members = Members::default();
     let (nat, circuits) = Nat::new(keypair.public().to_peer_id(), &settings, &members, &Default::default());
-    let mut protocols =
-        Protocols::new(&keypair, &settings, &Default::default(), followed, members, nat).expect("sets up");
-    let subscribed = protocols.gossip.inner.subscribe(&IdentTopic::new(topic.to_string()));
-    subscribed.expect("subscribes");
+    let protocols = Protocols::new(&keypair, &settings, &Default::default(), members, nat);
     let transport = transport(
         &keypair,
         &mut Registry::default(),
@@ -175,7 +184,8 @@ async fn connect_twice(swarm: &mut Swarm<Protocols>, node: &mut Node, topic: Top
         })
         .await;
     }
-    node.wait_follower(key, topic);
+    node.wait_up(key);
+    node.share(topic, key);
     let payload = format!("{connections:?}");
     node.publish(topic, payload.as_bytes());
     assert_eq!(until(swarm, heard).await, payload.as_bytes());
@@ -184,11 +194,8 @@ async fn connect_twice(swarm: &mut Swarm<Protocols>, node: &mut Node, topic: Top
 
 fn heard(event: SwarmEvent<ProtocolsEvent>) -> Option<Vec<u8>> {
     match event {
-        SwarmEvent::Behaviour(ProtocolsEvent::Gossip(gossipsub::Event::Message { message, .. })) => {
-            Some(message.data)
-        }
         SwarmEvent::Behaviour(ProtocolsEvent::PushStreams((_, StreamEvent::Received(batch)))) => {
-            let Packet::Message(message) = Version::V1.decode(&batch).next()? else { return None };
+            let Packet::Message(message) = decode(&batch).next()? else { return None };
             Some(message.payload.to_vec())
         }
         _ => None,
@@ -206,8 +213,7 @@ fn closed(event: SwarmEvent<ProtocolsEvent>) -> Option<u32> {
 fn a_peer_that_loses_its_first_connection_starts_afresh() {
     let topic = Topic([9; 32]);
     let mut node = Node::new(134, TCP);
-    node.send(Command::Subscribe { topic });
-    let mut swarm = steered(135, topic);
+    let mut swarm = steered(135);
     RUNTIME.block_on(async {
         let [first, _] = connect_twice(&mut swarm, &mut node, topic).await;
         swarm.close_connection(first);
@@ -222,8 +228,7 @@ fn a_peer_that_loses_its_first_connection_starts_afresh() {
 fn a_peer_that_loses_its_second_connection_goes_on() {
     let topic = Topic([9; 32]);
     let mut node = Node::new(136, TCP);
-    node.send(Command::Subscribe { topic });
-    let mut swarm = steered(137, topic);
+    let mut swarm = steered(137);
     RUNTIME.block_on(async {
         let [_, second] = connect_twice(&mut swarm, &mut node, topic).await;
         swarm.close_connection(second);

@@ -35,7 +35,7 @@ fn reach(from: &mut Node, to: AuthorKey) {
 }
 
 #[test]
-fn a_hub_forwards_to_more_leaves_than_its_mesh_holds() {
+fn a_hub_forwards_to_all_its_leaves() {
     let _turn = super::node::heavy_load();
     let (mut hub, mut leaves) = star(30);
     leaves[0].publish(TOPIC, b"news");

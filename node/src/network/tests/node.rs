@@ -136,11 +136,19 @@ impl Node {
         });
     }
 
-    pub(super) fn wait_follower(&mut self, other: AuthorKey, wanted: Topic) {
-        self.wait("follower", |event| match event {
-            Event::Follows { peer, topic } => (*peer == other && *topic == wanted).then_some(()),
-            _ => None,
+    /// Waits until the network task has executed every earlier command.
+    pub(super) fn flush(&mut self) {
+        self.send(Command::Request { peer: self.key(), id: u64::MAX, body: Vec::new() });
+        self.wait("failure of a request to the node itself", |event| {
+            matches!(event, Event::Response { id: u64::MAX, .. }).then_some(())
         });
+    }
+
+    /// Subscribes to `topic`, and adds `member` to its space.
+    pub(super) fn share(&mut self, topic: Topic, member: AuthorKey) {
+        self.handle.set_member(topic, member, true, true);
+        self.send(Command::Subscribe { topic });
+        self.flush();
     }
 
     pub(super) fn hear(&mut self) -> Heard {
@@ -183,12 +191,10 @@ pub(super) fn connect(a: &mut Node, b: &mut Node) {
     b.wait_up(a.key());
 }
 
-/// Subscribes both nodes to `topic` and waits until each sees the other's subscription.
+/// Makes both nodes members of the space of `topic`.
 pub(super) fn follow(a: &mut Node, b: &mut Node, topic: Topic) {
-    a.send(Command::Subscribe { topic });
-    b.send(Command::Subscribe { topic });
-    a.wait_follower(b.key(), topic);
-    b.wait_follower(a.key(), topic);
+    a.share(topic, b.key());
+    b.share(topic, a.key());
 }
 
 /// Waits until `check` holds.

@@ -57,7 +57,7 @@ async fn every_hostile_change_kept_in_a_file_is_named_and_its_document_stays() {
         let history = victim.client.history("shop", Some(&name), &HistoryQuery::default()).await;
         let first = history.expect("a history").items.remove(0).writer;
 
-        let mut member = Member::join(&victim.client, "rogue", number, Role::Writer).await;
+        let member = Member::join(&victim.client, "rogue", number, Role::Writer).await;
         let hostile = member.rogue.actor().to_string();
         let bytes = case.bytes(&Names { hostile, honest: first.actor, base: first.change });
         let seq = ChangeChunk::parse(&bytes).map_or(1, |chunk| chunk.seq);
@@ -66,10 +66,10 @@ async fn every_hostile_change_kept_in_a_file_is_named_and_its_document_stays() {
         let payload = member.rogue.payload(&name, &[&change]);
         if let Some(expected) = expected(&case) {
             let attack = Attack::begin(&victim, case.file.to_owned(), &expected).await;
-            member.peer.gossip(topic, payload).await;
+            member.peer.gossip(topic, payload);
             attack.end().await;
         } else {
-            member.peer.gossip(topic, payload).await;
+            member.peer.gossip(topic, payload);
             assert_eq!(await_verdict(&victim, &name, &honest).await, case.verdict, "{name}");
         }
         if case.verdict != TAKEN {

@@ -57,13 +57,13 @@ async fn every_frame_and_answer_the_fuzzer_kept_spoils_nothing() {
         inputs("message").into_iter().filter(|bytes| decode_message::<Response>(bytes).is_ok()).collect();
     let mut answers = answers.into_iter();
     for (number, frames) in (1..=u8::MAX).zip(frames.chunks(INPUTS_PER_PEER)) {
-        let mut member = Member::join(&victim.client, "rogue", number, Role::Writer).await;
+        let member = Member::join(&victim.client, "rogue", number, Role::Writer).await;
         let topic = member.rogue.topic();
         let good = format!("good/{number}");
         let change = member.rogue.change(1, 1, &[], vec![put("good", 1)]);
-        member.peer.gossip(topic, member.rogue.payload(&good, &[&change])).await;
+        member.peer.gossip(topic, member.rogue.payload(&good, &[&change]));
         for frame in frames {
-            member.peer.gossip(topic, seal::seal(&member.rogue.epoch, frame)).await;
+            member.peer.gossip(topic, seal::seal(&member.rogue.epoch, frame));
         }
         if let Some(answer) = answers.next() {
             member.answer_a_fetch(&["bad"], answer);

@@ -1,6 +1,5 @@
 //! Scripted peers that send arbitrary messages, as strangers or as members of the space.
 
-use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -33,7 +32,6 @@ pub struct Hostile {
     pub handle: NetworkHandle,
     pub node: AuthorKey,
     events: UnboundedReceiver<Event>,
-    follows: BTreeSet<Topic>,
     fetch_answer: FetchAnswer,
 }
 
@@ -63,7 +61,7 @@ impl Hostile {
         let handle = start(&Handle::current(), &config, &mut Registry::default(), deliver).expect("starts");
         own.set(handle.clone()).expect("set once");
         let node = AuthorKey([0; 32]);
-        let mut peer = Self { handle, node, events, follows: BTreeSet::new(), fetch_answer };
+        let mut peer = Self { handle, node, events, fetch_answer };
         peer.send(Command::Dial { peer: None, addresses: vec![address.to_owned()] });
         peer.node = peer
             .wait(|event| match event {
@@ -87,29 +85,16 @@ impl Hostile {
         self.wait(|event| matches!(event, Event::Response { .. }).then_some(())).await;
     }
 
-    /// Gossips to the node, after waiting for it to subscribe to the topic.
-    pub async fn gossip(&mut self, topic: Topic, payload: Vec<u8>) {
-        while !self.follows.contains(&topic) {
-            self.wait(|event| matches!(event, Event::Follows { .. }).then_some(())).await;
-        }
+    /// Gossips to the node.
+    pub fn gossip(&self, topic: Topic, payload: Vec<u8>) {
+        self.handle.set_topic_members(vec![(topic, vec![self.node])]);
         self.send(Command::Publish { topic, payload });
-    }
-
-    /// Returns the topic of the node's only space. A node sends its subscriptions to every peer that connects.
-    pub async fn topic(&mut self) -> Topic {
-        while self.follows.is_empty() {
-            self.wait(|event| matches!(event, Event::Follows { .. }).then_some(())).await;
-        }
-        *self.follows.first().expect("one at least")
     }
 
     pub async fn wait<T>(&mut self, mut pick: impl FnMut(Event) -> Option<T>) -> T {
         let found = async {
             loop {
                 let event = self.events.recv().await.expect("the network runs");
-                if let Event::Follows { topic, .. } = &event {
-                    self.follows.insert(*topic);
-                }
                 if let Some(found) = pick(event) {
                     return found;
                 }
@@ -141,6 +126,13 @@ pub async fn address(node: &Client) -> String {
     node.status().await.expect("a status").listen.first().expect("it listens").clone()
 }
 
+/// Returns a new ticket for the space `shop` of a node.
+pub async fn ticket(node: &Client, role: Role) -> Ticket {
+    let invite = CreateInvite { role, prefix: None, uses: None, expires_in_s: None };
+    let ticket = node.invite("shop", &invite).await.expect("an invite").ticket;
+    Ticket::parse(&ticket).expect("a ticket")
+}
+
 /// A malicious member, admitted to the space in the ordinary way.
 pub struct Member {
     pub peer: Hostile,
@@ -153,9 +145,7 @@ impl Member {
     /// Joins the space `shop` of a node by its ticket; each number is another member.
     pub async fn join(node: &Client, name: &str, number: u8, role: Role) -> Self {
         let seed = [number; 32];
-        let invite = CreateInvite { role, prefix: None, uses: None, expires_in_s: None };
-        let ticket = node.invite("shop", &invite).await.expect("an invite").ticket;
-        let ticket = Ticket::parse(&ticket).expect("a ticket");
+        let ticket = ticket(node, role).await;
         let identity = Identity::from_seed(&seed);
         let mut peer = Hostile::connect(seed, &address(node).await).await;
         let name = Label::new(name).expect("a label");

@@ -54,10 +54,10 @@ fn until_printed(node: &Node, args: &[&str], text: &str) {
 fn fork_under_an_edit(hub: &Node) {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let client = Client::new(NodeAddress::Unix(hub.directory.join(SOCKET_FILE)));
-    let mut buoy = runtime.block_on(Member::join(&client, "buoy", 66, Role::Writer));
+    let buoy = runtime.block_on(Member::join(&client, "buoy", 66, Role::Writer));
     let mut send = |tide: &str| {
         let change = buoy.rogue.change(1, 1, &[], vec![put("tide", tide)]);
-        runtime.block_on(buoy.peer.gossip(buoy.rogue.topic(), buoy.rogue.payload("tide", &[&change])));
+        buoy.peer.gossip(buoy.rogue.topic(), buoy.rogue.payload("tide", &[&change]));
     };
     send("low");
     until_printed(hub, &["get", "tide"], "low");

@@ -92,7 +92,7 @@ impl Fleet {
         let shore_client = client(shore);
         let ship_client = client(ship);
         let joins = Member::join(&shore_client, "buoy", BUOY, Role::Writer);
-        let mut buoy = self.runtime.block_on(joins);
+        let buoy = self.runtime.block_on(joins);
         until("both know the third", TIMEOUT, || members(ship).len() == 3);
         ship.run(&["inc", "config/web", "/visits", "3"]).expect(0);
         until("the visits arrive", TIMEOUT, || shore.run(&["get", "config/web", "/visits"]).code == Some(0));
@@ -105,15 +105,15 @@ impl Fleet {
         ship.run(&["set", "config/web", "/limits/cpu", "4"]).expect(0);
         ship.run(&["set", "config/web", "/colour", "\"red\""]).expect(0);
         self.runtime.block_on(async {
-            let mut behind = Hostile::connect([BUOY; 32], &address(&ship_client).await).await;
+            let behind = Hostile::connect([BUOY; 32], &address(&ship_client).await).await;
             let topic = buoy.rogue.topic();
             let [low, high] =
                 ["low", "high"].map(|tide| buoy.rogue.change(1, 1, &[], vec![put("tide", tide)]));
-            buoy.peer.gossip(topic, buoy.rogue.payload("tide/now", &[&low])).await;
-            behind.gossip(topic, buoy.rogue.payload("tide/now", &[&high])).await;
+            buoy.peer.gossip(topic, buoy.rogue.payload("tide/now", &[&low]));
+            behind.gossip(topic, buoy.rogue.payload("tide/now", &[&high]));
             let good = buoy.rogue.change(1, 1, &[], vec![put("unit", "m")]);
             let bad = buoy.rogue.change(2, 2, &[good.hash], vec![poison(buoy.rogue.actor())]);
-            buoy.peer.gossip(topic, buoy.rogue.payload("tide/table", &[&good, &bad])).await;
+            buoy.peer.gossip(topic, buoy.rogue.payload("tide/table", &[&good, &bad]));
             let holds = async |client: &Client, doc: &str, value: Value| {
                 let found = client.document("shop", doc).await;
                 found.is_ok_and(|found| found.value == value)
@@ -124,7 +124,7 @@ impl Fleet {
             // An unsigned delta gets the sender disconnected, so it comes last.
             let mut forged = buoy.rogue.delta("tide/forged", &[&good]);
             forged.signature = no_signature();
-            buoy.peer.gossip(topic, buoy.rogue.frame(forged)).await;
+            buoy.peer.gossip(topic, buoy.rogue.frame(forged));
             let refused = "starling_deltas_refused_total{code=\"bad_signature\"} 1";
             wait(async || shore_client.metrics().await.expect("its figures").contains(refused)).await;
             behind.handle.shutdown().await;

@@ -7,10 +7,10 @@ use starling_crdt::id::Topic;
 use starling_crdt::internal::router::{Packet, Priority};
 use tokio::time::Instant;
 
-use super::Version;
+use super::wire;
 use crate::network::limits::{
-    PUSH_BATCH_BYTES, PUSH_BULK_DELAY_MAX, PUSH_QUEUE_BYTES_MAX, PUSH_SLOW_BACKLOG_BYTES_MAX,
-    PUSH_STREAM_BATCH_BYTES, PUSH_URGENT_DELAY_MAX,
+    PUSH_BULK_DELAY_MAX, PUSH_QUEUE_BYTES_MAX, PUSH_SLOW_BACKLOG_BYTES_MAX, PUSH_STREAM_BATCH_BYTES,
+    PUSH_URGENT_DELAY_MAX,
 };
 
 #[derive(Default)]
@@ -45,11 +45,11 @@ impl Queue {
     }
 
     /// Encodes the next batch. Its last quarter is for bulk data, so that urgent packets cannot starve that.
-    pub(super) fn take_batch(&mut self, version: Version) -> Vec<u8> {
-        let size = if version == Version::V0 { PUSH_BATCH_BYTES } else { PUSH_STREAM_BATCH_BYTES };
+    pub(super) fn take_batch(&mut self) -> Vec<u8> {
+        let size = PUSH_STREAM_BATCH_BYTES;
         let mut batch = Vec::new();
-        self.urgent.fill(&mut batch, size - size / 4, version);
-        self.bulk.fill(&mut batch, size, version);
+        self.urgent.fill(&mut batch, size - size / 4);
+        self.bulk.fill(&mut batch, size);
         batch
     }
 
@@ -82,12 +82,12 @@ impl Backlog {
         before - self.packets.len()
     }
 
-    fn fill(&mut self, batch: &mut Vec<u8>, size: usize, version: Version) {
+    fn fill(&mut self, batch: &mut Vec<u8>, size: usize) {
         while batch.len() < size
             && let Some((_, packet)) = self.packets.pop_front()
         {
             self.bytes -= bytes_of(&packet);
-            version.encode(packet, batch);
+            wire::encode(packet, batch);
         }
     }
 }
@@ -116,33 +116,20 @@ mod tests {
         Packet::Message(flooded(Topic([topic; 32]), &[7; 1_000]))
     }
 
-    fn take(queue: &mut Queue, version: Version) -> Vec<Packet> {
-        version.decode(&queue.take_batch(version)).collect()
+    fn take(queue: &mut Queue) -> Vec<Packet> {
+        wire::decode(&queue.take_batch()).collect()
     }
 
     #[test]
     fn a_full_queue_drains_in_order() {
-        for version in [Version::V0, Version::V1] {
-            let mut queue = Queue::default();
-            let packets = (0..=u8::MAX).cycle().map(packet);
-            packets.clone().take(5_000).for_each(|packet| queue.add(packet, Instant::now()));
-            let count = 5_000 - queue.dropped;
-            assert_eq!(count, PUSH_QUEUE_BYTES_MAX.div_ceil(bytes_of(&packet(0))));
-            let batches =
-                std::iter::repeat_with(|| take(&mut queue, version)).take_while(|batch| !batch.is_empty());
-            assert!(batches.flatten().eq(packets.take(count)));
-            assert_eq!(queue.bulk.bytes, 0);
-        }
-    }
-
-    #[test]
-    fn a_truncated_batch_yields_its_whole_messages() {
         let mut queue = Queue::default();
-        (0..3).for_each(|topic| queue.add(packet(topic), Instant::now()));
-        let batch = queue.take_batch(Version::V0);
-        for end in 0..3_000 {
-            assert_eq!(Version::V0.decode(&batch[..end]).count(), end / 1_036);
-        }
+        let packets = (0..=u8::MAX).cycle().map(packet);
+        packets.clone().take(5_000).for_each(|packet| queue.add(packet, Instant::now()));
+        let count = 5_000 - queue.dropped;
+        assert_eq!(count, PUSH_QUEUE_BYTES_MAX.div_ceil(bytes_of(&packet(0))));
+        let batches = std::iter::repeat_with(|| take(&mut queue)).take_while(|batch| !batch.is_empty());
+        assert!(batches.flatten().eq(packets.take(count)));
+        assert_eq!(queue.bulk.bytes, 0);
     }
 
     #[test]
@@ -150,7 +137,7 @@ mod tests {
         let mut queue = Queue::default();
         (0..100).for_each(|number| queue.add(packet(u8::from(number % 50 == 0)), Instant::now()));
         assert_eq!(queue.drop_bursts(Instant::now() + PUSH_BULK_DELAY_MAX), 98);
-        assert_eq!(take(&mut queue, Version::V1), [packet(1), packet(1)]);
+        assert_eq!(take(&mut queue), [packet(1), packet(1)]);
         assert_eq!(queue.bulk.bytes, 0);
     }
 
@@ -164,7 +151,7 @@ mod tests {
         let now = Instant::now();
         (0..5_000).for_each(|_| queue.add(packet(0), now));
         (0..100).for_each(|_| queue.add(urgent(), now));
-        let batch = take(&mut queue, Version::V1);
+        let batch = take(&mut queue);
         assert_eq!(batch.first(), Some(&packet(9)));
         assert_eq!(batch.last(), Some(&packet(0)), "bulk data keeps a share");
         let waiting = queue.urgent.packets.len();

@@ -1,4 +1,4 @@
-//! The libp2p behaviour of push version 1: one long-lived stream in each direction of a connection.
+//! The libp2p behaviour of the push protocol: one long-lived stream in each direction of a connection.
 //!
 //! A stream carries batches, each after its length in four bytes. The receiver acknowledges every [`ACK_BYTES`] with
 //! one byte. The sender stays about a second ahead of those, so that a slow link's backlog remains in the queue, where
@@ -25,7 +25,7 @@ use tokio::time::Instant;
 
 use crate::network::limits::PUSH_BATCH_BYTES_MAX;
 
-pub(crate) const STREAM_PROTOCOL: StreamProtocol = StreamProtocol::new("/starling/push/1");
+const STREAM_PROTOCOL: StreamProtocol = StreamProtocol::new("/starling/push/1");
 
 /// Bytes of batches for each acknowledgement.
 const ACK_BYTES: usize = 16 * 1024;
@@ -46,7 +46,7 @@ pub(crate) enum StreamEvent {
 pub(crate) struct PushStreams(VecDeque<ToSwarm<(PeerId, StreamEvent), Vec<u8>>>);
 
 impl PushStreams {
-    pub(super) fn send(&mut self, peer_id: PeerId, batch: Vec<u8>) {
+    pub(crate) fn send(&mut self, peer_id: PeerId, batch: Vec<u8>) {
         self.0.push_back(ToSwarm::NotifyHandler { peer_id, handler: NotifyHandler::Any, event: batch });
     }
 }
