@@ -24,9 +24,6 @@ use crate::network::limits::{DIAL_ADDRESSES_MAX, DIALS_MAX};
 use crate::network::peer_id;
 use crate::network::transport::egress::Egress;
 
-/// The released log target, which filters depend on.
-const TARGET: &str = "starling_node::network::dials";
-
 /// Dials in progress, by connection ID.
 pub(crate) struct Dials {
     attempts: BTreeMap<ConnectionId, Attempt>,
@@ -54,7 +51,7 @@ struct Attempt {
 impl Attempt {
     fn failed(self, reason: DialFailure) -> Option<Event> {
         if self.unreported {
-            tracing::debug!(target: TARGET, event = "dial_failed", peer = self.peer.map(tracing::field::display), addresses = ?self.requested_addresses, %reason, "a dial failed");
+            tracing::debug!(event = "dial_failed", peer = self.peer.map(tracing::field::display), addresses = ?self.requested_addresses, %reason, "a dial failed");
             return None;
         }
         Some(Event::DialFailed { peer: self.peer, addresses: self.requested_addresses, reason })

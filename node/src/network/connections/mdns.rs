@@ -14,8 +14,6 @@ use super::interfaces;
 use crate::network::NetworkConfig;
 use crate::network::behaviour::Protocols;
 
-/// The released log target, which filters depend on.
-const TARGET: &str = "starling_node::network::behaviour";
 /// Interval at which the addresses are read. Only a node that listens on a new address is notified of it sooner.
 const CHECK_PERIOD: Duration = Duration::from_secs(30);
 
@@ -25,7 +23,7 @@ pub(crate) fn start_mdns(config: mdns::Config, local: PeerId) -> Option<mdns::to
     match mdns::tokio::Behaviour::new(config, local) {
         Ok(behaviour) => Some(behaviour),
         Err(error) => {
-            tracing::warn!(target: TARGET, event = "mdns_failed", %error, "mDNS is unavailable; nodes on the local network will not be discovered");
+            tracing::warn!(event = "mdns_failed", %error, "mDNS is unavailable; nodes on the local network will not be discovered");
             None
         }
     }

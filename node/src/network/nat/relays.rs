@@ -23,18 +23,10 @@ use crate::network::address::{self, Scope};
 use crate::network::behaviour::Protocols;
 use crate::network::members::Members;
 
-/// The released log target, which filters depend on.
-const TARGET: &str = "starling_node::network::relays";
-
 /// Number of relays that are announced, probed and dialled through. Two tolerate one failure.
 const RELAYS_USED: usize = 2;
 /// Delay after a refused reservation. The relay may not know yet that this node has joined.
 const RESERVE_RETRY: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(256));
-
-/// A renewal within this time ends the reservation. The relay runs an earlier release, and its clock is an hour behind.
-const RENEWAL_SPACING_MIN: Duration = Duration::from_secs(60);
-/// Delay before the next reservation at such a relay.
-const RENEWAL_PAUSE: Duration = Duration::from_secs(30 * 60);
 
 /// The source of this node's knowledge of whether others can dial it.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -60,7 +52,6 @@ struct Relay {
     address: Multiaddr,
     slot: Slot,
     refusals: u32,
-    reserved_at: Option<Instant>,
     /// Set once the relay has dialled this node back.
     dialled_back: bool,
 }
@@ -111,7 +102,6 @@ impl Relays {
             address,
             slot: Slot::NotOffered,
             refusals: 0,
-            reserved_at: None,
             dialled_back: false,
         });
     }
@@ -128,22 +118,14 @@ impl Relays {
         }
     }
 
-    /// Handles an accepted reservation or renewal. Returns the listener to close if renewals come too fast.
-    pub(crate) fn on_reserved(&mut self, peer: &PeerId, now: Instant) -> Option<ListenerId> {
-        let relay = self.dialled.get_mut(peer)?;
-        let is_early = relay.reserved_at.replace(now).is_some_and(|last| now < last + RENEWAL_SPACING_MIN);
-        match relay.slot {
-            Slot::Requested(listener) => {
-                relay.slot = Slot::Reserved(listener);
-                relay.refusals = 0;
-            }
-            Slot::Reserved(listener) if is_early => {
-                relay.slot = Slot::Due(now + RENEWAL_PAUSE);
-                return Some(listener);
-            }
-            _ => {}
+    /// Handles an accepted reservation.
+    pub(crate) fn on_reserved(&mut self, peer: &PeerId) {
+        if let Some(relay) = self.dialled.get_mut(peer)
+            && let Slot::Requested(listener) = relay.slot
+        {
+            relay.slot = Slot::Reserved(listener);
+            relay.refusals = 0;
         }
-        None
     }
 
     /// Handles a closed listener, which signals a refused or expired reservation.
@@ -194,7 +176,7 @@ impl Relays {
                 ..
             } => self.on_dial_back_failed(*peer),
             OutboundProbeEvent::Error { peer: Some(peer), error, .. } => {
-                tracing::debug!(target: TARGET, event = "probe_failed", %peer, ?error, "a reachability probe got no result");
+                tracing::debug!(event = "probe_failed", %peer, ?error, "a reachability probe got no result");
             }
             OutboundProbeEvent::Error { .. } => {}
         }
@@ -261,23 +243,6 @@ impl Relays {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_reservation_that_renews_at_once_is_given_up() {
-        let mut relays = Relays::new(Members::default(), Reachability::Probed);
-        let peer = PeerId::random();
-        let listener = ListenerId::next();
-        let now = Instant::now();
-        relays.on_dialled(peer, Multiaddr::empty());
-        relays.dialled.entry(peer).and_modify(|relay| relay.slot = Slot::Requested(listener));
-        assert_eq!(relays.on_reserved(&peer, now), None);
-        let later = now + RENEWAL_SPACING_MIN;
-        assert_eq!(
-            [relays.on_reserved(&peer, later), relays.on_reserved(&peer, later)],
-            [None, Some(listener)]
-        );
-        assert!(relays.dialled[&peer].slot == Slot::Due(later + RENEWAL_PAUSE));
-    }
 
     #[test]
     fn a_failed_probe_counts_only_if_nothing_arrived_that_may_be_the_dial_back() {

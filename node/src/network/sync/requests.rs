@@ -24,9 +24,6 @@ use crate::network::liveness::transfer_progress::Transfers;
 use crate::network::peer_id;
 use crate::network::stats::counters::SharedCounters;
 
-/// The released log target, which filters depend on.
-const TARGET: &str = "starling_node::network::requests";
-
 type Exchange = Behaviour<FrameCodec>;
 
 /// The requests in flight.
@@ -105,11 +102,11 @@ impl Requests {
     pub(crate) fn respond(&mut self, exchange: &mut Exchange, peer: AuthorKey, id: u64, body: Vec<u8>) {
         let waiting = self.inbound.get_mut(&id).filter(|inbound| inbound.peer == peer);
         let Some(channel) = waiting.and_then(|inbound| inbound.channel.take()) else {
-            tracing::debug!(target: TARGET, event = "answer_late", %peer, id, "a response was too late to send");
+            tracing::debug!(event = "answer_late", %peer, id, "a response was too late to send");
             return;
         };
         if exchange.send_response(channel, self.frame(peer, body)).is_err() {
-            tracing::debug!(target: TARGET, event = "answer_late", %peer, id, "a response was too late to send");
+            tracing::debug!(event = "answer_late", %peer, id, "a response was too late to send");
         }
     }
 
@@ -224,7 +221,7 @@ impl Requests {
 
     fn report_oversized(&self, peer: AuthorKey, bytes: usize, outbox: &mut Outbox) {
         self.counters.frames_oversized.increment();
-        tracing::debug!(target: TARGET, event = "oversized_frame", %peer, bytes, "a peer sent an oversized frame");
+        tracing::debug!(event = "oversized_frame", %peer, bytes, "a peer sent an oversized frame");
         outbox.send_best_effort(Event::Offence { peer, offence: Offence::OversizedFrame { bytes } });
     }
 

@@ -92,9 +92,7 @@ impl SwarmTask {
     pub(super) fn handle_nat_event(&mut self, event: NatEvent) {
         match event {
             NatEvent::Client(relay::client::Event::ReservationReqAccepted { relay_peer_id, .. }) => {
-                if let Some(listener) = self.relays.on_reserved(&relay_peer_id, Instant::now()) {
-                    self.swarm.remove_listener(listener);
-                }
+                self.relays.on_reserved(&relay_peer_id);
             }
             NatEvent::Autonat(autonat::Event::OutboundProbe(probe)) => self.relays.on_probe(&probe),
             NatEvent::Dcutr(dcutr::Event { remote_peer_id: peer, result }) => {
