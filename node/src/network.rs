@@ -128,6 +128,7 @@ pub struct NetworkConfig {
     pub agent: String,
     /// Per-peer byte counters. Keep a clone to read them.
     pub traffic: TrafficByPeer,
+    pub(crate) link: Link,
 }
 
 impl NetworkConfig {
@@ -142,11 +143,12 @@ impl NetworkConfig {
             patience: Patience::SHORT,
             agent: concat!("starling/", env!("CARGO_PKG_VERSION")).to_owned(),
             traffic: TrafficByPeer::default(),
+            link: Link::default(),
         }
     }
 }
 
-/// The settings that [`NetworkConfig`] has no fields for, and the network's reports. Clones share the reports.
+/// How this node reaches its peers, and the network's reports on that. Clones share the reports.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Link {
     pub(crate) egress: Egress,
@@ -214,29 +216,15 @@ pub enum NetworkError {
 /// # Errors
 /// [`NetworkError`], in particular if addresses are configured and listening fails on all of them. If only some fail,
 /// or the host does not have an address yet, each is reported as an [`Event::ListenFailed`] and retried.
-pub fn start<F>(
-    runtime: &Handle,
-    config: &NetworkConfig,
-    registry: &mut Registry,
-    deliver: F,
-) -> Result<NetworkHandle, NetworkError>
-where
-    F: FnMut(Event) -> Result<(), Box<Event>> + Send + 'static,
-{
-    start_on(Link::default(), runtime, config, registry, deliver)
-}
-
-/// Like [`start`], with further settings.
-pub(crate) fn start_on(
-    link: Link,
+pub fn start(
     runtime: &Handle,
     config: &NetworkConfig,
     registry: &mut Registry,
     deliver: impl FnMut(Event) -> Result<(), Box<Event>> + Send + 'static,
 ) -> Result<NetworkHandle, NetworkError> {
     let _inside = runtime.enter();
-    link.sample_traffic();
-    let (task, handle) = task::SwarmTask::new(config, link, registry, Box::new(deliver))?;
+    config.link.sample_traffic();
+    let (task, handle) = task::SwarmTask::new(config, registry, Box::new(deliver))?;
     runtime.spawn(task.run());
     Ok(handle)
 }

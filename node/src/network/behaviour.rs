@@ -7,6 +7,7 @@ use libp2p::swarm::NetworkBehaviour;
 use libp2p::swarm::behaviour::toggle::Toggle;
 use libp2p::{identify, mdns};
 
+use super::NetworkConfig;
 use super::connections::limiter::ConnectionLimiter;
 use super::connections::mdns::start_mdns;
 use super::directory::{NonDiallingKademlia, directory};
@@ -17,7 +18,6 @@ use super::liveness::pings::{METERED_PROTOCOL, Pings};
 use super::members::Members;
 use super::nat::Nat;
 use super::sync::framing::{DEFLATE_PROTOCOL, EXCHANGE_PROTOCOL, FrameCodec};
-use super::{Link, NetworkConfig};
 
 /// The protocol version sent in identify. A peer that sends another is not a Starling node.
 pub(crate) const PROTOCOL: &str = "/starling/0";
@@ -43,21 +43,16 @@ pub(crate) struct Protocols {
 }
 
 impl Protocols {
-    pub(crate) fn new(
-        keypair: &Keypair,
-        config: &NetworkConfig,
-        link: &Link,
-        members: Members,
-        nat: Nat,
-    ) -> Self {
+    pub(crate) fn new(keypair: &Keypair, config: &NetworkConfig, members: Members, nat: Nat) -> Self {
         let mut identify = identify::Config::new(PROTOCOL.to_owned(), keypair.public())
             .with_agent_version(super::connections::duplicate_keys::with_instance(&config.agent))
             .with_hide_listen_addrs(true)
             .with_cache_size(0);
-        if link.is_metered {
+        if config.link.is_metered {
             identify = identify.with_interval(METERED_IDENTIFY_INTERVAL);
         }
-        let announced = [DEFLATE_PROTOCOL].into_iter().chain(link.is_metered.then_some(METERED_PROTOCOL));
+        let announced =
+            [DEFLATE_PROTOCOL].into_iter().chain(config.link.is_metered.then_some(METERED_PROTOCOL));
         let announced = announced.map(|protocol| (protocol, ProtocolSupport::Inbound));
         let exchange = request_response::Config::default().with_max_concurrent_streams(EXCHANGE_STREAMS_MAX);
         let mdns = config.mdns.then(|| start_mdns(mdns::Config::default(), keypair.public().to_peer_id()));
@@ -78,7 +73,10 @@ impl Protocols {
             ping: Pings::new(config.patience),
             mdns: mdns.flatten().into(),
             mdns_v6: None.into(),
-            directory: directory(keypair.public().to_peer_id(), !config.listen.is_empty() && !link.is_leaf),
+            directory: directory(
+                keypair.public().to_peer_id(),
+                !config.listen.is_empty() && !config.link.is_leaf,
+            ),
         }
     }
 }

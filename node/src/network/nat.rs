@@ -17,7 +17,6 @@ use libp2p::{Multiaddr, PeerId, dcutr, relay};
 use starling_crdt::limits::COMPARISONS_MAX;
 
 use self::autonat::Probes;
-use super::Egress;
 use super::NetworkConfig;
 use super::members::Members;
 
@@ -51,7 +50,6 @@ impl Nat {
         local: PeerId,
         config: &NetworkConfig,
         members: &Members,
-        egress: &Egress,
     ) -> (Self, relay::client::Transport) {
         let limits = relay::Config {
             max_reservations: config.connections.total as usize,
@@ -91,7 +89,9 @@ impl Nat {
         let is_loopback =
             |text: &String| text.parse().is_ok_and(|address| super::address::is_loopback(&address));
         let is_forwarded = !config.advertise.is_empty() && config.advertise.iter().all(is_loopback);
-        let dcutr = (egress.proxy().is_none() && !is_forwarded).then(|| dcutr::Behaviour::new(local)).into();
+        let dcutr = (config.link.egress.proxy().is_none() && !is_forwarded)
+            .then(|| dcutr::Behaviour::new(local))
+            .into();
         (Self { server, client, autonat, dcutr }, transport)
     }
 }

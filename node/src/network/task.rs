@@ -133,10 +133,10 @@ impl SwarmTask {
     /// Builds the swarm and starts listening. Must be called inside a tokio runtime.
     pub(crate) fn new(
         config: &NetworkConfig,
-        link: Link,
         registry: &mut Registry,
         deliver: Deliver,
     ) -> Result<(Self, NetworkHandle), NetworkError> {
+        let link = config.link.clone();
         let keypair = keypair(&config.identity_seed)?;
         let local = keypair.public().to_peer_id();
         let author = peer_id::author_key(&local)
@@ -146,8 +146,8 @@ impl SwarmTask {
 
         let counters = register_counters(registry);
         let (handle, queue) = NetworkHandle::new(author, counters.clone());
-        let (nat, circuits) = Nat::new(local, config, &queue.members, &link.egress);
-        let protocols = Protocols::new(&keypair, config, &link, queue.members.clone(), nat);
+        let (nat, circuits) = Nat::new(local, config, &queue.members);
+        let protocols = Protocols::new(&keypair, config, queue.members.clone(), nat);
         let settings = Config::with_tokio_executor()
             // Sends a request with the name of its protocol, which saves a round trip.
             .with_substream_upgrade_protocol_override(Version::V1Lazy)
@@ -156,7 +156,7 @@ impl SwarmTask {
             .with_max_negotiating_inbound_streams(STREAMS_NEGOTIATING_MAX);
         let new_connections = NewConnections::default();
         let mut swarm = Swarm::new(
-            transport(&keypair, registry, config, &link.egress, circuits, new_connections.clone())?,
+            transport(&keypair, registry, config, circuits, new_connections.clone())?,
             protocols,
             local,
             settings,

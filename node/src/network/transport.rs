@@ -42,10 +42,10 @@ pub(crate) fn transport(
     keypair: &Keypair,
     registry: &mut Registry,
     config: &NetworkConfig,
-    egress: &Egress,
     circuits: relay::client::Transport,
     new: NewConnections,
 ) -> Result<Boxed<Connection>, NetworkError> {
+    let egress = &config.link.egress;
     let own = keypair.public().to_peer_id();
     let is_own = Arc::new(move |(peer, _): &Connection| *peer == own);
     let inner = ip_transport(keypair, config.patience, egress, circuits)?;

@@ -383,6 +383,7 @@ fn start_network(
             .map(|total| network::ConnectionLimits::with_total(total.get()))
             .unwrap_or_default(),
         traffic: handle.traffic().clone(),
+        link: handle.link().clone(),
         ..NetworkConfig::new(seed)
     };
     if extras.is_metered {
@@ -392,14 +393,8 @@ fn start_network(
     }
     handle.metrics().mdns_enabled(config.mdns);
     let deliver = move |event| intake.take(event);
-    let started = handle.metrics().register(|registry| {
-        network::start_on(
-            handle.link().clone(),
-            &tokio::runtime::Handle::current(),
-            &network,
-            registry,
-            deliver,
-        )
-    });
+    let started = handle
+        .metrics()
+        .register(|registry| network::start(&tokio::runtime::Handle::current(), &network, registry, deliver));
     Ok(started?)
 }

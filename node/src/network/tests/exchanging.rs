@@ -3,7 +3,7 @@ use starling_crdt::id::AuthorKey;
 
 use super::node::{Node, QUIC, TCP, config, connect, eventually};
 use crate::network::limits::OUTBOUND_REQUESTS_PER_PEER_MAX;
-use crate::network::{Command, Event, Link, RequestFailure};
+use crate::network::{Command, Event, RequestFailure};
 
 fn pair(seed: u8, listen: &str) -> (Node, Node) {
     let mut a = Node::new(seed, TCP);
@@ -132,8 +132,9 @@ fn only_a_leaf_withholds_a_large_response_from_a_second_peer() {
     let body = vec![7; 100_000];
     let busy = encode_message(&Response::Busy { retry_after_ms: 5_000 });
     for (is_leaf, second) in [(true, &busy), (false, &body)] {
-        let link = Link { is_leaf, ..Link::default() };
-        let mut site = Node::on(link, &config(200, &[]), 1_000).expect("the network starts");
+        let mut settings = config(200, &[]);
+        settings.link.is_leaf = is_leaf;
+        let mut site = Node::with(&settings, 1_000).expect("the network starts");
         let mut hubs = [201, 202].map(|seed| Node::new(seed, TCP));
         for (hub, expected) in hubs.iter_mut().zip([&body, second]) {
             connect(&mut site, hub);

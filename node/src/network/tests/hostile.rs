@@ -132,17 +132,10 @@ fn steered(seed: u8) -> Swarm<Protocols> {
     let settings = config(seed, &[]);
     let keypair = keypair(&settings.identity_seed).expect("a key");
     let members = Members::default();
-    let (nat, circuits) = Nat::new(keypair.public().to_peer_id(), &settings, &members, &Default::default());
-    let protocols = Protocols::new(&keypair, &settings, &Default::default(), members, nat);
-    let transport = transport(
-        &keypair,
-        &mut Registry::default(),
-        &settings,
-        &Default::default(),
-        circuits,
-        Default::default(),
-    )
-    .expect("sets up");
+    let (nat, circuits) = Nat::new(keypair.public().to_peer_id(), &settings, &members);
+    let protocols = Protocols::new(&keypair, &settings, members, nat);
+    let transport = transport(&keypair, &mut Registry::default(), &settings, circuits, Default::default())
+        .expect("sets up");
     let local = keypair.public().to_peer_id();
     Swarm::new(transport, protocols, local, Config::with_tokio_executor())
 }

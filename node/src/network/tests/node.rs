@@ -12,8 +12,7 @@ use zeroize::Zeroizing;
 
 use crate::monitoring::metrics::Registry;
 use crate::network::{
-    Command, Event, Link, MessageToken, NetworkConfig, NetworkError, NetworkHandle, TrafficByPeer, Verdict,
-    start_on,
+    Command, Event, MessageToken, NetworkConfig, NetworkError, NetworkHandle, TrafficByPeer, Verdict, start,
 };
 
 /// Timeout for expected events, far above any delay on loopback.
@@ -62,10 +61,6 @@ impl Node {
 
     /// Starts a node whose event queue has the given capacity.
     pub(super) fn with(config: &NetworkConfig, capacity: usize) -> Result<Self, NetworkError> {
-        Self::on(Link::default(), config, capacity)
-    }
-
-    pub(super) fn on(link: Link, config: &NetworkConfig, capacity: usize) -> Result<Self, NetworkError> {
         let (sender, events) = sync_channel(capacity);
         let deliver = move |event| {
             sender.try_send(event).map_err(|error| match error {
@@ -73,7 +68,7 @@ impl Node {
             })
         };
         let mut registry = Registry::default();
-        let handle = start_on(link, RUNTIME.handle(), config, &mut registry, deliver)?;
+        let handle = start(RUNTIME.handle(), config, &mut registry, deliver)?;
         let address = String::new();
         let traffic = config.traffic.clone();
         let mut node = Self { handle, events, passed: VecDeque::new(), address, traffic };
