@@ -155,8 +155,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Uses a charter that was taken from the replica just before the snapshot `store`. A statement that arrived in
-    /// between is concurrent with the plan. The compatibility guarantees do not cover this function.
-    #[doc(hidden)]
+    /// between is concurrent with the plan.
     pub fn with_charter(
         store: &'a dyn StoreRead,
         index: SpaceIndex,

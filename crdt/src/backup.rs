@@ -123,12 +123,8 @@ pub struct HostFile {
     pub setting: Option<String>,
 }
 
-/// The frame that adds a node's identity to the end of a backup.
-pub fn identity_frame(pem: &[u8]) -> Vec<u8> {
-    frame(IDENTITY, &codec::encode(&Identity::new(pem, None)))
-}
-
-/// Like [`identity_frame`], with the host's files. Their contents must not exceed [`HOST_FILES_BYTES_MAX`] in total.
+/// The frame that adds a node's identity and the host's files to the end of a backup. Their contents must not exceed
+/// [`HOST_FILES_BYTES_MAX`] in total.
 pub fn host_frame(pem: &[u8], files: &[HostFile]) -> Vec<u8> {
     frame(IDENTITY, &codec::encode(&Identity::new(pem, Some(codec::encode(&files)))))
 }
@@ -208,6 +204,11 @@ mod tests {
             parts.extend(reader.take(piece)?);
         }
         reader.end().map(|()| parts)
+    }
+
+    /// An identity frame without host files, which older backups have.
+    fn identity_frame(pem: &[u8]) -> Vec<u8> {
+        frame(IDENTITY, &codec::encode(&Identity::new(pem, None)))
     }
 
     #[test]

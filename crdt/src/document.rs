@@ -98,6 +98,7 @@ pub(crate) use snapshot::SNAPSHOT_RULES;
 pub(crate) use snapshot::{Base, Compactor, Extent, Snapshot};
 pub(crate) use stale::merged_put;
 pub use timeline::{HeadsFault, PastChange};
+pub(crate) use undo::Inverse;
 pub use undo::{KeptValue, Undo, Undoable};
 
 use capacity::Capacity;

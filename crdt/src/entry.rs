@@ -29,10 +29,6 @@ pub const VALUE_BYTES_MAX: usize = 4_096;
 pub const NAMES_PER_AUTHOR_MAX: usize = 2_000;
 /// Rate limit on one author's puts in a space.
 pub const PUTS_PER_AUTHOR: Rate = Rate { per_second: 500, burst: 4_000 };
-/// The `what` field of the error for exceeding [`NAMES_PER_AUTHOR_MAX`].
-pub const TOO_MANY_NAMES: &str = "expiring entries";
-/// The `what` field of the error for exceeding [`PUTS_PER_AUTHOR`].
-pub const TOO_MANY_PUTS: &str = "puts of expiring entries";
 
 /// The visible value of a live expiring entry on one node.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -17,6 +17,6 @@ pub(crate) mod versions;
 
 pub use confirm::{Ack, ConfirmRequest, Signed};
 pub use message::*;
-pub use ranges::{Less, Reconciliation, answer_ranges, items_asked};
+pub use ranges::{Less, Reconciliation, items_asked};
 pub(crate) use ranges::{answer_counting, offered};
 pub use tiles::{RANGES_MAX, RangeFingerprint, Tiles};

@@ -34,7 +34,7 @@ pub use document_history::{DocumentHistory, Misfit};
 pub(crate) use growth::Growth;
 pub(crate) use held::{ChangeCounts, HistoryTotals};
 pub use items::{Item, ItemKey, Items, item_fingerprint};
-pub use load::{Pending, StoredChange, changes_up_to, chunks_up_to, frontier, load_verified, stored_delta};
+pub use load::{Pending, StoredChange, changes_up_to, chunks_up_to, frontier, stored_delta};
 pub(crate) use outline::{Outline, PrunedChange, seqs};
 pub(crate) use recent::{Loaded, Start};
 pub(crate) use reissue::{originals, reissue_message};

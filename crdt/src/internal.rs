@@ -1,4 +1,4 @@
-//! Items that only connect Starling's own crates. The compatibility guarantees do not cover them.
+//! Items of private modules that Starling's other crates use, and small queries over a store.
 
 pub use crate::backoff::Backoff;
 pub use crate::charter::ephemeral::{charter_for_secret, lasting_members, mark_ephemeral};
@@ -14,10 +14,9 @@ pub use crate::replica::freshness::SeedHost;
 pub use crate::replica::interface::check::{
     ALONE_TIME, CATCH_UP_TIME_MAX, CONFIRMATION_AGE_MAX, CheckRequest, Need, Shortfall,
 };
-pub use crate::replica::interface::command::{OwnWrites, Subject, WaitRequest};
-pub use crate::replica::interface::event::WriteDetails;
 pub use crate::replica::interface::freshness::{CopyState, FreshnessReport, Ready, WaitReason};
 pub use crate::replica::interface::part::Part;
+pub use crate::replica::interface::request::{OwnWrites, Subject, WaitRequest};
 pub use crate::replica::interface::selection::{Selected, Selection};
 pub use crate::store::incomplete::{Incomplete, Received};
 pub use crate::store::retention::{DECISIONS_SUFFIX, missed_value_hash, replaced_base_hash};
@@ -42,52 +41,10 @@ pub fn is_of_store(position: crate::id::Position, store: crate::id::StoreId) -> 
     u64::try_from(u128::from_be_bytes(position.store.0).wrapping_sub(u128::from_be_bytes(store.0))).is_ok()
 }
 
-/// Returns true if any statement that admitted `key` gave it this name, even one that was struck.
-#[must_use]
-pub fn has_had_name(charter: &crate::charter::Charter, key: crate::id::AuthorKey, name: &str) -> bool {
-    charter.names_of(key).any(|known| known.as_str() == name)
-}
-
 /// Returns true if `key` has no right left, and a succession by it stands.
 #[must_use]
 pub fn is_superseded(charter: &crate::charter::Charter, key: crate::id::AuthorKey) -> bool {
     !charter.is_member(key) && charter.has_rotated(key)
-}
-
-/// Returns the keepers that can prune or have yet to join, in the policy's order.
-#[must_use]
-pub fn expected_keepers(charter: &crate::charter::Charter) -> Vec<crate::id::AuthorKey> {
-    charter.expected_keepers()
-}
-
-/// Returns the members whose first admission one of `keys` granted, invited or witnessed, sorted.
-#[must_use]
-pub fn admitted_through(
-    charter: &crate::charter::Charter,
-    keys: &std::collections::BTreeSet<crate::id::AuthorKey>,
-) -> Vec<crate::id::AuthorKey> {
-    charter.admitted_through(keys)
-}
-
-/// Makes a replica report a change of one member as `Action::Member`, in place of the lists of all members.
-pub fn report_single_members<S: crate::store::Store>(replica: &mut crate::replica::Replica<S>) {
-    replica.report_single_members();
-}
-
-/// Groups the configured seeds by host. Without this call, each is a host of its own.
-pub fn set_seed_hosts<S: crate::store::Store>(
-    replica: &mut crate::replica::Replica<S>,
-    hosts: Vec<SeedHost>,
-) {
-    replica.set_seed_hosts(hosts);
-}
-
-/// Returns the name of each space by its ID, and of each current member by its key.
-#[must_use]
-pub fn names<S: crate::store::Store>(
-    replica: &crate::replica::Replica<S>,
-) -> std::collections::BTreeMap<[u8; 32], crate::charter::Label> {
-    replica.names()
 }
 
 /// Reads the names of a space's current and former members from the store.
@@ -117,16 +74,6 @@ pub fn confirmed_commit(
     own: crate::id::AuthorKey,
 ) -> Result<u64, crate::view::ReadFault> {
     Ok(crate::replica::confirmed_commit(reader.store(), &reader.space(space)?, own)?)
-}
-
-/// The last commit of a replica that a member is known to have held.
-#[must_use]
-pub fn held_commit<S: crate::store::Store>(
-    replica: &crate::replica::Replica<S>,
-    space: crate::id::SpaceId,
-    member: crate::id::AuthorKey,
-) -> Option<u64> {
-    replica.held_commit(space, member)
 }
 
 /// Counts the overdue edits of a space.
@@ -167,11 +114,6 @@ pub fn changed_lines(old: &[&str], new: &[&str]) -> Vec<[std::ops::Range<usize>;
     let texts = [old, new].map(|lines| Vec::from_iter(lines.iter().map(|line| Vec::from_iter(line.chars()))));
     let [old, new] = texts.each_ref().map(|lines| Vec::from_iter(lines.iter().map(Vec::as_slice)));
     crate::document::diff::lines(&old, &new).into_iter().map(|hunk| [hunk.old, hunk.new]).collect()
-}
-
-/// Makes a simulated keeper prune without asking the others, as releases before 0.6.0 do.
-pub fn prune_without_other_keepers<S: crate::store::Store>(replica: &mut crate::replica::Replica<S>) {
-    replica.prune_without_other_keepers();
 }
 
 /// Returns true if an older release may have shown a document's current version with another value.

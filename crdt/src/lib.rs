@@ -1,7 +1,10 @@
 //! Starling's deterministic core: signed CRDT history, access control and anti-entropy.
 //!
-//! It has no async code, sockets, files, clock or randomness of its own. Inputs go in and effects come out, so the same
+//! It has no async code, sockets, files, clock or randomness of its own. Inputs go in and outputs come out, so the same
 //! code runs in a node and in the simulator. Start reading at [`replica::Replica::advance`].
+//!
+//! This crate is internal to Starling and has no stable API: any release may change any item. Programs use
+//! `starling-node` and `starling-api`.
 //!
 //! The crate has five parts. Modules import only from lower layers, and a test enforces the order.
 //!

@@ -46,8 +46,6 @@ pub const PATCH_STEPS_MAX: usize = 10_000;
 /// Most bytes of values that `move`, `copy` and `test` may read in one JSON Patch. Beyond it the patch is rejected as
 /// too large: a short patch could otherwise read a large document thousands of times.
 pub const PATCH_READ_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Unused: concurrent maps are read and written in place. Kept for programs written against 0.1.0.
-pub const MAP_MERGE_OPS_MAX: usize = 1_000;
 /// Most heads that one request may give as the version its client read. Far more than a document has in practice.
 pub const HEADS_NAMED_MAX: usize = 1_024;
 /// Causal clocks cached while validating a document. Others are computed by walking the graph.

@@ -1,8 +1,8 @@
-//! The replica: the deterministic state machine of one node. It turns inputs into effects, in one transaction per step.
+//! The replica: the deterministic state machine of one node. It turns inputs into outputs, in one transaction per step.
 //!
 //! A step applies its inputs in order to one store transaction, commits with one fsync, and only then returns its
-//! effects. Nothing leaves the process before it is durable. Time, randomness and nonces are arguments, so equal inputs
-//! give equal effects.
+//! outputs. Nothing leaves the process before it is durable. Time, randomness and nonces are arguments, so equal inputs
+//! give equal outputs.
 //!
 //! A failed commit may or may not be durable. The replica then reloads its state from the store, and the next local
 //! write starts a new incarnation. Until a commit succeeds, requests from peers run in a separate transaction.
@@ -49,15 +49,13 @@ use crate::time::Moment;
 pub use core::NonceSource;
 pub use documents::cache::Memory;
 pub use documents::loads::job::Load;
-pub use interface::cause::{RefusalCause, WRITE_AFTER_REMOVAL};
-pub use interface::command::Command;
 pub use interface::comparison::*;
-pub use interface::effect::*;
-pub use interface::event::{Action, Event};
 pub use interface::input::*;
 pub use interface::load::LoadResult;
 pub use interface::options::Options;
+pub use interface::output::*;
 pub use interface::recovery::{Affected, AwaitedSync, Incident, IncidentKind, Recovery};
+pub use interface::request::{LocalRequest, Nodes, WriteOptions, WriteRequest};
 pub use interface::retention::{ErasureStatus, Prune, RetentionStatus, Usage};
 pub use interface::status::*;
 pub use maintenance::purge::finish_leaving;
@@ -72,8 +70,6 @@ pub struct Replica<S: Store> {
     stale: bool,
     /// Set after a delayed reload. The next step subscribes to all topics again.
     reloaded: bool,
-    /// Actions of the current step's successful transactions, other than effects.
-    actions: Vec<Action>,
     /// Earliest time for the next *probe*: an empty commit that tests whether a failed store has recovered.
     probe_at: Moment,
 }

@@ -27,7 +27,7 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use starling_crdt::limits::STEP_INPUTS_MAX;
-use starling_crdt::replica::{Action, Effect, Event, Input, Replica};
+use starling_crdt::replica::{Input, Output, Replica};
 use starling_crdt::store::{Store, StoreError};
 
 use crate::monitoring::metrics::Metrics;
@@ -35,7 +35,7 @@ use crate::process::clock::Clock;
 use crate::process::runtime::BUILDING_STACK_BYTES;
 
 pub(crate) use effects::Outlet;
-pub(crate) use inbox::{Caller, Inbox};
+pub(crate) use inbox::Inbox;
 pub(crate) use intake::Intake;
 pub(crate) use screening::Screening;
 pub(crate) use shared::Shared;
@@ -45,7 +45,7 @@ pub(crate) use timed::TimedStore;
 const STORE_RETRY: std::time::Duration = std::time::Duration::from_millis(500);
 /// Interval between passes that evict cached documents not read since the previous pass.
 const DROP_IDLE_EVERY: std::time::Duration = std::time::Duration::from_secs(15);
-/// Age at which the log's names are read again. A heartbeat can change a name without any action.
+/// Age at which the log's names are read again. A heartbeat can change a name without any output.
 const NAMES_AGE_MAX: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// Starts the replica thread. When the inbox is closed, the thread sends a leave announcement and exits.
@@ -75,12 +75,12 @@ struct Driver<S: Store> {
 
 impl<S: Store> Driver<S> {
     fn run(mut self) {
-        starling_crdt::internal::report_single_members(&mut self.replica);
+        self.replica.report_single_members();
         crate::monitoring::logging::recognise_peer_ids(crate::network::address::author_of_peer_id);
         self.read_names();
         // The first step names the members. No topic may be announced for lack of them.
         self.outlet.network.set_topic_members(Vec::new());
-        self.outlet.release(self.replica.standing_effects(), &Default::default());
+        self.outlet.release(self.replica.standing_outputs());
         self.report_size();
         let mut drop_idle_at = Instant::now() + DROP_IDLE_EVERY;
         loop {
@@ -102,14 +102,14 @@ impl<S: Store> Driver<S> {
             let wait = self.clock.until(self.replica.next_wakeup());
             let (mut inputs, closed) = self.inbox.take(STEP_INPUTS_MAX, wait);
             // Snapshots go first, so that a write in this step can load from one.
-            inputs.splice(..0, self.outlet.handle.reader().take_snapshots().into_iter().map(Event::Snapshot));
+            inputs.splice(..0, self.outlet.handle.reader().take_snapshots().into_iter().map(Input::Snapshot));
             self.step(inputs);
             if closed && self.inbox.is_empty() {
                 break;
             }
         }
         match self.replica.leave(self.clock.now()) {
-            Ok(effects) => self.release(effects),
+            Ok(outputs) => self.outlet.release(outputs),
             Err(error) => {
                 tracing::error!(event = "store_unreadable", %error, "stopping without notifying peers")
             }
@@ -117,19 +117,19 @@ impl<S: Store> Driver<S> {
         self.inbox.fail_waiting();
     }
 
-    fn step(&mut self, inputs: Vec<Event>) {
+    fn step(&mut self, inputs: Vec<Input>) {
         let began = Instant::now();
         let kinds = kinds(&inputs);
         match self.replica.advance(self.clock.now(), inputs) {
-            Ok(actions) => {
+            Ok(outputs) => {
                 self.metrics.step(began.elapsed());
                 for (kind, count) in kinds {
                     self.metrics.inputs(kind, count);
                 }
-                if self.names_read_at.elapsed() >= NAMES_AGE_MAX || actions.iter().any(brings_names) {
+                if self.names_read_at.elapsed() >= NAMES_AGE_MAX || outputs.iter().any(brings_names) {
                     self.read_names();
                 }
-                self.outlet.perform(actions);
+                self.outlet.release(outputs);
                 self.report_size();
             }
             Err(error) => {
@@ -141,7 +141,7 @@ impl<S: Store> Driver<S> {
     }
 
     fn read_names(&mut self) {
-        crate::monitoring::logging::remember_names(starling_crdt::internal::names(&self.replica));
+        crate::monitoring::logging::remember_names(self.replica.names());
         self.names_read_at = Instant::now();
     }
 
@@ -150,19 +150,15 @@ impl<S: Store> Driver<S> {
         self.metrics.held(documents, changes);
         self.metrics.set_index_bytes(self.replica.index_bytes());
     }
-
-    fn release(&mut self, effects: Vec<Effect>) {
-        self.outlet.release(effects, &Default::default());
-    }
 }
 
 /// Returns true if the list of members has changed, or the log lacks the name of a member that has come or gone.
-fn brings_names(action: &Action) -> bool {
-    match action {
-        Action::Effect(Effect::MemberChanged { change, .. }) => {
+fn brings_names(output: &Output) -> bool {
+    match output {
+        Output::MemberChanged { change, .. } => {
             !change.is_doubt() && !crate::monitoring::logging::knows_name(change.author)
         }
-        action => matches!(action, Action::Members(_)),
+        output => matches!(output, Output::Members(_)),
     }
 }
 
@@ -181,16 +177,13 @@ fn report_unreadable(metrics: &Metrics, error: &StoreError) {
 }
 
 /// Counts inputs by their metric label.
-fn kinds(inputs: &[Event]) -> [(&'static str, u64); 4] {
+fn kinds(inputs: &[Input]) -> [(&'static str, u64); 4] {
     let mut kinds = [("request", 0), ("gossip", 0), ("exchange", 0), ("other", 0)];
     for input in inputs {
         let kind = match input {
-            Event::Input(Input::Local { .. })
-            | Event::Command { .. }
-            | Event::Write { .. }
-            | Event::Transaction { .. } => 0,
-            Event::Input(Input::Gossip { .. }) => 1,
-            Event::Input(Input::Asked { .. } | Input::Answered { .. }) => 2,
+            Input::Local { .. } => 0,
+            Input::Gossip { .. } => 1,
+            Input::Asked { .. } | Input::Answered { .. } => 2,
             _ => 3,
         };
         kinds[kind].1 += 1;
@@ -237,7 +230,7 @@ mod tests {
         let epoch_key = EpochKey::from_bytes([9; 32]);
         let request = LocalRequest::CreateSpace { name, nonce: [1; 16], epoch_key };
         let inputs = vec![Input::Local { ticket: RequestTicket(1), request }];
-        replica.step(clock.now(), inputs).expect("it is refused");
+        replica.advance(clock.now(), inputs).expect("it is refused");
         assert!(!is_ready(&mut replica, &clock, &metrics));
         assert!(!is_ready(&mut replica, &clock, &metrics));
         store.now(How::Works);
@@ -269,8 +262,8 @@ mod tests {
         };
         let fault = Note::StoreFault { error: StoreError::Full };
         let topic = Topic([1; 32]);
-        for trigger in [Effect::Note(fault), Effect::Subscribe(topic), Effect::Unsubscribe(topic)] {
-            outlet.release(vec![Effect::Changed(change.clone()), trigger], &Default::default());
+        for trigger in [Output::Note(fault), Output::Subscribe(topic), Output::Unsubscribe(topic)] {
+            outlet.release(vec![Output::Changed(change.clone()), trigger]);
             let batch_sizes = [changes.try_recv(), changes.try_recv()].map(|step| step.expect("told").len());
             assert_eq!(batch_sizes, [0, 1]);
         }
@@ -281,7 +274,7 @@ mod tests {
         let peer = AuthorKey([1; 32]);
         let answered = || Input::Answered { peer, id: 1, answer: Err("gone".to_owned()) };
         let given_up = Input::GivenUp { ticket: RequestTicket(1), space: None };
-        let counted = kinds(&[answered(), Input::PeerDown { peer }, answered(), given_up].map(Event::from));
+        let counted = kinds(&[answered(), Input::PeerDown { peer }, answered(), given_up]);
         assert_eq!(counted, [("request", 0), ("gossip", 0), ("exchange", 2), ("other", 2)]);
     }
 }

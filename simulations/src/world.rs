@@ -211,20 +211,6 @@ impl World {
         });
     }
 
-    /// Collects the result of a check. Returns true if it has passed.
-    pub(crate) fn has_passed(&mut self, node: usize, ticket: u64) -> bool {
-        self.nodes[node].process.as_mut().and_then(|process| process.checked.remove(&ticket)) == Some(true)
-    }
-
-    /// Takes what the reply to a write cannot carry.
-    pub(crate) fn take_details(&mut self, node: usize, ticket: u64) -> starling_crdt::internal::WriteDetails {
-        self.nodes[node]
-            .process
-            .as_mut()
-            .and_then(|process| process.details.remove(&ticket))
-            .unwrap_or_default()
-    }
-
     /// Bytes sent.
     pub fn traffic(&self) -> &Traffic {
         &self.traffic
@@ -304,19 +290,10 @@ impl World {
 
     /// Submits a request as a local client. Returns its ticket, or `None` if the node is down.
     pub fn submit(&mut self, node: usize, request: LocalRequest) -> Option<u64> {
-        self.submit_event(node, |ticket| Input::Local { ticket, request }.into())
-    }
-
-    /// Like [`World::submit`], for any event that gets a reply.
-    pub(crate) fn submit_event(
-        &mut self,
-        node: usize,
-        event: impl FnOnce(RequestTicket) -> starling_crdt::replica::Event,
-    ) -> Option<u64> {
         self.nodes[node].process.as_ref()?;
         self.tickets += 1;
         let ticket = self.tickets;
-        self.deliver(node, event(RequestTicket(ticket)), 1);
+        self.deliver(node, Input::Local { ticket: RequestTicket(ticket), request }, 1);
         Some(ticket)
     }
 

@@ -92,7 +92,7 @@ impl Charter {
     }
 
     /// The members whose first admission one of `keys` granted, invited or witnessed, sorted.
-    pub(crate) fn admitted_through(&self, keys: &BTreeSet<AuthorKey>) -> Vec<AuthorKey> {
+    pub fn admitted_through(&self, keys: &BTreeSet<AuthorKey>) -> Vec<AuthorKey> {
         let statements = keys.iter().filter_map(|key| self.admissions.get(key)).flat_map(|own| own.iter());
         let admitted = statements.filter_map(|at| self.admitted_by(self.graph.statement(*at).id()));
         let members = self.with_successors(admitted).into_iter().filter_map(|key| self.member(key));
@@ -135,6 +135,11 @@ impl Charter {
             self.rights_of(*key).iter().any(|right| !covers(&others, right.role, right.prefix.as_ref()))
         };
         self.authority.keys_changed_from(&other.authority).filter(has_more).collect()
+    }
+
+    /// Returns true if any statement that admitted `key` gave it this name, even one that was struck.
+    pub fn has_had_name(&self, key: AuthorKey, name: &str) -> bool {
+        self.names_of(key).any(|known| known.as_str() == name)
     }
 
     /// The name in each statement that admitted `key` or its predecessors.

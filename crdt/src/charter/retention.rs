@@ -218,8 +218,8 @@ impl Charter {
             .collect()
     }
 
-    /// The keepers that a new policy inherits: [`Self::keepers`] and those that have not joined, in the policy's order.
-    pub(crate) fn expected_keepers(&self) -> Vec<AuthorKey> {
+    /// The keepers that a new policy inherits: those that can prune and those that have not joined, in the policy's order.
+    pub fn expected_keepers(&self) -> Vec<AuthorKey> {
         let unjoined = self.unjoined_keepers();
         let named = self.retention_policy().into_iter().flat_map(RetentionPolicy::keepers);
         named

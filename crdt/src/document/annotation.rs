@@ -19,11 +19,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 
-use super::check::{Check, Validator};
-use super::undo::Inverse;
-use super::{Edit, Json, Pointer};
+use super::{Edit, Pointer};
 use crate::chunk::{ChangeChunk, Serial, Share};
 use crate::id::Actor;
 use crate::time::WallTime;
@@ -52,21 +49,11 @@ pub struct Annotation {
     priority: Option<u64>,
     /// True for a splice or patch that writes part of a whole value, and so counts once.
     declarative: bool,
-    /// True for a put whose author needs a base for its next one. The change does not record this.
-    pub(crate) wants_base: bool,
-    /// True for a request that may only get the reply to an earlier one with its ID. It makes no change.
-    pub(crate) replay_only: bool,
     /// For a part of a transaction. It is never read back, so that an edit which is written again has none.
     share: Option<Share>,
     pub(crate) undone: Vec<SeqRange>,
     /// A pointer that encloses the places which the undo left alone.
     pub(crate) skipped: Option<String>,
-    /// The edits that make the undo. They go with its write, and are no part of the message.
-    pub(crate) inverse: Option<Arc<Inverse>>,
-    /// The rules that the result must pass. They are no part of the message either.
-    pub(crate) check: Option<Check>,
-    /// For a revert, the value to restore if it has been read already; `None` inside for a deleted document.
-    restored: Option<Arc<Option<Json>>>,
 }
 
 /// An invalid part of an annotation.
@@ -150,14 +137,12 @@ impl Annotation {
     }
 
     /// Makes `edit`, if it is a set, also write the values that are already there.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_always(self, edit: &Edit) -> Self {
         Self { always: matches!(edit, Edit::Set { .. }), ..self }
     }
 
     /// Like [`Self::with_always`], and the set beats concurrent ordinary writes. The replica adds its time.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_wins(self, edit: &Edit) -> Self {
         let always = self.with_always(edit);
@@ -181,43 +166,9 @@ impl Annotation {
     }
 
     /// Makes `edit`, if it is a splice or a JSON Patch, count once beside an equal concurrent one.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_declarative(self, edit: &Edit) -> Self {
         Self { declarative: matches!(edit, Edit::Splice { .. } | Edit::Patch(_)), ..self }
-    }
-
-    /// Asks for [`Action::NextBase`](crate::replica::Action::NextBase) if `edit` is a put with a base.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_next_base(self, edit: &Edit) -> Self {
-        Self { wants_base: matches!(edit, Edit::Put { base: Some(_), .. }), ..self }
-    }
-
-    /// Refuses the write unless this node has applied its request ID. The compatibility guarantees do not cover this.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_replay_only(self, replay_only: bool) -> Self {
-        Self { replay_only, ..self }
-    }
-
-    /// Refuses the write unless its result passes `validator`. The compatibility guarantees do not cover this.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_check(self, validator: Option<Arc<dyn Validator>>) -> Self {
-        Self { check: validator.map(Check), ..self }
-    }
-
-    /// Gives a revert the value of its version, so that the replica need not load the changes since.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_restored(self, value: Option<Json>) -> Self {
-        Self { restored: Some(Arc::new(value)), ..self }
-    }
-
-    /// The edit that [`Self::with_restored`] makes of a revert.
-    pub(crate) fn restoring_edit(&self) -> Option<Edit> {
-        Some(self.restored.as_deref()?.clone().map_or(Edit::Remove, |value| Edit::Put { value, base: None }))
     }
 
     /// The user's message.
@@ -248,7 +199,6 @@ impl Annotation {
             message: lines.find_map(|line| line.strip_prefix(MESSAGE_PREFIX)).map(str::to_owned),
             always: is_always(Some(tag)),
             priority: words().find_map(parse_priority),
-            wants_base: false,
             unit: words().find(|word| is_unit(word)).map(str::to_owned),
             token: words().find_map(|word| word.strip_prefix('t')).map(str::to_owned),
             undone: words().filter_map(SeqRange::parse).collect(),
@@ -293,8 +243,12 @@ impl Annotation {
 
     /// The commit message that gives an edit this annotation; `None` if it is empty.
     pub(crate) fn commit_message(&self) -> Option<String> {
-        (*self != Self { check: self.check.clone(), restored: self.restored.clone(), ..Self::default() })
-            .then(|| self.tagged(PENDING_INTENT))
+        (*self != Self::default()).then(|| self.pending_message())
+    }
+
+    /// Like [`Self::commit_message`], also for an empty annotation.
+    pub(crate) fn pending_message(&self) -> String {
+        self.tagged(PENDING_INTENT)
     }
 
     /// Like [`Self::commit_message`], with a serial number.

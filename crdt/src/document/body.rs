@@ -106,13 +106,16 @@ pub fn batch_line(line: &[u8]) -> (Option<String>, Result<(DocumentName, Edit), 
     (named, read)
 }
 
-/// One write of a transaction. The compatibility guarantees do not cover it.
-#[doc(hidden)]
+/// One write of a transaction.
 #[derive(Debug)]
 pub struct TransactionLine {
+    /// The document.
     pub document: DocumentName,
+    /// The edit.
     pub edit: Edit,
+    /// The heads that the document must have.
     pub if_heads: Option<Vec<ChangeHash>>,
+    /// True if the document must not exist.
     pub if_absent: bool,
 }
 

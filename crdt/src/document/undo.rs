@@ -141,9 +141,10 @@ pub struct Undo {
     pub value: Option<Json>,
     /// The places that were left alone, because a later change had touched them.
     pub skipped: BTreeSet<Pointer>,
-    /// The annotation to write it with, which records the reversed changes. Given both, a replica writes the
-    /// inverse operations, so that they merge with concurrent ones.
+    /// The annotation to write it with, which records the reversed changes.
     pub annotation: Annotation,
+    /// The edits that a replica writes in place of the value.
+    pub(crate) inverse: Option<Arc<Inverse>>,
     /// True if one write cannot reverse all the changes, so the older ones are left for another undo.
     pub is_partial: bool,
     /// Set if the inverse of a change cannot be written. The value is then the current one.
@@ -178,6 +179,7 @@ impl Document {
             value: current,
             skipped: BTreeSet::new(),
             annotation: plain.clone(),
+            inverse: None,
             is_partial: false,
             error: None,
             kept: Vec::new(),
@@ -225,7 +227,7 @@ impl Document {
         };
         undo.needs_record = !edits.is_empty() && has_rivals;
         let inverse = Inverse { edits, value: undo.value.as_ref().map(value_digest) };
-        undo.annotation.inverse = Some(Arc::new(inverse));
+        undo.inverse = Some(Arc::new(inverse));
         Ok(undo)
     }
 

@@ -99,12 +99,8 @@ pub fn items_asked(items: &Items, asked: &Tiles) -> usize {
     asked.ranges().iter().map(|range| items.range(range.start, range.end).count()).sum()
 }
 
-/// Builds the response for each range in one pass over `items`; `None` if the fingerprints are equal.
-pub fn answer_ranges(items: &Items, salt: u64, asked: &Tiles) -> Vec<Option<RangeAnswer>> {
-    answer_counting(items, salt, asked).0
-}
-
-/// Like [`answer_ranges`], and also returns the number of terms that it summed.
+/// Builds the response for each range in one pass over `items`; `None` if the fingerprints are equal. Also returns the
+/// number of terms that it summed.
 pub(crate) fn answer_counting(items: &Items, salt: u64, asked: &Tiles) -> (Vec<Option<RangeAnswer>>, usize) {
     let mut count = 0;
     (asked.ranges().iter().map(|range| answer_range(items, salt, range, &mut count)).collect(), count)

@@ -268,21 +268,6 @@ pub(super) fn waiting(history: &mut DocumentHistory, delta: VerifiedDelta, bytes
     }
 }
 
-/// Loads a document's index, with quarantined changes excluded, and its partly admitted deltas. Every stored delta is
-/// verified again, so that a damaged page cannot forge history. `incarnation` looks up an actor's certificate.
-///
-/// # Errors
-/// [`StoreError`], also if the stored changes are not a valid history or a signature is invalid.
-pub fn load_verified(
-    store: &dyn StoreRead,
-    space: SpaceIndex,
-    id: SpaceId,
-    document: &DocumentName,
-    incarnation: &dyn Fn(Actor) -> Result<Option<VerifiedIncarnation>, StoreError>,
-) -> Result<(DocumentHistory, Vec<Pending>), StoreError> {
-    load_whole(Source { store, space, name: document }, id, incarnation, Signatures::All)
-}
-
 /// The signatures that a load verifies.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Signatures {
@@ -292,7 +277,8 @@ pub(super) enum Signatures {
     Last,
 }
 
-/// As [`load_verified`], with a choice of signatures.
+/// Loads a document's index, with quarantined changes excluded, and its partly admitted deltas. Stored deltas are
+/// verified again, so that a damaged page cannot forge history. `incarnation` looks up an actor's certificate.
 pub(super) fn load_whole(
     source @ Source { store, space, name: document }: Source<'_>,
     id: SpaceId,

@@ -35,7 +35,7 @@ impl Source<'_> {
         Ok(record.changes.saturating_sub(Summary::of(self)?.map_or(0, |summary| summary.held.changes)))
     }
 
-    /// Like [`super::load_verified`], but verifies the changes by each actor's hash chain and last signature. Of a long
+    /// Like [`load_whole`], but verifies the changes by each actor's hash chain and last signature. Of a long
     /// history without forks, only the changes after its summary are loaded.
     pub(crate) fn load(
         self,

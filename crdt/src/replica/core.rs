@@ -7,7 +7,6 @@
 mod accessors;
 mod advance;
 mod answering;
-mod compat;
 mod dispatch;
 mod failed_commit;
 mod governing;
@@ -28,8 +27,8 @@ use super::documents::cache::Documents;
 use super::documents::entries::Entries;
 use super::documents::loads::queue::Loads;
 use super::documents::request_ids::RequestIds;
-use super::interface::effect::{Effect, Note, Refusal};
 use super::interface::options::Options;
+use super::interface::output::{Note, Output, Refusal};
 use super::interface::status::Status;
 use super::maintenance::compaction::Compaction;
 use super::maintenance::purge::Purge;
@@ -323,17 +322,17 @@ impl Core {
     }
 
     /// Returns a subscription for each space's topic. Subscribing is idempotent.
-    fn subscriptions(&self) -> Vec<Effect> {
-        self.spaces.values().map(|space| Effect::Subscribe(space.topic)).collect()
+    fn subscriptions(&self) -> Vec<Output> {
+        self.spaces.values().map(|space| Output::Subscribe(space.topic)).collect()
     }
 
-    /// Returns the startup effects: subscriptions, peer blocks and reports of unreadable records.
-    fn standing_effects(&self) -> Vec<Effect> {
+    /// Returns the startup outputs: subscriptions, peer blocks and reports of unreadable records.
+    fn standing_outputs(&self) -> Vec<Output> {
         let topics = self.subscriptions().into_iter();
         let faults = self.spaces.values().flat_map(|space| space.faults.iter().cloned());
-        let faults = faults.map(|error| Effect::Note(Note::StoreFault { error }));
+        let faults = faults.map(|error| Output::Note(Note::StoreFault { error }));
         topics
-            .chain(self.peers.policy().blocked().map(|(peer, _)| Effect::Block(peer)))
+            .chain(self.peers.policy().blocked().map(|(peer, _)| Output::Block(peer)))
             .chain(faults)
             .collect()
     }
@@ -353,7 +352,7 @@ impl Core {
         let mut step = Step::new(now, 1, store);
         let key = crate::seal::EpochKey::from_bytes([9; 32]);
         let made = core.create_space(&mut step, name, [1; 16], key);
-        let Ok(super::interface::effect::Reply::Space(space)) = made else { panic!("{made:?}") };
+        let Ok(super::interface::output::Reply::Space(space)) = made else { panic!("{made:?}") };
         (core, step, space)
     }
 }

@@ -11,5 +11,4 @@ pub(super) mod loads;
 pub(super) mod request_ids;
 pub(super) mod spare_actors;
 pub(super) mod values;
-pub(super) mod write_outcome;
 pub(super) mod writer;

@@ -30,8 +30,8 @@ use self::fetching::Fetching;
 use self::guard::Guard;
 use self::state::Event;
 use self::sums::Sums;
-use super::interface::event::Action;
 use super::interface::freshness::{CopyState, FreshnessReport, WaitReason};
+use super::interface::output::Output;
 use super::interface::recovery::AwaitedSync;
 use super::members::peers::Peers;
 use super::members::peers::seeds::Seeds;
@@ -280,10 +280,10 @@ impl Freshness {
         self.synced_at = (!self.is_awaited()).then(|| self.synced_at.unwrap_or(step.now.monotonic));
         let before = self.reported.replace(self.copy);
         if self.copy.has_synced && before.is_none_or(|before| !before.has_synced) {
-            step.actions.push(Action::Synced(space));
+            step.outputs.push(Output::Synced(space));
         }
         if before != self.reported {
-            step.actions.push(Action::Freshness(space, self.copy));
+            step.outputs.push(Output::Freshness(space, self.copy));
             self.previous = (!step.transaction.is_empty()).then_some(step.commit).zip(before);
         }
         let greeting = (!self.is_current()).then(|| (self.claim(), self.withholds()));

@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 
 use super::documents::cache::Documents;
-use super::interface::effect::Refusal;
 use super::interface::options::Options;
+use super::interface::output::Refusal;
 use super::interface::recovery::{Incident, IncidentKind, Recovery};
 use super::interface::selection::{Selected, Selection};
 use super::interface::status::{ConnectionReport, LastWord, MemberReport, PeerReport, SpaceReport, Status};

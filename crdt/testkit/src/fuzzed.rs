@@ -30,7 +30,7 @@ use starling_crdt::id::{SpaceId, Topic};
 use starling_crdt::identity::Identity;
 use starling_crdt::incarnation::{Incarnation, VerifiedIncarnation};
 use starling_crdt::limits::TIPS_MAX;
-use starling_crdt::replica::Event;
+use starling_crdt::replica::Input;
 use starling_crdt::seal::{EpochKey, seal};
 use starling_crdt::time::WallTime;
 
@@ -212,8 +212,8 @@ pub fn message(bytes: &[u8]) {
         signed::answer(response);
     }
     let (screener, _) = &*SCREENER;
-    Event::asked(screener, author().key(), 0, bytes);
-    Event::answered(screener, author().key(), 0, bytes);
+    Input::asked(screener, author().key(), 0, bytes);
+    Input::answered(screener, author().key(), 0, bytes);
 }
 
 /// Fuzzes a ticket, as raw text and with a valid checksum.

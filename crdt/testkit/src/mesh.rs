@@ -17,7 +17,7 @@ use starling_crdt::exchange::{MessageError, RefusalCode, Request, Response, deco
 use starling_crdt::feature::VERSION;
 use starling_crdt::gossip::ScreenedAnswer;
 use starling_crdt::id::{AuthorKey, Topic};
-use starling_crdt::replica::{Action, Effect, Event, Input, MessageToken, Verdict};
+use starling_crdt::replica::{Input, MessageToken, Output, Verdict};
 use starling_crdt::time::{Moment, Now, WallTime};
 
 pub use node::{EPOCH, Exchanged, Node, statements};
@@ -27,7 +27,7 @@ use crate::draws::Draws;
 /// A message in flight to a node.
 struct Flight {
     to: usize,
-    input: Event,
+    input: Input,
 }
 
 /// The request handler of a scripted peer. `None` means no response.
@@ -103,18 +103,17 @@ impl Mesh {
         now(self.now)
     }
 
-    pub fn send(&mut self, to: usize, input: impl Into<Event>) {
+    pub fn send(&mut self, to: usize, input: Input) {
         self.send_after(0, to, input);
     }
 
     /// Sends an input after an extra delay of `wait` microseconds.
-    fn send_after(&mut self, wait: u64, to: usize, input: impl Into<Event>) {
+    fn send_after(&mut self, wait: u64, to: usize, input: Input) {
         if self.deaf.contains(&to) {
             return;
         }
-        let input = input.into();
         // Connection events arrive in order, and before any message on the connection.
-        let ordered = matches!(input, Event::Input(Input::PeerUp { .. } | Input::PeerDown { .. }));
+        let ordered = matches!(input, Input::PeerUp { .. } | Input::PeerDown { .. });
         let delay = if ordered { LATENCY } else { self.distance + LATENCY + 1 + self.draws.next() % LATENCY };
         self.sequence += 1;
         self.flights.insert((self.now + wait + delay, self.sequence), Flight { to, input });
@@ -221,40 +220,31 @@ impl Mesh {
         let inputs = std::mem::take(&mut self.nodes[index].inbox);
         let mut at = self.clock();
         at.wall.0 += self.clock_offsets_ms.get(&index).copied().unwrap_or_default();
-        let actions = self.nodes[index].replica.advance(at, inputs).expect("memory stores do not fail");
         let mut heartbeats = Vec::new();
         let mut withheld = BTreeMap::new();
-        for action in &actions {
-            match action {
-                Action::Publish { topic, payload, except, .. } => {
-                    heartbeats.push((*topic, payload.clone(), except.clone()))
+        let mut effects = Vec::new();
+        let node = &mut self.nodes[index];
+        for output in node.replica.advance(at, inputs).expect("memory stores do not fail") {
+            match output {
+                Output::Publish { topic, payload, except, .. } if !except.is_empty() => {
+                    heartbeats.push((topic, payload, except))
                 }
-                Action::Withhold(token, except) => _ = withheld.insert(token.0, except.clone()),
-                Action::SyncFailures { peer, count, .. } => {
-                    _ = self.nodes[index].sync_failures.insert(*peer, *count)
+                Output::Withhold(token, except) => _ = withheld.insert(token.0, except),
+                Output::SyncFailures { peer, count } => _ = node.sync_failures.insert(peer, count),
+                Output::Reroute(_) => node.reroutes += 1,
+                Output::Entry { name, entry: Some(_), .. } => _ = node.entries.insert(name.to_string()),
+                Output::Entry { name, .. } => _ = node.entries.remove(name.as_str()),
+                Output::Synced(space) => _ = node.synced.insert(space),
+                Output::Freshness(_, report) => {
+                    node.copy = Some(report.state);
+                    node.is_joining = report.is_joining;
                 }
-                Action::Reroute(_) => self.nodes[index].reroutes += 1,
-                Action::Entry { name, entry: Some(_), .. } => {
-                    _ = self.nodes[index].entries.insert(name.to_string())
-                }
-                Action::Entry { name, .. } => _ = self.nodes[index].entries.remove(name.as_str()),
-                Action::Synced(space) => _ = self.nodes[index].synced.insert(*space),
-                Action::Freshness(_, report) => {
-                    self.nodes[index].copy = Some(report.state);
-                    self.nodes[index].is_joining = report.is_joining;
-                }
-                Action::Checked(ticket, result) => {
-                    _ = self.nodes[index].checked.insert(ticket.0, result.clone())
-                }
-                Action::NextBase(_, base) => self.nodes[index].next_base = Some(base.clone()),
-                Action::Recovery(_, report) => self.nodes[index].recovery = report.clone(),
-                Action::Retention(_, status) => self.nodes[index].retention = (**status).clone(),
-                _ => {}
+                output if output.updates_state() => {}
+                output => effects.push(output),
             }
         }
-        let effects: Vec<Effect> = actions.into_iter().filter_map(Action::into_effect).collect();
         let answered = effects.iter().map(|effect| match effect {
-            Effect::Answer { body, .. } => body.len(),
+            Output::Answer { body, .. } => body.len(),
             _ => 0,
         });
         let most = &mut self.nodes[index].exchanged.answered_in_one_step;
@@ -268,23 +258,23 @@ impl Mesh {
         }
     }
 
-    fn effect(&mut self, index: usize, effect: Effect, withheld: &BTreeMap<u64, Vec<AuthorKey>>) {
+    fn effect(&mut self, index: usize, effect: Output, withheld: &BTreeMap<u64, Vec<AuthorKey>>) {
         self.nodes[index].effects.push(format!("{effect:?}"));
         match effect {
-            Effect::Reply { ticket, reply } => {
+            Output::Reply { ticket, reply } => {
                 self.nodes[index].replies.insert(ticket.0, reply);
             }
-            Effect::Subscribe(topic) => {
+            Output::Subscribe(topic) => {
                 self.nodes[index].topics.insert(topic);
             }
-            Effect::Unsubscribe(topic) => {
+            Output::Unsubscribe(topic) => {
                 self.nodes[index].topics.remove(&topic);
             }
-            Effect::Publish { topic, payload } => {
+            Output::Publish { topic, payload, .. } => {
                 self.published.push((topic, payload.clone()));
                 self.spread(index, topic, &payload, index, &[]);
             }
-            Effect::Verdict { token, verdict } => {
+            Output::Verdict { token, verdict } => {
                 if let Some((topic, payload, from)) = self.held.remove(&(index, token.0))
                     && verdict == Verdict::Accept
                 {
@@ -297,13 +287,13 @@ impl Mesh {
                     );
                 }
             }
-            Effect::Ask { peer, id, body } => {
+            Output::Ask { peer, id, body } => {
                 let traffic = &mut self.nodes[index].exchanged;
                 traffic.requests_sent += 1;
                 traffic.bytes += body.len();
                 self.ask(index, peer, id, &body);
             }
-            Effect::Answer { peer, id, body } => {
+            Output::Answer { peer, id, body } => {
                 let traffic = &mut self.nodes[index].exchanged;
                 traffic.answers += 1;
                 traffic.bytes += body.len();
@@ -312,23 +302,21 @@ impl Mesh {
                     let time = self.line.map_or(0, |line| body.len() as u64 * 1_000_000 / line);
                     let peer = self.nodes[index].key;
                     let answer = match time < REQUEST_TIMEOUT {
-                        true => Event::answered(&self.nodes[to].replica.screener(), peer, id, &body),
-                        false => {
-                            Input::Answered { peer, id, answer: Err("no answer in time".to_owned()) }.into()
-                        }
+                        true => Input::answered(&self.nodes[to].replica.screener(), peer, id, &body),
+                        false => Input::Answered { peer, id, answer: Err("no answer in time".to_owned()) },
                     };
                     self.send_after(time.min(REQUEST_TIMEOUT), to, answer);
                 }
             }
-            Effect::Build { space, document } => {
+            Output::Build { space, document } => {
                 let built = self.nodes[index].reader.recent(space, &document, |_, _| (), |()| true);
                 for offer in self.nodes[index].reader.take_snapshots() {
-                    self.send(index, Event::Snapshot(offer));
+                    self.send(index, Input::Snapshot(offer));
                 }
                 let poison = built.map(|((), poison)| poison).unwrap_or_default();
                 self.send(index, Input::Built { space, document, poison });
             }
-            Effect::Dial { target, peer, .. } => {
+            Output::Dial { target, peer, .. } => {
                 let reached = peer.and_then(|peer| self.index_of(peer));
                 match reached {
                     Some(to) if !self.cut.contains(&(index.min(to), index.max(to))) => {
@@ -337,7 +325,7 @@ impl Mesh {
                     _ => self.send(index, Input::DialFailed { target }),
                 }
             }
-            Effect::Disconnect { peer, .. } | Effect::Block(peer) => {
+            Output::Disconnect { peer, .. } | Output::Block(peer) => {
                 if let Some(to) = self.index_of(peer) {
                     self.disconnect(index, to);
                 }
@@ -365,7 +353,7 @@ impl Mesh {
             let token = MessageToken(self.sequence);
             self.held.insert((to, token.0), (topic, payload.to_vec(), index));
             let from = self.nodes[index].key;
-            self.send(to, Event::gossip(from, token, screened));
+            self.send(to, Input::gossip(from, token, screened));
         }
     }
 
@@ -386,7 +374,7 @@ impl Mesh {
                 None => (REQUEST_TIMEOUT, Err("no answer in time".to_owned())),
             };
             self.sequence += 1;
-            let input = Input::Answered { peer, id, answer }.into();
+            let input = Input::Answered { peer, id, answer };
             self.flights.insert((self.now + delay, self.sequence), Flight { to: index, input });
             return;
         }
@@ -395,7 +383,7 @@ impl Mesh {
                 self.nodes[to].exchanged.bytes_received += body.len();
                 let peer = self.nodes[index].key;
                 let screener = self.nodes[to].replica.screener();
-                self.send(to, Event::asked(&screener, peer, id, body));
+                self.send(to, Input::asked(&screener, peer, id, body));
             }
             None => self.send(index, Input::Answered { peer, id, answer: Err("not connected".into()) }),
         }

@@ -7,14 +7,14 @@ use std::time::Duration;
 use starling_crdt::charter::{Charter, CloseInvite, Grant, JoinRequest, Label, Role, StatementBody, Ticket};
 use starling_crdt::exchange::{Greeting, Request, Response, encode_message, greeting_tag};
 use starling_crdt::id::{AuthorKey, SpaceId};
-use starling_crdt::replica::{Command, LocalRequest};
+use starling_crdt::replica::LocalRequest;
 use starling_crdt::time::WallTime;
 use starling_testkit::mesh::Mesh;
 
 /// Has node 0 sign and submit a statement.
 fn issue(mesh: &mut Mesh, space: SpaceId, body: StatementBody) {
     let statement = mesh.charter(0, space).issue(&mesh.nodes[0].identity(), WallTime(1), body).unwrap();
-    mesh.command(0, space, Command::Submit(vec![statement])).unwrap();
+    mesh.request(0, LocalRequest::Submit { space, statements: vec![statement] }).unwrap();
 }
 
 /// A bootstrap secret: a ticket whose key is a member, and the membership log at the time of its issue.
@@ -45,7 +45,7 @@ impl Secret {
         let statements = self.charter.statements().cloned().chain([join]).collect();
         let ticket = Box::new(self.ticket.clone());
         let space = ticket.genesis.space_id();
-        mesh.command(index, space, Command::Bootstrap { ticket, statements, awaited: None }).unwrap();
+        mesh.request(index, LocalRequest::Bootstrap { ticket, statements, awaited: None }).unwrap();
     }
 }
 
@@ -133,7 +133,7 @@ fn joins_with_new_secret(seed: usize, is_closed_first: bool, pause: Duration) ->
     issue(&mut mesh, space, StatementBody::CloseInvite(CloseInvite { invite: old.ticket.invite }));
     let new = earlier.unwrap_or_else(|| Secret::new(&mut mesh, space));
     let ticket = Box::new(mesh.invite(0, space, Role::Writer));
-    mesh.request(1, LocalRequest::Join { ticket }).unwrap();
+    mesh.request(1, LocalRequest::Join { ticket, awaited: None }).unwrap();
     mesh.connect(1, 0);
     mesh.run(Duration::from_secs(10));
 

@@ -7,9 +7,7 @@ use starling_crdt::document::{Edit, Json};
 use starling_crdt::id::{DocumentName, SpaceId};
 use starling_crdt::internal::{DocumentSet, OwnWrites, Subject, WaitRequest};
 use starling_crdt::limits::REQUESTS_IN_FLIGHT_PER_PEER_MAX;
-use starling_crdt::replica::{
-    Command, Input, LocalRequest, Nodes, Refusal, RefusalCause, Reply, RequestTicket, Waited,
-};
+use starling_crdt::replica::{Input, LocalRequest, Nodes, Refusal, Reply, RequestTicket, Waited};
 use starling_testkit::mesh::Mesh;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -69,11 +67,14 @@ impl Fleet {
 
     fn start_wait(&mut self, node: usize, own_writes: Option<OwnWrites>, timeout: Duration) -> u64 {
         let request = WaitRequest::new(Subject::Space(own_writes), Nodes::All, timeout);
-        self.mesh.start_command(node, self.space, Command::Wait(request))
+        self.mesh.start_request(node, LocalRequest::Wait { space: self.space, wait: request })
     }
 
     fn start(&mut self, subject: Subject, nodes: Nodes) -> u64 {
-        self.mesh.start_command(0, self.space, Command::Wait(WaitRequest::new(subject, nodes, 3 * SECOND)))
+        self.mesh.start_request(
+            0,
+            LocalRequest::Wait { space: self.space, wait: WaitRequest::new(subject, nodes, 3 * SECOND) },
+        )
     }
 
     fn confirm(&mut self, subject: Subject, nodes: Nodes) -> (bool, Vec<usize>) {
@@ -244,7 +245,7 @@ fn a_node_that_keeps_writing_leaves_with_every_acknowledged_write_delivered() {
             Edit::Put { value: Json::parse("{}").unwrap(), base: None },
         ) {
             Ok(_) => acknowledged.push(name),
-            Err(refusal) => assert_eq!(refusal.specific_cause(), Some(RefusalCause::Leaving)),
+            Err(refusal) => assert_eq!(refusal, Refusal::Leaving),
         }
         fleet.mesh.gossip_loss = 0;
         fleet.run(WRITE_INTERVAL);
@@ -260,7 +261,7 @@ fn nodes_that_leave_together_confirm_nothing_and_keep_taking_writes() {
     fleet.start_leaving(0);
     fleet.start_leaving(1);
     let request = WaitRequest::new(Subject::of("first".parse().ok(), None), Nodes::All, SECOND);
-    let ticket = fleet.mesh.start_command(0, fleet.space, Command::Wait(request));
+    let ticket = fleet.mesh.start_request(0, LocalRequest::Wait { space: fleet.space, wait: request });
     assert_eq!(fleet.finish(0, ticket), (false, vec![]));
     for node in 0..2 {
         assert!(matches!(fleet.reply(node, LEAVE_TICKET), Err(Refusal::HeldNowhereElse)));
@@ -273,7 +274,9 @@ fn a_drain_is_confirmed_through_a_neighbour_that_is_stopping_too() {
     fleet.writers = vec![2, 3];
     fleet.run(SECOND);
     fleet.put_without_gossip(0, "last");
-    let tickets = [0, 1].map(|node| fleet.mesh.start_command(node, fleet.space, Command::Drain(5 * SECOND)));
+    let tickets = [0, 1].map(|node| {
+        fleet.mesh.start_request(node, LocalRequest::Drain { space: fleet.space, timeout: 5 * SECOND })
+    });
     assert!(fleet.reply(0, tickets[0]).is_ok() && fleet.has(2, "last"));
     assert!(fleet.reply(1, tickets[1]).is_ok());
 }
@@ -319,7 +322,7 @@ fn a_member_that_missed_a_pruned_deletion_confirms_only_once_it_has_that() {
     fleet.mesh.heal();
     let own_writes = Some(OwnWrites { since: 0, change: None });
     let request = WaitRequest::new(Subject::Space(own_writes), Nodes::Count(3), 30 * SECOND);
-    let ticket = fleet.mesh.start_command(0, fleet.space, Command::Wait(request));
+    let ticket = fleet.mesh.start_request(0, LocalRequest::Wait { space: fleet.space, wait: request });
     assert!(fleet.finish(0, ticket).0 && !fleet.has(3, "first"));
 }
 
@@ -345,7 +348,7 @@ fn a_wait_lasts_until_a_member_of_each_group_has_confirmed() {
     let mut fleet = Fleet::chain(4);
     let mut request = WaitRequest::new(all_of(&fleet.put_many(2)), Nodes::Count(1), SECOND);
     request.groups = vec![[fleet.mesh.nodes[3].key].into()];
-    let ticket = fleet.mesh.start_command(0, fleet.space, Command::Wait(request));
+    let ticket = fleet.mesh.start_request(0, LocalRequest::Wait { space: fleet.space, wait: request });
     assert_eq!(fleet.finish(0, ticket), (true, vec![1, 2, 3]));
 }
 

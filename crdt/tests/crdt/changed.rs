@@ -90,7 +90,7 @@ fn a_page_ends_with_a_commit_however_much_it_changed() {
         let edit = Edit::Put { value: Json::parse("{}").unwrap(), base: None };
         let document = name.parse().unwrap();
         let condition = Condition::default();
-        LocalRequest::Write(Box::new(Write { space, document, edit, condition, request_id: None }))
+        LocalRequest::write(Write { space, document, edit, condition, request_id: None })
     };
     for names in [["a", "b", "c"], ["d", "e", "f"]] {
         mesh.batch(0, names.map(write).into());

@@ -75,7 +75,7 @@ fn a_joining_node_gets_a_multi_message_charter_in_its_first_syncs() {
     // The join statement is newest, so it arrives in the last message.
     let ticket = mesh.invite(0, space, Role::Writer);
     mesh.connect_all();
-    mesh.request(1, LocalRequest::Join { ticket: Box::new(ticket) }).unwrap();
+    mesh.request(1, LocalRequest::Join { ticket: Box::new(ticket), awaited: None }).unwrap();
     mesh.run(seconds(10));
     assert!(charter(&mesh, 0).1 > 2 * EXCHANGE_CHUNK_BYTES);
     assert!(converged(&mesh, &[0, 1]), "{:?} and {:?}", charter(&mesh, 0), charter(&mesh, 1));
@@ -91,7 +91,7 @@ fn what_each_side_of_a_partition_added_crosses_in_both_directions() {
     let ticket = mesh.invite(0, space, Role::Admin);
     mesh.connect_all();
     for node in 1..3 {
-        mesh.request(node, LocalRequest::Join { ticket: Box::new(ticket.clone()) }).unwrap();
+        mesh.request(node, LocalRequest::Join { ticket: Box::new(ticket.clone()), awaited: None }).unwrap();
     }
     mesh.run(seconds(10));
     mesh.partition(&[0], &[1, 2]);
@@ -111,7 +111,7 @@ fn an_unknown_member_presents_a_multi_message_charter() {
     let mut mesh = Mesh::new(3, 3);
     let space = mesh.create_space(0);
     let ticket = mesh.invite(0, space, Role::Writer);
-    let join = || LocalRequest::Join { ticket: Box::new(ticket.clone()) };
+    let join = || LocalRequest::Join { ticket: Box::new(ticket.clone()), awaited: None };
     mesh.cut = [(0, 2), (1, 2)].into();
     mesh.connect(0, 1);
     mesh.request(1, join()).unwrap();

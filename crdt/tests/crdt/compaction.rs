@@ -125,7 +125,7 @@ fn a_node_that_knows_nothing_catches_up_from_merged_deltas_alone() {
     assert_eq!((compacted.documents, compacted.deltas_before, compacted.deltas_after), (1, 200, 4));
     let ticket = mesh.invite(0, space, starling_crdt::charter::Role::Writer);
     mesh.connect_all();
-    mesh.request(1, LocalRequest::Join { ticket: Box::new(ticket) }).unwrap();
+    mesh.request(1, LocalRequest::Join { ticket: Box::new(ticket), awaited: None }).unwrap();
     mesh.run(seconds(30));
     mesh.assert_converged(space);
     assert_sound(&mesh, 1);

@@ -21,12 +21,12 @@ fn write(space: SpaceId, name: &str) -> LocalRequest {
     let edit = Edit::Put { value: Json::parse("{}").unwrap(), base: None };
     let document = name.parse().unwrap();
     let condition = Condition::default();
-    LocalRequest::Write(Box::new(Write { space, document, edit, condition, request_id: None }))
+    LocalRequest::write(Write { space, document, edit, condition, request_id: None })
 }
 
 fn wait(space: SpaceId, name: Option<&str>, timeout: Duration) -> LocalRequest {
     let document = name.map(|name| name.parse().unwrap());
-    LocalRequest::Wait { space, document, nodes: Nodes::Count(1), timeout }
+    LocalRequest::wait(space, document, Nodes::Count(1), timeout)
 }
 
 /// Hands a node requests in one step; their replies come later.

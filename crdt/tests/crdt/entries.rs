@@ -6,7 +6,7 @@ use starling_crdt::charter::Role;
 use starling_crdt::document::Json;
 use starling_crdt::entry::Put;
 use starling_crdt::id::SpaceId;
-use starling_crdt::replica::{Command, Event, LocalRequest, Refusal, RequestTicket};
+use starling_crdt::replica::{Input, LocalRequest, Refusal, RequestTicket};
 use starling_testkit::mesh::Mesh;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -16,7 +16,7 @@ fn put(mesh: &mut Mesh, index: usize, space: SpaceId, name: &str, ttl: u32) {
     let put = Put::new(name.parse().unwrap(), &Json::parse("{}").unwrap(), ttl * SECOND).unwrap();
     mesh.send(
         index,
-        Event::Command { ticket: RequestTicket(TICKET), space, command: Command::PutEntry(put) },
+        Input::Local { ticket: RequestTicket(TICKET), request: LocalRequest::PutEntry { space, put } },
     );
 }
 
@@ -73,7 +73,7 @@ fn a_reader_sees_entries_until_it_leaves_and_cannot_put_any() {
     put(&mut mesh, 0, space, "a", 3_600);
     mesh.connect_all();
     let ticket = Box::new(mesh.invite(0, space, Role::Reader));
-    mesh.request(1, LocalRequest::Join { ticket }).unwrap();
+    mesh.request(1, LocalRequest::Join { ticket, awaited: None }).unwrap();
     assert_eq!(counts_after(&mut mesh, 5), [1, 1]);
     put(&mut mesh, 1, space, "b", 3_600);
     assert_eq!(counts_after(&mut mesh, 1), [1, 1]);

@@ -6,7 +6,7 @@ use starling_crdt::charter::{Charter, JoinRequest, Label, Role, Ticket};
 use starling_crdt::id::SpaceId;
 use starling_crdt::identity::Identity;
 use starling_crdt::internal::{charter_for_secret, mark_ephemeral};
-use starling_crdt::replica::{Command, LocalRequest, Nodes, Reply};
+use starling_crdt::replica::{LocalRequest, Nodes, Reply};
 use starling_crdt::time::WallTime;
 use starling_testkit::mesh::Mesh;
 
@@ -32,7 +32,7 @@ impl Fleet {
             ticket.invite_identity().key(),
             GONE_AFTER,
         );
-        mesh.command(0, space, Command::Issue(marker)).unwrap();
+        mesh.request(0, LocalRequest::Issue { space, drafts: marker }).unwrap();
         mesh.put(0, space, "first", "{}");
         let mut fleet = Self { mesh, space, ticket };
         fleet.join(1);
@@ -42,7 +42,9 @@ impl Fleet {
 
     fn join(&mut self, node: usize) {
         self.mesh.connect(0, node);
-        self.mesh.request(node, LocalRequest::Join { ticket: Box::new(self.ticket.clone()) }).unwrap();
+        self.mesh
+            .request(node, LocalRequest::Join { ticket: Box::new(self.ticket.clone()), awaited: None })
+            .unwrap();
         self.mesh.run(SETTLE);
     }
 
@@ -59,8 +61,12 @@ impl Fleet {
 
     /// Stops nodes together. Returns for each whether it was confirmed, which must be known long before the timeout.
     fn drain<const N: usize>(&mut self, nodes: [usize; N]) -> [bool; N] {
-        let tickets =
-            nodes.map(|node| (node, self.mesh.start_command(node, self.space, Command::Drain(GONE_AFTER))));
+        let tickets = nodes.map(|node| {
+            (
+                node,
+                self.mesh.start_request(node, LocalRequest::Drain { space: self.space, timeout: GONE_AFTER }),
+            )
+        });
         self.mesh.run(Duration::from_secs(1));
         tickets.map(|(node, ticket)| {
             self.mesh.announce_leave(node);
@@ -105,7 +111,7 @@ fn drained_hosts_are_gone_at_once_and_confirm_nothing() {
     assert_eq!(fleet.drain([1, 2]), [true; 2]);
     assert_eq!(fleet.counted_by(0), [0]);
     fleet.mesh.assert_shown(&[0], space, "last", Some("{}"));
-    let wait = LocalRequest::Wait { space, document: None, nodes: Nodes::All, timeout: Duration::ZERO };
+    let wait = LocalRequest::wait(space, None, Nodes::All, Duration::ZERO);
     assert!(matches!(fleet.mesh.request(0, wait), Ok(Reply::Waited(waited)) if !waited.satisfied));
     fleet.mesh.set_retention(space, [5, 90 * 86_400], &[0]);
     fleet.mesh.partition(&[0], &[1, 2]);
@@ -134,8 +140,12 @@ fn hosts_that_stop_together_do_not_confirm_each_other_and_wait_for_a_member_that
         fleet.mesh.partition(&[0], &[1, 2]);
         fleet.mesh.put(1, fleet.space, "last", "{}");
         fleet.mesh.run(SETTLE);
-        let tickets =
-            [1, 2].map(|node| (node, fleet.mesh.start_command(node, fleet.space, Command::Drain(SETTLE))));
+        let tickets = [1, 2].map(|node| {
+            (
+                node,
+                fleet.mesh.start_request(node, LocalRequest::Drain { space: fleet.space, timeout: SETTLE }),
+            )
+        });
         fleet.mesh.run(SETTLE / 2);
         assert_eq!(fleet.counted_by(2), [0, 1, 2]);
         if returns {
@@ -173,7 +183,7 @@ fn many_joins_leave_few_tips_and_a_small_secret_with_every_removal() {
         );
         before.issue(&admin, WallTime(1), body.unwrap().unwrap()).unwrap()
     };
-    mesh.command(0, space, Command::Submit((0..300).map(join).collect())).unwrap();
+    mesh.request(0, LocalRequest::Submit { space, statements: (0..300).map(join).collect() }).unwrap();
     mesh.run(3 * SETTLE);
     assert!(mesh.charter(0, space).told_tips().len() < 50);
     let trimmed = |mesh: &Mesh| -> Charter { charter_for_secret(&mesh.charter(0, space), admin.key()) };
@@ -186,7 +196,7 @@ fn many_joins_leave_few_tips_and_a_small_secret_with_every_removal() {
 fn an_idle_host_waits_for_a_slow_confirmation_of_its_drain() {
     let mut fleet = Fleet::new();
     fleet.mesh.distance = 600_000;
-    let ticket = fleet.mesh.start_command(1, fleet.space, Command::Drain(GONE_AFTER));
+    let ticket = fleet.mesh.start_request(1, LocalRequest::Drain { space: fleet.space, timeout: GONE_AFTER });
     fleet.mesh.run(SETTLE);
     assert!(matches!(fleet.mesh.nodes[1].replies.remove(&ticket), Some(Ok(Reply::Done))));
 }
@@ -207,8 +217,7 @@ fn a_leaf_learns_of_a_drain_at_once_or_in_its_next_wait() {
         if is_offline {
             fleet.mesh.cut.remove(&(0, 3));
             fleet.mesh.connect(0, 3);
-            let wait =
-                LocalRequest::Wait { space: fleet.space, document: None, nodes: Nodes::All, timeout: SETTLE };
+            let wait = LocalRequest::wait(fleet.space, None, Nodes::All, SETTLE);
             fleet.mesh.request_later(3, wait, SETTLE).unwrap();
             fleet.mesh.run(Duration::from_secs(1));
         }

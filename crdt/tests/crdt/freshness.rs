@@ -7,8 +7,8 @@ use starling_crdt::connect::DialTarget;
 use starling_crdt::id::SpaceId;
 use starling_crdt::internal::CopyState::{self, Assumed, Current, Waiting};
 use starling_crdt::internal::WaitReason::{Behind, Founding, Joined, Lost, Restored};
-use starling_crdt::internal::{CheckRequest, FreshnessReport, Need, SeedHost, Shortfall, set_seed_hosts};
-use starling_crdt::replica::{Command, Input, LocalRequest};
+use starling_crdt::internal::{CheckRequest, FreshnessReport, Need, SeedHost, Shortfall};
+use starling_crdt::replica::{Input, LocalRequest, Reply};
 use starling_testkit::mesh::Mesh;
 
 const SETTLE: Duration = Duration::from_secs(25);
@@ -31,8 +31,7 @@ fn restart(mesh: &mut Mesh, space: SpaceId, node: usize, state: CopyState, seeds
         }
     }
     let replica = &mut mesh.nodes[node].replica;
-    set_seed_hosts(
-        replica,
+    replica.set_seed_hosts(
         seeds.iter().map(|seed| SeedHost { addresses: vec![address(seed)], is_own: false }).collect(),
     );
     replica.await_sync(space, FreshnessReport { state, ..Default::default() }.awaited(true));
@@ -84,14 +83,18 @@ fn a_known_member_keeps_a_fleet_assumed_but_does_not_block_its_own_revocation() 
 
 fn check(mesh: &mut Mesh, space: SpaceId, need: Need, revoked: &[usize]) -> u64 {
     let revoked = revoked.iter().map(|node| mesh.nodes[*node].key).collect();
-    let ticket = mesh.start_command(0, space, Command::Check(CheckRequest { revoked, ..need.into() }));
+    let ticket =
+        mesh.start_request(0, LocalRequest::Check { space, check: CheckRequest { revoked, ..need.into() } });
     mesh.run(Duration::from_millis(1));
     ticket
 }
 
 fn results<const N: usize>(mesh: &mut Mesh, tickets: [u64; N]) -> [Result<(), Shortfall>; N] {
     mesh.run(SETTLE);
-    tickets.map(|ticket| mesh.nodes[0].checked[&ticket].clone())
+    tickets.map(|ticket| match &mesh.nodes[0].replies[&ticket] {
+        Ok(Reply::Checked(verdict)) => verdict.clone(),
+        other => panic!("{other:?}"),
+    })
 }
 
 #[test]
@@ -157,9 +160,9 @@ fn a_heartbeat_from_before_the_last_write_does_not_end_a_join() {
         mesh.run(SETTLE);
         mesh.put(0, space, "d", "{}");
         let ticket = Box::new(mesh.invite(0, space, starling_crdt::charter::Role::Writer));
-        mesh.request(1, LocalRequest::Join { ticket }).unwrap();
+        mesh.request(1, LocalRequest::Join { ticket, awaited: None }).unwrap();
         let joining = FreshnessReport { state: Waiting(Joined), is_joining: true, ..Default::default() };
-        mesh.command(1, space, Command::AwaitSync(joining.awaited(false))).unwrap();
+        mesh.request(1, LocalRequest::AwaitSync { space, awaited: joining.awaited(false) }).unwrap();
         mesh.connect(1, 0);
         for _ in 0..500 {
             mesh.run_to_next_step();

@@ -6,9 +6,7 @@ use starling_crdt::backup::BackupWriter;
 use starling_crdt::charter::Role;
 use starling_crdt::document::{Edit, Json};
 use starling_crdt::presence::{Reason, State};
-use starling_crdt::replica::{
-    Input, LocalRequest, Refusal, RefusalCause, Reply, RequestTicket, finish_leaving,
-};
+use starling_crdt::replica::{Input, LocalRequest, Refusal, Reply, RequestTicket, finish_leaving};
 use starling_crdt::store::{KeyRange, MemoryStore, Store, StoreRead, Table, WriteBatch};
 use starling_crdt::time::WallTime;
 use starling_testkit::mesh::Mesh;
@@ -54,7 +52,7 @@ fn a_removal_that_a_stop_cut_short_goes_on_and_the_space_can_be_joined_again() {
     assert!(rows(mesh.nodes[1].store()) > 0, "the removal was done in one step");
     mesh.connect_all();
     let ticket = mesh.invite(0, space, Role::Writer);
-    mesh.request(1, LocalRequest::Join { ticket: Box::new(ticket) }).unwrap();
+    mesh.request(1, LocalRequest::Join { ticket: Box::new(ticket), awaited: None }).unwrap();
     mesh.run(Duration::from_secs(60));
     mesh.put(1, space, "d/7", r#"{"a": 2}"#);
     mesh.run(Duration::from_secs(5));
@@ -112,7 +110,7 @@ fn a_space_in_which_everybody_writes_is_left_and_nothing_of_it_is_lost() {
             let value = Json::parse("{}").unwrap();
             match mesh.write(0, space, &name, Edit::Put { value, base: None }) {
                 Ok(_) => written.push(name),
-                Err(refusal) if refusal.specific_cause() == Some(RefusalCause::Leaving) => {}
+                Err(Refusal::Leaving) => {}
                 refused => assert!(matches!(refused, Err(Refusal::UnknownSpace(_))), "{refused:?}"),
             }
             mesh.run(Duration::from_millis(10));
@@ -140,10 +138,8 @@ fn what_is_written_in_the_step_that_leaves_is_announced_and_harms_nothing() {
         condition: Default::default(),
         request_id: None,
     };
-    let replies = mesh.batch(
-        1,
-        vec![LocalRequest::Write(Box::new(write)), LocalRequest::LeaveSpace { space, confirm: None }],
-    );
+    let replies =
+        mesh.batch(1, vec![LocalRequest::write(write), LocalRequest::LeaveSpace { space, confirm: None }]);
     assert!(replies.iter().all(Result::is_ok), "{replies:?}");
     mesh.run(Duration::from_secs(5));
     assert!(mesh.document(0, space, "last").is_some());
@@ -168,7 +164,7 @@ fn a_running_node_that_left_stays_left_until_it_rejoins() {
     assert!(mesh.sighting(0, space, 1).connected, "it still runs");
     assert_eq!(mesh.sighting(0, space, 1).state, Some(State::Left));
     let ticket = mesh.invite(0, space, Role::Writer);
-    mesh.request(1, LocalRequest::Join { ticket: Box::new(ticket) }).unwrap();
+    mesh.request(1, LocalRequest::Join { ticket: Box::new(ticket), awaited: None }).unwrap();
     mesh.run(Duration::from_secs(10));
     for other in [0, 2] {
         assert_eq!(mesh.sighting(other, space, 1).state, Some(State::Alive));
@@ -285,7 +281,7 @@ fn a_rejoining_node_catches_up_despite_a_stalled_sync() {
     mesh.request(1, LocalRequest::LeaveSpace { space, confirm: None }).unwrap();
     mesh.run(Duration::from_secs(5));
     let ticket = mesh.invite(0, space, Role::Writer);
-    mesh.request(1, LocalRequest::Join { ticket: Box::new(ticket) }).unwrap();
+    mesh.request(1, LocalRequest::Join { ticket: Box::new(ticket), awaited: None }).unwrap();
     mesh.run(Duration::from_secs(60));
     assert_eq!(mesh.contents(1, space).len(), 1);
 }

@@ -120,7 +120,7 @@ fn a_non_member_cannot_refuse_a_join() {
     let stranger = AuthorKey([0xaa; 32]);
     let refusal = Response::Refused { code: RefusalCode::JoinRefused, reason: "pay first".into() };
     mesh.rogue_up(1, stranger, Box::new(move |_| Some(encode_message(&refusal))));
-    mesh.request(1, LocalRequest::Join { ticket: Box::new(ticket) }).unwrap();
+    mesh.request(1, LocalRequest::Join { ticket: Box::new(ticket), awaited: None }).unwrap();
     mesh.run(seconds(5));
     assert!(mesh.asked_rogues.contains_key(&stranger));
     let Ok(Reply::Status(status)) = mesh.request(1, LocalRequest::Status) else { panic!("it says") };

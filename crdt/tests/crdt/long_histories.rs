@@ -6,7 +6,7 @@ use std::time::Duration;
 use sha2::{Digest, Sha256};
 use starling_crdt::document::{Edit, Json};
 use starling_crdt::id::{DocumentName, SpaceId};
-use starling_crdt::replica::{Condition, Event, Input, LocalRequest, RequestTicket, Write};
+use starling_crdt::replica::{Condition, Input, LocalRequest, RequestTicket, Write};
 use starling_crdt::store::{KeyRange, Table, WriteBatch};
 use starling_crdt::verify::verify;
 use starling_crdt::view::Reader;
@@ -18,13 +18,13 @@ fn name() -> DocumentName {
 
 fn write(space: SpaceId, value: i64) -> LocalRequest {
     let edit = Edit::Set { pointer: "/seen".parse().unwrap(), value: Json::Integer(value) };
-    LocalRequest::Write(Box::new(Write {
+    LocalRequest::write(Write {
         space,
         document: name(),
         edit,
         condition: Condition::default(),
         request_id: None,
-    }))
+    })
 }
 
 fn rewrite(mesh: &mut Mesh, node: usize, space: SpaceId, values: Range<i64>) {
@@ -189,7 +189,7 @@ fn writes_wait_in_order_for_a_slow_load_and_other_documents_do_not() {
         mesh.put(0, space, "other", "{}");
         assert!(mesh.nodes[0].replies.is_empty());
         let loads = mesh.nodes[0].replica.take_loads().into_iter();
-        let [loaded]: [Event; 1] =
+        let [loaded]: [Input; 1] =
             Vec::from_iter(loads.map(|load| load.run(mesh.nodes[0].store()))).try_into().unwrap();
         mesh.send(0, loaded);
         mesh.run(Duration::from_millis(10));
@@ -206,10 +206,14 @@ fn a_transaction_waits_whole_for_a_slow_load() {
     assert!(mesh.nodes[0].replica.take_loads().is_empty());
     let LocalRequest::Write(slow) = write(space, -1) else { unreachable!() };
     let other: DocumentName = "other".parse().unwrap();
-    let writes = vec![Write { document: other.clone(), ..*slow.clone() }.into(), (*slow).into()];
+    let slow = slow.writes[0].outline.clone();
+    let writes = vec![Write { document: other.clone(), ..slow.clone() }.into(), slow.into()];
     mesh.send(
         0,
-        Event::Transaction { ticket: RequestTicket(1_000_001), writes, annotation: Default::default() },
+        Input::Local {
+            ticket: RequestTicket(1_000_001),
+            request: starling_crdt::replica::WriteRequest::transaction(writes, Default::default()).into(),
+        },
     );
     mesh.run(Duration::from_millis(10));
     for _part in ["history", "view"] {

@@ -27,7 +27,7 @@ fn with_long_log() -> (Mesh, SpaceId) {
 fn join(mesh: &mut Mesh, space: SpaceId, node: usize, seeds: &[usize]) {
     let ticket = Box::new(mesh.invite(0, space, Role::Writer));
     mesh.run(Duration::from_secs(1));
-    mesh.request(node, LocalRequest::Join { ticket }).unwrap();
+    mesh.request(node, LocalRequest::Join { ticket, awaited: None }).unwrap();
     seeds.iter().for_each(|seed| mesh.connect(node, *seed));
     mesh.run(Duration::from_secs(10));
 }

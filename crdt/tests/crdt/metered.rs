@@ -36,8 +36,7 @@ fn version_at_leaf(mesh: &mut Mesh, space: SpaceId, member: usize) -> Option<Str
 
 fn confirm(mesh: &mut Mesh, index: usize, space: SpaceId, nodes: Nodes) -> Waited {
     mesh.put(index, space, "doc", &format!(r#"{{"at": {}}}"#, mesh.now));
-    let wait =
-        LocalRequest::Wait { space, document: Some("doc".parse().unwrap()), nodes, timeout: 5 * SECOND };
+    let wait = LocalRequest::wait(space, Some("doc".parse().unwrap()), nodes, 5 * SECOND);
     match mesh.request_later(index, wait, 5 * SECOND) {
         Ok(Reply::Waited(waited)) if waited.satisfied => waited,
         other => panic!("{other:?}"),
@@ -214,7 +213,7 @@ fn a_leaf_waits_for_a_member_that_its_hub_only_suspects() {
     let (mut mesh, space) = star(3);
     mesh.run(600 * SECOND);
     mesh.partition(&[HUB], &[2]);
-    let wait = LocalRequest::Wait { space, document: None, nodes: Nodes::All, timeout: SECOND };
+    let wait = LocalRequest::wait(space, None, Nodes::All, SECOND);
     let Ok(Reply::Waited(waited)) = mesh.request_later(LEAF, wait, 2 * SECOND) else { panic!("refused") };
     assert_eq!((waited.satisfied, waited.missing), (false, vec![mesh.nodes[2].key]));
 }

@@ -415,7 +415,7 @@ fn a_node_with_a_full_disk_still_answers_peers() {
         let condition = Condition::default();
         let write = Write { space, document, edit: edit(), condition, request_id: None };
         let ticket = RequestTicket(1_000_000 + round);
-        let request = LocalRequest::Write(Box::new(write));
+        let request = LocalRequest::write(write);
         mesh.send_now(1, Input::Local { ticket, request });
         // One of these is answered immediately, and the rest in later steps.
         for id in [10, 20] {

@@ -10,7 +10,7 @@ use starling_crdt::charter::{
 use starling_crdt::document::Edit;
 use starling_crdt::id::SpaceId;
 use starling_crdt::identity::Identity;
-use starling_crdt::replica::{AwaitedSync, Command, IncidentKind, LocalRequest, Refusal};
+use starling_crdt::replica::{AwaitedSync, IncidentKind, LocalRequest, Refusal};
 use starling_crdt::time::WallTime;
 use starling_testkit::mesh::Mesh;
 
@@ -61,7 +61,7 @@ fn a_removal_accepts_more_joins_than_one_statement_can_cite() {
     let (mut mesh, space, _) = fleet(2, 2);
     let secret = secret(&mut mesh, space);
     let joins = (0..520).map(|number| self_approved_join(&secret, &host(number)));
-    mesh.command(0, space, Command::Submit(joins.collect())).unwrap();
+    mesh.request(0, LocalRequest::Submit { space, statements: joins.collect() }).unwrap();
     let mut removal = Removal::default();
     removal.invites.insert(secret.0.invite);
     let plan = mesh.administer(0, space, |planner| planner.remove(&removal)).unwrap();
@@ -76,7 +76,7 @@ fn rejecting_a_join_also_rejects_those_that_arrived_later() {
     let secret = secret(&mut mesh, space);
     let joins = [0, 1, 2, 3, 4].map(|number| self_approved_join(&secret, &host(number)));
     for arrivals in [&joins[..2], &joins[2..4], &joins[4..]] {
-        mesh.command(0, space, Command::Submit(arrivals.to_vec())).unwrap();
+        mesh.request(0, LocalRequest::Submit { space, statements: arrivals.to_vec() }).unwrap();
     }
     let mut removal = Removal::default();
     removal.members = [host(0).key()].into();
@@ -134,10 +134,12 @@ fn the_nodes_that_a_rival_rotation_removes_learn_of_it() {
     let before = mesh.charter(0, space);
     let founder = mesh.nodes[0].identity();
     let second_ticket = mesh.invite(0, space, Role::Writer);
-    mesh.command(
+    mesh.request(
         0,
-        space,
-        Command::Submit(rotation(&mesh.charter(0, space), &founder, &mesh.nodes[2].identity())),
+        LocalRequest::Submit {
+            space,
+            statements: rotation(&mesh.charter(0, space), &founder, &mesh.nodes[2].identity()),
+        },
     )
     .unwrap();
     join(&mut mesh, 2, &second_ticket);
@@ -146,10 +148,11 @@ fn the_nodes_that_a_rival_rotation_removes_learn_of_it() {
     join(&mut mesh, 3, &ticket);
     assert_eq!(members(&mesh, 1, space), [1, 2, 3]);
     mesh.partition(&[1], &[0, 2, 3]);
-    mesh.command(1, space, Command::Submit(rotation(&before, &founder, &host(0)))).unwrap();
+    mesh.request(1, LocalRequest::Submit { space, statements: rotation(&before, &founder, &host(0)) })
+        .unwrap();
     heal(&mut mesh);
     for removed in [2, 3] {
-        assert!(matches!(mesh.write(removed, space, "a", Edit::Remove), Err(Refusal::NotAllowed { .. })));
+        assert!(matches!(mesh.write(removed, space, "a", Edit::Remove), Err(Refusal::Revoked)));
     }
     assert_eq!(incidents(&mut mesh, 1, space), [("membership", 0); 3]);
 }
@@ -161,9 +164,10 @@ fn a_replaced_offline_key_cannot_void_its_replacement() {
     let name = Label::new(OFFLINE_KEY_NAME).ok();
     let body = StatementBody::Grant(Grant { member: leaked.key(), role: Role::Admin, prefix: None, name });
     let grant = mesh.charter(0, space).issue(&mesh.nodes[0].identity(), WallTime(0), body).unwrap();
-    mesh.command(0, space, Command::Submit(vec![grant])).unwrap();
+    mesh.request(0, LocalRequest::Submit { space, statements: vec![grant] }).unwrap();
     let before = mesh.charter(0, space);
-    mesh.command(0, space, Command::Submit(rotation(&before, &leaked, &host(1)))).unwrap();
+    mesh.request(0, LocalRequest::Submit { space, statements: rotation(&before, &leaked, &host(1)) })
+        .unwrap();
     let rival = rotation(&before, &leaked, &host(2));
     let statements = rival.iter().map(|statement| statement.to_bytes().into()).collect();
     mesh.ask_node(
@@ -172,7 +176,7 @@ fn a_replaced_offline_key_cannot_void_its_replacement() {
         1,
         starling_crdt::exchange::Request::TakeStatements { space, statements },
     );
-    assert!(mesh.command(0, space, Command::Submit(rival)).is_err());
+    assert!(mesh.request(0, LocalRequest::Submit { space, statements: rival }).is_err());
     assert!(mesh.charter(0, space).is_admin(host(1).key()));
 }
 
@@ -317,10 +321,14 @@ fn a_host_with_a_secret_issued_offline_withholds_until_it_learns_of_the_revocati
     let (mut mesh, space, _) = fleet(1, 4);
     let old = secret(&mut mesh, space);
     let bootstrap = |mesh: &mut Mesh, index: usize, secret: &(Ticket, Charter)| {
-        mesh.request(index, LocalRequest::Join { ticket: Box::new(secret.0.clone()) }).unwrap();
-        let own = self_approved_join(secret, &mesh.nodes[index].identity());
-        mesh.command(index, space, Command::Submit(secret.1.statements().cloned().chain([own]).collect()))
+        mesh.request(index, LocalRequest::Join { ticket: Box::new(secret.0.clone()), awaited: None })
             .unwrap();
+        let own = self_approved_join(secret, &mesh.nodes[index].identity());
+        mesh.request(
+            index,
+            LocalRequest::Submit { space, statements: secret.1.statements().cloned().chain([own]).collect() },
+        )
+        .unwrap();
     };
     mesh.partition(&[3], &[0, 1, 2]);
     [1, 2].into_iter().for_each(|shop| bootstrap(&mut mesh, shop, &old));
@@ -348,7 +356,7 @@ fn a_host_with_a_secret_issued_offline_withholds_until_it_learns_of_the_revocati
     bootstrap(&mut mesh, 3, &new);
     let mut awaited = AwaitedSync::default();
     awaited.replaced_key = Some(old.0.invite_identity().key());
-    mesh.command(3, space, Command::AwaitSync(awaited)).unwrap();
+    mesh.request(3, LocalRequest::AwaitSync { space, awaited }).unwrap();
 
     mesh.put(3, space, "before", "{}");
     mesh.cut.remove(&(2, 3));

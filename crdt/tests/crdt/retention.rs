@@ -40,7 +40,7 @@ fn fleet(nodes: u8, members: usize, keepers: &[usize]) -> (Mesh, SpaceId) {
 fn join(mesh: &mut Mesh, space: SpaceId, index: usize, through: usize) {
     let ticket = Box::new(mesh.invite(0, space, Role::Writer));
     wait(mesh, 1);
-    mesh.request(index, LocalRequest::Join { ticket }).unwrap();
+    mesh.request(index, LocalRequest::Join { ticket, awaited: None }).unwrap();
     mesh.connect(index, through);
     wait(mesh, 5);
 }
@@ -488,7 +488,7 @@ fn a_store_with_a_baseline_an_erasure_and_an_overdue_edit_opens_and_serves_a_new
                 .unwrap();
         let drafts = planner.erase(&erased, key).unwrap().drafts;
         wait(&mut mesh, 1);
-        mesh.command(0, space, starling_crdt::replica::Command::Issue(drafts)).unwrap();
+        mesh.request(0, starling_crdt::replica::LocalRequest::Issue { space, drafts }).unwrap();
         wait(&mut mesh, 5);
         save_store(&mesh, path);
     }

@@ -12,7 +12,7 @@ use starling_crdt::gossip::ScreenedFrame;
 use starling_crdt::id::{DocumentName, SpaceId, StatementId};
 use starling_crdt::identity::Identity;
 use starling_crdt::limits::SUCCESSIONS_OF_KEY_MAX;
-use starling_crdt::replica::{Command, LocalRequest, Refusal, WRITE_AFTER_REMOVAL};
+use starling_crdt::replica::{LocalRequest, Refusal};
 use starling_crdt::store::tables::SpaceIndex;
 use starling_testkit::mesh::Mesh;
 use starling_testkit::mesh::failing::How;
@@ -30,7 +30,7 @@ pub fn fleet(members: usize, nodes: u8) -> (Mesh, SpaceId, Ticket) {
 }
 
 pub fn join(mesh: &mut Mesh, index: usize, ticket: &Ticket) {
-    mesh.request(index, LocalRequest::Join { ticket: Box::new(ticket.clone()) }).unwrap();
+    mesh.request(index, LocalRequest::Join { ticket: Box::new(ticket.clone()), awaited: None }).unwrap();
     mesh.run(Duration::from_secs(5));
 }
 
@@ -91,10 +91,7 @@ fn accepted_work_stays_and_later_work_is_quarantined_everywhere() {
     mesh.assert_shown(&[0, 1, 2], space, "price", Some(r#"{"eur":5}"#));
     mesh.assert_shown(&[0, 1, 2], space, "stock", Some("{}"));
     mesh.assert_shown(&[0, 1, 2], space, "new", None);
-    assert_eq!(
-        mesh.write(2, space, "price", Edit::Remove),
-        Err(Refusal::NotAllowed { action: WRITE_AFTER_REMOVAL })
-    );
+    assert_eq!(mesh.write(2, space, "price", Edit::Remove), Err(Refusal::Revoked));
     mesh.connect_all();
     mesh.set(1, space, "price", "/vat", "1");
     mesh.run(SETTLE);
@@ -122,10 +119,10 @@ fn readmit_restores_an_edit_or_a_deletion_once() {
     heal(&mut mesh);
     for (name, json) in [("price", Some(r#"{"eur":0}"#)), ("stock", None), ("new", Some("{}"))] {
         let change = mesh.quarantined(0, space, name)[0].change;
-        let readmit = || Command::Readmit { document: DocumentName::new(name).unwrap(), change };
-        assert!(mesh.command(2, space, readmit()).is_err());
-        mesh.command(0, space, readmit()).unwrap();
-        assert!(mesh.command(0, space, readmit()).is_err());
+        let readmit = || LocalRequest::Readmit { space, document: DocumentName::new(name).unwrap(), change };
+        assert!(mesh.request(2, readmit()).is_err());
+        mesh.request(0, readmit()).unwrap();
+        assert!(mesh.request(0, readmit()).is_err());
         mesh.run(SETTLE);
         mesh.assert_shown(&[0, 1], space, name, json);
         assert_eq!(mesh.quarantined(1, space, name), []);
@@ -169,7 +166,7 @@ fn a_sweep_survives_a_restart_and_no_write_builds_on_what_it_has_not_reached() {
     mesh.run(SETTLE);
     let signed =
         plan.drafts.into_iter().map(|draft| draft.sign(&mesh.nodes[0].identity()).unwrap()).collect();
-    mesh.command(1, space, Command::Submit(signed)).unwrap();
+    mesh.request(1, LocalRequest::Submit { space, statements: signed }).unwrap();
     mesh.restart(1);
     assert_eq!(mesh.quarantined(1, space, "d259"), [], "the sweep is unfinished");
     mesh.set(1, space, "d259", "/w", "1");
@@ -288,7 +285,7 @@ fn revocations_without_authority_or_a_remaining_admin_change_nothing() {
     let forged = drafts.finish().remove(0).sign(&mesh.nodes[2].identity()).unwrap();
     let statements = vec![forged.to_bytes().into()];
     mesh.ask_node(0, mesh.nodes[2].key, 1, Request::TakeStatements { space, statements });
-    assert!(mesh.command(0, space, Command::Submit(vec![forged])).is_err());
+    assert!(mesh.request(0, LocalRequest::Submit { space, statements: vec![forged] }).is_err());
     assert_eq!(mesh.charter(0, space).fingerprint(), before.fingerprint());
 }
 
@@ -353,7 +350,7 @@ fn a_revoked_host_cannot_discard_accepted_work_with_its_earlier_key() {
     mesh.run(SETTLE);
     let plan = mesh.revoke(0, space, 2).unwrap();
     let rival = succession(&mesh, 1, space, &tips, 100);
-    mesh.command(0, space, Command::Submit(vec![rival])).unwrap();
+    mesh.request(0, LocalRequest::Submit { space, statements: vec![rival] }).unwrap();
     mesh.run(SETTLE);
     mesh.assert_shown(&[0], space, "old", Some("{}"));
     assert_eq!((plan.removed.len(), plan.changes), (2, 1));
@@ -370,7 +367,7 @@ fn closing_an_invite_that_names_a_members_key_does_not_revoke_it() {
     let statement = mesh.charter(0, space).issue(&junior, mesh.clock().wall, body).unwrap();
     let mut removal = Removal::default();
     removal.invites.insert(statement.id());
-    mesh.command(0, space, Command::Submit(vec![statement])).unwrap();
+    mesh.request(0, LocalRequest::Submit { space, statements: vec![statement] }).unwrap();
     let plan = mesh.administer(0, space, |planner| planner.remove(&removal)).unwrap();
     assert_eq!((plan.closed.len(), plan.removed.len()), (1, 0));
 }
@@ -398,7 +395,7 @@ fn rejecting_a_hostile_succession_brings_back_the_work_that_it_hid() {
     let mut removal = Removal::default();
     removal.members.insert(mesh.nodes[1].key);
     removal.reject_from = Some(hostile.id());
-    mesh.command(0, space, Command::Submit(vec![hostile])).unwrap();
+    mesh.request(0, LocalRequest::Submit { space, statements: vec![hostile] }).unwrap();
     mesh.run(SETTLE);
     mesh.assert_shown(&[0], space, "sales", None);
     assert_eq!(mesh.administer(0, space, |planner| planner.remove(&removal)).unwrap().changes, 1);

@@ -41,12 +41,12 @@ fn a_writer_who_joins_again_as_admin_can_invite_when_the_founder_is_gone() {
     for (role, seed) in [(Role::Writer, 50), (Role::Admin, 51)] {
         assert!(mesh.request(1, invite(Role::Writer, 60 + seed)).is_err(), "no admin yet");
         let Ok(Reply::Ticket(ticket)) = mesh.request(0, invite(role, seed)) else { panic!("no ticket") };
-        mesh.request(1, LocalRequest::Join { ticket }).unwrap();
+        mesh.request(1, LocalRequest::Join { ticket, awaited: None }).unwrap();
         mesh.run(seconds(30));
     }
     mesh.partition(&[0], &[1, 2]);
     let Ok(Reply::Ticket(ticket)) = mesh.request(1, invite(Role::Writer, 52)) else { panic!("no ticket") };
-    mesh.request(2, LocalRequest::Join { ticket }).unwrap();
+    mesh.request(2, LocalRequest::Join { ticket, awaited: None }).unwrap();
     mesh.run(seconds(30));
     mesh.put(2, space, "doc", "{}");
 }
@@ -65,7 +65,7 @@ fn a_writer_of_a_prefix_writes_there_and_nowhere_else() {
         secret: Identity::from_seed(&[50; 32]),
     };
     let Ok(Reply::Ticket(ticket)) = mesh.request(0, invite) else { panic!("no ticket") };
-    mesh.request(1, LocalRequest::Join { ticket }).unwrap();
+    mesh.request(1, LocalRequest::Join { ticket, awaited: None }).unwrap();
     mesh.run(seconds(30));
     mesh.put(1, space, "config/web", r#"{"a": 1}"#);
     let value = || Json::parse("{}").unwrap();
@@ -241,7 +241,7 @@ fn one_unreadable_document_blocks_no_other_from_being_served() {
     mesh.run(seconds(5));
     mesh.disconnect(0, 1);
     mesh.cut.insert((0, 1));
-    mesh.request(2, LocalRequest::Join { ticket: Box::new(ticket) }).unwrap();
+    mesh.request(2, LocalRequest::Join { ticket: Box::new(ticket), awaited: None }).unwrap();
     mesh.connect(1, 2);
     mesh.run(seconds(120));
     assert_eq!(mesh.document(2, space, "new").unwrap().0, r#"{"from":1}"#);
@@ -266,7 +266,7 @@ fn a_damaged_document_record_is_reported_and_rewritten_by_the_next_change() {
         mesh.nodes[1].damage(Table::Documents, SpaceIndex(0).document("broken"));
         if restart {
             mesh.restart(1);
-            let reported = format!("{:?}", mesh.nodes[1].replica.standing_effects());
+            let reported = format!("{:?}", mesh.nodes[1].replica.standing_outputs());
             assert!(reported.contains("StoreFault") && reported.contains("broken"), "{reported}");
             mesh.connect_all();
             mesh.run(seconds(2));
@@ -282,7 +282,7 @@ fn a_damaged_document_record_is_reported_and_rewritten_by_the_next_change() {
                 let document = name.parse().unwrap();
                 let write =
                     Write { space, document, edit, condition: Condition::default(), request_id: None };
-                LocalRequest::Write(Box::new(write))
+                LocalRequest::write(write)
             });
             let replies = mesh.batch(1, writes.into());
             assert!(replies.iter().all(Result::is_ok), "{replies:?}");
@@ -307,7 +307,7 @@ fn damaged_history_of_a_document_fails_what_needs_it_and_nothing_else_in_the_ste
         let edit = Edit::Put { value: Json::parse(r#"{"a": 2}"#).unwrap(), base: None };
         let document = name.parse().unwrap();
         let write = Write { space, document, edit, condition: Condition::default(), request_id: None };
-        LocalRequest::Write(Box::new(write))
+        LocalRequest::write(write)
     };
     let replies = mesh.batch(1, vec![put("whole"), put("broken"), put("new")]);
     let refused = format!("{:?}", replies[1].as_ref().unwrap_err());

@@ -19,7 +19,7 @@ fn add_sites(mesh: &mut Mesh, numbers: std::ops::Range<u8>, member: Option<usize
         let Ok(Reply::Space(space)) = created else { panic!("{created:?}") };
         if let Some(member) = member {
             let ticket = Box::new(mesh.invite(0, space, Role::Writer));
-            mesh.request(member, LocalRequest::Join { ticket }).unwrap();
+            mesh.request(member, LocalRequest::Join { ticket, awaited: None }).unwrap();
             mesh.run(Duration::from_secs(2));
         }
         space

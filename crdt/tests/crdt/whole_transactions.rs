@@ -5,7 +5,7 @@ use std::time::Duration;
 use starling_crdt::document::{Edit, Json};
 use starling_crdt::id::SpaceId;
 use starling_crdt::internal::{Incomplete, Part};
-use starling_crdt::replica::{Condition, Event, RequestTicket, Write};
+use starling_crdt::replica::{Condition, Input, RequestTicket, Write};
 use starling_testkit::mesh::Mesh;
 
 const WRITER: usize = 0;
@@ -50,10 +50,13 @@ fn transact(mesh: &mut Mesh, space: SpaceId, lines: &[(&str, &str)]) {
     let ticket = RequestTicket(u64::MAX);
     mesh.send(
         WRITER,
-        Event::Transaction {
+        Input::Local {
             ticket,
-            writes: lines.iter().map(write).collect(),
-            annotation: Default::default(),
+            request: starling_crdt::replica::WriteRequest::transaction(
+                lines.iter().map(write).collect(),
+                Default::default(),
+            )
+            .into(),
         },
     );
     mesh.run(Duration::from_millis(20));
@@ -202,7 +205,7 @@ fn a_node_that_has_missed_a_prune_or_an_erasure_marks_nothing() {
         let space = mesh.create_space(WRITER);
         let join = |mesh: &mut Mesh, node: usize| {
             let ticket = Box::new(mesh.invite(WRITER, space, starling_crdt::charter::Role::Writer));
-            mesh.request(node, starling_crdt::replica::LocalRequest::Join { ticket }).unwrap();
+            mesh.request(node, starling_crdt::replica::LocalRequest::Join { ticket, awaited: None }).unwrap();
             mesh.connect(node, WRITER);
         };
         (if is_joiner { 2..3 } else { 1..3 }).for_each(|node| join(&mut mesh, node));

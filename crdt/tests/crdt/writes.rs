@@ -10,7 +10,7 @@ use starling_crdt::id::{AuthorKey, SpaceId, StoreId};
 use starling_crdt::identity::Identity;
 use starling_crdt::limits::SEEDS_MAX;
 use starling_crdt::replica::{
-    Condition, Effect, EntityTag, Input, LocalRequest, Nodes, Options, Refusal, Replica, Reply,
+    Condition, EntityTag, Input, LocalRequest, Nodes, Options, Output, Refusal, Replica, Reply,
     RequestTicket, Write, Written,
 };
 use starling_crdt::seal::EpochKey;
@@ -34,12 +34,12 @@ fn write(space: SpaceId, name: &str, json: &str) -> Write {
 }
 
 fn local(write: Write) -> LocalRequest {
-    LocalRequest::Write(Box::new(write))
+    LocalRequest::write(write)
 }
 
 fn written(reply: Result<Reply, Refusal>) -> Written {
     match reply {
-        Ok(Reply::Written(written)) => written,
+        Ok(Reply::Written(outcome)) => outcome.written,
         other => panic!("{other:?}"),
     }
 }
@@ -158,20 +158,20 @@ impl Alone {
         Self { replica, store, clock: 1, tickets: 0 }
     }
 
-    fn step(&mut self, requests: Vec<LocalRequest>) -> Result<Vec<Effect>, StoreError> {
+    fn step(&mut self, requests: Vec<LocalRequest>) -> Result<Vec<Output>, StoreError> {
         self.clock += 1_000;
         let inputs = requests.into_iter().map(|request| {
             self.tickets += 1;
             Input::Local { ticket: RequestTicket(self.tickets), request }
         });
         let inputs = inputs.collect();
-        self.replica.step(now(self.clock), inputs)
+        self.replica.advance(now(self.clock), inputs)
     }
 
     fn reply(&mut self, request: LocalRequest) -> Result<Reply, Refusal> {
         let effects = self.step(vec![request]).unwrap();
         let reply = effects.into_iter().find_map(|effect| match effect {
-            Effect::Reply { reply, .. } => Some(reply),
+            Output::Reply { reply, .. } => Some(reply),
             _ => None,
         });
         reply.expect("a reply")
@@ -214,10 +214,10 @@ fn a_failed_commit_publishes_nothing_and_causes_no_fork() {
         assert!(
             effects
                 .iter()
-                .any(|effect| matches!(effect, Effect::Reply { reply: Err(Refusal::Store(_)), .. })),
+                .any(|effect| matches!(effect, Output::Reply { reply: Err(Refusal::Store(_)), .. })),
             "{effects:?}"
         );
-        let said = |effect: &Effect| matches!(effect, Effect::Publish { .. } | Effect::Changed(_));
+        let said = |effect: &Output| matches!(effect, Output::Publish { .. } | Output::Changed(_));
         assert!(!effects.iter().any(said), "{effects:?}");
         // The replica has reloaded the store, so a condition on the stored heads holds.
         let reader = starling_crdt::view::Reader::new(alone.replica.store_reader(), 1 << 20);
@@ -256,11 +256,11 @@ fn while_the_store_takes_nothing_only_the_first_write_has_it_read_again() {
     let space = alone.create();
     alone.store.now(How::Loses);
     let attempts = [(), ()].map(|()| alone.step(vec![local(write(space, "doc", "{}"))]).unwrap());
-    let refusal = |effect: &Effect| matches!(effect, Effect::Reply { reply: Err(Refusal::Store(_)), .. });
+    let refusal = |effect: &Output| matches!(effect, Output::Reply { reply: Err(Refusal::Store(_)), .. });
     assert!(attempts.iter().all(|effects| effects.iter().any(refusal)), "{attempts:?}");
     // Every store reload emits `Subscribe`.
     let was_read =
-        attempts.map(|effects| effects.iter().any(|effect| matches!(effect, Effect::Subscribe(_))));
+        attempts.map(|effects| effects.iter().any(|effect| matches!(effect, Output::Subscribe(_))));
     assert_eq!(was_read, [true, false]);
     alone.store.now(How::Works);
     written(alone.reply(local(write(space, "doc", "{}"))));
@@ -275,7 +275,7 @@ fn what_comes_with_a_refused_write_is_handled_although_the_store_cannot_be_read_
     assert!(alone.reply(write()).is_err());
     alone.store.now(How::Patchy);
     let effects = alone.step(vec![write(), LocalRequest::Status]).unwrap();
-    let is_status = |effect: &Effect| matches!(effect, Effect::Reply { reply: Ok(Reply::Status(_)), .. });
+    let is_status = |effect: &Output| matches!(effect, Output::Reply { reply: Ok(Reply::Status(_)), .. });
     assert!(effects.iter().any(is_status), "{effects:?}");
     alone.store.now(How::Works);
     written(alone.reply(write()));
@@ -288,8 +288,8 @@ fn a_space_that_a_failed_commit_made_after_all_is_followed() {
     alone.store.now(How::Keeps);
     let effects = alone.step(vec![create()]).unwrap();
     alone.store.now(How::Works);
-    assert!(effects.iter().any(|effect| matches!(effect, Effect::Reply { reply: Err(_), .. })));
-    assert!(effects.iter().any(|effect| matches!(effect, Effect::Subscribe(_))), "{effects:?}");
+    assert!(effects.iter().any(|effect| matches!(effect, Output::Reply { reply: Err(_), .. })));
+    assert!(effects.iter().any(|effect| matches!(effect, Output::Subscribe(_))), "{effects:?}");
     let repeated = alone.reply(create());
     assert!(matches!(repeated, Err(Refusal::KnownSpace(_))), "{repeated:?}");
 }
@@ -302,7 +302,7 @@ fn while_the_store_cannot_be_read_nothing_is_done_and_afterwards_all_is_as_befor
     written(alone.reply(local(write(space, "doc", r#"{"a": 0}"#))));
     alone.store.now(How::Unreadable);
     let failed = alone.step(vec![local(write(space, "doc", r#"{"a": 2}"#))]).unwrap();
-    assert!(!failed.iter().any(|effect| matches!(effect, Effect::Publish { .. })), "{failed:?}");
+    assert!(!failed.iter().any(|effect| matches!(effect, Output::Publish { .. })), "{failed:?}");
     assert!(alone.step(vec![local(write(space, "doc", r#"{"a": 2}"#))]).is_err());
     alone.store.now(How::Works);
     written(alone.reply(local(write(space, "doc", r#"{"a": 2}"#))));
@@ -380,12 +380,12 @@ fn blocks_and_addresses_outlive_a_restart() {
     mesh.restart(0);
     assert!(peers(&mut mesh, 0).contains(&(two, true)));
     let blocked =
-        |effects: &[Effect]| effects.iter().any(|e| matches!(e, Effect::Block(peer) if *peer == two));
-    assert!(blocked(&mesh.nodes[0].replica.standing_effects()));
+        |effects: &[Output]| effects.iter().any(|e| matches!(e, Output::Block(peer) if *peer == two));
+    assert!(blocked(&mesh.nodes[0].replica.standing_outputs()));
     assert!(mesh.nodes[0].store().value(Table::Peers, &one.0).unwrap().is_some());
     mesh.request(0, LocalRequest::Unblock { peer: two }).unwrap();
     mesh.restart(0);
-    assert!(!blocked(&mesh.nodes[0].replica.standing_effects()));
+    assert!(!blocked(&mesh.nodes[0].replica.standing_outputs()));
     let own = mesh.nodes[0].key;
     let reply = mesh.request(0, LocalRequest::Block { peer: own, duration: None });
     assert!(matches!(reply, Err(Refusal::ThisNode)), "{reply:?}");
@@ -404,7 +404,7 @@ fn a_pending_join_knows_after_a_restart_where_its_ticket_leads() {
     let space = mesh.create_space(0);
     let mut ticket = mesh.invite(0, space, Role::Writer);
     ticket.addresses = vec![Address::new("inviter.example:4710").unwrap()];
-    mesh.request(1, LocalRequest::Join { ticket: Box::new(ticket) }).unwrap();
+    mesh.request(1, LocalRequest::Join { ticket: Box::new(ticket), awaited: None }).unwrap();
     mesh.restart(1);
     assert!(dials(&mut mesh, 1, "inviter.example:4710"));
 }
@@ -443,7 +443,7 @@ fn a_removed_address_is_dialled_no_more_after_a_restart_either() {
 }
 
 fn join(mesh: &mut Mesh, index: usize, ticket: &Ticket) -> Option<String> {
-    mesh.request(index, LocalRequest::Join { ticket: Box::new(ticket.clone()) }).unwrap();
+    mesh.request(index, LocalRequest::Join { ticket: Box::new(ticket.clone()), awaited: None }).unwrap();
     mesh.run(seconds(60));
     match mesh.request(index, LocalRequest::Status) {
         Ok(Reply::Status(status)) => {
@@ -480,7 +480,7 @@ fn a_join_that_cannot_be_is_refused_with_its_reason() {
     assert_eq!(join(&mut mesh, 2, &brief).as_deref(), Some("the invite has expired"));
     // A valid ticket then succeeds, even with a restart in between.
     let good = limited(&mut mesh, space, None, None);
-    mesh.request(2, LocalRequest::Join { ticket: Box::new(good) }).unwrap();
+    mesh.request(2, LocalRequest::Join { ticket: Box::new(good), awaited: None }).unwrap();
     mesh.restart(2);
     mesh.connect_all();
     mesh.run(seconds(60));
@@ -500,9 +500,9 @@ fn a_new_ticket_does_not_get_the_refusal_of_the_one_it_replaces() {
         let expired = limited(&mut mesh, space, None, Some(seconds(1)));
         mesh.run(seconds(10));
         let good = limited(&mut mesh, space, None, None);
-        mesh.request(1, LocalRequest::Join { ticket: Box::new(expired) }).unwrap();
+        mesh.request(1, LocalRequest::Join { ticket: Box::new(expired), awaited: None }).unwrap();
         mesh.run(Duration::from_millis(replaced_after_ms));
-        mesh.request(1, LocalRequest::Join { ticket: Box::new(good) }).unwrap();
+        mesh.request(1, LocalRequest::Join { ticket: Box::new(good), awaited: None }).unwrap();
         for _ in 0..20 {
             mesh.run(Duration::from_millis(50));
             let Ok(Reply::Status(status)) = mesh.request(1, LocalRequest::Status) else {
@@ -527,7 +527,7 @@ fn a_member_that_does_not_know_the_invite_yet_is_asked_again() {
     mesh.run(seconds(1));
     let second = mesh.invite(0, space, Role::Writer);
     mesh.connect(1, 2);
-    mesh.request(2, LocalRequest::Join { ticket: Box::new(second) }).unwrap();
+    mesh.request(2, LocalRequest::Join { ticket: Box::new(second), awaited: None }).unwrap();
     mesh.run(seconds(60));
     assert!(mesh.write(2, space, "doc", Edit::Remove).is_err(), "no member yet");
     // Node 1 receives the invite. Node 2 never connects to the founder.
@@ -568,7 +568,7 @@ fn two_spaces_on_one_node_do_not_touch() {
     let ticket = mesh.invite(1, own, Role::Reader);
     mesh.connect_all();
     mesh.run(seconds(2));
-    mesh.request(2, LocalRequest::Join { ticket: Box::new(ticket) }).unwrap();
+    mesh.request(2, LocalRequest::Join { ticket: Box::new(ticket), awaited: None }).unwrap();
     mesh.run(seconds(60));
     assert_eq!(mesh.document(2, own, "doc").unwrap().0, r#"{"whose":"mine"}"#);
     let refused = mesh.request(2, local(write(own, "doc", "{}")));
@@ -577,7 +577,7 @@ fn two_spaces_on_one_node_do_not_touch() {
 }
 
 fn wait(space: SpaceId, nodes: Nodes, timeout: Duration) -> LocalRequest {
-    LocalRequest::Wait { space, document: None, nodes, timeout }
+    LocalRequest::wait(space, None, nodes, timeout)
 }
 
 #[test]
@@ -607,7 +607,7 @@ fn a_wait_names_who_lacks_it_and_who_was_not_waited_for() {
     assert!(!waited.satisfied && waited.holders.is_empty(), "{waited:?}");
     assert_eq!((waited.missing.len(), waited.not_waited_for.len()), (0, 3));
     let document = Some("none".parse().unwrap());
-    let unknown = LocalRequest::Wait { space, document, nodes: Nodes::All, timeout: seconds(1) };
+    let unknown = LocalRequest::wait(space, document, Nodes::All, seconds(1));
     assert!(matches!(mesh.request(0, unknown), Err(Refusal::UnknownDocument(_))));
 }
 
@@ -760,10 +760,13 @@ fn a_transaction_that_exceeds_the_cache_is_stored_whole_and_its_views_are_charge
         let ticket = starling_crdt::replica::RequestTicket(1_000_000 + round);
         mesh.send(
             0,
-            starling_crdt::replica::Event::Transaction {
+            starling_crdt::replica::Input::Local {
                 ticket,
-                writes: (0..12).map(put).map(starling_crdt::internal::Part::packed).collect(),
-                annotation: Default::default(),
+                request: starling_crdt::replica::WriteRequest::transaction(
+                    (0..12).map(put).map(starling_crdt::internal::Part::packed).collect(),
+                    Default::default(),
+                )
+                .into(),
             },
         );
         mesh.run(Duration::from_secs(2));

@@ -1,6 +1,5 @@
-//! Executes the replica's effects, such as replies, watch events and network commands.
+//! Executes the replica's outputs, such as replies, watch events and network commands.
 
-use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::thread;
@@ -9,8 +8,8 @@ use std::time::Instant;
 use starling_crdt::address::Address;
 use starling_crdt::connect::DialTarget;
 use starling_crdt::id::{AuthorKey, DocumentName, SpaceId};
-use starling_crdt::internal::router::{Priority, Routing};
-use starling_crdt::replica::{Action, Effect, Input, Load, MessageToken, Note, Reply, Verdict};
+use starling_crdt::internal::router::Priority;
+use starling_crdt::replica::{Input, Load, MessageToken, Note, Output, Reply, Verdict};
 
 use super::Inbox;
 use super::handle::NodeHandle;
@@ -21,7 +20,7 @@ use crate::network;
 use crate::network::{Command, NetworkHandle};
 use crate::process::runtime::BUILDING_STACK_BYTES;
 
-/// Executes the core's effects.
+/// Executes the core's outputs.
 pub(crate) struct Outlet {
     pub(crate) network: NetworkHandle,
     pub(crate) shared: Shared,
@@ -30,113 +29,28 @@ pub(crate) struct Outlet {
 }
 
 impl Outlet {
-    /// Performs the actions of a step.
-    pub(crate) fn perform(&self, actions: Vec<Action>) {
-        let mut effects = Vec::with_capacity(actions.len());
-        let mut heartbeats = Vec::new();
-        let mut routings = BTreeMap::new();
-        for action in actions {
-            match action {
-                Action::Members(members) => {
-                    self.shared.state().logged_states.retain(|host, _| members.binary_search(host).is_ok());
-                    self.network.set_members(&members);
-                }
-                Action::TopicMembers(members) => self.network.set_topic_members(members),
-                // `is_here` is membership of this topic's space, and `is_anywhere` of any space on this node.
-                Action::Member { topic, key, name, is_here, is_anywhere } => {
-                    if let Some(name) = name {
-                        crate::monitoring::logging::remember_first_name(key, name);
-                    }
-                    if !is_anywhere {
-                        self.shared.state().logged_states.remove(&key);
-                    }
-                    self.network.set_member(topic, key, is_here, is_anywhere);
-                }
-                Action::Entry { space, name, entry } => self.handle.entries().set(space, &name, entry),
-                Action::SavedEntries(space, saved) => self.handle.entries().file().set(space, saved),
-                Action::Synced(space) => self.handle.entries().on_synced(space),
-                Action::Freshness(space, report) => self.handle.recovery().set_freshness(space, report),
-                Action::NextBase(ticket, base) => {
-                    self.inbox.send(ticket, base, |caller| caller.next_base.take())
-                }
-                Action::WriteDetails(ticket, details) => {
-                    self.inbox.send(ticket, details, |caller| caller.details.take())
-                }
-                Action::Charter(ticket, charter) => {
-                    self.inbox.send(ticket, charter, |caller| caller.charter.take())
-                }
-                Action::Checked(ticket, result) => {
-                    self.inbox.send(ticket, result, |caller| caller.checked.take())
-                }
-                Action::Recovery(space, report) => self.handle.recovery().set_report(space, report),
-                Action::Retention(space, status) => self.handle.recovery().set_retention(space, *status),
-                Action::Pruned(space, prune) => {
-                    self.handle.values().clear();
-                    tracing::info!(event = "pruned", %space, keeper = %prune.keeper, height = prune.height, "history pruned");
-                }
-                Action::Reach { peer, addresses } => {
-                    // The core retries if the queue is full.
-                    self.network.reach(peer, addresses.iter().map(ToString::to_string).collect()).ok();
-                }
-                Action::Publish { topic, payload, except, .. } => heartbeats.push((topic, payload, except)),
-                Action::Route(payload, routing) => _ = routings.insert(payload, routing),
-                Action::Urgent(token) => {
-                    self.shared
-                        .state()
-                        .messages
-                        .entry(token.0)
-                        .and_modify(|token| token.message.priority = Priority::Urgent);
-                }
-                // These leaves do not need the accepted message, so it is not forwarded to them.
-                Action::Withhold(token, peers) => {
-                    self.shared
-                        .state()
-                        .messages
-                        .entry(token.0)
-                        .and_modify(|message| message.withheld_from = peers);
-                }
-                Action::SyncFailures { peer, count, .. } => {
-                    self.handle.link().diagnostics.set_sync_failures(peer, count, Instant::now());
-                }
-                Action::Reroute(peer) => {
-                    tracing::info!(event = "rerouting", %peer, "the connection carried no sync; trying other transports first");
-                    // The next stall repeats it if the queue is full.
-                    self.network.reroute(peer).ok();
-                }
-                action => {
-                    if let Some(effect) = action.into_effect() {
-                        effects.push(effect);
-                    }
-                }
-            }
-        }
-        self.release(effects, &routings);
-        // A heartbeat follows the changes that it reports.
-        for (topic, payload, except) in heartbeats {
-            self.metrics().gossip_message(Traffic::Out);
-            log_refusal(self.network.publish(Routing::URGENT, topic, payload, except));
-        }
-    }
-
-    /// Releases a step's effects. Replies and document changes go first, because local clients wait for them. The rest
-    /// follow in order. `routings` has the payloads that are not bulk data on a tree.
+    /// Releases a step's outputs. The shell's state is updated first. Replies and document changes go next, because
+    /// local clients wait for them. The rest follow in order.
     ///
     /// If the store may hold unreported changes, watchers first get an empty batch, which makes them read the store.
     /// Otherwise they would see the later changes and skip the unreported ones.
-    pub(crate) fn release(&self, effects: Vec<Effect>, routings: &BTreeMap<Vec<u8>, Routing>) {
+    pub(crate) fn release(&self, outputs: Vec<Output>) {
         let mut replies = Vec::new();
-        let mut others = Vec::new();
         let mut changes = Vec::new();
-        let must_reread = effects.iter().any(may_hide_changes);
+        let mut others = Vec::new();
+        let mut heartbeats = Vec::new();
+        let must_reread = outputs.iter().any(may_hide_changes);
+        for output in outputs {
+            match output {
+                Output::Reply { ticket, reply } => replies.push((ticket, reply)),
+                Output::Changed(change) => changes.push(change),
+                Output::Publish { ref except, .. } if !except.is_empty() => heartbeats.push(output),
+                output if output.updates_state() => self.release_one(output),
+                output => others.push(output),
+            }
+        }
         if must_reread {
             self.shared.state().spaces_revision += 1;
-        }
-        for effect in effects {
-            match effect {
-                Effect::Reply { ticket, reply } => replies.push((ticket, reply)),
-                Effect::Changed(change) => changes.push(change),
-                effect => others.push(effect),
-            }
         }
         if !changes.is_empty() {
             let now = Instant::now();
@@ -152,55 +66,105 @@ impl Outlet {
         if !changes.is_empty() {
             self.handle.announce_changes(changes);
         }
-        others.into_iter().for_each(|effect| self.release_one(effect, routings));
+        // A heartbeat follows the changes that it reports.
+        others.into_iter().chain(heartbeats).for_each(|output| self.release_one(output));
     }
 
     fn metrics(&self) -> &Metrics {
         self.handle.metrics()
     }
 
-    fn release_one(&self, effect: Effect, routings: &BTreeMap<Vec<u8>, Routing>) {
-        match effect {
-            Effect::Reply { ticket, reply } => self.inbox.reply(vec![(ticket, reply)]),
-            Effect::Subscribe(topic) => self.send(Command::Subscribe { topic }),
-            Effect::Unsubscribe(topic) => self.send(Command::Unsubscribe { topic }),
-            Effect::Publish { topic, payload } => {
+    fn release_one(&self, output: Output) {
+        match output {
+            Output::Reply { ticket, reply } => self.inbox.reply(vec![(ticket, reply)]),
+            Output::Subscribe(topic) => self.send(Command::Subscribe { topic }),
+            Output::Unsubscribe(topic) => self.send(Command::Unsubscribe { topic }),
+            Output::Publish { topic, payload, routing, except } => {
                 self.metrics().gossip_message(Traffic::Out);
-                let routing = routings.get(&payload).copied().unwrap_or(Routing::BULK);
-                log_refusal(self.network.publish(routing, topic, payload, Vec::new()));
+                log_refusal(self.network.publish(routing, topic, payload, except));
             }
-            Effect::Verdict { token, verdict } => self.send_verdict(token, verdict),
-            Effect::Ask { peer, id, body } => {
+            Output::Verdict { token, verdict } => self.send_verdict(token, verdict),
+            Output::Ask { peer, id, body } => {
                 self.metrics().exchange_bytes(Traffic::Out, body.len() as u64);
                 if let Err(error) = self.network.send(Command::Request { peer, id, body }) {
                     let answer = Err(error.to_string());
                     self.inbox.push_unchecked(Input::Answered { peer, id, answer });
                 }
             }
-            Effect::Answer { peer, id, body } => {
+            Output::Answer { peer, id, body } => {
                 self.metrics().exchange_bytes(Traffic::Out, body.len() as u64);
                 self.send(Command::Respond { peer, id, body });
             }
-            Effect::Dial { target, peer, addresses } => self.dial(target, peer, &addresses),
-            Effect::Disconnect { peer, reason } => {
+            Output::Dial { target, peer, addresses } => self.dial(target, peer, &addresses),
+            Output::Disconnect { peer, reason } => {
                 tracing::info!(event = "disconnect", %peer, reason, "disconnecting peer");
                 self.send(Command::Disconnect { peer });
             }
-            Effect::Block(peer) => self.send(Command::Block { peer }),
-            Effect::Unblock(peer) => self.send(Command::Unblock { peer }),
-            Effect::Changed(change) => self.handle.announce_changes(vec![change]),
-            Effect::Build { space, document } => self.build(space, document),
+            Output::Block(peer) => self.send(Command::Block { peer }),
+            Output::Unblock(peer) => self.send(Command::Unblock { peer }),
+            Output::Changed(change) => self.handle.announce_changes(vec![change]),
+            Output::Build { space, document } => self.build(space, document),
+            Output::Members(members) => {
+                self.shared.state().logged_states.retain(|host, _| members.binary_search(host).is_ok());
+                self.network.set_members(&members);
+            }
+            Output::TopicMembers(members) => self.network.set_topic_members(members),
+            // `is_here` is membership of this topic's space, and `is_anywhere` of any space on this node.
+            Output::Member { topic, key, name, is_here, is_anywhere } => {
+                if let Some(name) = name {
+                    crate::monitoring::logging::remember_first_name(key, name);
+                }
+                if !is_anywhere {
+                    self.shared.state().logged_states.remove(&key);
+                }
+                self.network.set_member(topic, key, is_here, is_anywhere);
+            }
+            Output::Entry { space, name, entry } => self.handle.entries().set(space, &name, entry),
+            Output::SavedEntries(space, saved) => self.handle.entries().file().set(space, saved),
+            Output::Synced(space) => self.handle.entries().on_synced(space),
+            Output::Freshness(space, report) => self.handle.recovery().set_freshness(space, report),
+            Output::Pruned(space, prune) => {
+                self.handle.values().clear();
+                tracing::info!(event = "pruned", %space, keeper = %prune.keeper, height = prune.height, "history pruned");
+            }
+            Output::Reach { peer, addresses } => {
+                // The core retries if the queue is full.
+                self.network.reach(peer, addresses.iter().map(ToString::to_string).collect()).ok();
+            }
+            Output::Urgent(token) => {
+                self.shared
+                    .state()
+                    .messages
+                    .entry(token.0)
+                    .and_modify(|token| token.message.priority = Priority::Urgent);
+            }
+            // These leaves do not need the accepted message, so it is not forwarded to them.
+            Output::Withhold(token, peers) => {
+                self.shared
+                    .state()
+                    .messages
+                    .entry(token.0)
+                    .and_modify(|message| message.withheld_from = peers);
+            }
+            Output::SyncFailures { peer, count, .. } => {
+                self.handle.link().diagnostics.set_sync_failures(peer, count, Instant::now());
+            }
+            Output::Reroute(peer) => {
+                tracing::info!(event = "rerouting", %peer, "the connection carried no sync; trying other transports first");
+                // The next stall repeats it if the queue is full.
+                self.network.reroute(peer).ok();
+            }
             // A doubt is a transition between alive and suspect. Only the other transitions are deduplicated.
-            Effect::MemberChanged { ref change, .. } if !change.is_doubt() => {
+            Output::MemberChanged { ref change, .. } if !change.is_doubt() => {
                 if self.shared.state().logged_states.insert(change.author, change.to) != Some(change.to) {
-                    report(self.metrics(), &effect);
+                    report(self.metrics(), &output);
                 }
             }
-            Effect::Offence { .. }
-            | Effect::MemberChanged { .. }
-            | Effect::Count { .. }
-            | Effect::Note(_) => {
-                report(self.metrics(), &effect);
+            Output::Offence { .. }
+            | Output::MemberChanged { .. }
+            | Output::Count { .. }
+            | Output::Note(_) => {
+                report(self.metrics(), &output);
             }
         }
     }
@@ -271,10 +235,10 @@ fn log_refusal(queued: Result<(), network::SendError>) {
     }
 }
 
-/// Returns true if the store may have changed without a corresponding effect.
+/// Returns true if the store may have changed without a corresponding output.
 ///
 /// A failed commit may still have become durable. That may show only when the replica reloads the store, at which point
 /// it resubscribes to all topics. Leaving a space also changes the store in this way.
-fn may_hide_changes(effect: &Effect) -> bool {
-    matches!(effect, Effect::Note(Note::StoreFault { .. }) | Effect::Subscribe(_) | Effect::Unsubscribe(_))
+fn may_hide_changes(output: &Output) -> bool {
+    matches!(output, Output::Note(Note::StoreFault { .. }) | Output::Subscribe(_) | Output::Unsubscribe(_))
 }

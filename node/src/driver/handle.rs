@@ -2,19 +2,16 @@
 
 use std::sync::Arc;
 
-use starling_crdt::document::Annotation;
-use starling_crdt::id::{AuthorKey, ChangeHash, SpaceId};
-use starling_crdt::internal::{CheckRequest, Part, Selected, Selection, Shortfall, WriteDetails};
-use starling_crdt::replica::{Command, DocumentChange, LocalRequest, Refusal, Reply, RequestTicket};
+use starling_crdt::id::{AuthorKey, SpaceId};
+use starling_crdt::replica::{DocumentChange, LocalRequest, Refusal, Reply, RequestTicket};
 use starling_crdt::view::Reader;
 use tokio::sync::{broadcast, oneshot};
 
 use crate::driver::entry_cache::LiveEntries;
-use crate::driver::inbox::Request;
 use crate::driver::latest_reports::RecoveryReports;
 use crate::driver::notifier::{Notifier, Subscription};
 use crate::driver::value_cache::ValueCache;
-use crate::driver::{Caller, Inbox, Shared};
+use crate::driver::{Inbox, Shared};
 use crate::monitoring::metrics::Metrics;
 use crate::network::{Link, PeerBytes, TrafficByPeer};
 use crate::process::clock::Clock;
@@ -35,13 +32,6 @@ pub enum AskError {
     /// The node is stopping. A write may or may not have been committed.
     #[error("the node is stopping")]
     Stopped,
-}
-
-/// The receiving ends of a writer's [`Caller`].
-pub(crate) struct WriteReceivers {
-    pub(crate) reply: oneshot::Receiver<Result<Reply, Refusal>>,
-    pub(crate) next_base: oneshot::Receiver<Vec<ChangeHash>>,
-    pub(crate) details: oneshot::Receiver<WriteDetails>,
 }
 
 /// Drop guard that notifies the replica when the caller stops waiting for a reply.
@@ -127,44 +117,6 @@ impl NodeHandle {
         replied.await.map_err(|_| AskError::Stopped)?.map_err(AskError::Refused)
     }
 
-    /// Sends a command to the replica and waits for the reply.
-    pub(crate) async fn command(&self, space: SpaceId, command: Command) -> Result<Reply, AskError> {
-        let (reply, replied) = oneshot::channel();
-        let ticket = self.inbox.command(space, command, reply)?;
-        let _notify_on_drop = NotifyOnDrop { inbox: &self.inbox, ticket, space: Some(space) };
-        replied.await.map_err(|_| AskError::Stopped)?.map_err(AskError::Refused)
-    }
-
-    /// The replica's charter of a space. Drop it before adding a statement, or the replica must copy it.
-    pub(crate) async fn charter(&self, space: SpaceId, selection: Selection) -> Result<Selected, AskError> {
-        let (reply, replied) = oneshot::channel();
-        let (sender, charter) = oneshot::channel();
-        self.inbox.command(
-            space,
-            Command::Charter(selection),
-            Caller { charter: Some(sender), ..reply.into() },
-        )?;
-        replied.await.map_err(|_| AskError::Stopped)?.map_err(AskError::Refused)?;
-        charter.await.map_err(|_| AskError::Stopped)
-    }
-
-    /// Checks that this node's copy of a space is as current as `request` demands. The inner error says why it is not.
-    pub(crate) async fn check(
-        &self,
-        space: SpaceId,
-        request: CheckRequest,
-    ) -> Result<Result<(), Shortfall>, AskError> {
-        let (reply, replied) = oneshot::channel();
-        let (sender, checked) = oneshot::channel();
-        self.inbox.command(
-            space,
-            Command::Check(request),
-            Caller { checked: Some(sender), ..reply.into() },
-        )?;
-        replied.await.map_err(|_| AskError::Stopped)?.map_err(AskError::Refused)?;
-        checked.await.map_err(|_| AskError::Stopped)
-    }
-
     /// Queues a request and returns a receiver for the reply. The receiver fails if the node stops first.
     ///
     /// # Errors
@@ -176,20 +128,6 @@ impl NodeHandle {
         let (reply, replied) = oneshot::channel();
         self.inbox.push_request(request, reply)?;
         Ok(replied)
-    }
-
-    /// Queues writes that are stored together or not at all.
-    pub(crate) fn submit_writes(
-        &self,
-        writes: Vec<Part<'static>>,
-        annotation: Annotation,
-    ) -> Result<WriteReceivers, AskError> {
-        let (to_reply, reply) = oneshot::channel();
-        let (to_base, next_base) = oneshot::channel();
-        let (to_details, details) = oneshot::channel();
-        let caller = Caller { next_base: Some(to_base), details: Some(to_details), ..to_reply.into() };
-        self.inbox.push_request(Request::Writes(writes, annotation), caller)?;
-        Ok(WriteReceivers { reply, next_base, details })
     }
 
     /// Number of inputs queued for the replica.

@@ -14,12 +14,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use starling_crdt::document::Annotation;
-use starling_crdt::id::{ChangeHash, SpaceId};
-use starling_crdt::internal::{Part, Selected, Shortfall, WriteDetails};
+use starling_crdt::id::SpaceId;
 use starling_crdt::internal::{lock, unpoisoned};
 use starling_crdt::limits::STEP_BYTES_MAX;
-use starling_crdt::replica::{Command, Event, Input, LocalRequest, Refusal, Reply, RequestTicket};
+use starling_crdt::replica::{Input, LocalRequest, Refusal, Reply, RequestTicket};
 use tokio::sync::oneshot;
 
 use super::lanes::{Lanes, weight};
@@ -27,56 +25,6 @@ use super::precedence::{Precedence, Throttle};
 use crate::driver::handle::AskError;
 
 type ReplySender = oneshot::Sender<Result<Reply, Refusal>>;
-
-/// The channels on which a caller waits.
-pub(crate) struct Caller {
-    pub(crate) reply: ReplySender,
-    /// Receives the next base of a put, if there is one, before the reply.
-    pub(crate) next_base: Option<oneshot::Sender<Vec<ChangeHash>>>,
-    /// Receives the details of a write's result, if there are any, before the reply.
-    pub(crate) details: Option<oneshot::Sender<WriteDetails>>,
-    /// Receives the charter, if the command asks for it, before the reply.
-    pub(crate) charter: Option<oneshot::Sender<Selected>>,
-    /// Receives the result of a check, before the reply.
-    pub(crate) checked: Option<oneshot::Sender<Result<(), Shortfall>>>,
-}
-
-impl From<ReplySender> for Caller {
-    fn from(reply: ReplySender) -> Self {
-        Self { reply, next_base: None, details: None, charter: None, checked: None }
-    }
-}
-
-/// A request of a local client.
-pub(crate) enum Request {
-    Writes(Vec<Part<'static>>, Annotation),
-    Other(Box<LocalRequest>),
-}
-
-impl From<LocalRequest> for Request {
-    fn from(request: LocalRequest) -> Self {
-        match request {
-            LocalRequest::Write(write) => Self::Writes(vec![(*write).into()], Annotation::default()),
-            other => Self::Other(Box::new(other)),
-        }
-    }
-}
-
-impl Request {
-    fn space(&self) -> Option<SpaceId> {
-        match self {
-            Self::Writes(writes, _) => writes.first().map(|part| part.outline.space),
-            Self::Other(request) => request.space(),
-        }
-    }
-
-    fn weight(&self) -> usize {
-        match self {
-            Self::Writes(writes, _) => writes.iter().map(Part::weight).sum(),
-            Self::Other(request) => request.weight(),
-        }
-    }
-}
 
 /// The replica's inbox.
 #[derive(Default)]
@@ -93,7 +41,7 @@ struct State {
     local: Lanes,
     remote: Lanes,
     precedence: Precedence,
-    replies: BTreeMap<RequestTicket, Caller>,
+    replies: BTreeMap<RequestTicket, ReplySender>,
     /// Unanswered writes that were not part of a flood. Each gives its space priority if it succeeds.
     occasional_writes: BTreeMap<RequestTicket, SpaceId>,
     last_ticket: u64,
@@ -109,32 +57,19 @@ impl State {
         self.local.is_empty() && self.remote.is_empty()
     }
 
-    fn register(&mut self, reply: impl Into<Caller>) -> RequestTicket {
-        self.last_ticket += 1;
-        let ticket = RequestTicket(self.last_ticket);
-        self.replies.insert(ticket, reply.into());
-        ticket
-    }
-
     fn push(
         &mut self,
-        request: Request,
+        request: LocalRequest,
         bytes: usize,
-        reply: impl Into<Caller>,
+        reply: ReplySender,
         now: Instant,
     ) -> RequestTicket {
-        let ticket = self.register(reply);
+        self.last_ticket += 1;
+        let ticket = RequestTicket(self.last_ticket);
+        self.replies.insert(ticket, reply);
         let space = request.space();
-        let writes = matches!(request, Request::Writes(..));
-        let event = match request {
-            // Only single writes can be coalesced.
-            Request::Writes(mut writes, annotation) if writes.len() == 1 && writes[0].is_whole() => {
-                Event::Write { ticket, write: Box::new(writes.remove(0).outline.into_owned()), annotation }
-            }
-            Request::Writes(writes, annotation) => Event::Transaction { ticket, writes, annotation },
-            Request::Other(request) => Input::Local { ticket, request: *request }.into(),
-        };
-        self.local.push(space, event, bytes, now);
+        let writes = matches!(request, LocalRequest::Write(_));
+        self.local.push(space, Input::Local { ticket, request }, bytes, now);
         match space {
             Some(space) if self.local.is_flooded(space) => {
                 self.occasional_writes.retain(|_, other| *other != space);
@@ -160,7 +95,7 @@ impl State {
     }
 
     /// Takes up to `inputs_max` inputs that throttling allows at `now`, alternating between local and remote.
-    fn take_due(&mut self, inputs_max: usize, now: Instant) -> Vec<Event> {
+    fn take_due(&mut self, inputs_max: usize, now: Instant) -> Vec<Input> {
         let Self { local, remote, precedence, .. } = self;
         precedence.advance(now);
         let mut inputs = Vec::new();
@@ -193,10 +128,9 @@ impl Inbox {
     /// Queues a local request.
     pub(crate) fn push_request(
         &self,
-        request: impl Into<Request>,
-        reply: impl Into<Caller>,
+        request: LocalRequest,
+        reply: ReplySender,
     ) -> Result<RequestTicket, AskError> {
-        let request = request.into();
         let mut state = self.state();
         if state.closed {
             return Err(AskError::Stopped);
@@ -206,26 +140,6 @@ impl Inbox {
             return Err(AskError::Busy);
         }
         let ticket = state.push(request, bytes, reply, Instant::now());
-        self.wake(state);
-        Ok(ticket)
-    }
-
-    /// Queues a command. The service bounds its size.
-    pub(crate) fn command(
-        &self,
-        space: SpaceId,
-        command: Command,
-        reply: impl Into<Caller>,
-    ) -> Result<RequestTicket, AskError> {
-        let mut state = self.state();
-        if state.closed {
-            return Err(AskError::Stopped);
-        }
-        if !state.local.has_capacity(Some(space), 0) {
-            return Err(AskError::Busy);
-        }
-        let ticket = state.register(reply);
-        state.local.push(Some(space), Event::Command { ticket, space, command }, 0, Instant::now());
         self.wake(state);
         Ok(ticket)
     }
@@ -241,8 +155,7 @@ impl Inbox {
     }
 
     /// Queues a remote input, blocking while the queue is full. Drops the input if the inbox is closed.
-    pub(crate) fn push_remote(&self, input: impl Into<Event>, bytes: usize) {
-        let input = input.into();
+    pub(crate) fn push_remote(&self, input: Input, bytes: usize) {
         let mut state = self.state();
         let space = input.space();
         while !state.closed && !state.remote.has_capacity(space, bytes) {
@@ -288,8 +201,7 @@ impl Inbox {
 
     /// Queues a small input without a capacity check. Use it for network events after [`Inbox::has_capacity`], and for
     /// results of effects, which produce at most one input each.
-    pub(crate) fn push_unchecked(&self, input: impl Into<Event>) {
-        let input = input.into();
+    pub(crate) fn push_unchecked(&self, input: Input) {
         let space = input.space();
         let mut state = self.state();
         state.remote.push(space, input, 0, Instant::now());
@@ -298,7 +210,7 @@ impl Inbox {
 
     /// Blocks until an input is due, `wait` elapses or the inbox closes. Returns up to `inputs_max` inputs, alternating
     /// between local and remote, and true if the inbox is closed.
-    pub(crate) fn take(&self, inputs_max: usize, wait: Duration) -> (Vec<Event>, bool) {
+    pub(crate) fn take(&self, inputs_max: usize, wait: Duration) -> (Vec<Input>, bool) {
         let until = Instant::now() + wait;
         let mut state = self.state();
         let inputs = loop {
@@ -321,19 +233,6 @@ impl Inbox {
         (inputs, closed)
     }
 
-    /// Delivers a value that precedes a reply, if its caller is still waiting on the `channel`.
-    pub(crate) fn send<T>(
-        &self,
-        ticket: RequestTicket,
-        value: T,
-        channel: fn(&mut Caller) -> Option<oneshot::Sender<T>>,
-    ) {
-        let waiting = self.state().replies.get_mut(&ticket).and_then(channel);
-        if let Some(waiting) = waiting {
-            waiting.send(value).ok();
-        }
-    }
-
     /// Delivers each reply to its caller, if the caller is still waiting.
     pub(crate) fn reply(&self, replies: Vec<(RequestTicket, Result<Reply, Refusal>)>) {
         if replies.is_empty() {
@@ -347,7 +246,7 @@ impl Inbox {
         drop(state);
         for (waiting, reply) in waiting {
             if let Some(waiting) = waiting {
-                waiting.reply.send(reply).ok();
+                waiting.send(reply).ok();
             }
         }
     }
@@ -410,7 +309,7 @@ mod tests {
         let document = "d".parse().unwrap();
         let condition = Condition::default();
         let write = Write { space, document, edit: Edit::Remove, condition, request_id: None };
-        state.push(LocalRequest::Write(Box::new(write)).into(), 0, oneshot::channel().0, now)
+        state.push(LocalRequest::write(write), 0, oneshot::channel().0, now)
     }
 
     fn gossip(state: &mut State, space: SpaceId, now: Instant) {
@@ -509,7 +408,7 @@ mod tests {
             inbox.push_unchecked(Input::Listening { addresses: Vec::new() });
         }
         let (inputs, _) = inbox.take(10, Duration::ZERO);
-        let local = inputs.iter().filter(|input| matches!(input, Event::Input(Input::Local { .. }))).count();
+        let local = inputs.iter().filter(|input| matches!(input, Input::Local { .. })).count();
         assert_eq!((inputs.len(), local), (10, 5));
     }
 
@@ -529,10 +428,7 @@ mod tests {
         let (inputs, _) = inbox.take(10, Duration::ZERO);
         let last = inputs.last();
         assert_eq!(inputs.len(), 3);
-        assert!(
-            matches!(last, Some(Event::Input(Input::GivenUp { ticket, .. })) if *ticket == given_up),
-            "{last:?}"
-        );
+        assert!(matches!(last, Some(Input::GivenUp { ticket, .. }) if *ticket == given_up), "{last:?}");
     }
 
     #[test]

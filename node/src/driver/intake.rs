@@ -161,7 +161,7 @@ impl Intake {
             Event::SlowPeer { peer, messages } => {
                 tracing::debug!(target: TARGET, event = "slow_peer", %peer, messages, "gossip to a slow peer was dropped");
                 self.metrics.slow_peer(*peer);
-                self.inbox.push_unchecked(starling_crdt::replica::Event::GossipDropped(*peer));
+                self.inbox.push_unchecked(starling_crdt::replica::Input::GossipDropped(*peer));
                 None
             }
             Event::Gossip { .. } | Event::Request { .. } | Event::Response { .. } => None,

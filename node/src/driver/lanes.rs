@@ -14,7 +14,7 @@ use std::time::Instant;
 use starling_crdt::gossip::ScreenedFrame;
 use starling_crdt::id::SpaceId;
 use starling_crdt::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
-use starling_crdt::replica::{Event, Input};
+use starling_crdt::replica::{Input, LocalRequest};
 
 use super::precedence::{ACTIVE_PERIOD, Precedence, Throttle};
 
@@ -31,18 +31,18 @@ const RESERVED_BYTES: usize = INBOX_BYTES_MAX / 8;
 const SHORT_LANE_INPUTS: usize = 64;
 const SHORT_LANE_BYTES: usize = 1024 * 1024;
 
-/// The number of inputs that an event counts as: one for each delta of a gossip message, or write of a transaction.
-pub(super) fn weight(event: &Event) -> usize {
-    match event {
-        Event::Input(Input::Gossip { frame: ScreenedFrame::Deltas(deltas), .. }) => deltas.len().max(1),
-        Event::Transaction { writes, .. } => writes.len().max(1),
+/// The number of inputs that one counts as: one for each delta of a gossip message, or write of a transaction.
+pub(super) fn weight(input: &Input) -> usize {
+    match input {
+        Input::Gossip { frame: ScreenedFrame::Deltas(deltas), .. } => deltas.len().max(1),
+        Input::Local { request: LocalRequest::Write(request), .. } => request.writes.len().max(1),
         _ => 1,
     }
 }
 
 #[derive(Default)]
 struct Lane {
-    waiting: VecDeque<(Event, usize)>,
+    waiting: VecDeque<(Input, usize)>,
     inputs: usize,
     bytes: usize,
     /// Set if more than `LANE_SHARE` inputs have been queued at once since the lane was last empty.
@@ -87,13 +87,7 @@ impl Lanes {
     }
 
     /// Queues an input without a capacity check.
-    pub(super) fn push(
-        &mut self,
-        space: Option<SpaceId>,
-        input: impl Into<Event>,
-        bytes: usize,
-        now: Instant,
-    ) {
+    pub(super) fn push(&mut self, space: Option<SpaceId>, input: Input, bytes: usize, now: Instant) {
         let lane = self.lanes.entry(space).or_default();
         let input = input.into();
         lane.inputs += weight(&input);
@@ -131,7 +125,7 @@ impl Lanes {
     /// Pops the next input and its size. Returns `None` if every lane is empty or has used its share.
     ///
     /// The lane without a space is tried first, then the lanes after the one served last, wrapping around.
-    pub(super) fn pop(&mut self, round: &mut Round, precedence: &mut Precedence) -> Option<(Event, usize)> {
+    pub(super) fn pop(&mut self, round: &mut Round, precedence: &mut Precedence) -> Option<(Input, usize)> {
         let is_throttled = |space| self.is_flooded(space) && precedence.throttles(space);
         let may_pause = round.throttle == Throttle::Pauses;
         let throttled_share = if may_pause && precedence.pause_ends().is_some() { 0 } else { LANE_SHARE };
@@ -203,8 +197,7 @@ mod tests {
         let mut round = lanes.round(now, Throttle::Pauses);
         let mut numbers = Vec::new();
         while numbers.len() < most
-            && let Some((Event::Input(Input::Local { ticket, .. }), _)) =
-                lanes.pop(&mut round, &mut Precedence::default())
+            && let Some((Input::Local { ticket, .. }, _)) = lanes.pop(&mut round, &mut Precedence::default())
         {
             numbers.push(ticket.0);
         }
@@ -298,7 +291,7 @@ mod tests {
             let message = ScreenedFrame::Deltas(vec![ScreenedDelta::Refused(Refused::Crash); LANE_SHARE]);
             let from = AuthorKey([1; 32]);
             let token = MessageToken(1);
-            lanes.push(space, Event::gossip(from, token, (space, message)), 0, now);
+            lanes.push(space, Input::gossip(from, token, (space, message)), 0, now);
         }
         assert_eq!((lanes.len(), lanes.is_flooded(SpaceId([1; 32]))), (2 * LANE_SHARE, true));
         lanes.pop(

@@ -1,6 +1,6 @@
 //! Reports the replica's effects as metrics and as log lines with stable event names.
 
-use starling_crdt::replica::{Counted, Effect, Note};
+use starling_crdt::replica::{Counted, Note, Output};
 
 use crate::monitoring::metrics::Metrics;
 
@@ -8,13 +8,13 @@ use crate::monitoring::metrics::Metrics;
 const TARGET: &str = "starling_node::driver::tell";
 
 /// Logs and counts an informational effect. Ignores all other effects.
-pub(super) fn report(metrics: &Metrics, effect: &Effect) {
+pub(super) fn report(metrics: &Metrics, effect: &Output) {
     match effect {
-        Effect::Offence { peer, offence, code } => {
+        Output::Offence { peer, offence, code } => {
             metrics.offence(offence.code());
             tracing::warn!(target: TARGET, event = "offence", %peer, offence = offence.code(), code, "peer violated the protocol");
         }
-        Effect::MemberChanged { space, change } => {
+        Output::MemberChanged { space, change } => {
             let member = change.author;
             let state = change.to.name();
             let reason = change.reason.code();
@@ -24,8 +24,8 @@ pub(super) fn report(metrics: &Metrics, effect: &Effect) {
                 tracing::info!(target: TARGET, event = "member", %space, %member, state, reason, "member is {state}");
             }
         }
-        Effect::Count { what, by } => count(metrics, *what, *by),
-        Effect::Note(note) => {
+        Output::Count { what, by } => count(metrics, *what, *by),
+        Output::Note(note) => {
             let should_log = !matches!(note, Note::StoreFault { .. }) || metrics.store_fault();
             if should_log {
                 log(note);
@@ -106,7 +106,7 @@ mod tests {
     }
 
     /// Reports an effect to fresh metrics, and returns the log output and the rendered metrics.
-    fn reported(effect: &Effect) -> (String, String) {
+    fn reported(effect: &Output) -> (String, String) {
         let lines = Lines::default();
         let metrics = Metrics::new();
         let writer = lines.clone();
@@ -123,7 +123,7 @@ mod tests {
     #[test]
     fn every_offence_is_logged_once_and_counted() {
         for offence in Offence::ALL {
-            let effect = Effect::Offence { peer: AuthorKey([7; 32]), offence, code: "the_fault" };
+            let effect = Output::Offence { peer: AuthorKey([7; 32]), offence, code: "the_fault" };
             let (logged, rendered) = reported(&effect);
             assert_eq!(logged.lines().count(), 1, "{logged}");
             for word in
@@ -142,7 +142,7 @@ mod tests {
         for code in
             ["bad_signature", "foreign_actor", "broken_chain", "sequence", "start_op", "fork", "not_allowed"]
         {
-            let (logged, rendered) = reported(&Effect::Count { what: Counted::Refused(code), by: 1 });
+            let (logged, rendered) = reported(&Output::Count { what: Counted::Refused(code), by: 1 });
             assert_eq!(logged.lines().count(), 1, "{logged}");
             assert!(logged.contains("event=\"refused\"") && logged.contains(code), "{logged}");
             let metric = format!("starling_deltas_refused_total{{code=\"{code}\"}} 1");
@@ -162,7 +162,7 @@ mod tests {
             reason: "nested too deep".into(),
         };
         for (note, event) in [(fork, "fork"), (poison, "quarantined")] {
-            let (logged, _) = reported(&Effect::Note(note));
+            let (logged, _) = reported(&Output::Note(note));
             assert_eq!(logged.lines().count(), 1, "{logged}");
             assert!(logged.contains(&format!("event=\"{event}\"")), "{logged}");
         }
@@ -172,7 +172,7 @@ mod tests {
             (Counted::Forks, "starling_forks_total 2"),
             (Counted::Quarantined, "starling_quarantined_total 2"),
         ] {
-            let (_, rendered) = reported(&Effect::Count { what, by: 2 });
+            let (_, rendered) = reported(&Output::Count { what, by: 2 });
             assert!(rendered.contains(metric), "{metric} is not in {rendered}");
         }
     }

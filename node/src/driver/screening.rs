@@ -16,7 +16,7 @@ use std::thread::JoinHandle;
 use starling_crdt::gossip::{Refused, ScreenedFrame, Screener};
 use starling_crdt::id::AuthorKey;
 use starling_crdt::limits::INBOX_INPUTS_MAX;
-use starling_crdt::replica::{self, Input, MessageToken};
+use starling_crdt::replica::{Input, MessageToken};
 
 use super::Inbox;
 use crate::monitoring::metrics::Metrics;
@@ -76,7 +76,7 @@ impl Screening {
         count: usize,
         inbox: &Arc<Inbox>,
         metrics: &Metrics,
-        check: impl Fn(Unvalidated) -> Option<replica::Event> + Clone + Send + 'static,
+        check: impl Fn(Unvalidated) -> Option<Input> + Clone + Send + 'static,
     ) -> std::io::Result<(Self, Vec<JoinHandle<()>>)> {
         let queued_bytes = Arc::new(AtomicUsize::new(0));
         let mut queues = Vec::new();
@@ -125,7 +125,7 @@ struct Worker<C> {
     check: C,
 }
 
-impl<C: Fn(Unvalidated) -> Option<replica::Event>> Worker<C> {
+impl<C: Fn(Unvalidated) -> Option<Input>> Worker<C> {
     /// Validates queued events until the channel closes.
     fn all(&self, queued: &Receiver<Unvalidated>) {
         for raw in queued {
@@ -137,8 +137,8 @@ impl<C: Fn(Unvalidated) -> Option<replica::Event>> Worker<C> {
         }
     }
 
-    fn validate_or_fallback(&self, raw: Unvalidated) -> Option<replica::Event> {
-        let fallback = fallback(&raw).map(Into::into);
+    fn validate_or_fallback(&self, raw: Unvalidated) -> Option<Input> {
+        let fallback = fallback(&raw);
         // Unwind safe: the screener's maps change by single inserts, and all other state belongs to this event.
         catch_unwind(AssertUnwindSafe(|| (self.check)(raw))).unwrap_or_else(|_| {
             self.metrics.screening_panicked();
@@ -179,19 +179,15 @@ fn run_on(threads: usize, work: &(dyn Fn() + Sync)) {
     });
 }
 
-fn validate(
-    Unvalidated { event, token }: Unvalidated,
-    screener: &Screener,
-    threads: usize,
-) -> Option<replica::Event> {
+fn validate(Unvalidated { event, token }: Unvalidated, screener: &Screener, threads: usize) -> Option<Input> {
     match event {
         Event::Gossip { topic, from, payload, .. } => {
-            Some(replica::Event::gossip(from, token, screener.screen_gossip(topic, &payload)))
+            Some(Input::gossip(from, token, screener.screen_gossip(topic, &payload)))
         }
-        Event::Request { peer, id, body } => Some(replica::Event::asked(screener, peer, id, &body)),
+        Event::Request { peer, id, body } => Some(Input::asked(screener, peer, id, &body)),
         Event::Response { peer, id, result: Ok(body) } => {
             let answer = Ok(screener.screen_answer_on(&body, &|work| run_on(threads, work)));
-            Some(Input::Answered { peer, id, answer }.into())
+            Some(Input::Answered { peer, id, answer })
         }
         _ => None,
     }
@@ -232,7 +228,7 @@ mod tests {
         let (release, held) = channel::<()>();
         let held = Arc::new(Mutex::new(held));
         // Blocks until the test releases it.
-        let check = move |_: Unvalidated| -> Option<replica::Event> {
+        let check = move |_: Unvalidated| -> Option<Input> {
             held.lock().expect("nobody panics").recv().ok();
             None
         };

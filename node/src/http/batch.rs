@@ -52,13 +52,14 @@ pub(super) async fn run(
     if is_whole {
         body = read_whole(Request::new(body), WHOLE_BYTES_MAX, BODY_TIME_MAX).await?.into();
     }
-    let annotation = input::annotation(query.message, query.unit)?.with_replay_only(query.replay_only);
+    let annotation = input::annotation(query.message, query.unit)?;
     let options = BatchOptions {
         request_id: input::request_id(&parts)?,
         first: query.first,
         annotation,
         always: query.always,
         wins: query.wins,
+        replay_only: query.replay_only,
     };
     let lines = Lines::new(body.into_data_stream(), service.stopping()).into_stream();
     let mut batch = service.batch(&space, options, lines.map(decode))?;

@@ -55,7 +55,8 @@ pub(super) async fn run(
         confirm: Confirm::from_query(&query)?,
         condition: input::condition(&parts, &query)?,
         request_id: input::request_id(&parts)?,
-        annotation: input::annotation(message, unit)?.with_replay_only(replay_only),
+        annotation: input::annotation(message, unit)?,
+        replay_only,
         ..WriteOptions::default()
     };
     let Body { writes } = parse_json(&sent)?;

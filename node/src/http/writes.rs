@@ -78,7 +78,8 @@ impl Query {
             return Err(refused(Code::BadRequest, "holder is only valid with ttl"));
         }
         let options = WriteOptions {
-            annotation: input::annotation(message, unit)?.with_replay_only(replay_only),
+            annotation: input::annotation(message, unit)?,
+            replay_only,
             always: always || wins,
             wins,
             declarative,
@@ -106,7 +107,7 @@ pub(super) async fn put(
                 "ttl cannot be combined with always, wins, base, confirm or a precondition",
             ));
         }
-        if options.annotation != Annotation::default() {
+        if options.annotation != Annotation::default() || options.replay_only {
             return Err(refused(
                 Code::BadRequest,
                 "an expiring entry has no history, so it takes no message, unit or replay_only",

@@ -7,7 +7,6 @@ use starling_crdt::{
     charter::Charter,
     document::PastChange,
     id::{Actor, AuthorKey, ChangeHash},
-    internal::has_had_name,
 };
 
 use super::{Inspected, Inspector, load_problem, moment, problem, store_problem};
@@ -26,7 +25,7 @@ impl Inspector<'_> {
         }
         // A thief can give a stolen host another name, which must not make its first one mean the replacement.
         let is_named =
-            |(key, name): &(&AuthorKey, &String)| *name == text || has_had_name(&charter, **key, text);
+            |(key, name): &(&AuthorKey, &String)| *name == text || charter.has_had_name(**key, text);
         let named: Vec<_> = self.names.iter().filter(is_named).collect();
         let digits = text.to_ascii_lowercase();
         let found = if named.is_empty() && digits.len() >= PREFIX_DIGITS_MIN {

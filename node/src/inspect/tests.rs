@@ -9,7 +9,7 @@ use starling_crdt::{
     document::Edit,
     id::StoreId,
     identity::Identity,
-    replica::{Condition, Effect, Input, LocalRequest, Options, Replica, Reply, RequestTicket, Write},
+    replica::{Condition, Input, LocalRequest, Options, Output, Replica, Reply, RequestTicket, Write},
     seal::EpochKey,
     store::{KeyRange, MemoryStore, Row, StoreRead, Table},
     time::Now,
@@ -60,9 +60,9 @@ fn written<'a>(texts: impl IntoIterator<Item = (&'a str, String)>) -> (Arc<Count
         Replica::open(store, identity, options, [1; 32], nonces, Now::default()).expect("memory");
     let mut ask = |request| {
         let inputs = vec![Input::Local { ticket: RequestTicket(1), request }];
-        let effects = replica.step(Now::default(), inputs).expect("memory");
+        let effects = replica.advance(Now::default(), inputs).expect("memory");
         let reply = effects.into_iter().find_map(|effect| match effect {
-            Effect::Reply { reply, .. } => Some(reply),
+            Output::Reply { reply, .. } => Some(reply),
             _ => None,
         });
         reply.expect("a reply").expect("nothing is refused")
@@ -75,7 +75,7 @@ fn written<'a>(texts: impl IntoIterator<Item = (&'a str, String)>) -> (Arc<Count
         let edit = Edit::Set { pointer: "/text".parse().expect("a pointer"), value: Json::String(text) };
         let document = document.parse().expect("a name");
         let condition = Condition::default();
-        ask(LocalRequest::Write(Box::new(Write { space, document, edit, condition, request_id: None })));
+        ask(LocalRequest::write(Write { space, document, edit, condition, request_id: None }));
     }
     (Arc::new(Counted { store: replica.store_reader(), deltas: AtomicUsize::new(0) }), space)
 }

@@ -10,6 +10,7 @@ use starling_api::{
     Code, Problem,
     undo::{DiffPage, DocumentDiff, Effect, KeptValue, Revert, SpaceDiffQuery, Undo},
 };
+use starling_crdt::replica::WriteOptions;
 use starling_crdt::{
     document::{Annotation, Edit, EditError, Json},
     id::{AuthorKey, ChangeHash, DocumentName},
@@ -37,7 +38,7 @@ pub(crate) struct PlannedWrite {
     /// Position of the document in the page.
     pub(crate) item: usize,
     pub(crate) write: Write,
-    pub(crate) annotation: Annotation,
+    pub(crate) options: WriteOptions,
     /// Set if the document needs another write after this one: the cursor that visits it again.
     pub(crate) repeat_after: Option<String>,
 }
@@ -59,7 +60,7 @@ struct Target {
     wanted: Option<Json>,
     /// The remarks for the document's item.
     remarks: DocumentDiff,
-    annotation: Annotation,
+    options: WriteOptions,
     /// True if one write cannot reverse all the selected changes, so that the older ones need another.
     is_partial: bool,
     /// True if it is written even if the value stays the same.
@@ -119,6 +120,7 @@ impl Inspector<'_> {
                 let read = undo.and_then(|undo| Ok((undo, document.existing_value(None)?, document.heads())));
                 read.map_err(|error| read_problem(&error))
             })??;
+            let options = WriteOptions::for_undo(&undo);
             if let Some(error) = undo.error {
                 let is_bug = matches!(error, EditError::Crash | EditError::Damaged);
                 return Err(problem(
@@ -141,9 +143,8 @@ impl Inspector<'_> {
             target.remarks.ended_conflicts = undo.ended_conflicts.iter().map(ToString::to_string).collect();
             target.needs_record = undo.needs_record;
             let wanted = undo.value;
-            let annotation = undo.annotation;
             let is_partial = undo.is_partial;
-            Ok(Some(Target { heads, current, wanted, annotation, is_partial, ..target }))
+            Ok(Some(Target { heads, current, wanted, options, is_partial, ..target }))
         })
     }
 
@@ -192,7 +193,7 @@ impl Inspector<'_> {
                 return Ok(keeps_same_second.then_some(target));
             }
             target.remarks.also_undoes = also_undoes;
-            Ok(Some(Target { annotation: annotation.clone(), ..target }))
+            Ok(Some(Target { options: annotation.clone().into(), ..target }))
         })
     }
 
@@ -279,8 +280,7 @@ impl Inspector<'_> {
         dry_run: bool,
         previous: &str,
     ) -> Inspected<()> {
-        let Target { heads, current, wanted, remarks: mut item, annotation, is_partial, needs_record } =
-            target;
+        let Target { heads, current, wanted, remarks: mut item, options, is_partial, needs_record } = target;
         let doc = name.as_str();
         let before = current.as_ref();
         let after = wanted.as_ref();
@@ -298,7 +298,7 @@ impl Inspector<'_> {
             plan.writes.push(PlannedWrite {
                 item: plan.page.items.len(),
                 write: Write { space: self.space, document: name.clone(), edit, condition, request_id: None },
-                annotation,
+                options,
                 repeat_after: is_partial.then(|| previous.to_owned()),
             });
         }

@@ -8,7 +8,7 @@ use starling_crdt::address::Address;
 use starling_crdt::charter::{Label, Ticket};
 use starling_crdt::id::{AuthorKey, StoreId};
 use starling_crdt::identity::Identity;
-use starling_crdt::replica::{Command, Options, Replica};
+use starling_crdt::replica::{LocalRequest, Options, Replica};
 use starling_crdt::store::StoreError;
 use starling_crdt::view::Reader;
 use starling_store::{RedbStore, StoreOptions};
@@ -189,10 +189,7 @@ impl NodeBuilder {
             nonce
         });
         let mut replica = Replica::open(store, author, options, random()?, nonces, clock.now())?;
-        starling_crdt::internal::set_seed_hosts(
-            &mut replica,
-            network::address::seed_hosts(&config.join, &config.advertise),
-        );
+        replica.set_seed_hosts(network::address::seed_hosts(&config.join, &config.advertise));
         replica.begin_run(u32::from_le_bytes(random()?));
         if self.extras.is_metered {
             replica.set_metered();
@@ -304,7 +301,7 @@ async fn join_by_tickets(node: &Node, tickets: Vec<Ticket>) -> Result<(), StartE
     for ticket in tickets {
         let space = ticket.genesis.space_id();
         let awaited = node.service.expect_first_sync(space).map_err(AskError::Refused)?;
-        node.handle.command(space, Command::Join(Box::new(ticket), awaited)).await?;
+        node.handle.request(LocalRequest::Join { ticket: Box::new(ticket), awaited: Some(awaited) }).await?;
     }
     Ok(())
 }

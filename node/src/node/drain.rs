@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use starling_crdt::limits::WAITERS_MAX;
-use starling_crdt::replica::Command;
+use starling_crdt::replica::LocalRequest;
 use tokio::time::{Instant, sleep_until};
 
 use crate::driver::handle::NodeHandle;
@@ -18,7 +18,14 @@ const REPLY_TIME: Duration = Duration::from_millis(250);
 pub(crate) async fn drain(node: &NodeHandle, deadline: Instant, shutdown: &mut Shutdown) {
     let mut remaining = space_names(node.reader()).unwrap_or_default();
     let waits = stream::iter(Vec::from_iter(remaining.keys().copied())).map(|space| async move {
-        (space, node.command(space, Command::Drain(deadline.saturating_duration_since(Instant::now()))).await)
+        (
+            space,
+            node.request(LocalRequest::Drain {
+                space,
+                timeout: deadline.saturating_duration_since(Instant::now()),
+            })
+            .await,
+        )
     });
     // Requests that are still ending may hold some of the places.
     let mut waits = waits.buffer_unordered(WAITERS_MAX / 2);

@@ -25,8 +25,8 @@ use starling_crdt::{
     charter::{Label, Prefix, Role, Ticket},
     id::{AuthorKey, DocumentName, SpaceId},
     replica::{
-        Command, Compacted, Compared, LocalRequest, MemberReport, PeerReport, Refusal, Reply, SpaceReport,
-        Status, Waited,
+        Compacted, Compared, LocalRequest, MemberReport, PeerReport, Refusal, Reply, SpaceReport, Status,
+        Waited,
     },
     seal::EpochKey,
     store::{StoreError, StoreRead},
@@ -245,7 +245,7 @@ impl Backend {
         let node = self.clone();
         let space = ticket.genesis.space_id();
         let awaited = self.run_blocking(move |_| node.freshness().expect_ticket(space)).await??;
-        match self.command(space, Command::Join(Box::new(ticket), awaited)).await? {
+        match self.request(LocalRequest::Join { ticket: Box::new(ticket), awaited: Some(awaited) }).await? {
             Reply::Joining { space, joined } => Ok((space, joined)),
             other => Err(unexpected(&other)),
         }
@@ -313,17 +313,21 @@ impl Backend {
     }
 
     pub(super) async fn former_members(&self, space: SpaceId) -> Result<Vec<MemberReport>, ServiceError> {
-        match self.command(space, Command::FormerMembers).await? {
+        match self.request(LocalRequest::FormerMembers { space }).await? {
             Reply::Members(members) => Ok(members),
             other => Err(unexpected(&other)),
         }
     }
 
-    pub(super) async fn command(&self, space: SpaceId, command: Command) -> Result<Reply, ServiceError> {
+    /// Sends a request about one space. If this node is still joining the space, a refusal says so.
+    pub(super) async fn request(&self, request: LocalRequest) -> Result<Reply, ServiceError> {
         let _permits = self.acquire_within(Resource::Queue, 1, SUBMIT_TIME_MAX).await?;
-        let join = self.freshness().join_progress(space);
-        let reply = self.handle.command(space, command).await;
-        reply.map_err(|error| join.explain(to_service_error(error)))
+        let join = request.space().map(|space| self.freshness().join_progress(space));
+        let reply = self.handle.request(request).await.map_err(to_service_error);
+        reply.map_err(|error| match join {
+            Some(join) => join.explain(error),
+            None => error,
+        })
     }
 
     pub(super) async fn charter(&self, space: SpaceId) -> Result<Arc<Charter>, ServiceError> {
@@ -336,10 +340,10 @@ impl Backend {
         space: SpaceId,
         selection: Selection,
     ) -> Result<Selected, ServiceError> {
-        let _permits = self.acquire_within(Resource::Queue, 1, SUBMIT_TIME_MAX).await?;
-        let join = self.freshness().join_progress(space);
-        let charter = self.handle.charter(space, selection).await;
-        charter.map_err(|error| join.explain(to_service_error(error)))
+        match self.request(LocalRequest::Charter { space, selection }).await? {
+            Reply::Charter(selected) => Ok(selected),
+            other => Err(unexpected(&other)),
+        }
     }
 
     /// Checks that this node's copy of a space is as current as `request` demands. The inner error says why it is not.
@@ -348,13 +352,16 @@ impl Backend {
         space: SpaceId,
         request: CheckRequest,
     ) -> Result<Result<(), Shortfall>, ServiceError> {
-        let _permits = self.acquire_within(Resource::Queue, 1, SUBMIT_TIME_MAX).await?;
-        self.handle.check(space, request).await.map_err(to_service_error)
+        match self.ask(LocalRequest::Check { space, check: request }).await? {
+            Reply::Checked(verdict) => Ok(verdict),
+            other => Err(unexpected(&other)),
+        }
     }
 
     pub(super) async fn wait(&self, space: SpaceId, wait: WaitRequest) -> Result<Waited, ServiceError> {
         let timeout = wait.timeout;
-        let request = |timeout| self.command(space, Command::Wait(WaitRequest { timeout, ..wait }));
+        let request =
+            |timeout| self.request(LocalRequest::Wait { space, wait: WaitRequest { timeout, ..wait } });
         match self.ask_peers(Resource::Waits, timeout, request).await? {
             Reply::Waited(waited) => Ok(waited),
             other => Err(unexpected(&other)),
@@ -455,7 +462,7 @@ fn stopped() -> ServiceError {
     refused(Code::Stopping, detail)
 }
 
-fn unexpected(reply: &Reply) -> ServiceError {
+pub(super) fn unexpected(reply: &Reply) -> ServiceError {
     tracing::error!(event = "wrong_reply", ?reply, "unexpected reply from the replica");
     refused(Code::Internal, "unexpected reply from the replica")
 }

@@ -22,6 +22,7 @@ use futures::{
 };
 use starling_api::{Code, document::BatchResult, space::Role};
 use starling_crdt::internal::edit_bytes;
+use starling_crdt::replica::{WriteOptions, WriteOutcome, WriteRequest};
 use starling_crdt::{
     document::{Annotation, Edit},
     id::{DocumentName, SpaceId},
@@ -34,7 +35,6 @@ use super::{
     Service, ServiceError,
     access::{Part, Target},
     backend::allowance::{Permits, Resource},
-    backend::writes::Stored,
     limits::SUBMIT_TIME_MAX,
     refused, report,
     rules::SpaceRules,
@@ -94,6 +94,8 @@ pub struct BatchOptions {
     pub always: bool,
     /// Like `always`, and each set beats concurrent ordinary writes.
     pub wins: bool,
+    /// Refuses each line unless this node has applied its request ID.
+    pub replay_only: bool,
 }
 
 impl BatchOptions {
@@ -263,12 +265,15 @@ impl Batch {
                     None => rules
                         .insert(self.service.authorize(Role::Writer, Target::Any)?.rules(self.space).await?),
                 };
-                let annotation = self.options.annotation.clone().with_check(Some(rules.clone()));
+                let annotation = self.options.annotation.clone();
                 let annotation =
                     if self.options.always { annotation.with_always(&write.edit) } else { annotation };
                 let annotation =
                     if self.options.wins { annotation.with_wins(&write.edit) } else { annotation };
-                submit(&self.service, write, &annotation, self.submit_timeout).await
+                let options = WriteOptions::from(annotation)
+                    .with_check(Some(rules.clone()))
+                    .with_replay_only(self.options.replay_only);
+                submit(&self.service, write, options, self.submit_timeout).await
             };
             match submitted.await {
                 Ok(pending) => {
@@ -326,22 +331,22 @@ async fn yield_to_ready_tasks() {
 pub(super) async fn submit(
     service: &Service,
     write: Write,
-    annotation: &Annotation,
+    options: WriteOptions,
     timeout: Duration,
-) -> Result<impl Future<Output = Result<Stored, ServiceError>> + use<>, ServiceError> {
+) -> Result<impl Future<Output = Result<WriteOutcome, ServiceError>> + use<>, ServiceError> {
     let space = write.space;
     let name = write.document.clone();
     let node =
         service.authorize(Role::Writer, Target::Space(space, Part::Named(write.document.as_str())))?.clone();
     let join = node.freshness().join_progress(space);
-    let pending = node.submit(write, annotation, timeout).await?;
+    let pending = node.submit(WriteRequest::single(write, options), timeout).await?;
     Ok(pending
         .stored()
         .map_err(move |rejected| join.explain(node.explain_write(space, &name, rejected.error))))
 }
 
-fn result(doc: Option<String>, outcome: Result<Stored, ServiceError>) -> BatchResult {
-    let replayed = outcome.as_ref().is_ok_and(|stored| stored.details.is_replay);
+fn result(doc: Option<String>, outcome: Result<WriteOutcome, ServiceError>) -> BatchResult {
+    let replayed = outcome.as_ref().is_ok_and(|stored| stored.is_replay);
     let outcome = outcome.map(|stored| report::heads(&stored.written.heads));
     BatchResult { doc, outcome: outcome.map_err(ServiceError::into_problem), replayed }
 }

@@ -12,7 +12,7 @@ use starling_crdt::{
     id::StatementId,
     identity::Identity,
     internal::{CheckRequest, Need, Shortfall},
-    replica::{AwaitedSync, Command},
+    replica::{AwaitedSync, LocalRequest},
     seal::EpochKey,
     view::ReadFault,
 };
@@ -78,9 +78,7 @@ impl Service {
         let joins = stream::iter(joins).map(|(path, join)| async move {
             let joined = async {
                 let Join { ticket, statements, awaited } = join?;
-                let space = ticket.genesis.space_id();
-                node.command(space, Command::Bootstrap { ticket: Box::new(ticket), statements, awaited })
-                    .await
+                node.request(LocalRequest::Bootstrap { ticket: Box::new(ticket), statements, awaited }).await
             };
             joined.await.map_err(|error| (path, error))
         });

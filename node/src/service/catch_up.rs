@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::{StreamExt as _, stream};
 use starling_api::{Code, Problem};
 use starling_crdt::internal::{ALONE_TIME, CATCH_UP_TIME_MAX, CheckRequest, Need, Shortfall};
+use starling_crdt::replica::{LocalRequest, Reply};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -62,17 +63,19 @@ async fn catch_up(node: &Backend, started: Instant) {
                 Vec::from_iter(status.spaces.iter().map(|space| space.id).filter(|id| !passed.contains(id)));
             let mut is_complete = !status.spaces.is_empty();
             let mut results = stream::iter(open)
-                .map(|space| async move { (space, node.handle.check(space, request()).await) })
+                .map(|space| async move {
+                    (space, node.handle.request(LocalRequest::Check { space, check: request() }).await)
+                })
                 .buffer_unordered(CHECKS_MAX);
             let mut is_owed = false;
             while let Some((space, result)) = results.next().await {
-                is_complete &= matches!(result, Ok(Ok(())));
+                is_complete &= matches!(result, Ok(Reply::Checked(Ok(()))));
                 match result {
-                    Ok(Ok(())) => _ = passed.insert(space),
-                    Ok(Err(Shortfall::Unanswered(_))) | Err(_) => is_owed = true,
-                    Ok(Err(Shortfall::KeptOut)) if status.peers > 0 => is_owed = true,
+                    Ok(Reply::Checked(Ok(()))) => _ = passed.insert(space),
+                    Ok(Reply::Checked(Err(Shortfall::Unanswered(_)))) | Err(_) => is_owed = true,
+                    Ok(Reply::Checked(Err(Shortfall::KeptOut))) if status.peers > 0 => is_owed = true,
                     // Every connected member has answered, if there is one.
-                    Ok(Err(_)) => {}
+                    Ok(_) => {}
                 }
             }
             if is_owed {

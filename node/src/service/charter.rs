@@ -32,9 +32,9 @@ use starling_crdt::{
     admin::{Plan, PlanError, Planner, Removal},
     charter::{self, Charter, Draft, InviteState, Label, Prefix, VerifiedStatement},
     id::{AuthorKey, SpaceId, StatementId},
+    internal::is_superseded,
     internal::{CheckRequest, Need},
-    internal::{admitted_through, is_superseded},
-    replica::Command,
+    replica::LocalRequest,
 };
 
 use super::freshness::ALLOW_STALE;
@@ -133,7 +133,7 @@ impl Service {
             .run_blocking(move |_| request.statements.iter().map(verify).collect::<Result<Vec<_>, _>>())
             .await??;
         for chunk in statements.rchunks(STEP_STATEMENTS).rev() {
-            node.command(space, Command::Submit(chunk.to_vec())).await?;
+            node.request(LocalRequest::Submit { space, statements: chunk.to_vec() }).await?;
         }
         let mut submitted = Submitted::default();
         submitted.statements = statements.iter().map(|statement| statement.id().to_string()).collect();
@@ -250,7 +250,7 @@ impl Signing {
         // Split from the end, so that the removals, which come last, share one commit. If the call is interrupted
         // before that, the frontier parts alone have no effect.
         for chunk in drafts.rchunks(STEP_STATEMENTS).rev() {
-            node.command(space, Command::Issue(chunk.to_vec())).await?;
+            node.request(LocalRequest::Issue { space, drafts: chunk.to_vec() }).await?;
         }
         Ok(Signed { applied: !drafts.is_empty(), drafts: None })
     }
@@ -345,7 +345,7 @@ fn plan_removal(planner: &Planner<'_>, roster: &Roster, request: &Revoke) -> Pla
     change.stops_pruning = kept.is_empty() && !lost.is_empty();
     change.keepers = roster.holders(lost);
     // Report the remaining members that a revoked one granted, invited or approved, for the operator to review.
-    change.admitted = roster.holders(admitted_through(charter, &removal.members).into_iter().filter(remains));
+    change.admitted = roster.holders(charter.admitted_through(&removal.members).into_iter().filter(remains));
     Ok((change, plan.drafts))
 }
 

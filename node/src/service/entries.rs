@@ -16,7 +16,7 @@ use starling_crdt::{
     document::{Json, Pointer},
     entry::{Entry, EntryError, Put},
     id::{DocumentName, SpaceId},
-    replica::Command,
+    replica::LocalRequest,
     view::ReadFault,
 };
 
@@ -132,7 +132,7 @@ impl Backend {
                 self.handle.clock().now().monotonic,
             )?;
         }
-        self.command(space, Command::PutEntry(put)).await.map(drop).inspect_err(|_| {
+        self.request(LocalRequest::PutEntry { space, put }).await.map(drop).inspect_err(|_| {
             if self.credential.is_some() {
                 self.entry_allowances.refund(space, name);
             }

@@ -1,13 +1,9 @@
 //! Maps the core's errors to API problems, with one code for each cause.
 
+use starling_api::filter::rules;
 use starling_api::{Code, Problem};
 use starling_crdt::{
-    address::Address,
-    document::EditError,
-    entry,
-    limits::SPACES_MAX,
-    replica::{Refusal, RefusalCause},
-    store::StoreError,
+    address::Address, document::EditError, entry, limits::SPACES_MAX, replica::Refusal, store::StoreError,
     view::ReadFault,
 };
 
@@ -77,63 +73,15 @@ impl From<ReadFault> for ServiceError {
 /// Hint for a key that lacks a right.
 const OTHER_ROLE: &str = "`starling members` shows the roles; for a higher one, ask an admin for a ticket (`starling invite --role ROLE`) or a `starling grant`";
 
-/// The problem of a wait that overdue edits have failed.
-fn undelivered(cause: RefusalCause) -> Option<Problem> {
-    let (detail, hint) = match cause {
-        RefusalCause::OverdueHeld => (
-            "overdue edits are held in this node's quarantine, and no other node shows them",
-            "`starling quarantine` lists them; apply or discard them with `starling readmit`",
-        ),
-        RefusalCause::OverduePending => (
-            "overdue edits in this node's quarantine are not written again yet; their author needs a sync, free quota \
-             and the right to write",
-            "`starling quarantine` lists them; wait longer, or apply them with `starling readmit --all`",
-        ),
-        RefusalCause::OverdueBesideOlderMember => (
-            "overdue edits stay in this node's quarantine while a member is older than 0.4.0 or was never heard from",
-            "`starling quarantine` lists them; upgrade that member, or apply them with `starling readmit --all`",
-        ),
-        RefusalCause::OverdueGivenUp => (
-            "the write became overdue, and was discarded or erased",
-            "read the document, and write again if you still want the change",
-        ),
-        _ => return None,
-    };
-    Some(Problem::new(Code::OnlyCopy, detail).with_hint(hint))
-}
-
 impl From<Refusal> for ServiceError {
     fn from(refusal: Refusal) -> Self {
         let detail = refusal.to_string();
         let new = |code| Problem::new(code, detail.clone());
-        let cause = refusal.specific_cause();
-        if let Some(problem) = cause.and_then(undelivered) {
-            return problem.into();
-        } else if cause == Some(RefusalCause::Leaving) {
-            let problem = Problem::new(Code::Busy, "this node is leaving the space, so nothing was written");
-            return problem.with_hint("write on another member").into();
-        } else if cause == Some(RefusalCause::WinBesideOlderMember) {
-            return new(Code::PreconditionFailed).into();
-        } else if cause == Some(RefusalCause::NothingToReplay) {
-            let problem = Problem::new(
-                Code::PreconditionFailed,
-                "the request has replay_only, and this node has applied no write with its Idempotency-Key",
-            );
-            return problem
-                .with_hint("another node may have applied it; read the document before you write again")
-                .into();
-        } else if cause == Some(RefusalCause::WinInList) {
-            let problem = Problem::new(
-                Code::BadRequest,
-                "a write to a list position cannot win, so nothing was written",
-            );
-            return problem.with_hint("set the whole list, or a field of one of its records").into();
-        }
         let problem = match refusal {
             Refusal::UnknownSpace(_) => {
                 new(Code::UnknownSpace).with_hint("`starling space list` shows the spaces of this node")
             }
-            Refusal::NotAllowed { .. } if cause == Some(RefusalCause::Revoked) => new(Code::NotAllowed)
+            Refusal::Revoked => new(Code::NotAllowed)
                 .with_hint("`starling charter` shows by whom; an admin can readmit it with `starling grant`"),
             Refusal::NotAllowed { .. } => new(Code::NotAllowed).with_hint(OTHER_ROLE),
             Refusal::Issue(IssueError::Void(VoidReason::NotAdmin)) => {
@@ -142,6 +90,37 @@ impl From<Refusal> for ServiceError {
                 )
             }
             Refusal::KnownSpace(_) | Refusal::Issue(_) | Refusal::ThisNode => new(Code::WithoutEffect),
+            Refusal::Leaving => {
+                Problem::new(Code::Busy, "this node is leaving the space, so nothing was written")
+                    .with_hint("write on another member")
+            }
+            Refusal::AtWrite { refusal, .. } => return (*refusal).into(),
+            Refusal::FailsRule(violation) => return rules::refusal(violation).into(),
+            Refusal::WinInList => Problem::new(
+                Code::BadRequest,
+                "a write to a list position cannot win, so nothing was written",
+            )
+            .with_hint("set the whole list, or a field of one of its records"),
+            Refusal::NothingToReplay => Problem::new(
+                Code::PreconditionFailed,
+                "the request has replay_only, and this node has applied no write with its Idempotency-Key",
+            )
+            .with_hint("another node may have applied it; read the document before you write again"),
+            Refusal::OverdueHeld => Problem::new(
+                Code::OnlyCopy,
+                "overdue edits are held in this node's quarantine, and no other node shows them",
+            )
+            .with_hint("`starling quarantine` lists them; apply or discard them with `starling readmit`"),
+            Refusal::OverduePending => Problem::new(
+                Code::OnlyCopy,
+                "overdue edits in this node's quarantine are not written again yet; their author needs a sync, free \
+                 quota and the right to write",
+            )
+            .with_hint("`starling quarantine` lists them; wait longer, or apply them with `starling readmit --all`"),
+            Refusal::OverdueGivenUp => {
+                Problem::new(Code::OnlyCopy, "the write became overdue, and was discarded or erased")
+                    .with_hint("read the document, and write again if you still want the change")
+            }
             Refusal::Precondition { heads } => precondition(&detail, &heads),
             Refusal::UnknownAddress { seeds } => new(Code::UnknownPeer).with_hint(removable(&seeds)),
             Refusal::HeldNowhereElse => new(Code::OnlyCopy).with_hint(
@@ -160,12 +139,12 @@ impl From<Refusal> for ServiceError {
                 "each admin has its own reserve for revocations, so another admin may still revoke; for anything else, \
                  move the documents to a new space with `starling export` and `starling import`",
             ),
-            Refusal::TooMany { .. } if cause == Some(RefusalCause::TooManySpaces) => Problem::new(
+            Refusal::TooManySpaces => Problem::new(
                 Code::LimitReached,
                 format!("this node has reached its limit of {SPACES_MAX} spaces"),
             )
             .with_hint("use another node, or leave a space that this one no longer needs (`starling space leave`)"),
-            Refusal::TooMany { .. } if cause == Some(RefusalCause::TooManyEntries) => Problem::new(
+            Refusal::TooManyEntries => Problem::new(
                 Code::LimitReached,
                 format!(
                     "this node has reached its limit of {} expiring entries in the space",
@@ -175,7 +154,7 @@ impl From<Refusal> for ServiceError {
             .with_hint(
                 "reuse names or put entries on other nodes; a name counts until 30 s after its TTL ends",
             ),
-            Refusal::TooMany { .. } if cause == Some(RefusalCause::TooManyEntryPuts) => Problem::new(
+            Refusal::TooManyEntryPuts => Problem::new(
                 Code::Busy,
                 format!(
                     "this node may put {} expiring entries per second in the space",
@@ -183,7 +162,7 @@ impl From<Refusal> for ServiceError {
                 ),
             )
             .with_hint("refresh less often, with a longer TTL"),
-            Refusal::TooMany { .. } => new(Code::Busy),
+            Refusal::TooMany { .. } | Refusal::OutdatedErasure => new(Code::Busy),
             Refusal::Store(error) => store(&error),
             Refusal::Internal => new(Code::Internal),
         };
@@ -266,7 +245,7 @@ mod tests {
             (Refusal::RequestIdReused("a".into()), Code::RequestIdReused, 400),
             (Refusal::UnknownAddress { seeds: Vec::new() }, Code::UnknownPeer, 404),
             (Refusal::TooMany { what: "waits" }, Code::Busy, 503),
-            (RefusalCause::TooManySpaces.into(), Code::LimitReached, 507),
+            (Refusal::TooManySpaces, Code::LimitReached, 507),
             (Refusal::Issue(IssueError::Void(VoidReason::NotAdmin)), Code::NotAllowed, 403),
             (Refusal::SpaceFull { bytes: 9, most: 8 }, Code::SpaceFull, 507),
             (Refusal::Store(StoreError::Full), Code::StorageFull, 507),

@@ -11,10 +11,11 @@ use std::{
 };
 
 use starling_api::status::{FreshnessState, SpaceFreshness};
+use starling_crdt::replica::Reply;
 use starling_crdt::{
     id::SpaceId,
     internal::{CopyState, FreshnessReport, WaitReason},
-    replica::{AwaitedSync, Command, Recovery},
+    replica::{AwaitedSync, LocalRequest, Recovery},
     store::StoreError,
 };
 
@@ -41,7 +42,9 @@ impl Backend {
 
     /// The space's incidents and sync state. If the replica cannot answer, returns its previous answer.
     pub(super) async fn recovery(&self, space: SpaceId) -> Recovery {
-        self.command(space, Command::Recovery).await.ok();
+        if let Ok(Reply::Recovery(_, report)) = self.request(LocalRequest::Recovery { space }).await {
+            self.handle.recovery().set_report(space, *report);
+        }
         self.handle.recovery().report(space)
     }
 }
@@ -97,7 +100,7 @@ impl<'a> Freshness<'a> {
         if self.of(space).is_confirmed() {
             return Ok(false);
         }
-        self.node.command(space, Command::AssumeSynced).await?;
+        self.node.request(LocalRequest::AssumeSynced { space }).await?;
         self.save().await;
         Ok(true)
     }

@@ -12,7 +12,7 @@ use starling_api::{Code, Problem, duration, member::Holder};
 use starling_crdt::{
     charter::Charter,
     id::{AuthorKey, SpaceId},
-    internal::{Selection, has_had_name},
+    internal::Selection,
     presence::State,
     replica::MemberReport,
 };
@@ -96,7 +96,7 @@ impl Roster {
         }
         let matches = |report: &&MemberReport| {
             report.name.as_deref() == Some(text)
-                || has_had_name(charter, report.member.key, text)
+                || charter.has_had_name(report.member.key, text)
                 || (text.len() >= PREFIX_DIGITS_MIN && report.member.key.to_string().starts_with(text))
         };
         let found: Vec<_> = self

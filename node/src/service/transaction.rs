@@ -10,11 +10,11 @@ use starling_crdt::document::EditError;
 use starling_crdt::document::body::TransactionLine;
 use starling_crdt::internal::{self, count_values};
 use starling_crdt::limits::{CHANGE_OPS_MAX, HEADS_NAMED_MAX};
-use starling_crdt::replica::{Condition, Refusal, Write};
+use starling_crdt::replica::{self, Condition, Refusal, Write, WriteOutcome, WriteRequest};
 
 use super::access::{Part, Target};
 use super::backend::random;
-use super::backend::writes::{Rejected, Stored};
+use super::backend::writes::Rejected;
 use super::{Service, ServiceError, WriteOptions, confirm, refused, report};
 
 impl ServiceError {
@@ -65,7 +65,7 @@ impl Service {
         options: WriteOptions,
     ) -> Result<(Committed, bool), ServiceError> {
         let (node, space) = self.authorize_space(Role::Writer, space, Part::Summary)?;
-        let WriteOptions { condition, mut request_id, confirm, annotation, .. } = options;
+        let WriteOptions { condition, mut request_id, confirm, annotation, replay_only, .. } = options;
         if condition != Condition::default() {
             return Err(refused(
                 Code::BadRequest,
@@ -102,13 +102,16 @@ impl Service {
         let unit = annotation.unit().map_or_else(new_unit, |unit| Ok(unit.to_owned()))?;
         let annotation =
             annotation.with_unit(&unit).map_err(|error| refused(Code::Internal, error.to_string()))?;
-        let stored = node.write(space, writes, self.with_token_name(annotation)).await;
-        let Stored { written: first, details, .. } = stored
+        let options =
+            replica::WriteOptions::from(self.with_token_name(annotation)).with_replay_only(replay_only);
+        let WriteOutcome { written: first, others, unit: first_unit, is_replay, .. } = node
+            .write(space, WriteRequest::transaction(writes, options))
+            .await
             .map_err(|Rejected { error, index }| index.into_iter().fold(error, ServiceError::at_index))?;
-        let all = std::iter::once(&first).chain(&details.others);
+        let all = std::iter::once(&first).chain(&others);
         let latest = all.clone().max_by_key(|written| written.position.commit).unwrap_or(&first);
         let mut committed =
-            Committed::new(details.first_unit.unwrap_or(unit), report::position(latest.position), Vec::new());
+            Committed::new(first_unit.unwrap_or(unit), report::position(latest.position), Vec::new());
         for (name, written) in names.iter().zip(all.clone()) {
             let mut result = LineResult::default();
             result.doc = name.as_str().to_owned();
@@ -120,7 +123,7 @@ impl Service {
             let writes = names.into_iter().zip(all).collect();
             committed.confirmed = Some(confirm::wait(node, space, writes, confirm).await);
         }
-        Ok((committed, details.is_replay))
+        Ok((committed, is_replay))
     }
 }
 

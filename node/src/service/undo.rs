@@ -10,6 +10,7 @@ use starling_api::{
     space::Role,
     undo::{DiffPage, Revert, SpaceDiffQuery, Undo},
 };
+use starling_crdt::replica::WriteOutcome;
 use starling_crdt::{
     document::Annotation,
     id::{ChangeHash, SpaceId},
@@ -20,7 +21,6 @@ use super::freshness::ALLOW_STALE;
 use super::{
     Service, ServiceError,
     access::Part,
-    backend::writes::Stored,
     backend::{Backend, turns::ReadTarget},
     batch::submit,
     limits::SUBMIT_TIME_MAX,
@@ -119,12 +119,12 @@ impl Service {
     async fn carry_out(&self, Plan { mut page, writes }: Plan) -> DiffPage {
         let mut pending = Vec::with_capacity(writes.len());
         for planned in writes {
-            let submitted = submit(self, planned.write, &planned.annotation, SUBMIT_TIME_MAX).await;
+            let submitted = submit(self, planned.write, planned.options, SUBMIT_TIME_MAX).await;
             pending.push((planned.item, planned.repeat_after, submitted));
         }
         for (item, repeat_after, submitted) in pending {
             match async { submitted?.await }.await {
-                Ok(Stored { written, .. }) => {
+                Ok(WriteOutcome { written, .. }) => {
                     page.items[item].heads = Some(report::heads(&written.heads));
                     page.next = repeat_after.filter(|_| written.changed).or(page.next);
                 }

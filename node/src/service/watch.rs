@@ -340,7 +340,7 @@ mod tests {
         document::{Edit, Json},
         id::StoreId,
         identity::Identity,
-        replica::{Condition, Effect, Input, LocalRequest, Options, Replica, Reply, RequestTicket, Write},
+        replica::{Condition, Input, LocalRequest, Options, Output, Replica, Reply, RequestTicket, Write},
         seal::EpochKey,
         store::MemoryStore,
         view::Reader,
@@ -369,9 +369,9 @@ mod tests {
             NodeHandle::new(replica.key(), Arc::default(), Shared::default(), reader, Metrics::new(), clock);
         let mut ask = |request| {
             let inputs = vec![Input::Local { ticket: RequestTicket(1), request }];
-            let effects = replica.step(clock.now(), inputs).expect("memory");
+            let effects = replica.advance(clock.now(), inputs).expect("memory");
             let reply = effects.into_iter().find_map(|effect| match effect {
-                Effect::Reply { reply, .. } => Some(reply),
+                Output::Reply { reply, .. } => Some(reply),
                 _ => None,
             });
             reply.expect("a reply").expect("nothing is refused")
@@ -385,7 +385,7 @@ mod tests {
         let edit = Edit::Put { value: Json::parse("{}").expect("JSON"), base: None };
         let document = "doc".parse().expect("a name");
         let condition = Condition::default();
-        ask(LocalRequest::Write(Box::new(Write { space, document, edit, condition, request_id: None })));
+        ask(LocalRequest::write(Write { space, document, edit, condition, request_id: None }));
         // The only notification of an uncertain commit is an empty step.
         handle.announce_changes(Vec::new());
         let received = timeout(Duration::from_secs(20), changes.next()).await.expect("in time");

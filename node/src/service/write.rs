@@ -1,6 +1,7 @@
 //! The service's write call: applies an edit to one document, and can wait for other members to confirm it.
 
 use starling_api::{Code, document::Confirmed, space::Role};
+use starling_crdt::replica::WriteRequest;
 use starling_crdt::{
     document::{Annotation, Edit},
     id::ChangeHash,
@@ -8,7 +9,6 @@ use starling_crdt::{
     replica::{Condition, Write, Written},
 };
 
-use super::backend::writes::Stored;
 use super::{Confirm, Service, ServiceError, confirm, refused};
 
 /// Options of a write. The default is unconditional and waits for no other node.
@@ -30,6 +30,8 @@ pub struct WriteOptions {
     pub wins: bool,
     /// Makes a splice or a JSON Patch count once beside an equal concurrent one. Any other edit is refused.
     pub declarative: bool,
+    /// Refuses the write unless this node has applied its `request_id`.
+    pub replay_only: bool,
 }
 
 /// A write that is durable on this node.
@@ -57,7 +59,16 @@ impl Service {
         options: WriteOptions,
     ) -> Result<WriteOutcome, ServiceError> {
         let (node, id, document) = self.authorize_document(Role::Writer, space, name)?;
-        let WriteOptions { condition, request_id, confirm, annotation, always, wins, declarative } = options;
+        let WriteOptions {
+            condition,
+            request_id,
+            confirm,
+            annotation,
+            always,
+            wins,
+            declarative,
+            replay_only,
+        } = options;
         if declarative && !matches!(edit, Edit::Splice { .. } | Edit::Patch(_)) {
             return Err(refused(Code::BadRequest, "declarative is only valid with a splice or a JSON Patch"));
         }
@@ -68,21 +79,23 @@ impl Service {
         }
         let annotation = if always { annotation.with_always(&edit) } else { annotation };
         let annotation = if wins { annotation.with_wins(&edit) } else { annotation };
-        let mut annotation = self.with_token_name(annotation.with_next_base(&edit));
+        let options = starling_crdt::replica::WriteOptions::from(self.with_token_name(annotation));
+        let mut options = options.with_next_base(&edit).with_replay_only(replay_only);
         if let Edit::Revert { to } = &edit
             && let Some(value) = node.old_value(id, document.clone(), to.clone()).await
         {
-            annotation = annotation.with_restored(value);
+            options = options.with_restored(value);
         }
         let write = Write { space: id, document: document.clone(), edit, condition, request_id };
         // A value that has to wait takes far less memory as text.
         let part = if node.handle.has_backlog() { Part::packed(write) } else { write.into() };
-        let stored = node.write(id, vec![part], annotation).await.map_err(|rejected| rejected.error)?;
-        let Stored { written, next_base: base, details } = stored;
+        let stored =
+            node.write(id, WriteRequest::single(part, options)).await.map_err(|rejected| rejected.error)?;
+        let starling_crdt::replica::WriteOutcome { written, next_base: base, is_replay, .. } = stored;
         let confirmed = match confirm {
             Some(confirm) => Some(confirm::wait(node, id, vec![(document, &written)], confirm).await),
             None => None,
         };
-        Ok(WriteOutcome { written, confirmed, base, is_replay: details.is_replay })
+        Ok(WriteOutcome { written, confirmed, base, is_replay })
     }
 }

@@ -11,7 +11,7 @@ use starling_crdt::charter::{Grant, Label, OFFLINE_KEY_NAME, Role, Ticket};
 use starling_crdt::id::AuthorKey;
 use starling_crdt::identity::Identity;
 use starling_crdt::internal::{CheckRequest, Need, Subject, WaitRequest};
-use starling_crdt::replica::{Command, IncidentKind, LocalRequest, Nodes, Refusal, Reply};
+use starling_crdt::replica::{IncidentKind, LocalRequest, Nodes, Refusal, Reply};
 
 use super::freshness::Guarded;
 use super::run::{Agenda, Run};
@@ -130,7 +130,10 @@ impl Run<'_> {
             }
             CommandKind::AcceptPrune => {
                 let anyone = self.world.nodes().iter().map(|node| node.key).collect();
-                Some((self.world.command(node, Command::Retention)?, Awaited::Prunes(anyone)))
+                Some((
+                    self.world.submit(node, LocalRequest::Retention { space: self.founding.space })?,
+                    Awaited::Prunes(anyone),
+                ))
             }
             CommandKind::WriteOff { member } => {
                 let keys = self.keys_of(std::slice::from_ref(member));
@@ -139,9 +142,15 @@ impl Run<'_> {
             CommandKind::Discard => {
                 self.discard_overdue(node);
                 // Its reply shows that the node has handled the requests before it.
-                Some((self.world.command(node, Command::Recovery)?, Awaited::End))
+                Some((
+                    self.world.submit(node, LocalRequest::Recovery { space: self.founding.space })?,
+                    Awaited::End,
+                ))
             }
-            CommandKind::Dismiss => Some((self.world.command(node, Command::Recovery)?, Awaited::Incidents)),
+            CommandKind::Dismiss => Some((
+                self.world.submit(node, LocalRequest::Recovery { space: self.founding.space })?,
+                Awaited::Incidents,
+            )),
             CommandKind::Reissue => {
                 let mut removal = Removal::default();
                 removal.invites.insert(
@@ -179,17 +188,22 @@ impl Run<'_> {
                     Nodes::All,
                     Duration::from_micros(ASK_TIME),
                 );
-                Some((self.world.command(node, Command::Wait(wait))?, Awaited::Informed(former)))
+                Some((
+                    self.world.submit(node, LocalRequest::Wait { space: self.founding.space, wait })?,
+                    Awaited::Informed(former),
+                ))
             }
             Awaited::Informed(former) => {
                 let check = CheckRequest { names_keepers: true, ..Need::Recent.into() };
-                let ticket = self.world.command(node, Command::Check(check))?;
+                let ticket =
+                    self.world.submit(node, LocalRequest::Check { space: self.founding.space, check })?;
                 self.put(self.world.now() + ASK_TIME, Agenda::CommandTimeout(ticket));
                 Some((ticket, Awaited::Synced(former)))
             }
-            Awaited::Synced(former) => {
-                Some((self.world.command(node, Command::Retention)?, Awaited::Prunes(former)))
-            }
+            Awaited::Synced(former) => Some((
+                self.world.submit(node, LocalRequest::Retention { space: self.founding.space })?,
+                Awaited::Prunes(former),
+            )),
             Awaited::Prunes(keepers) => {
                 let prunes = &self.retention.statuses.get(&(node, space))?.unaccepted_prunes;
                 let last =
@@ -254,7 +268,7 @@ impl Run<'_> {
         plan: impl FnOnce(&Planner<'_>) -> Result<Plan, PlanError>,
     ) -> Option<u64> {
         let drafts = self.world.plan(self.founding.space, node, plan)?.drafts;
-        self.world.command(node, Command::Issue(drafts))
+        self.world.submit(node, LocalRequest::Issue { space: self.founding.space, drafts })
     }
 
     /// The commands that finished, as actions of the run record.

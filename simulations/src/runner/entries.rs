@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use starling_crdt::document::Json;
 use starling_crdt::entry::Put;
-use starling_crdt::replica::{Command, Refusal, Reply};
+use starling_crdt::replica::{LocalRequest, Refusal, Reply};
 
 use super::run::{Agenda, Run};
 use crate::properties::entries::{self, SKEW_MS, Sighting, TTL_MS};
@@ -48,8 +48,11 @@ impl Run<'_> {
                 let name = format!("service/{entry}");
                 let ttl = Duration::from_millis(TTL_MS.unsigned_abs());
                 let put = Put::new(name.parse().expect("a valid name"), &Json::Map(BTreeMap::new()), ttl);
-                let command = Command::PutEntry(put.expect("within the limits"));
-                if let Some(ticket) = self.world.command(node, command) {
+                let request = LocalRequest::PutEntry {
+                    space: self.world.space(),
+                    put: put.expect("within the limits"),
+                };
+                if let Some(ticket) = self.world.submit(node, request) {
                     self.note_entry(node, name.clone(), false);
                     self.entries.pending.insert(ticket, name);
                 }

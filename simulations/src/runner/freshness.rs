@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use starling_crdt::internal::{CheckRequest, CopyState, Need, WaitReason};
-use starling_crdt::replica::Command;
+use starling_crdt::replica::{LocalRequest, Refusal, Reply};
 
 use super::run::{Agenda, Run};
 use crate::oracle::ledger::RunKey;
@@ -141,14 +141,16 @@ impl Run<'_> {
             _ => Need::of_keepers(&keepers, self.world.node(admin).key),
         };
         let check = CheckRequest { revoked: revoked.into_iter().collect(), ..need.into() };
-        self.freshness
-            .asked
-            .extend(self.world.command(admin, Command::Check(check)).map(|ticket| (ticket, command)));
+        self.freshness.asked.extend(
+            self.world
+                .submit(admin, LocalRequest::Check { space: self.founding.space, check })
+                .map(|ticket| (ticket, command)),
+        );
     }
 
-    pub(super) fn check_replied(&mut self, node: usize, ticket: u64) {
+    pub(super) fn check_replied(&mut self, node: usize, ticket: u64, reply: &Result<Reply, Refusal>) {
         if let Some(command) = self.freshness.asked.remove(&ticket)
-            && self.world.has_passed(node, ticket)
+            && matches!(reply, Ok(Reply::Checked(Ok(()))))
             && self.freshness.accepted.insert(command)
         {
             self.check_caught_up(node, "accepted a destructive command");

@@ -76,12 +76,12 @@ impl Run<'_> {
             Nodes::All => (replica::Nodes::All, self.layout.spaces[space].members.len() - 1),
             Nodes::AtLeast(count) => (replica::Nodes::Count(count as usize), count as usize),
         };
-        let wait = LocalRequest::Wait {
-            space: self.spaces[space].id,
-            document: (!is_whole_space).then(|| document.clone()),
+        let wait = LocalRequest::wait(
+            self.spaces[space].id,
+            (!is_whole_space).then(|| document.clone()),
             nodes,
-            timeout: confirm.timeout,
-        };
+            confirm.timeout,
+        );
         let covered = self.probes.recent.iter().filter(|(number, document, heads)| {
             *number == write
                 || (self.layout.space_of(document.as_str()) == space

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use starling_crdt::document::{Annotation, Conflict, Document, Json, body};
 use starling_crdt::id::DocumentName;
-use starling_crdt::replica::{Condition, Event, LocalRequest, Refusal, Reply, Write};
+use starling_crdt::replica::{Condition, Refusal, Reply, Write, WriteOutcome, WriteRequest};
 
 use super::run::{Agenda, Run};
 use super::workload;
@@ -90,16 +90,11 @@ impl Run<'_> {
         let (document, edit) = body::batch_line(line.to_string().as_bytes()).1.expect("a valid line");
         let condition = Condition { absent: write.creates, present: !write.creates, ..Condition::default() };
         let request = Write { space: self.founding.space, document, edit, condition, request_id: None };
-        let ticket = if !write.creates && kind(write.race).wins(write.rank) {
-            let annotation = Annotation::default().with_wins(&request.edit);
-            self.world.submit_event(write.node, |ticket| Event::Write {
-                ticket,
-                write: Box::new(request),
-                annotation,
-            })
-        } else {
-            self.world.submit(write.node, LocalRequest::Write(Box::new(request)))
-        };
+        let mut annotation = Annotation::default();
+        if !write.creates && kind(write.race).wins(write.rank) {
+            annotation = annotation.with_wins(&request.edit);
+        }
+        let ticket = self.world.submit(write.node, WriteRequest::single(request, annotation.into()).into());
         let write = RaceWrite { times: [self.wall_clock(write.node); 2], ..write };
         self.races.uncertain.extend(ticket.map(|ticket| (ticket, write)));
     }
@@ -112,7 +107,7 @@ impl Run<'_> {
     pub(super) fn race_replied(&mut self, ticket: u64, reply: &Result<Reply, Refusal>) {
         if matches!(reply, Ok(_) | Err(Refusal::Precondition { .. } | Refusal::Edit(_)))
             && let Some(mut write) = self.races.uncertain.remove(&ticket)
-            && let Ok(Reply::Written(written)) = reply
+            && let Ok(Reply::Written(WriteOutcome { written, .. })) = reply
             && let ([head], true) = (written.heads.as_slice(), written.changed)
         {
             write.times[1] = self.wall_clock(write.node);

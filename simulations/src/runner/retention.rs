@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use starling_crdt::admin::Erased;
 use starling_crdt::document::{Edit, Json, Pointer};
 use starling_crdt::id::{AuthorKey, ChangeHash, DocumentName, SpaceId, StatementId};
-use starling_crdt::replica::{Command, Condition, Incident, LocalRequest, RetentionStatus, Write};
+use starling_crdt::replica::{Condition, Incident, LocalRequest, RetentionStatus, Write};
 use starling_crdt::store::Table;
 
 use self::names::Names;
@@ -165,11 +165,11 @@ impl Run<'_> {
             Due::Write(number) => _ = self.write_short_lived(number),
             Due::Poll => {
                 self.put(now + POLL, Agenda::Retention(Due::Poll));
-                self.ask_everyone(|| Command::Recovery);
+                self.ask_everyone(|space| LocalRequest::Recovery { space });
             }
             Due::Status => {
                 self.retention.statuses.clear();
-                self.ask_everyone(|| Command::Retention);
+                self.ask_everyone(|space| LocalRequest::Retention { space });
             }
             Due::PowerOn(node) => {
                 if self.world.kill_pending(node) {
@@ -181,10 +181,10 @@ impl Run<'_> {
         }
     }
 
-    fn ask_everyone(&mut self, command: fn() -> Command) {
+    fn ask_everyone(&mut self, request: fn(SpaceId) -> LocalRequest) {
         for node in self.sound() {
             for space in self.oracle.ledger.spaces_of(node) {
-                self.world.command_in(self.spaces[space].id, node, command());
+                self.world.submit(node, request(self.spaces[space].id));
             }
         }
     }
@@ -338,7 +338,14 @@ impl Run<'_> {
                 hidden.into_iter().flatten().filter(|hidden| hidden.is_overdue).map(|hidden| hidden.change)
             {
                 self.give_up(number, &self.retention.archives[number].named_by(&change));
-                self.world.command(node, Command::DiscardOverdue { document: document.clone(), change });
+                self.world.submit(
+                    node,
+                    LocalRequest::DiscardOverdue {
+                        space: self.founding.space,
+                        document: document.clone(),
+                        change,
+                    },
+                );
             }
         }
     }
@@ -396,7 +403,7 @@ impl Run<'_> {
         };
         let condition = Condition { absent: !present, present, ..Condition::default() };
         let write = Write { space, document, edit, condition, request_id: None };
-        self.world.submit(node, LocalRequest::Write(Box::new(write)))
+        self.world.submit(node, LocalRequest::write(write))
     }
 
     /// May cut the power of a node that has just committed part of a prune.

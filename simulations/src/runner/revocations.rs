@@ -108,7 +108,8 @@ impl Run<'_> {
             && let LocalRequest::Write(mut request) = self.request(write)
         {
             let pointer = Pointer::root().child("map").child("untrusted");
-            request.edit = Edit::Set { pointer, value: Json::String(write.number.to_string()) };
+            request.writes[0].outline.edit =
+                Edit::Set { pointer, value: Json::String(write.number.to_string()) };
             let ticket = self.world.submit(write.node, LocalRequest::Write(request));
             self.clients
                 .untrusted

@@ -10,8 +10,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use starling_api::member::Nodes;
 use starling_crdt::document::{Annotation, Edit};
-use starling_crdt::internal::{OwnWrites, Subject, WaitRequest, WriteDetails};
-use starling_crdt::replica::{self, Command, Condition, Event, LocalRequest, Refusal, Reply, Write};
+use starling_crdt::internal::{OwnWrites, Subject, WaitRequest};
+use starling_crdt::replica::{
+    self, Condition, LocalRequest, Refusal, Reply, Write, WriteOptions, WriteRequest,
+};
 
 use super::run::{Agenda, Run};
 use crate::journal::{self, OwnWrite};
@@ -136,7 +138,9 @@ impl Run<'_> {
 
     fn submit_own(&mut self, OwnWrite { node, operation, .. }: &OwnWrite) -> Option<u64> {
         if let Some((put, _)) = &operation.entry {
-            return self.world.command(*node, Command::PutEntry(put.clone()));
+            return self
+                .world
+                .submit(*node, LocalRequest::PutEntry { space: self.founding.space, put: put.clone() });
         }
         let mut writes = Vec::from_iter(operation.lines.iter().map(|line| Write {
             space: self.founding.space,
@@ -145,26 +149,18 @@ impl Run<'_> {
             condition: Condition { absent: line.if_absent, ..Condition::default() },
             request_id: None,
         }));
-        let mut annotation = Annotation::default().with_check(self.validator(*node, operation.documents()));
+        let mut options = WriteOptions::default().with_check(self.validator(*node, operation.documents()));
         if operation.is_transaction {
             let writes = writes.into_iter().map(Into::into).collect();
-            return self.world.submit_event(*node, |ticket| Event::Transaction {
-                ticket,
-                writes,
-                annotation,
-            });
+            return self.world.submit(*node, WriteRequest::transaction(writes, options).into());
         }
-        let write = Box::new(writes.pop()?);
-        if operation.always || operation.wins {
-            annotation = annotation.with_always(&write.edit);
-        }
+        let write = writes.pop()?;
         if operation.wins {
-            annotation = annotation.with_wins(&write.edit);
+            options.annotation = Annotation::default().with_wins(&write.edit);
+        } else if operation.always {
+            options.annotation = Annotation::default().with_always(&write.edit);
         }
-        if annotation == Annotation::default() {
-            return self.world.submit(*node, LocalRequest::Write(write));
-        }
-        self.world.submit_event(*node, |ticket| Event::Write { ticket, write, annotation })
+        self.world.submit(*node, WriteRequest::single(write, options).into())
     }
 
     pub(super) fn own_write_replied(
@@ -173,7 +169,6 @@ impl Run<'_> {
         node: usize,
         ticket: u64,
         reply: &Result<Reply, Refusal>,
-        details: WriteDetails,
     ) {
         let Some(Request { write, is_confirmation, .. }) =
             self.application.scripts.take_request(node, ticket)
@@ -181,7 +176,7 @@ impl Run<'_> {
             return;
         };
         if !is_confirmation {
-            self.record_own_write(at, &write, reply, details);
+            self.record_own_write(at, &write, reply);
             if reply.is_ok()
                 && let Some(ticket) = self.request_confirmation(&write)
             {
@@ -197,13 +192,7 @@ impl Run<'_> {
         self.run_script(node);
     }
 
-    fn record_own_write(
-        &mut self,
-        at: Time,
-        write: &OwnWrite,
-        reply: &Result<Reply, Refusal>,
-        details: WriteDetails,
-    ) {
+    fn record_own_write(&mut self, at: Time, write: &OwnWrite, reply: &Result<Reply, Refusal>) {
         // The writes of a node that is to be revoked need not arrive.
         let is_honest = self.is_honest(write.node);
         if is_honest {
@@ -215,18 +204,20 @@ impl Run<'_> {
             self.clients.counts.acknowledged += u64::from(reply.is_ok());
             self.clients.counts.refused += u64::from(reply.is_err());
         }
-        let first = match reply {
+        let outcome = match reply {
             Err(refusal) => {
-                let why = details.violation.unwrap_or_else(|| refusal.to_string());
-                return self.application.journal.refused(write, details.refused, &why);
+                let (refusal, index) = refusal.split();
+                let why = match refusal {
+                    Refusal::FailsRule(rule) => rule.clone(),
+                    refusal => refusal.to_string(),
+                };
+                return self.application.journal.refused(write, index, &why);
             }
-            Ok(Reply::Written(first)) if write.operation.entry.is_none() => first,
+            Ok(Reply::Written(outcome)) if write.operation.entry.is_none() => outcome,
             Ok(_) => return self.application.journal.made(at, write, vec![(0, Vec::new())]),
         };
         let mut changed = Vec::new();
-        for (index, written) in
-            [first].into_iter().chain(&details.others).enumerate().filter(|(_, it)| it.changed)
-        {
+        for (index, written) in outcome.results().enumerate().filter(|(_, it)| it.changed) {
             let document = &write.operation.lines[index].document;
             let heads = Vec::from_iter(written.heads.iter().map(|head| head.0));
             for head in heads.iter().filter(|_| is_honest) {
@@ -253,8 +244,7 @@ impl Run<'_> {
         };
         if confirm_from.is_none() && !operation.is_transaction {
             let document = Some(operation.document().clone());
-            let wait =
-                LocalRequest::Wait { space: self.founding.space, document, nodes, timeout: confirm.timeout };
+            let wait = LocalRequest::wait(self.founding.space, document, nodes, confirm.timeout);
             return self.world.submit(*node, wait);
         }
         // Among its own writes, one that changed nothing may have left no document.
@@ -265,6 +255,6 @@ impl Run<'_> {
             let others = group.iter().filter(|other| *other != node);
             wait.groups.push(others.map(|other| self.world.node(*other).key).collect());
         }
-        self.world.command(*node, Command::Wait(wait))
+        self.world.submit(*node, LocalRequest::Wait { space: self.founding.space, wait })
     }
 }

@@ -4,7 +4,7 @@
 use starling_crdt::charter::Charter;
 use starling_crdt::id::SpaceId;
 use starling_crdt::internal::{CopyState, WaitReason};
-use starling_crdt::replica::{Command, LocalRequest};
+use starling_crdt::replica::LocalRequest;
 
 use super::run::Run;
 use super::workload::PlannedWrite;
@@ -57,8 +57,8 @@ impl Run<'_> {
     /// - `LocalRequest::Join`, an ordinary join that a member must approve, unless the scenario sets `secret` and the
     ///   space is the shared one. Only then does `host.copy`, the simulated `sync.json`, apply. The other two ways pass
     ///   it on, so that the node also awaits a sync.
-    /// - `Command::Bootstrap`, if the node can approve its own join with the bootstrap secret. It needs no peer.
-    /// - `Command::Join` if it cannot, as for a reader or a writer of one prefix, which has a ticket with fewer rights.
+    /// - `LocalRequest::Bootstrap`, if the node can approve its own join with the bootstrap secret. It needs no peer.
+    /// - `LocalRequest::Join` with a sync to await if it cannot, as for a reader or a writer of one prefix, which has a ticket with fewer rights.
     ///   A member must approve the join.
     pub(super) fn rejoin(&mut self, node: usize) {
         let Some(reader) = self.world.node(node).reader() else { return };
@@ -99,18 +99,18 @@ impl Run<'_> {
             let ticket = Box::new(space.ticket_of(self.world.stands_at(node)).clone());
             let host = self.world.node(node);
             let Some(mut copy) = host.copy.filter(|_| space.id == self.founding.space) else {
-                self.world.submit(node, LocalRequest::Join { ticket });
+                self.world.submit(node, LocalRequest::Join { ticket, awaited: None });
                 continue;
             };
             let join = if let Some(statements) =
                 space.self_approval(node, &host.identity, host.clock.now(self.world.now()).wall)
             {
-                Command::Bootstrap { ticket, statements, awaited: Some(copy.awaited(true)) }
+                LocalRequest::Bootstrap { ticket, statements, awaited: Some(copy.awaited(true)) }
             } else {
                 copy.state = CopyState::Waiting(WaitReason::Joined);
-                Command::Join(ticket, copy.awaited(false))
+                LocalRequest::Join { ticket, awaited: Some(copy.awaited(false)) }
             };
-            self.world.command(node, join);
+            self.world.submit(node, join);
         }
     }
 

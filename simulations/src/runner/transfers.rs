@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
-use starling_crdt::document::{Annotation, body};
+use starling_crdt::document::body;
 use starling_crdt::id::DocumentName;
-use starling_crdt::replica::{Condition, Event, Refusal, Reply, Write};
+use starling_crdt::replica::{Condition, Refusal, Reply, Write, WriteRequest};
 use starling_crdt::view::ReadFault;
 
 use super::run::Run;
@@ -82,11 +82,7 @@ impl Run<'_> {
             }
             .into()
         }));
-        let ticket = self.world.submit_event(node, |ticket| Event::Transaction {
-            ticket,
-            writes,
-            annotation: Annotation::default(),
-        });
+        let ticket = self.world.submit(node, WriteRequest::transaction(writes, Default::default()).into());
         let numbers = self.transfers.by_node.entry(node).or_default();
         if let Some(ticket) = ticket.filter(|_| !is_refused) {
             numbers.submitted.insert(number);

@@ -202,7 +202,7 @@ impl Run<'_> {
         let at = seen.at;
         match seen.what {
             Observation::Replied { node, ticket, reply } => {
-                self.check_replied(node, ticket);
+                self.check_replied(node, ticket, &reply);
                 self.command_replied(ticket, &reply);
                 self.entry_replied(node, ticket, &reply);
                 self.probe_replied(node, ticket, &reply);

@@ -227,13 +227,13 @@ impl PlannedWrite {
             }
             PlannedEdit::Counter(by) => Edit::Increment { pointer: pointer("/counter"), by },
         };
-        LocalRequest::Write(Box::new(Write {
+        LocalRequest::write(Write {
             space,
             document,
             edit,
             condition: Condition::default(),
             request_id: Some(self.request_id()),
-        }))
+        })
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use starling_crdt::replica::{Refusal, Reply};
+use starling_crdt::replica::{Refusal, Reply, WriteOutcome};
 
 use super::reading::Written;
 use super::run::Run;
@@ -84,10 +84,9 @@ impl Run<'_> {
     pub(super) fn replied(&mut self, at: Time, node: usize, ticket: u64, reply: Result<Reply, Refusal>) {
         self.race_replied(ticket, &reply);
         self.transfers.replied(node, ticket, &reply);
-        let details = self.world.take_details(node, ticket);
-        self.own_write_replied(at, node, ticket, &reply, details);
+        self.own_write_replied(at, node, ticket, &reply);
         if let Some(document) = self.clients.untrusted.remove(&ticket)
-            && let Ok(Reply::Written(written)) = &reply
+            && let Ok(Reply::Written(WriteOutcome { written, .. })) = &reply
             && written.changed
         {
             let heads = Vec::from_iter(written.heads.iter().map(|head| head.0));
@@ -104,7 +103,7 @@ impl Run<'_> {
             || self.harm.last(node).is_some_and(|until| until >= asked_at)
             || (matches!(reply, Err(Refusal::Edit(_)))
                 && self.shows_bare_document(node, write.document as usize))
-            || (matches!(reply, Err(Refusal::NotAllowed { .. }))
+            || (matches!(reply, Err(Refusal::NotAllowed { .. } | Refusal::Revoked))
                 && (self.may_forget_members()
                     || self.is_revoked_with_witness(node)
                     || (self.has_closed_secret() && self.is_locked_out(node))));
@@ -113,7 +112,7 @@ impl Run<'_> {
         let fair = fair && !harmed;
         self.clients.fair.0 += u64::from(fair);
         let refused = match reply {
-            Ok(Reply::Written(written)) => {
+            Ok(Reply::Written(WriteOutcome { written, .. })) => {
                 self.clients.counts.acknowledged += 1;
                 self.clients.fair.1 += u64::from(fair);
                 let heads: Vec<[u8; 32]> = written.heads.iter().map(|head| head.0).collect();

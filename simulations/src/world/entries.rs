@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use starling_crdt::entry::Entry;
-use starling_crdt::replica::Action;
+use starling_crdt::replica::Output;
 
 use super::World;
 
@@ -16,8 +16,8 @@ pub(super) struct ShownEntries {
 }
 
 impl ShownEntries {
-    pub(super) fn note(&mut self, action: &Action) {
-        let Action::Entry { name, entry, .. } = action else { return };
+    pub(super) fn note(&mut self, output: &Output) {
+        let Output::Entry { name, entry, .. } = output else { return };
         self.changes.push((name.to_string(), entry.as_ref().map(|entry| entry.value.clone())));
         match entry {
             Some(entry) => self.live.insert(name.to_string(), Entry::clone(entry)),

@@ -7,7 +7,7 @@ use starling_crdt::connect::DialTarget;
 use starling_crdt::id::AuthorKey;
 use starling_crdt::internal::router::Control;
 use starling_crdt::presence::StateChange;
-use starling_crdt::replica::{DocumentChange, Effect, Note, Refusal, Reply, Verdict};
+use starling_crdt::replica::{DocumentChange, Note, Output, Refusal, Reply, Verdict};
 
 use super::gossip::Header;
 use super::queue::Time;
@@ -19,7 +19,7 @@ pub(super) enum Event {
     /// A process handles its queued inputs.
     Step { node: usize, process: u64 },
     /// A step's effects are released.
-    Release { node: usize, process: u64, effects: Vec<Effect> },
+    Release { node: usize, process: u64, effects: Vec<Output> },
     /// A frame arrives.
     Arrive { connection: u64, way: usize, parcel: Parcel },
     /// An unanswered dial retransmits its first packet.

@@ -20,7 +20,7 @@ use starling_crdt::gossip::ScreenedRequest;
 use starling_crdt::id::{DocumentName, SpaceId, StoreId};
 use starling_crdt::identity::Identity;
 use starling_crdt::replica::{
-    Command, Condition, Effect, Event, Input, LocalRequest, Options, Replica, Reply, RequestTicket, Write,
+    Condition, Input, LocalRequest, Options, Output, Replica, Reply, RequestTicket, Write,
 };
 use starling_crdt::seal::EpochKey;
 use starling_crdt::store::tables::{META_KEY, MetaRecord, SpaceIndex, SpaceRecord, record};
@@ -126,9 +126,9 @@ impl Founder {
         Ok(Self { replica, clock, at: 0, tickets: 0 })
     }
 
-    fn step(&mut self, input: Input) -> Result<Vec<Effect>, FoundingError> {
+    fn step(&mut self, input: Input) -> Result<Vec<Output>, FoundingError> {
         self.at += 1;
-        self.replica.step(self.clock.now(self.at), vec![input]).map_err(failed)
+        self.replica.advance(self.clock.now(self.at), vec![input]).map_err(failed)
     }
 
     fn ask(&mut self, request: LocalRequest) -> Result<Reply, FoundingError> {
@@ -136,7 +136,7 @@ impl Founder {
         let ticket = RequestTicket(self.tickets);
         let effects = self.step(Input::Local { ticket, request })?;
         let reply = effects.into_iter().find_map(|effect| match effect {
-            Effect::Reply { ticket: of, reply } if of == ticket => Some(reply),
+            Output::Reply { ticket: of, reply } if of == ticket => Some(reply),
             _ => None,
         });
         reply.ok_or_else(|| failed("no reply"))?.map_err(failed)
@@ -167,8 +167,10 @@ impl Founder {
         let now = self.clock.now(self.at);
         let grant = charter.issue(own, now.wall, StatementBody::Grant(grant)).map_err(failed)?;
         charter.insert(grant.clone()).map_err(failed)?;
-        let submit =
-            Event::Command { ticket: RequestTicket(0), space, command: Command::Submit(vec![grant]) };
+        let submit = Input::Local {
+            ticket: RequestTicket(0),
+            request: LocalRequest::Submit { space, statements: vec![grant] },
+        };
         self.replica.advance(now, vec![submit]).map_err(failed)?;
         Ok(charter)
     }
@@ -188,7 +190,7 @@ impl Founder {
             secret,
             gone_after,
         );
-        let issue = Event::Command { ticket: RequestTicket(0), space, command: Command::Issue(drafts) };
+        let issue = Input::Local { ticket: RequestTicket(0), request: LocalRequest::Issue { space, drafts } };
         self.replica.advance(now, vec![issue]).map(drop).map_err(failed)
     }
 
@@ -218,7 +220,7 @@ impl Founder {
             condition: Condition::default(),
             request_id: None,
         };
-        self.ask(LocalRequest::Write(Box::new(write))).map(drop)
+        self.ask(LocalRequest::write(write)).map(drop)
     }
 
     fn members(&mut self, space: SpaceId) -> Result<usize, FoundingError> {

@@ -17,7 +17,7 @@ use starling_crdt::internal::router::{
     Control, LinkStats, Message, MessageId, Mode, Packet, Priority, Router, TreeId,
 };
 use starling_crdt::limits::INBOX_INPUTS_MAX;
-use starling_crdt::replica::{self, Action, MessageToken, Verdict};
+use starling_crdt::replica::{Input, MessageToken, Output, Verdict};
 use starling_crdt::time::Moment;
 
 use super::World;
@@ -48,10 +48,6 @@ pub(super) struct Neighbourhood {
     tokens: u64,
     /// The leaves that are not sent a received message, by its token, until its verdict is released.
     withheld: BTreeMap<u64, Vec<AuthorKey>>,
-    /// The same for a message of this node, by its payload.
-    own_withheld: BTreeMap<Vec<u8>, Vec<AuthorKey>>,
-    /// The payloads to flood, until they are published.
-    flooded: BTreeSet<Vec<u8>>,
 }
 
 impl Neighbourhood {
@@ -64,22 +60,13 @@ impl Neighbourhood {
             awaiting_verdict: BTreeMap::new(),
             tokens: 0,
             withheld: BTreeMap::new(),
-            own_withheld: BTreeMap::new(),
-            flooded: BTreeSet::new(),
         }
     }
 
-    /// Records an action that affects the recipients of a message.
-    pub(super) fn note(&mut self, action: &Action) {
-        match action {
-            Action::Withhold(token, leaves) => _ = self.withheld.insert(token.0, leaves.clone()),
-            Action::Publish { payload, except, .. } => {
-                _ = self.own_withheld.insert(payload.clone(), except.clone())
-            }
-            Action::Route(payload, routing) if routing.mode == Mode::Flood => {
-                _ = self.flooded.insert(payload.clone())
-            }
-            _ => {}
+    /// Records an output that affects the recipients of a received message.
+    pub(super) fn note(&mut self, output: &Output) {
+        if let Output::Withhold(token, leaves) = output {
+            self.withheld.insert(token.0, leaves.clone());
         }
     }
 
@@ -115,16 +102,21 @@ impl World {
     }
 
     /// Publishes a message, unless the node has already seen it.
-    pub(super) fn publish(&mut self, node: usize, topic: Topic, payload: Vec<u8>) {
+    pub(super) fn publish(
+        &mut self,
+        node: usize,
+        topic: Topic,
+        payload: Vec<u8>,
+        mode: Mode,
+        except: &[AuthorKey],
+    ) {
         let key = self.nodes[node].key;
-        let Some(process) = self.nodes[node].process.as_mut() else { return };
-        let except = process.gossip.own_withheld.remove(&payload).unwrap_or_default();
-        let mode = if process.gossip.flooded.remove(&payload) { Mode::Flood } else { Mode::Tree };
+        let Some(process) = self.nodes[node].process.as_ref() else { return };
         let screener = if self.keys_differ { &process.screener } else { &self.fleet_screener };
         let number = self.messages.number(self.now, topic, payload, screener);
         let header = Header { number, tree: TreeId::of(key, topic), mode };
         if self.record_gossip(node, key, header) {
-            self.forward(node, key, header, &except);
+            self.forward(node, key, header, except);
         }
     }
 
@@ -264,7 +256,7 @@ impl World {
         process.gossip.tokens += 1;
         let token = process.gossip.tokens;
         process.gossip.awaiting_verdict.insert(token, (header, from));
-        self.deliver(node, replica::Event::gossip(from_key, MessageToken(token), screened), 1);
+        self.deliver(node, Input::gossip(from_key, MessageToken(token), screened), 1);
     }
 
     /// Handles the core's verdict on a message, and forwards the message if it was accepted.

@@ -191,7 +191,7 @@ impl World {
             let space = self.space;
             let document = document_name(0);
             let write = Write { space, document, edit, condition: Condition::default(), request_id: None };
-            self.submit(node, LocalRequest::Write(Box::new(write)));
+            self.submit(node, LocalRequest::write(write));
         }
         0
     }

@@ -13,7 +13,7 @@ use super::queue::Time;
 use starling_crdt::connect::DialTarget;
 use starling_crdt::id::AuthorKey;
 use starling_crdt::internal::lock;
-use starling_crdt::replica::{Effect, Verdict};
+use starling_crdt::replica::{Output, Verdict};
 
 /// Maximum lines in one trace, about 200 MB. A longer trace ends with the number of omitted events.
 pub const LINES_MAX: u64 = 1_000_000;
@@ -154,17 +154,17 @@ impl<'a> Line<'a> {
     }
 
     /// Builds the line for an effect of a step.
-    pub(super) fn of(effect: &'a Effect) -> Self {
+    pub(super) fn of(effect: &'a Output) -> Self {
         let (event, about, peer) = match effect {
-            Effect::Reply { ticket, reply } => {
+            Output::Reply { ticket, reply } => {
                 let event = if reply.is_ok() { "reply" } else { "refusal" };
                 let refused = reply.as_ref().err().map(ToString::to_string);
                 (event, json!({ "ticket": ticket.0, "why": refused }), None)
             }
-            Effect::Subscribe(topic) => ("subscribe", json!({ "topic": topic.to_string() }), None),
-            Effect::Unsubscribe(topic) => ("unsubscribe", json!({ "topic": topic.to_string() }), None),
-            Effect::Publish { payload, .. } => ("publish", json!({ "bytes": payload.len() }), None),
-            Effect::Verdict { token, verdict } => {
+            Output::Subscribe(topic) => ("subscribe", json!({ "topic": topic.to_string() }), None),
+            Output::Unsubscribe(topic) => ("unsubscribe", json!({ "topic": topic.to_string() }), None),
+            Output::Publish { payload, .. } => ("publish", json!({ "bytes": payload.len() }), None),
+            Output::Verdict { token, verdict } => {
                 let event = match verdict {
                     Verdict::Accept => "accept",
                     Verdict::Ignore => "ignore",
@@ -172,18 +172,18 @@ impl<'a> Line<'a> {
                 };
                 (event, json!({ "message": token.0 }), None)
             }
-            Effect::Ask { peer, id, body } => {
+            Output::Ask { peer, id, body } => {
                 ("ask", json!({ "question": id, "bytes": body.len() }), Some(peer))
             }
-            Effect::Answer { peer, id, body } => {
+            Output::Answer { peer, id, body } => {
                 ("answer", json!({ "question": id, "bytes": body.len() }), Some(peer))
             }
-            Effect::Changed(change) => {
+            Output::Changed(change) => {
                 let heads: Vec<String> = change.heads.iter().map(ToString::to_string).collect();
                 ("changed", json!({ "document": change.document.as_str(), "heads": heads }), None)
             }
-            Effect::Build { document, .. } => ("build", json!({ "document": document.as_str() }), None),
-            Effect::Dial { target, peer, addresses } => {
+            Output::Build { document, .. } => ("build", json!({ "document": document.as_str() }), None),
+            Output::Dial { target, peer, addresses } => {
                 let first = addresses.first().map(|address| address.as_str().to_owned());
                 let known = match target {
                     DialTarget::Peer(key) => Some(key),
@@ -191,14 +191,14 @@ impl<'a> Line<'a> {
                 };
                 ("dial", json!({ "address": first }), known)
             }
-            Effect::Disconnect { peer, reason } => ("disconnect", json!({ "why": reason }), Some(peer)),
-            Effect::Block(peer) => ("block", json!({}), Some(peer)),
-            Effect::Unblock(peer) => ("unblock", json!({}), Some(peer)),
-            Effect::Offence { peer, code, .. } => ("offence", json!({ "code": code }), Some(peer)),
-            Effect::MemberChanged { change, .. } => {
+            Output::Disconnect { peer, reason } => ("disconnect", json!({ "why": reason }), Some(peer)),
+            Output::Block(peer) => ("block", json!({}), Some(peer)),
+            Output::Unblock(peer) => ("unblock", json!({}), Some(peer)),
+            Output::Offence { peer, code, .. } => ("offence", json!({ "code": code }), Some(peer)),
+            Output::MemberChanged { change, .. } => {
                 ("member-changed", json!({ "state": change.to.name() }), Some(&change.author))
             }
-            Effect::Count { .. } | Effect::Note(_) => ("note", json!({}), None),
+            _ => ("note", json!({}), None),
         };
         let about = match about {
             Value::Object(members) => members.into_iter().filter(|(_, value)| !value.is_null()).collect(),
@@ -243,7 +243,7 @@ mod tests {
         trace.log_to(log.clone());
         trace.note(5, 1, 0, b"start");
         trace.note(7, 1, 3, b"fault begins");
-        trace.effects(9, 0, &[Effect::Block(AuthorKey([1; 32]))]);
+        trace.effects(9, 0, &[Output::Block(AuthorKey([1; 32]))]);
         (out.lines(), log.finish().expect("memory takes all"), trace.hash())
     }
 
@@ -256,7 +256,7 @@ mod tests {
         let mut unread = Trace::default();
         unread.note(5, 1, 0, b"start");
         unread.note(7, 1, 3, b"fault begins");
-        unread.effects(9, 0, &[Effect::Block(AuthorKey([1; 32]))]);
+        unread.effects(9, 0, &[Output::Block(AuthorKey([1; 32]))]);
         assert_eq!(unread.hash(), hash);
     }
 

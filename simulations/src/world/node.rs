@@ -9,7 +9,7 @@ use starling_crdt::gossip::Screener;
 use starling_crdt::id::AuthorKey;
 use starling_crdt::identity::Identity;
 use starling_crdt::internal::FreshnessReport;
-use starling_crdt::replica::{Event, Replica};
+use starling_crdt::replica::{Input, Replica};
 use starling_crdt::view::Reader;
 
 use super::clock::Clock;
@@ -109,17 +109,13 @@ pub(super) struct Process {
     pub(super) screener: Screener,
     pub(super) entries: super::entries::ShownEntries,
     pub(super) reports: super::retention::Reports,
-    /// The results of the checks that have not been collected, by ticket.
-    pub(super) checked: BTreeMap<u64, bool>,
-    /// The details of the writes whose replies are still to be handled, by ticket.
-    pub(super) details: BTreeMap<u64, starling_crdt::internal::WriteDetails>,
     pub(super) commits: Arc<AtomicU64>,
     /// Time of its next timer wake-up.
     pub(super) wake_at: Time,
     /// Time at which the current step finishes.
     pub(super) busy_until: Time,
     pub(super) step_scheduled: bool,
-    pub(super) inbox: VecDeque<Event>,
+    pub(super) inbox: VecDeque<Input>,
     pub(super) most: Most,
     /// Signature checks whose cost is charged to the next step.
     pub(super) unchecked: u64,
@@ -203,7 +199,7 @@ impl Node {
 
     /// The last commit that a member is known to have held.
     pub(crate) fn held_commit(&self, space: starling_crdt::id::SpaceId, member: AuthorKey) -> Option<u64> {
-        starling_crdt::internal::held_commit(&self.process.as_ref()?.replica, space, member)
+        self.process.as_ref()?.replica.held_commit(space, member)
     }
 
     /// The connected peers.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use starling_crdt::gossip::{ScreenedAnswer, ScreenedRequest};
 use starling_crdt::id::AuthorKey;
 use starling_crdt::limits::INBOX_INPUTS_MAX;
-use starling_crdt::replica::{self, Input};
+use starling_crdt::replica::Input;
 
 use super::World;
 use super::chance::Purpose;
@@ -168,9 +168,9 @@ impl World {
             return;
         }
         let Some(process) = self.nodes[to].process.as_ref() else { return };
-        let event = replica::Event::asked(&process.screener, peer, id, body);
+        let event = Input::asked(&process.screener, peer, id, body);
         let signatures = match &event {
-            replica::Event::Input(Input::Asked { request: Ok(request), .. }) => match request {
+            Input::Asked { request: Ok(request), .. } => match request {
                 ScreenedRequest::TakeStatements { statements, .. } => statements.len(),
                 ScreenedRequest::Acks(_, acks) => acks.len(),
                 ScreenedRequest::Heartbeats(_, heartbeats) => heartbeats.len(),
@@ -195,9 +195,9 @@ impl World {
         if process.asked.remove(&(peer, id)).is_none() {
             return;
         }
-        let event = replica::Event::answered(&process.screener, peer, id, body);
+        let event = Input::answered(&process.screener, peer, id, body);
         let signatures = match &event {
-            replica::Event::Input(Input::Answered { answer: Ok(answer), .. }) => match answer {
+            Input::Answered { answer: Ok(answer), .. } => match answer {
                 ScreenedAnswer::Deltas { deltas, .. } => deltas.len(),
                 ScreenedAnswer::Statements { statements, .. } | ScreenedAnswer::Joined(statements) => {
                     statements.len()

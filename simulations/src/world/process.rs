@@ -63,7 +63,7 @@ impl World {
                 return false;
             }
         };
-        let standing = process.replica.standing_effects();
+        let standing = process.replica.standing_outputs();
         self.nodes[node].process = Some(process);
         self.reset_old_connections(node);
         self.trace_note(node, b"start");
@@ -103,7 +103,7 @@ impl World {
             replica.set_leaf();
         }
         if self.has_old_keepers {
-            starling_crdt::internal::prune_without_other_keepers(&mut replica);
+            replica.prune_without_other_keepers();
         }
         if let Some(copy) = here.copy {
             replica.await_sync(self.space, copy.awaited(true));
@@ -113,8 +113,6 @@ impl World {
             screener: replica.screener(),
             reader: Reader::new(reader, READER_BYTES),
             replica,
-            checked: BTreeMap::new(),
-            details: BTreeMap::new(),
             commits,
             wake_at: Time::MAX,
             busy_until: self.now,
@@ -169,7 +167,8 @@ impl World {
         let Some(process) = self.nodes[node].process.as_mut() else { return };
         let number = process.number;
         let result = catch_unwind(AssertUnwindSafe(|| process.replica.leave(at)));
-        if let Ok(Ok(effects)) = result {
+        if let Ok(Ok(mut effects)) = result {
+            effects.retain(|output| !output.updates_state());
             self.trace.effects(self.now, node, &effects);
             self.release(node, number, effects);
         }

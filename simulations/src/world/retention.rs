@@ -4,7 +4,7 @@
 
 use starling_crdt::admin::{Plan, PlanError, Planner};
 use starling_crdt::id::{DocumentName, SpaceId, StatementId};
-use starling_crdt::replica::{Action, Command, Event, Incident, RetentionStatus};
+use starling_crdt::replica::{Incident, LocalRequest, Output, Reply, RetentionStatus};
 
 use super::World;
 
@@ -13,22 +13,24 @@ use super::World;
 pub(crate) struct Reports {
     /// Number of baselines installed.
     pub(crate) prunes: u64,
-    /// The last reply to [`Command::Recovery`] in each space.
+    /// The last reply to [`LocalRequest::Recovery`] in each space.
     pub(crate) incidents: std::collections::BTreeMap<SpaceId, Vec<Incident>>,
-    /// The last reply to [`Command::Retention`] in each space.
+    /// The last reply to [`LocalRequest::Retention`] in each space.
     pub(crate) statuses: std::collections::BTreeMap<SpaceId, RetentionStatus>,
     /// The keys of the rows that it wrote or removed.
     pub(crate) keys: Vec<Vec<u8>>,
 }
 
 impl Reports {
-    pub(super) fn note(&mut self, action: &Action) {
-        match action {
-            Action::Pruned(..) => self.prunes += 1,
-            Action::Recovery(space, recovery) => {
+    pub(super) fn note(&mut self, output: &Output) {
+        match output {
+            Output::Pruned(..) => self.prunes += 1,
+            Output::Reply { reply: Ok(Reply::Recovery(space, recovery)), .. } => {
                 drop(self.incidents.insert(*space, recovery.incidents.clone()))
             }
-            Action::Retention(space, status) => drop(self.statuses.insert(*space, (**status).clone())),
+            Output::Reply { reply: Ok(Reply::Retention(space, status)), .. } => {
+                drop(self.statuses.insert(*space, (**status).clone()))
+            }
             _ => {}
         }
     }
@@ -41,15 +43,6 @@ impl World {
         Reports { keys: process.replica.store().take_keys(), ..std::mem::take(&mut process.reports) }
     }
 
-    /// Submits a command in the shared space. Returns its ticket, or `None` if the node is down.
-    pub(crate) fn command(&mut self, node: usize, command: Command) -> Option<u64> {
-        self.command_in(self.space, node, command)
-    }
-
-    pub(crate) fn command_in(&mut self, space: SpaceId, node: usize, command: Command) -> Option<u64> {
-        self.submit_event(node, |ticket| Event::Command { ticket, space, command })
-    }
-
     /// Makes a plan on an admin's node and issues it. Returns its last statement, unless the node is down or refuses.
     pub(crate) fn administer(
         &mut self,
@@ -59,7 +52,7 @@ impl World {
     ) -> Option<StatementId> {
         let drafts = self.plan(space, admin, plan)?.drafts;
         let statement = drafts.last()?.id();
-        self.command_in(space, admin, Command::Issue(drafts)).map(|_| statement)
+        self.submit(admin, LocalRequest::Issue { space, drafts }).map(|_| statement)
     }
 
     /// Makes a plan on an admin's node, unless that is down or refuses.
@@ -80,13 +73,12 @@ impl World {
         let hidden = self.nodes[node].reader().map(|reader| reader.hidden(space, &document, |_| true));
         if let Some(hidden) = hidden.and_then(Result::ok).filter(|hidden| !hidden.is_empty()) {
             let changes = || hidden.iter().map(|hidden| hidden.change).collect();
-            self.command_in(
-                space,
+            self.submit(
                 node,
-                Command::ReadmitAll { document: document.clone(), changes: changes() },
+                LocalRequest::ReadmitAll { space, document: document.clone(), changes: changes() },
             );
             if hidden.iter().any(|hidden| hidden.is_overdue) {
-                self.command_in(space, node, Command::ReadmitForced { document, changes: changes() });
+                self.submit(node, LocalRequest::ReadmitForced { space, document, changes: changes() });
             }
         }
     }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use starling_crdt::id::{DocumentName, SpaceId};
 use starling_crdt::limits::STEP_INPUTS_MAX;
-use starling_crdt::replica::{self, Action, Counted, Effect, Input, Note, Replica};
+use starling_crdt::replica::{Counted, Input, Note, Output, Replica};
 use starling_crdt::store::{Store, StoreError};
 use starling_crdt::time::Now;
 
@@ -29,35 +29,34 @@ const IDLE_STEPS_MAX: u32 = 10_000;
 fn handle<S: Store>(
     replica: &mut Replica<S>,
     at: Now,
-    inbox: &mut VecDeque<replica::Event>,
-    note: impl FnMut(&Action),
-) -> Result<Vec<Effect>, StoreError> {
+    inbox: &mut VecDeque<Input>,
+    note: impl FnMut(&Output),
+) -> Result<Vec<Output>, StoreError> {
     replica.ready(at)?;
     run_loads(replica, inbox);
     let count = inbox.len().min(STEP_INPUTS_MAX);
-    let actions = replica.advance(at, inbox.drain(..count).collect())?;
+    let mut outputs = replica.advance(at, inbox.drain(..count).collect())?;
     run_loads(replica, inbox);
-    actions.iter().for_each(note);
-    // Every simulated peer is a member, and relays are not modelled.
-    let effect = |action| match action {
-        Action::Publish { topic, payload, .. } => Some(Effect::Publish { topic, payload }),
-        other => other.into_effect(),
-    };
-    Ok(actions.into_iter().filter_map(effect).collect())
+    outputs.iter().for_each(note);
+    // `note` has applied those that matter. Every simulated peer is a member, and relays are not modelled.
+    outputs.retain(|output| !output.updates_state());
+    // A heartbeat that skips some leaves goes first.
+    outputs.sort_by_key(|output| !matches!(output, Output::Publish { except, .. } if !except.is_empty()));
+    Ok(outputs)
 }
 
 /// Runs pending document loads. They take no virtual time, but their results queue behind earlier inputs.
-fn run_loads<S: Store>(replica: &mut Replica<S>, inbox: &mut VecDeque<replica::Event>) {
+fn run_loads<S: Store>(replica: &mut Replica<S>, inbox: &mut VecDeque<Input>) {
     inbox.extend(replica.take_loads().into_iter().map(|load| load.run(replica.store())));
 }
 
 impl World {
     /// Queues an input for a process, and charges `signatures` signature checks to its next step.
-    pub(super) fn deliver(&mut self, node: usize, input: impl Into<replica::Event>, signatures: u64) {
+    pub(super) fn deliver(&mut self, node: usize, input: Input, signatures: u64) {
         let now = self.now;
         let paused = self.nodes[node].paused;
         let Some(process) = self.nodes[node].process.as_mut() else { return };
-        process.inbox.push_back(input.into());
+        process.inbox.push_back(input);
         process.most.note(process.inbox.len(), 0);
         process.unchecked += signatures;
         if !process.step_scheduled && !paused {
@@ -104,25 +103,22 @@ impl World {
         let failing = self.disk_fails(node);
         let sync = self.nodes[node].sync;
         let Some(process) = self.nodes[node].process.as_mut() else { return };
-        process.inbox.extend(process.reader.take_snapshots().into_iter().map(replica::Event::Snapshot));
+        process.inbox.extend(process.reader.take_snapshots().into_iter().map(Input::Snapshot));
         let waiting = process.inbox.len();
         let signatures = std::mem::take(&mut process.unchecked);
         let before = process.commits.load(Ordering::Relaxed);
         let replica = &mut process.replica;
         let inbox = &mut process.inbox;
         let mut copy = None;
-        let note = |action: &Action| {
-            match action {
-                Action::Freshness(space, report) if *space == self.space => copy = Some(*report),
-                Action::Checked(ticket, result) => _ = process.checked.insert(ticket.0, result.is_ok()),
-                Action::WriteDetails(ticket, details) => {
-                    _ = process.details.insert(ticket.0, details.clone())
-                }
-                _ => {}
+        let note = |output: &Output| {
+            if let Output::Freshness(space, report) = output
+                && *space == self.space
+            {
+                copy = Some(*report);
             }
-            process.entries.note(action);
-            process.reports.note(action);
-            process.gossip.note(action);
+            process.entries.note(output);
+            process.reports.note(output);
+            process.gossip.note(output);
         };
         let done = catch_unwind(AssertUnwindSafe(|| handle(replica, at, inbox, note)));
         let count = waiting.saturating_sub(process.inbox.len());
@@ -135,7 +131,7 @@ impl World {
             Ok(Ok(effects)) => effects,
             // The replica could not reload its state from a failing disk. Retry later, as the driver does.
             Ok(Err(error)) => {
-                let effects = vec![Effect::Note(Note::StoreFault { error })];
+                let effects = vec![Output::Note(Note::StoreFault { error })];
                 self.after_step(node, count, effects, STORE_RETRY);
                 return;
             }
@@ -155,7 +151,7 @@ impl World {
         self.after_step(node, count, effects, cost);
     }
 
-    fn after_step(&mut self, node: usize, inputs: usize, effects: Vec<Effect>, cost: Time) {
+    fn after_step(&mut self, node: usize, inputs: usize, effects: Vec<Output>, cost: Time) {
         let now = self.now;
         let clock = self.nodes[node].clock;
         let Some(process) = self.nodes[node].process.as_mut() else { return };
@@ -188,50 +184,54 @@ impl World {
     }
 
     /// Carries out the effects of a step.
-    pub(super) fn release(&mut self, node: usize, number: u64, effects: Vec<Effect>) {
-        let admitted = effects.iter().any(|e| matches!(e, Effect::Count { what: Counted::Admitted, .. }));
+    pub(super) fn release(&mut self, node: usize, number: u64, effects: Vec<Output>) {
+        let admitted = effects.iter().any(|e| matches!(e, Output::Count { what: Counted::Admitted, .. }));
         for effect in effects {
             if !self.nodes[node].runs_as(number) {
                 return;
             }
             match effect {
-                Effect::Reply { ticket, reply } => {
+                Output::Reply { ticket, reply } => {
                     self.observe(Observation::Replied { node, ticket: ticket.0, reply });
                 }
-                Effect::Subscribe(topic) => self.subscribe(node, topic),
-                Effect::Unsubscribe(topic) => {
+                Output::Subscribe(topic) => self.subscribe(node, topic),
+                Output::Unsubscribe(topic) => {
                     if let Some(process) = self.nodes[node].process.as_mut() {
                         process.gossip.topics.remove(&topic);
                     }
                 }
-                Effect::Publish { topic, payload } => self.publish(node, topic, payload),
-                Effect::Verdict { token, verdict } => self.handle_verdict(node, token, verdict),
-                Effect::Ask { peer, id, body } => self.ask(node, peer, id, body),
-                Effect::Answer { peer, id, body } => self.answer(node, peer, id, body),
-                Effect::Dial { target, peer, addresses } => self.dial(node, target, peer, &addresses),
-                Effect::Disconnect { peer, .. } => self.disconnect(node, peer),
-                Effect::Block(peer) => {
+                Output::Publish { topic, payload, routing, except } => {
+                    self.publish(node, topic, payload, routing.mode, &except)
+                }
+                Output::Verdict { token, verdict } => self.handle_verdict(node, token, verdict),
+                Output::Ask { peer, id, body } => self.ask(node, peer, id, body),
+                Output::Answer { peer, id, body } => self.answer(node, peer, id, body),
+                Output::Dial { target, peer, addresses } => self.dial(node, target, peer, &addresses),
+                Output::Disconnect { peer, .. } => self.disconnect(node, peer),
+                Output::Block(peer) => {
                     self.nodes[node].blocked.insert(peer);
                     self.disconnect(node, peer);
                 }
-                Effect::Unblock(peer) => {
+                Output::Unblock(peer) => {
                     self.nodes[node].blocked.remove(&peer);
                 }
-                Effect::Changed(change) => self.observe(Observation::Changed { node, change }),
-                Effect::Build { space, document } => self.build(node, space, document),
-                Effect::Offence { peer, .. } => self.observe(Observation::Offence { node, peer }),
-                Effect::MemberChanged { space, change } if space == self.space => {
+                Output::Changed(change) => self.observe(Observation::Changed { node, change }),
+                Output::Build { space, document } => self.build(node, space, document),
+                Output::Offence { peer, .. } => self.observe(Observation::Offence { node, peer }),
+                Output::MemberChanged { space, change } if space == self.space => {
                     self.observe(Observation::Member { node, change });
                 }
                 // Failure detection is measured in the shared space, which has every pair of nodes exactly once.
-                Effect::MemberChanged { .. } => {}
-                Effect::Count { what: Counted::FetchedBytes, by } => {
+                Output::MemberChanged { .. } => {}
+                Output::Count { what: Counted::FetchedBytes, by } => {
                     // Fetched bytes count as useful if the step admitted any change.
                     let (useful, redundant) = if admitted { (by, 0) } else { (0, by) };
                     self.traffic.reclassify(useful, redundant);
                 }
-                Effect::Count { .. } => {}
-                Effect::Note(note) => self.noted(node, note),
+                Output::Count { .. } => {}
+                Output::Note(note) => self.noted(node, note),
+                // The others update the state, which has happened within the step.
+                _ => {}
             }
         }
     }
@@ -291,15 +291,15 @@ mod tests {
         store.now(How::Unreadable);
         let epoch_key = EpochKey::from_bytes([9; 32]);
         let create = LocalRequest::CreateSpace { name, nonce: [1; 16], epoch_key };
-        let mut inbox = VecDeque::from([Input::Local { ticket: RequestTicket(1), request: create }.into()]);
+        let mut inbox = VecDeque::from([Input::Local { ticket: RequestTicket(1), request: create }]);
         handle(&mut replica, now, &mut inbox, |_| ()).expect("it is refused");
-        inbox.push_back(Input::Local { ticket: RequestTicket(2), request: LocalRequest::Status }.into());
+        inbox.push_back(Input::Local { ticket: RequestTicket(2), request: LocalRequest::Status });
         handle(&mut replica, now, &mut inbox, |_| ()).expect_err("memory cannot be read again");
         assert_eq!(inbox.len(), 1);
 
         store.now(How::Works);
         let effects = handle(&mut replica, now, &mut inbox, |_| ()).expect("it is there again");
-        let is_answer = |effect: &Effect| matches!(effect, Effect::Reply { ticket, .. } if ticket.0 == 2);
+        let is_answer = |effect: &Output| matches!(effect, Output::Reply { ticket, .. } if ticket.0 == 2);
         assert!(inbox.is_empty() && effects.iter().any(is_answer), "{effects:?}");
     }
 }

@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 use super::log::{EventLog, Line};
 use super::queue::Time;
 use starling_crdt::id::{AuthorKey, Hex};
-use starling_crdt::replica::{Effect, Verdict};
+use starling_crdt::replica::{Output, Verdict};
 
 /// Bytes buffered before they are hashed.
 const BLOCK_BYTES: usize = 8 * 1024;
@@ -71,7 +71,7 @@ impl Trace {
     }
 
     /// Records the effects of a step.
-    pub fn effects(&mut self, at: Time, node: usize, effects: &[Effect]) {
+    pub fn effects(&mut self, at: Time, node: usize, effects: &[Output]) {
         for effect in effects {
             if self.effect(at, node, effect) && self.log.is_some() {
                 self.write(at, node, Line::of(effect));
@@ -79,16 +79,16 @@ impl Trace {
         }
     }
 
-    /// Records an effect and returns true, unless it is only a metric or a log note.
-    fn effect(&mut self, at: Time, node: usize, effect: &Effect) -> bool {
+    /// Records an effect and returns true, unless it is only a metric, a log note or a report of state.
+    fn effect(&mut self, at: Time, node: usize, effect: &Output) -> bool {
         let (kind, detail): (u8, &[u8]) = match effect {
-            Effect::Reply { ticket, reply } => {
+            Output::Reply { ticket, reply } => {
                 let outcome = u8::from(reply.is_ok());
                 self.absorb(at, 100 + outcome, node, &ticket.0.to_be_bytes());
                 return true;
             }
-            Effect::Publish { payload, .. } => (102, payload),
-            Effect::Verdict { token, verdict } => {
+            Output::Publish { payload, .. } => (102, payload),
+            Output::Verdict { token, verdict } => {
                 let kind = 103
                     + match verdict {
                         Verdict::Accept => 0,
@@ -98,25 +98,25 @@ impl Trace {
                 self.absorb(at, kind, node, &token.0.to_be_bytes());
                 return true;
             }
-            Effect::Ask { body, .. } => (106, body),
-            Effect::Answer { body, .. } => (107, body),
-            Effect::Changed(change) => {
+            Output::Ask { body, .. } => (106, body),
+            Output::Answer { body, .. } => (107, body),
+            Output::Changed(change) => {
                 let heads: Vec<u8> = change.heads.iter().flat_map(|head| head.0).collect();
                 self.absorb(at, 108, node, &heads);
                 return true;
             }
-            Effect::Dial { addresses, .. } => {
+            Output::Dial { addresses, .. } => {
                 (109, addresses.first().map_or(&[], |address| address.as_str().as_bytes()))
             }
-            Effect::Disconnect { peer, .. } => (110, &peer.0),
-            Effect::Block(peer) => (111, &peer.0),
-            Effect::Unblock(peer) => (112, &peer.0),
-            Effect::Offence { peer, .. } => (113, &peer.0),
-            Effect::MemberChanged { change, .. } => (114, &change.author.0),
-            Effect::Subscribe(topic) => (115, &topic.0),
-            Effect::Unsubscribe(topic) => (116, &topic.0),
-            Effect::Build { document, .. } => (117, document.as_str().as_bytes()),
-            Effect::Count { .. } | Effect::Note(_) => return false,
+            Output::Disconnect { peer, .. } => (110, &peer.0),
+            Output::Block(peer) => (111, &peer.0),
+            Output::Unblock(peer) => (112, &peer.0),
+            Output::Offence { peer, .. } => (113, &peer.0),
+            Output::MemberChanged { change, .. } => (114, &change.author.0),
+            Output::Subscribe(topic) => (115, &topic.0),
+            Output::Unsubscribe(topic) => (116, &topic.0),
+            Output::Build { document, .. } => (117, document.as_str().as_bytes()),
+            _ => return false,
         };
         self.absorb(at, kind, node, detail);
         true

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use starling_crdt::charter::Label;
 use starling_crdt::id::{AuthorKey, ChangeHash, SpaceId, StoreId};
 use starling_crdt::replica::{
-    Effect, Input, LocalRequest, MessageToken, Options, Replica, Reply, RequestTicket,
+    Input, LocalRequest, MessageToken, Options, Output, Replica, Reply, RequestTicket,
 };
 use starling_crdt::seal::EpochKey;
 use starling_crdt::time::{Moment, Now, WallTime};
@@ -44,9 +44,9 @@ impl Stepped {
         Self { replica, seconds: 0 }
     }
 
-    fn step(&mut self, inputs: Vec<Input>) -> Vec<Effect> {
+    fn step(&mut self, inputs: Vec<Input>) -> Vec<Output> {
         self.seconds += 10;
-        self.replica.step(now(self.seconds), inputs).expect("the store works")
+        self.replica.advance(now(self.seconds), inputs).expect("the store works")
     }
 
     fn make_space(&mut self) -> SpaceId {
@@ -57,7 +57,7 @@ impl Stepped {
         };
         let effects = self.step(vec![Input::Local { ticket: RequestTicket(1), request }]);
         let made = effects.into_iter().find_map(|effect| match effect {
-            Effect::Reply { reply: Ok(Reply::Space(space)), .. } => Some(space),
+            Output::Reply { reply: Ok(Reply::Space(space)), .. } => Some(space),
             _ => None,
         });
         made.expect("a space")

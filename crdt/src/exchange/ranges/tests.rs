@@ -29,7 +29,7 @@ fn reconcile_measured(mine: &Items, theirs: &Items) -> (Reconciliation, usize, f
     let mut rounds = 0;
     let mut bytes = 0;
     while let Some(ranges) = run.next_ranges() {
-        let answers = answer_ranges(theirs, 99, &ranges);
+        let answers = answer_counting(theirs, 99, &ranges).0;
         let asked = Request::Reconcile { space: SpaceId([1; 32]), salt: 99, ranges };
         let answered = Response::Ranges(answers.clone());
         bytes += encode_message(&asked).len() + encode_message(&answered).len();
@@ -76,7 +76,7 @@ fn sums_per_bucket_find_the_same_differences_without_hashing_every_item() {
     let mut run = Reconciliation::new(&mine, salt);
     while let Some(ranges) = run.next_ranges() {
         // A peer without such sums computes the same fingerprints.
-        let answers = answer_ranges(&theirs, salt, &ranges);
+        let answers = answer_counting(&theirs, salt, &ranges).0;
         for (range, answer) in ranges.ranges().into_iter().zip(&answers).filter(|_| run.rounds > 1) {
             let exact = |items: &Items, range: RangeFingerprint| {
                 sum(&Vec::from_iter(items.item_terms(salt, range.start, range.end)))
@@ -110,13 +110,13 @@ fn one_document_is_compared_alone_and_a_bound_ends_early() {
     let mut run = Reconciliation::within(&mine, 99, Some(ItemKey::range_of(&document)), 10);
     while let Some(ranges) = run.next_ranges() {
         assert_eq!(run.repeat_ranges().as_ref(), Some(&ranges));
-        run.take_answers(&mine, answer_ranges(&theirs, 99, &ranges));
+        run.take_answers(&mine, answer_counting(&theirs, 99, &ranges).0);
     }
     assert!(run.is_complete());
     assert_eq!(run.wants.keys().copied().collect::<Vec<_>>(), [ItemKey::of(&document, Actor([1; 16]))]);
     let mut run = Reconciliation::within(&mine, 99, None, 10);
     while let Some(ranges) = run.next_ranges() {
-        run.take_answers(&mine, answer_ranges(&theirs, 99, &ranges));
+        run.take_answers(&mine, answer_counting(&theirs, 99, &ranges).0);
     }
     assert!(run.wants.len() >= 10 && !run.is_complete());
 }
@@ -162,7 +162,7 @@ fn many_that_differ_are_asked_about_whole_and_within_the_bound() {
     let mut run = Reconciliation::new(&mine, 99);
     while let Some(ranges) = run.next_ranges() {
         assert!(ranges.ranges().len() <= RANGES_MAX);
-        run.take_answers(&mine, answer_ranges(&theirs, 99, &ranges));
+        run.take_answers(&mine, answer_counting(&theirs, 99, &ranges).0);
     }
     assert_eq!(run.wants.len(), 15_000);
 }
@@ -178,7 +178,7 @@ fn excess_offers_do_not_hide_wants() {
     let mut run = Reconciliation::new(&mine, 99);
     run.per_direction_max = 100;
     while let Some(ranges) = run.next_ranges() {
-        run.take_answers(&mine, answer_ranges(&theirs, 99, &ranges));
+        run.take_answers(&mine, answer_counting(&theirs, 99, &ranges).0);
     }
     assert_eq!(run.wants, BTreeMap::from([(key(lowest), 1)]));
     assert_eq!((run.offers.len(), run.is_complete()), (100, true));
@@ -194,7 +194,7 @@ fn a_request_costs_only_the_items_in_its_ranges() {
     while let Some(ranges) = run.next_ranges() {
         request_ranges += 1;
         looked_at += items_asked(&theirs, &ranges);
-        run.take_answers(&mine, answer_ranges(&theirs, 99, &ranges));
+        run.take_answers(&mine, answer_counting(&theirs, 99, &ranges).0);
     }
     assert_eq!(run.wants.len(), 2_000);
     assert!(looked_at < 3 * theirs.len(), "{looked_at} items in {request_ranges} questions");

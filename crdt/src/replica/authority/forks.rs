@@ -34,7 +34,7 @@ use crate::id::{Actor, AuthorKey, DocumentName};
 use crate::limits::PROOF_BYTES_WITHOUT_ROOM_MAX;
 use crate::proof::ForkProof;
 use crate::replica::documents::writer::DocumentWriter;
-use crate::replica::interface::effect::{Counted, Note, Refusal, store_error};
+use crate::replica::interface::output::{Counted, Note, Refusal, store_error};
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::replica::sync::notices::Outbox;

@@ -26,7 +26,7 @@ use self::evaluate::Exclusions;
 use crate::document::RULES;
 use crate::id::{ChangeHash, DocumentName, StatementId};
 use crate::replica::documents::writer::DocumentWriter;
-use crate::replica::interface::effect::{Counted, Note, Refusal, store_error};
+use crate::replica::interface::output::{Counted, Note, Refusal, store_error};
 use crate::replica::maintenance::background::run_page;
 use crate::replica::retention::drop_cancelled_rewrites;
 use crate::replica::state::space::Space;

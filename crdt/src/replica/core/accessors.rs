@@ -53,11 +53,14 @@ impl<S: Store> Replica<S> {
         self.core.anti_entropy.set_leaf();
     }
 
-    pub(crate) fn prune_without_other_keepers(&mut self) {
+    /// Makes a keeper prune without asking the others. Tests use it to make rival baselines.
+    pub fn prune_without_other_keepers(&mut self) {
         self.core.waits.skip_keepers();
     }
 
-    pub(crate) fn report_single_members(&mut self) {
+    /// Reports a change of one member as [`Output::Member`](crate::replica::Output::Member), in place of the lists of
+    /// all members.
+    pub fn report_single_members(&mut self) {
         self.core.peers.report_single_members();
     }
 
@@ -68,12 +71,14 @@ impl<S: Store> Replica<S> {
         self.core.anti_entropy.set_metered();
     }
 
-    /// Like [`Command::AwaitSync`](crate::replica::Command::AwaitSync), for a stored space. Call it after opening, so that it precedes every peer's request.
+    /// Like [`LocalRequest::AwaitSync`](crate::replica::LocalRequest::AwaitSync), for a stored space. Call it after
+    /// opening, so that it precedes every peer's request.
     pub fn await_sync(&mut self, space: SpaceId, awaited: AwaitedSync) {
         self.core.spaces.entry(space).and_modify(|space| space.freshness.begin(self.core.now, awaited));
     }
 
-    pub(crate) fn set_seed_hosts(&mut self, hosts: Vec<SeedHost>) {
+    /// Groups the configured seeds by host. Without this call, each is a host of its own.
+    pub fn set_seed_hosts(&mut self, hosts: Vec<SeedHost>) {
         self.core.peers.set_seed_hosts(hosts);
     }
 
@@ -91,7 +96,7 @@ impl<S: Store> Replica<S> {
     }
 
     /// The name of each space and member. A name from a heartbeat takes precedence over one from a charter.
-    pub(crate) fn names(&self) -> BTreeMap<[u8; 32], Label> {
+    pub fn names(&self) -> BTreeMap<[u8; 32], Label> {
         let mut names = BTreeMap::from([(self.key().0, self.core.options.name.clone())]);
         for space in self.core.spaces.values() {
             names.insert(space.charter.space().0, space.charter.genesis().name().clone());
@@ -106,7 +111,8 @@ impl<S: Store> Replica<S> {
         names
     }
 
-    pub(crate) fn held_commit(&self, space: crate::id::SpaceId, member: AuthorKey) -> Option<u64> {
+    /// The last commit of this replica that a member is known to have held.
+    pub fn held_commit(&self, space: crate::id::SpaceId, member: AuthorKey) -> Option<u64> {
         Some(self.core.spaces.get(&space)?.presence.held(self.core.now, member)?.0)
     }
 

@@ -1,4 +1,4 @@
-//! Opens a replica and runs its steps: one transaction each, whose effects are released once it is committed.
+//! Opens a replica and runs its steps: one transaction each, whose outputs are released once it is committed.
 
 use std::time::Duration;
 
@@ -8,10 +8,9 @@ use crate::gossip::ScreenedRequest;
 use crate::identity::Identity;
 use crate::planted::is_planted;
 use crate::replica::Replica;
-use crate::replica::interface::effect::{Effect, Note, Refusal, Reply, Verdict};
-use crate::replica::interface::event::{Action, Event};
 use crate::replica::interface::input::Input;
 use crate::replica::interface::options::Options;
+use crate::replica::interface::output::{Note, Output, Refusal, Reply, Verdict};
 use crate::replica::state::step::Step;
 use crate::replica::sync::server;
 use crate::store::catalog::Catalog;
@@ -46,14 +45,14 @@ impl<S: Store> Replica<S> {
             }
             space.has_catalog = true;
         }
-        Ok(Self { store, core, stale: false, reloaded: false, actions: Vec::new(), probe_at: now.monotonic })
+        Ok(Self { store, core, stale: false, reloaded: false, probe_at: now.monotonic })
     }
 
-    /// Returns the startup effects, which the shell must run once after opening: topic subscriptions, peer blocks and
+    /// Returns the startup outputs, which the shell must run once after opening: topic subscriptions, peer blocks and
     /// reports of unreadable records.
     #[doc(alias = "startup_effects")]
-    pub fn standing_effects(&self) -> Vec<Effect> {
-        self.core.standing_effects()
+    pub fn standing_outputs(&self) -> Vec<Output> {
+        self.core.standing_outputs()
     }
 
     /// Reloads the state from the store if a failed commit left it stale. Call this before dequeuing inputs, so that a
@@ -77,7 +76,7 @@ impl<S: Store> Replica<S> {
         Ok(())
     }
 
-    /// Runs one step: handles `events` in order, runs due timers, commits, and returns the actions.
+    /// Runs one step: handles `inputs` in order, runs due timers, commits, and returns the outputs.
     ///
     /// Increments of the same counter are coalesced into one change. After a failed commit, requests from peers are
     /// handled last, in a separate transaction. An unreadable row fails only the input that needs it.
@@ -85,42 +84,39 @@ impl<S: Store> Replica<S> {
     /// # Errors
     /// [`StoreError`] if the state cannot be reloaded from the store. No input was handled, and the caller may retry
     /// with the same inputs. A failed commit is not an error: it turns the step's replies into refusals.
-    pub fn advance(&mut self, now: Now, events: Vec<Event>) -> Result<Vec<Action>, StoreError> {
-        let effects = self.handle_all(now, events)?;
-        self.core.entries.report(&self.core.spaces, &mut self.actions);
-        Ok(self.actions.drain(..).chain(effects.into_iter().map(Action::Effect)).collect())
+    pub fn advance(&mut self, now: Now, inputs: Vec<Input>) -> Result<Vec<Output>, StoreError> {
+        let mut outputs = self.handle_all(now, inputs)?;
+        self.core.entries.report(&self.core.spaces, &mut outputs);
+        Ok(outputs)
     }
 
-    fn handle_all(&mut self, now: Now, inputs: Vec<Event>) -> Result<Vec<Effect>, StoreError> {
+    fn handle_all(&mut self, now: Now, inputs: Vec<Input>) -> Result<Vec<Output>, StoreError> {
         self.ready(now)?;
         self.probe_if_due(now.monotonic);
         if !self.core.commit_uncertain {
             return self.handle(now, inputs);
         }
-        let (inputs, mut effects) = self.refuse_writes(now.monotonic, inputs);
+        let (inputs, mut outputs) = self.refuse_writes(now.monotonic, inputs);
         // The probe may have found the store ahead of memory, and a reload may fail. Defer the reload until the
         // remaining inputs are handled, because they are never resent. Nothing is committed in the meantime.
         let is_behind = std::mem::take(&mut self.stale);
         // A failed step loses its responses, and on a full disk many inputs fail their step. Handle peer requests
         // other than notices separately.
-        let (asked, others): (Vec<Event>, Vec<Event>) =
-            inputs.into_iter().partition(|input| {
-matches!(input, Event::Input(Input::Asked { request, .. }) if !request.as_ref().is_ok_and(ScreenedRequest::is_notice))
-});
+        let (asked, others): (Vec<Input>, Vec<Input>) = inputs.into_iter().partition(is_sync_request);
         // The same applies to queued fetches. No new ones can arrive while the queue is set aside.
         let fetches = self.core.server.replace_fetches(Default::default());
         let handled = self.handle(now, others);
         self.core.server.replace_fetches(fetches);
         self.stale |= is_behind;
-        effects.extend(handled?);
+        outputs.extend(handled?);
         if !asked.is_empty() || self.core.server.has_fetches() {
-            let unanswered: Vec<Effect> = asked.iter().filter_map(retry_later_response).collect();
-            effects.extend(self.handle(now, asked).unwrap_or(unanswered));
+            let unanswered: Vec<Output> = asked.iter().filter_map(retry_later_response).collect();
+            outputs.extend(self.handle(now, asked).unwrap_or(unanswered));
         }
-        Ok(effects)
+        Ok(outputs)
     }
 
-    fn handle(&mut self, now: Now, inputs: Vec<Event>) -> Result<Vec<Effect>, StoreError> {
+    fn handle(&mut self, now: Now, inputs: Vec<Input>) -> Result<Vec<Output>, StoreError> {
         self.run_transaction(now, |core, step| {
             core.acknowledge_requests(step);
             core.poll_members(step);
@@ -140,7 +136,7 @@ matches!(input, Event::Input(Input::Asked { request, .. }) if !request.as_ref().
     ///
     /// # Errors
     /// [`StoreError`] as for [`Replica::advance`].
-    pub fn leave(&mut self, now: Now) -> Result<Vec<Effect>, StoreError> {
+    pub fn leave(&mut self, now: Now) -> Result<Vec<Output>, StoreError> {
         self.run_transaction(now, |core, step| {
             core.leave(step);
             Ok(())
@@ -151,7 +147,7 @@ matches!(input, Event::Input(Input::Asked { request, .. }) if !request.as_ref().
         &mut self,
         now: Now,
         work: impl FnOnce(&mut Core, &mut Step<'_>) -> Result<(), Refusal>,
-    ) -> Result<Vec<Effect>, StoreError> {
+    ) -> Result<Vec<Output>, StoreError> {
         self.ready(now)?;
         // A space created by an uncertain commit may be durable after all.
         let reloaded =
@@ -159,10 +155,10 @@ matches!(input, Event::Input(Input::Asked { request, .. }) if !request.as_ref().
         self.core.now = now.monotonic;
         let commit = self.core.last_commit() + 1;
         let mut step = Step::new(now, commit, &self.store);
-        step.effects = reloaded;
+        step.outputs = reloaded;
         let worked = work(&mut self.core, &mut step);
         let finished = worked.and(self.core.finish(&mut step)).and(step.abort.take().map_or(Ok(()), Err));
-        let Step { mut transaction, effects, actions, source_peers, wants_probe, .. } = step;
+        let Step { mut transaction, outputs, source_peers, wants_probe, .. } = step;
         if !transaction.is_empty() {
             let checked = self.core.documents.validation_queue().checked(commit);
             let meta = MetaRecord { commit, arrival: self.core.arrival, checked };
@@ -172,14 +168,13 @@ matches!(input, Event::Input(Input::Asked { request, .. }) if !request.as_ref().
         }
         let batch = transaction.into_batch();
         let failure = match finished {
-            Ok(()) if batch.is_empty() && !self.needs_empty_commit(&effects) => {
+            Ok(()) if batch.is_empty() && !self.needs_empty_commit(&outputs) => {
                 if wants_probe && now.monotonic >= self.probe_at {
                     self.probe_at = now.monotonic + PROBE_INTERVAL;
                     self.core.commit_uncertain = self.commit(&batch).is_err();
                 }
                 self.core.documents.trim();
-                self.actions.extend(actions);
-                return Ok(effects);
+                return Ok(outputs);
             }
             Ok(()) => self.commit(&batch).err(),
             Err(refusal) => {
@@ -194,23 +189,22 @@ matches!(input, Event::Input(Input::Asked { request, .. }) if !request.as_ref().
         match failure {
             None => {
                 self.core.commit_uncertain = false;
-                self.actions.extend(actions);
                 if batch.is_empty() {
                     self.core.documents.trim();
                 } else {
                     self.core.committed(commit);
                 }
-                Ok(effects)
+                Ok(outputs)
             }
             Some(_) if is_planted("announce-before-persist") => {
                 self.stale = self.core.load_store(&self.store, now).is_err();
-                Ok(effects)
+                Ok(outputs)
             }
             Some(error) => {
                 self.core
                     .anti_entropy
                     .reload(source_peers.into_iter().chain(self.core.documents.orphans().peers()));
-                Ok(self.handle_failed_step(now, effects, &error))
+                Ok(self.handle_failed_step(now, outputs, &error))
             }
         }
     }
@@ -219,18 +213,17 @@ matches!(input, Event::Input(Input::Asked { request, .. }) if !request.as_ref().
     ///
     /// This is needed after a failed read, or reads would fail until a restart. It is also needed before acknowledging
     /// a write that changed nothing, while the store may show data that is not durable.
-    fn needs_empty_commit(&self, effects: &[Effect]) -> bool {
-        effects.iter().any(|effect| match effect {
-            Effect::Note(Note::StoreFault { .. }) | Effect::Reply { reply: Err(Refusal::Store(_)), .. } => {
-                true
-            }
-            Effect::Reply { reply: Ok(Reply::Written(_)), .. } => self.core.commit_uncertain,
+    fn needs_empty_commit(&self, outputs: &[Output]) -> bool {
+        outputs.iter().any(|output| match output {
+            Output::Note(Note::StoreFault { .. }) => true,
+            Output::Reply { reply: Err(refusal), .. } => matches!(refusal.split().0, Refusal::Store(_)),
+            Output::Reply { reply: Ok(Reply::Written(_)), .. } => self.core.commit_uncertain,
             _ => false,
         })
     }
 
     /// Handles a failed step: reloads the state and turns the step's replies into refusals.
-    fn handle_failed_step(&mut self, now: Now, mut effects: Vec<Effect>, error: &StoreError) -> Vec<Effect> {
+    fn handle_failed_step(&mut self, now: Now, mut outputs: Vec<Output>, error: &StoreError) -> Vec<Output> {
         self.core.commit_uncertain = true;
         let waiting = self.core.compaction.abort();
         if !is_planted("write-on-after-failed-commit") {
@@ -240,27 +233,27 @@ matches!(input, Event::Input(Input::Asked { request, .. }) if !request.as_ref().
             self.stale = true;
         }
         self.core.commit_failed(now.monotonic);
-        for effect in &mut effects {
-            match effect {
-                Effect::Ask { peer, id, .. } => self.core.on_request_unsent(now.monotonic, *peer, *id),
+        for output in &mut outputs {
+            match output {
+                Output::Ask { peer, id, .. } => self.core.on_request_unsent(now.monotonic, *peer, *id),
                 // Recompute the status without this step's writes.
-                Effect::Reply { reply: Ok(Reply::Status(status)), .. } => {
+                Output::Reply { reply: Ok(Reply::Status(status)), .. } => {
                     **status = self.core.status(now.monotonic);
                 }
                 _ => {}
             }
         }
         self.core.sessions().sync_after_backoff(now.monotonic);
-        let mut kept_effects: Vec<Effect> =
-            effects.into_iter().filter_map(|effect| after_failed_commit(effect, error)).collect();
+        let mut kept_outputs: Vec<Output> =
+            outputs.into_iter().filter_map(|output| after_failed_commit(output, error)).collect();
         if !self.stale {
             // A space created in this step may be durable after all.
-            kept_effects.extend(self.core.subscriptions());
+            kept_outputs.extend(self.core.subscriptions());
         }
-        let refused = |ticket| Effect::Reply { ticket, reply: Err(Refusal::Store(error.clone())) };
-        kept_effects.extend(waiting.into_iter().map(refused));
-        kept_effects.push(Effect::Note(Note::StoreFault { error: error.clone() }));
-        kept_effects
+        let refused = |ticket| Output::Reply { ticket, reply: Err(Refusal::Store(error.clone())) };
+        kept_outputs.extend(waiting.into_iter().map(refused));
+        kept_outputs.push(Output::Note(Note::StoreFault { error: error.clone() }));
+        kept_outputs
     }
 
     /// Returns the time at which the next step is due if no input arrives.
@@ -269,39 +262,45 @@ matches!(input, Event::Input(Input::Asked { request, .. }) if !request.as_ref().
     }
 }
 
+/// Returns true for a peer's request, unless it is a notice.
+fn is_sync_request(input: &Input) -> bool {
+    matches!(input, Input::Asked { request, .. } if !request.as_ref().is_ok_and(ScreenedRequest::is_notice))
+}
+
 /// Builds the "retry later" response to a peer request that arrives while the store is unreadable.
-fn retry_later_response(asked: &Event) -> Option<Effect> {
+fn retry_later_response(asked: &Input) -> Option<Output> {
     match asked {
-        Event::Input(Input::Asked { peer, id, .. }) => {
-            Some(Effect::Answer { peer: *peer, id: *id, body: server::store_failing_response() })
+        Input::Asked { peer, id, .. } => {
+            Some(Output::Answer { peer: *peer, id: *id, body: server::store_failing_response() })
         }
         _ => None,
     }
 }
 
-/// Replaces, drops or keeps an effect of a step whose commit failed.
-fn after_failed_commit(effect: Effect, error: &StoreError) -> Option<Effect> {
-    match effect {
+/// Replaces, drops or keeps an output of a step whose commit failed.
+fn after_failed_commit(output: Output, error: &StoreError) -> Option<Output> {
+    match output {
         // Status replies do not depend on the commit.
-        Effect::Reply { reply: Ok(Reply::Status(_) | Reply::Members(_) | Reply::Peers(_)), .. } => {
-            Some(effect)
+        Output::Reply { reply: Ok(Reply::Status(_) | Reply::Members(_) | Reply::Peers(_)), .. } => {
+            Some(output)
         }
-        Effect::Reply { ticket, reply: Ok(_) } => {
-            Some(Effect::Reply { ticket, reply: Err(Refusal::Store(error.clone())) })
+        Output::Reply { ticket, reply: Ok(_) } => {
+            Some(Output::Reply { ticket, reply: Err(Refusal::Store(error.clone())) })
         }
-        Effect::Verdict { token, .. } => Some(Effect::Verdict { token, verdict: Verdict::Ignore }),
+        Output::Verdict { token, .. } => Some(Output::Verdict { token, verdict: Verdict::Ignore }),
         // A response may contain data from this step. The peer can retry.
-        Effect::Answer { peer, id, .. } => {
-            Some(Effect::Answer { peer, id, body: server::store_failing_response() })
+        Output::Answer { peer, id, .. } => {
+            Some(Output::Answer { peer, id, body: server::store_failing_response() })
         }
         // A request may contain such data too.
-        Effect::Publish { .. }
-        | Effect::Ask { .. }
-        | Effect::Changed(_)
-        | Effect::Subscribe(_)
-        | Effect::Unsubscribe(_)
-        | Effect::Note(Note::Joined { .. })
-        | Effect::Count { .. } => None,
+        Output::Publish { .. }
+        | Output::Ask { .. }
+        | Output::Changed(_)
+        | Output::Subscribe(_)
+        | Output::Unsubscribe(_)
+        | Output::Note(Note::Joined { .. })
+        | Output::Count { .. } => None,
+        other if other.updates_state() => None,
         other => Some(other),
     }
 }

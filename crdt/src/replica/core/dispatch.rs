@@ -1,17 +1,19 @@
 //! Input dispatch: routes each local request and network event of a step to the component that handles it.
 
+use std::time::Duration;
+
 use super::Core;
 use super::writing::increments::Work;
 use crate::address::Address;
-use crate::charter::IssueError;
-use crate::document::{Annotation, OnClash};
+use crate::charter::{IssueError, Ticket, VerifiedStatement};
+use crate::document::OnClash;
 use crate::gossip::ScreenedFrame;
 use crate::id::{AuthorKey, SpaceId};
 use crate::replica::authority::readmit::{readmit, readmit_all};
-use crate::replica::interface::command::{Command, Subject, WaitRequest};
-use crate::replica::interface::effect::{Effect, Refusal, Reply, Verdict};
-use crate::replica::interface::event::{Action, Event};
-use crate::replica::interface::input::{Input, LocalRequest, RequestTicket};
+use crate::replica::interface::input::{Input, RequestTicket};
+use crate::replica::interface::output::{Output, Refusal, Reply, Verdict};
+use crate::replica::interface::recovery::AwaitedSync;
+use crate::replica::interface::request::{LocalRequest, WaitRequest};
 use crate::replica::retention::{Context, readmit_overdue};
 use crate::replica::state::step::Step;
 use crate::replica::sync::compare::CompareRequest;
@@ -20,37 +22,16 @@ use crate::replica::sync::waits::Surroundings;
 use crate::store::StoreError;
 
 impl Core {
-    /// Handles one unit of work: an event, or a group of coalesced increments.
+    /// Handles one unit of work: an input, or a group of coalesced increments.
     pub(crate) fn work(&mut self, step: &mut Step<'_>, work: Work) {
         match work {
-            Work::One(event) => step.attempt(|step| self.handle(step, event)),
-            Work::Increments { requests, write, annotation } => {
-                self.increments(step, &requests, *write, &annotation)
-            }
+            Work::One(input) => step.attempt(|step| self.handle(step, input)),
+            Work::Increments { requests, sum } => self.increments(step, &requests, &sum),
         }
     }
 
-    /// Handles one event.
-    fn handle(&mut self, step: &mut Step<'_>, event: Event) -> Result<(), StoreError> {
-        match event {
-            Event::Input(input) => return self.handle_input(step, input),
-            Event::Write { ticket, write, annotation } => self.write(step, ticket, &write, &annotation),
-            Event::Transaction { ticket, writes, annotation } => {
-                self.transact(step, ticket, &writes, &annotation, 0)
-            }
-            Event::GossipDropped(peer) => self.membership().report_progress(peer),
-            Event::Snapshot(offer) => self.store_snapshot(step, Some(offer)),
-            Event::Loaded(result) => self.loaded(step, result),
-            Event::Command { ticket, space, command } => {
-                if let Some(reply) = self.command(step, ticket, space, command).transpose() {
-                    step.reply(ticket, reply);
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn handle_input(&mut self, step: &mut Step<'_>, input: Input) -> Result<(), StoreError> {
+    /// Handles one input.
+    fn handle(&mut self, step: &mut Step<'_>, input: Input) -> Result<(), StoreError> {
         if let Input::Gossip { from: peer, .. }
         | Input::Asked { peer, .. }
         | Input::Answered { peer, answer: Ok(_), .. } = &input
@@ -58,7 +39,11 @@ impl Core {
             self.on_peer_message(step, *peer);
         }
         match input {
-            Input::Local { ticket, request } => self.local(step, ticket, request),
+            Input::Local { ticket, request } => {
+                if let Some(reply) = self.local(step, ticket, request).transpose() {
+                    step.reply(ticket, reply);
+                }
+            }
             Input::GivenUp { ticket, .. } => {
                 self.waits.cancel(ticket);
                 self.comparisons.cancel(ticket);
@@ -68,20 +53,21 @@ impl Core {
                     (&frame, space.and_then(|id| self.spaces.get(&id)))
                 {
                     let except = held.leaves.withheld_from(&held.presence, heartbeat);
-                    step.actions.extend((!except.is_empty()).then(|| Action::Withhold(token, except)));
+                    step.outputs.extend((!except.is_empty()).then(|| Output::Withhold(token, except)));
                 }
                 if matches!(
                     frame,
                     ScreenedFrame::Beacon(_) | ScreenedFrame::Statement(_) | ScreenedFrame::Entry(_)
                 ) {
-                    step.actions.push(Action::Urgent(token));
+                    step.outputs.push(Output::Urgent(token));
                 }
                 let outcome = self.gossip(step, from, space, frame);
                 // The network expects exactly one verdict, even after an error.
                 let verdict = outcome.as_ref().map_or(Verdict::Ignore, |verdict| *verdict);
-                step.effects.push(Effect::Verdict { token, verdict });
+                step.outputs.push(Output::Verdict { token, verdict });
                 outcome?;
             }
+            Input::GossipDropped(peer) => self.membership().report_progress(peer),
             Input::Asked { peer, id, request } => return self.on_request(step, peer, id, request),
             Input::Answered { peer, id, answer } => return self.on_response(step, peer, id, answer),
             Input::PeerUp { peer, address, inbound } => self.peer_up(step, peer, address, inbound),
@@ -102,69 +88,173 @@ impl Core {
             Input::Built { space, document, poison } => {
                 return self.on_slow_build_finished(step, space, &document, &poison);
             }
+            Input::Loaded(result) => self.loaded(step, result),
+            Input::Snapshot(offer) => self.store_snapshot(step, Some(offer)),
             Input::Listening { addresses } => self.membership().set_addresses(step.now.monotonic, addresses),
         }
         Ok(())
     }
 
-    fn local(&mut self, step: &mut Step<'_>, ticket: RequestTicket, request: LocalRequest) {
+    /// Handles a local request. Returns `None` if its handler replies, in this step or a later one.
+    fn local(
+        &mut self,
+        step: &mut Step<'_>,
+        ticket: RequestTicket,
+        request: LocalRequest,
+    ) -> Result<Option<Reply>, Refusal> {
         let now = step.now.monotonic;
-        let reply = match request {
-            LocalRequest::Write(write) => return self.write(step, ticket, &write, &Annotation::default()),
-            LocalRequest::Wait { space, document, nodes, timeout } => {
-                return self.start_wait(
-                    step,
-                    ticket,
-                    space,
-                    WaitRequest::new(Subject::of(document, None), nodes, timeout),
-                );
-            }
-            LocalRequest::Compare { space, document, peer, timeout } => {
-                let (comparisons, context) = self.comparing(step);
-                let started = comparisons.start(
-                    step,
-                    &context,
-                    ticket,
-                    CompareRequest { space, document, peer, timeout },
-                );
-                return step.reply_if_refused(ticket, started);
-            }
+        let later = |()| None;
+        let done = |()| Some(Reply::Done);
+        match request {
             LocalRequest::CreateSpace { name, nonce, epoch_key } => {
-                self.create_space(step, name, nonce, epoch_key)
+                self.create_space(step, name, nonce, epoch_key).map(Some)
             }
-            LocalRequest::Compact => {
-                let started = self.compaction.request(step, self.arrival, ticket);
-                return step.reply_if_refused(ticket, started);
+            LocalRequest::Join { ticket, awaited } => self.join_and_await(step, ticket, awaited).map(Some),
+            LocalRequest::Bootstrap { ticket, statements, awaited } => {
+                let space = ticket.genesis.space_id();
+                self.join_and_await(step, ticket, awaited)?;
+                self.submit(step, space, statements).map(done)
             }
-            LocalRequest::Mend { damage, kept } => self.repair_store(step, &damage, &kept),
-            LocalRequest::Join { ticket } => self.join(step, ticket),
             LocalRequest::LeaveSpace { space, confirm: None } => {
-                self.leave_space(step, space).map(|()| Reply::Left(Vec::new()))
+                self.leave_space(step, space).map(|()| Some(Reply::Left(Vec::new())))
             }
             LocalRequest::LeaveSpace { space, confirm: Some(timeout) } => {
-                let space = self.spaces.require(space);
-                let started = space.and_then(|space| self.waits.start_leaving(now, ticket, space, timeout));
-                return step.reply_if_refused(ticket, started);
+                self.waits.start_leaving(now, ticket, self.spaces.require(space)?, timeout).map(later)
             }
-            request @ LocalRequest::Invite { .. } => self.invite(step, request),
+            LocalRequest::Drain { space, timeout } => self.drain(step, ticket, space, timeout).map(later),
+            request @ LocalRequest::Invite { .. } => self.invite(step, request).map(Some),
+            LocalRequest::Submit { space, statements } => {
+                self.check_and_submit(step, space, statements).map(done)
+            }
+            LocalRequest::Issue { space, drafts } => {
+                let signed: Result<Vec<_>, _> =
+                    drafts.into_iter().map(|draft| draft.sign(&self.identity)).collect();
+                self.check_and_submit(step, space, signed.map_err(IssueError::from)?).map(done)
+            }
+            LocalRequest::Write(request) => {
+                self.write(step, ticket, *request, 0);
+                Ok(None)
+            }
+            LocalRequest::PutEntry { space, put } => {
+                self.check_write_permission(space, &put.name)?;
+                self.entries.put(step, &self.identity, self.spaces.require(space)?, put).map(done)
+            }
+            LocalRequest::SaveEntries { space } => {
+                let saved = self.entries.save(step.now, self.spaces.require(space)?);
+                step.outputs.push(Output::SavedEntries(space, saved));
+                Ok(Some(Reply::Done))
+            }
+            LocalRequest::RestoreEntries { space, saved } => {
+                self.entries.restore(step.now, &self.spaces, space, saved);
+                Ok(Some(Reply::Done))
+            }
             LocalRequest::Quarantine { space, document, poison } => {
-                self.quarantine(step, space, &document, &poison).map(|()| Reply::Done)
+                self.quarantine(step, space, &document, &poison).map(done)
             }
-            LocalRequest::AddPeer { address } => self.peers.add_peer(step, address),
+            LocalRequest::Readmit { space, document, change } => {
+                readmit(&mut self.document_writer(space)?, step, &document, change).map(done)
+            }
+            LocalRequest::ReadmitAll { space, document, changes } => {
+                readmit_all(&mut self.document_writer(space)?, step, &document, &changes).map(done)
+            }
+            LocalRequest::ReadmitForced { space, document, changes } => {
+                let writer = &mut self.document_writer(space)?;
+                readmit_overdue(writer, step, &document, &changes, OnClash::Overwrite)?;
+                Ok(Some(Reply::Done))
+            }
+            LocalRequest::DiscardOverdue { space, document, change } => {
+                let held = self.spaces.require_mut(space)?;
+                Ok(held.retention.discard_overdue(held.index, step, &document, change).map(done)?)
+            }
+            LocalRequest::Wait { space, wait } => self.start_wait(step, ticket, space, wait).map(later),
+            LocalRequest::Compare { space, document, peer, timeout } => {
+                let (comparisons, context) = self.comparing(step);
+                let request = CompareRequest { space, document, peer, timeout };
+                comparisons.start(step, &context, ticket, request).map(later)
+            }
+            LocalRequest::AwaitSync { space, awaited } => {
+                self.spaces.require_mut(space)?.freshness.begin(now, awaited);
+                Ok(Some(Reply::Done))
+            }
+            LocalRequest::AssumeSynced { space } => {
+                self.spaces.require_mut(space)?.freshness.declare_current();
+                Ok(Some(Reply::Done))
+            }
+            LocalRequest::Check { space, check } => {
+                self.spaces.require_mut(space)?.freshness.guard.request(now, ticket, check).map(later)
+            }
+            LocalRequest::AddPeer { address } => self.peers.add_peer(step, address).map(Some),
             LocalRequest::RemovePeer { addresses } => {
                 self.spaces.wake_all();
-                self.peers.remove_peer(step, &addresses)
+                self.peers.remove_peer(step, &addresses).map(Some)
             }
-            LocalRequest::Block { peer, duration } => self.peers.block(step, peer, duration),
+            LocalRequest::Block { peer, duration } => self.peers.block(step, peer, duration).map(Some),
             LocalRequest::Unblock { peer } => {
                 self.peers.unblock(step, peer);
-                Ok(Reply::Done)
+                Ok(Some(Reply::Done))
             }
-            LocalRequest::Status => Ok(Reply::Status(Box::new(self.status(now)))),
-            LocalRequest::Members { space } => self.reporter().member_reports(now, space).map(Reply::Members),
-            LocalRequest::Peers => Ok(Reply::Peers(self.reporter().peer_reports(now))),
-        };
-        step.reply(ticket, reply);
+            LocalRequest::Compact => self.compaction.request(step, self.arrival, ticket).map(later),
+            LocalRequest::Mend { damage, kept } => self.repair_store(step, &damage, &kept).map(Some),
+            LocalRequest::Status => Ok(Some(Reply::Status(Box::new(self.status(now))))),
+            LocalRequest::Peers => Ok(Some(Reply::Peers(self.reporter().peer_reports(now)))),
+            LocalRequest::Members { space } => {
+                Ok(Some(Reply::Members(self.reporter().member_reports(now, space)?)))
+            }
+            LocalRequest::FormerMembers { space } => {
+                Ok(Some(Reply::Members(self.reporter().former_members(&step.transaction, now, space)?)))
+            }
+            LocalRequest::Charter { space, selection } => {
+                Ok(Some(Reply::Charter(self.reporter().select(now, space, selection)?)))
+            }
+            LocalRequest::Recovery { space } => {
+                Ok(Some(Reply::Recovery(space, Box::new(self.reporter().recovery(now, space)?))))
+            }
+            LocalRequest::Retention { space } => {
+                let held = self.space(space)?;
+                Ok(Some(Reply::Retention(space, Box::new(held.retention.status(Context::of(held), now)))))
+            }
+        }
+    }
+
+    fn join_and_await(
+        &mut self,
+        step: &mut Step<'_>,
+        ticket: Box<Ticket>,
+        awaited: Option<AwaitedSync>,
+    ) -> Result<Reply, Refusal> {
+        let space = ticket.genesis.space_id();
+        let reply = self.join(step, ticket)?;
+        if let Some(awaited) = awaited {
+            self.spaces.require_mut(space)?.freshness.begin(self.now, awaited);
+        }
+        Ok(reply)
+    }
+
+    fn drain(
+        &mut self,
+        step: &mut Step<'_>,
+        ticket: RequestTicket,
+        space: SpaceId,
+        timeout: Duration,
+    ) -> Result<(), Refusal> {
+        if self.waits.start_draining(self.now, ticket, self.spaces.require(space)?, timeout)? {
+            self.peers.reset_backoff(self.now);
+        }
+        self.membership().begin_drain(step, space);
+        Ok(())
+    }
+
+    /// Submits statements, unless an erasure has outdated their plan.
+    fn check_and_submit(
+        &mut self,
+        step: &mut Step<'_>,
+        space: SpaceId,
+        statements: Vec<VerifiedStatement>,
+    ) -> Result<(), Refusal> {
+        let held = self.space(space)?;
+        held.retention.check_erasures(&held.charter, &held.items, self.identity.key(), &statements)?;
+        self.spaces.require_mut(space)?.retention.check_revocations(&statements)?;
+        self.submit(step, space, statements)
     }
 
     fn start_wait(
@@ -173,131 +263,19 @@ impl Core {
         ticket: RequestTicket,
         space: SpaceId,
         request: WaitRequest,
-    ) {
-        let started = self.spaces.require(space).and_then(|space| {
-            let node = Surroundings {
-                own: self.identity.key(),
-                peers: self.anti_entropy.peers(),
-                policy: self.peers.policy(),
-            };
-            self.waits.start(step, space, &mut self.documents, node, ticket, request)
-        });
-        step.reply_if_refused(ticket, started);
-    }
-
-    /// Returns `None` if the reply follows later.
-    fn command(
-        &mut self,
-        step: &mut Step<'_>,
-        ticket: RequestTicket,
-        space: SpaceId,
-        command: Command,
-    ) -> Result<Option<Reply>, Refusal> {
-        match command {
-            Command::Wait(request) => {
-                self.start_wait(step, ticket, space, request);
-                return Ok(None);
-            }
-            Command::Drain(timeout) => {
-                if self.waits.start_draining(self.now, ticket, self.spaces.require(space)?, timeout)? {
-                    self.peers.reset_backoff(self.now);
-                }
-                self.membership().begin_drain(step, space);
-                return Ok(None);
-            }
-            Command::Submit(statements) => {
-                let held = self.space(space)?;
-                held.retention.check_erasures(
-                    &held.charter,
-                    &held.items,
-                    self.identity.key(),
-                    &statements,
-                )?;
-                self.spaces.require_mut(space)?.retention.check_revocations(&statements)?;
-                self.submit(step, space, statements)?;
-            }
-            Command::Join(ticket, _) | Command::Bootstrap { ticket, .. }
-                if ticket.genesis.space_id() != space =>
-            {
-                return Err(Refusal::UnknownSpace(space));
-            }
-            Command::Join(ticket, awaited) => {
-                let reply = self.join(step, ticket)?;
-                self.spaces.require_mut(space)?.freshness.begin(self.now, awaited);
-                return Ok(Some(reply));
-            }
-            Command::Bootstrap { ticket, statements, awaited } => {
-                self.join(step, ticket)?;
-                if let Some(awaited) = awaited {
-                    self.spaces.require_mut(space)?.freshness.begin(self.now, awaited);
-                }
-                self.submit(step, space, statements)?;
-            }
-            Command::Issue(drafts) => {
-                let signed: Result<Vec<_>, _> =
-                    drafts.into_iter().map(|draft| draft.sign(&self.identity)).collect();
-                self.command(step, ticket, space, Command::Submit(signed.map_err(IssueError::from)?))?;
-            }
-            Command::Readmit { document, change } => {
-                readmit(&mut self.document_writer(space)?, step, &document, change)?
-            }
-            Command::ReadmitAll { document, changes } => {
-                readmit_all(&mut self.document_writer(space)?, step, &document, &changes)?
-            }
-            Command::ReadmitForced { document, changes } => {
-                readmit_overdue(
-                    &mut self.document_writer(space)?,
-                    step,
-                    &document,
-                    &changes,
-                    OnClash::Overwrite,
-                )?;
-            }
-            Command::DiscardOverdue { document, change } => {
-                let held = self.spaces.require_mut(space)?;
-                held.retention.discard_overdue(held.index, step, &document, change)?
-            }
-            Command::AwaitSync(awaited) => self.spaces.require_mut(space)?.freshness.begin(self.now, awaited),
-            Command::Check(request) => {
-                self.spaces.require_mut(space)?.freshness.guard.request(self.now, ticket, request)?;
-                return Ok(None);
-            }
-            Command::AssumeSynced => self.spaces.require_mut(space)?.freshness.declare_current(),
-            Command::Recovery => {
-                step.actions.push(Action::Recovery(space, self.reporter().recovery(self.now, space)?))
-            }
-            Command::Charter(selection) => step
-                .actions
-                .push(Action::Charter(ticket, self.reporter().select(self.now, space, selection)?)),
-            Command::Retention => {
-                let held = self.space(space)?;
-                let status = held.retention.status(Context::of(held), self.now);
-                step.actions.push(Action::Retention(space, Box::new(status)));
-            }
-            Command::PutEntry(put) => {
-                self.check_write_permission(space, &put.name)?;
-                self.entries.put(step, &self.identity, self.spaces.require(space)?, put)?;
-            }
-            Command::SaveEntries => {
-                let saved = self.entries.save(step.now, self.spaces.require(space)?);
-                step.actions.push(Action::SavedEntries(space, saved));
-            }
-            Command::RestoreEntries(saved) => self.entries.restore(step.now, &self.spaces, space, saved),
-            Command::FormerMembers => {
-                return self
-                    .reporter()
-                    .former_members(&step.transaction, self.now, space)
-                    .map(Reply::Members)
-                    .map(Some);
-            }
-        }
-        Ok(Some(Reply::Done))
+    ) -> Result<(), Refusal> {
+        let node = Surroundings {
+            own: self.identity.key(),
+            peers: self.anti_entropy.peers(),
+            policy: self.peers.policy(),
+        };
+        self.waits.start(step, self.spaces.require(space)?, &mut self.documents, node, ticket, request)
     }
 
     fn peer_up(&mut self, step: &mut Step<'_>, peer: AuthorKey, address: Address, inbound: bool) {
         self.peers.on_peer_up(step.now, &mut self.rng, peer, inbound);
         if peer == self.identity.key() {
-            return step.effects.push(Effect::Disconnect { peer, reason: "this_node" });
+            return step.outputs.push(Output::Disconnect { peer, reason: "this_node" });
         }
         let now = step.now.monotonic;
         // The peer may be due a gossip key.

@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use super::stored_meta;
 use crate::gossip::{ScreenedDelta, ScreenedFrame};
 use crate::replica::Replica;
-use crate::replica::interface::effect::{Effect, Note, Refusal, Verdict};
-use crate::replica::interface::event::Event;
-use crate::replica::interface::input::{Input, LocalRequest};
+use crate::replica::interface::input::Input;
+use crate::replica::interface::output::{Note, Output, Refusal, Verdict};
+use crate::replica::interface::request::LocalRequest;
 use crate::store::{Store, StoreError, WriteBatch};
 use crate::time::Moment;
 
@@ -31,24 +31,22 @@ impl<S: Store> Replica<S> {
     /// Probes the store and, if it still fails, refuses the writes and ignores the gossiped deltas among `inputs`.
     /// Processing them would fail the commit and force a full reload each time. Returns the remaining inputs and the
     /// refusals.
-    pub(crate) fn refuse_writes(&mut self, now: Moment, inputs: Vec<Event>) -> (Vec<Event>, Vec<Effect>) {
+    pub(crate) fn refuse_writes(&mut self, now: Moment, inputs: Vec<Input>) -> (Vec<Input>, Vec<Output>) {
         if !inputs.iter().any(carries_changes) {
             return (inputs, Vec::new());
         }
         let Err(error) = self.probe_store(&WriteBatch::default()) else { return (inputs, Vec::new()) };
-        let (writes, others): (Vec<Event>, Vec<Event>) = inputs.into_iter().partition(carries_changes);
-        let mut refused = vec![Effect::Note(Note::StoreFault { error: error.clone() })];
+        let (writes, others): (Vec<Input>, Vec<Input>) = inputs.into_iter().partition(carries_changes);
+        let mut refused = vec![Output::Note(Note::StoreFault { error: error.clone() })];
         let mut source_peers = BTreeSet::new();
         for write in writes {
             match write {
-                Event::Input(Input::Local { ticket, .. })
-                | Event::Write { ticket, .. }
-                | Event::Transaction { ticket, .. } => {
-                    refused.push(Effect::Reply { ticket, reply: Err(Refusal::Store(error.clone())) });
+                Input::Local { ticket, .. } => {
+                    refused.push(Output::Reply { ticket, reply: Err(Refusal::Store(error.clone())) });
                 }
-                Event::Input(Input::Gossip { from, token, .. }) => {
+                Input::Gossip { from, token, .. } => {
                     source_peers.insert(from);
-                    refused.push(Effect::Verdict { token, verdict: Verdict::Ignore });
+                    refused.push(Output::Verdict { token, verdict: Verdict::Ignore });
                 }
                 _ => {}
             }
@@ -87,11 +85,8 @@ impl<S: Store> Replica<S> {
     }
 }
 
-/// Returns true if the event is a local write or a gossiped delta that screening did not reject.
-fn carries_changes(event: &Event) -> bool {
-    let Event::Input(input) = event else {
-        return matches!(event, Event::Write { .. } | Event::Transaction { .. });
-    };
+/// Returns true if the input is a local write or a gossiped delta that screening did not reject.
+fn carries_changes(input: &Input) -> bool {
     match input {
         Input::Local { request: LocalRequest::Write(_), .. } => true,
         Input::Gossip { frame: ScreenedFrame::Delta(delta), .. } => {

@@ -16,7 +16,7 @@ use crate::incarnation::VerifiedIncarnation;
 use crate::planted::is_planted;
 use crate::presence::VerifiedBeacon;
 use crate::replica::documents::arrival::{Arrival, DeltaOutcome};
-use crate::replica::interface::effect::{Note, Verdict};
+use crate::replica::interface::output::{Note, Verdict};
 use crate::replica::members::heartbeats::HeartbeatOutcome;
 use crate::replica::state::step::Step;
 use crate::store::StoreError;
@@ -277,9 +277,9 @@ mod tests {
                 Signed::sign(&author, space, Table::default().next_version(step.now.wall, author.key(), put));
             core.entries.on_page(step.now, &core.spaces, space, vec![(version.clone(), 1_000)]);
             assert_eq!(core.entries.on_gossip(step.now, &core.spaces[&space], version), verdict);
-            let mut actions = Vec::new();
-            core.entries.report(&core.spaces, &mut actions);
-            assert_eq!(actions.len(), shown);
+            let mut outputs = Vec::new();
+            core.entries.report(&core.spaces, &mut outputs);
+            assert_eq!(outputs.len(), shown);
         }
     }
 }

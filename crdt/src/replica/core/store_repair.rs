@@ -12,7 +12,7 @@ use super::Core;
 use crate::history::{ItemKey, frontier};
 use crate::id::{Actor, AuthorKey, DocumentName, SpaceId, StatementId};
 use crate::incarnation::VerifiedIncarnation;
-use crate::replica::interface::effect::{Refusal, Reply};
+use crate::replica::interface::output::{Refusal, Reply};
 use crate::replica::state::step::Step;
 use crate::store::tables::{
     DocumentRecord, META_KEY, MetaRecord, SpaceIndex, SpaceRecord, changed_key, delta_key, record,

@@ -6,11 +6,10 @@
 
 use super::{Core, SyncParts};
 use crate::replica::authority::{forks, review};
-use crate::replica::freshness;
-use crate::replica::interface::effect::Note;
-use crate::replica::retention;
+use crate::replica::interface::output::Note;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
+use crate::replica::{freshness, retention};
 use crate::store::StoreError;
 use crate::time::Moment;
 

@@ -7,8 +7,8 @@ use crate::id::{Actor, AuthorKey, DocumentName, SpaceId};
 use crate::incarnation::VerifiedIncarnation;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::writer::{DocumentWriter, NodeContext};
-use crate::replica::interface::effect::{Counted, Refusal, Written};
 use crate::replica::interface::input::{Condition, Write};
+use crate::replica::interface::output::{Counted, Refusal, Written};
 use crate::replica::retention::prepare_write;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::{Step, Touch};
@@ -174,7 +174,7 @@ impl DocumentWriter for SpaceWriter<'_> {
         edit: Edit,
         annotation: &Annotation,
     ) -> Result<(), WriteError> {
-        self.core.try_write(step, &self.request(name, edit), annotation)?;
+        self.core.try_write(step, self.request(name, edit), &annotation.clone().into())?;
         Ok(())
     }
 
@@ -239,7 +239,11 @@ impl DocumentWriter for SpaceWriter<'_> {
         annotation: &Annotation,
     ) -> Result<(), WriteError> {
         self.core.load(step, self.id, name)?;
-        self.core.apply_edit(step, &self.request(name, Edit::Put { value, base: None }), annotation)?;
+        self.core.apply_edit(
+            step,
+            &self.request(name, Edit::Put { value, base: None }),
+            &annotation.clone().into(),
+        )?;
         Ok(())
     }
 

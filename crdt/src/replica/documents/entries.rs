@@ -13,9 +13,7 @@ use crate::gossip::Frame;
 use crate::gossip::router::Routing;
 use crate::id::{AuthorKey, SpaceId};
 use crate::identity::Identity;
-use crate::replica::interface::cause::RefusalCause;
-use crate::replica::interface::effect::{Refusal, Verdict};
-use crate::replica::interface::event::Action;
+use crate::replica::interface::output::{Output, Refusal, Verdict};
 use crate::replica::state::space::Space;
 use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
@@ -41,8 +39,8 @@ impl Entries {
         let version = Signed::sign(identity, id, table.next_version(step.now.wall, own, put));
         let payload = Frame::Entry(version.envelope().clone()).seal(space.key.current());
         table.insert(step.now, version, Source::Local).map_err(|rejection| match rejection {
-            Rejection::TooManyNames => RefusalCause::TooManyEntries.into(),
-            Rejection::TooManyPuts => RefusalCause::TooManyEntryPuts.into(),
+            Rejection::TooManyNames => Refusal::TooManyEntries,
+            Rejection::TooManyPuts => Refusal::TooManyEntryPuts,
             Rejection::Invalid | Rejection::Untimely | Rejection::Stale => Refusal::Internal,
         })?;
         if !space.withholds_gossip() {
@@ -120,7 +118,7 @@ impl Entries {
     }
 
     /// Reports the entries that changed since the last call, whether or not the step's commit succeeded.
-    pub(crate) fn report(&mut self, spaces: &Spaces, actions: &mut Vec<Action>) {
+    pub(crate) fn report(&mut self, spaces: &Spaces, outputs: &mut Vec<Output>) {
         // Both maps are sorted, so one pass finds the spaces that were left.
         let mut held = spaces.keys().peekable();
         self.0.retain(|space, entries| {
@@ -130,7 +128,7 @@ impl Entries {
                 entries.table.retain(|_| false);
             }
             for name in entries.table.take_changed_names() {
-                actions.push(Action::Entry { space: *space, entry: entries.table.shown(&name), name });
+                outputs.push(Output::Entry { space: *space, entry: entries.table.shown(&name), name });
             }
             is_held
         });

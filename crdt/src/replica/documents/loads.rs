@@ -5,7 +5,7 @@
 pub(crate) mod job;
 pub(crate) mod queue;
 
-use crate::replica::interface::effect::Refusal;
+use crate::replica::interface::output::Refusal;
 
 /// Failure of a write, or of the load that it needs.
 #[derive(PartialEq, Eq, Debug)]

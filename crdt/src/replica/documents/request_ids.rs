@@ -10,11 +10,10 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use self::clock::Clocks;
-use super::write_outcome::WriteOutcome;
 use crate::document::Annotation;
 use crate::limits::{REQUEST_ID_BYTES_MAX, REQUEST_MEMORY};
 use crate::planted::is_planted;
-use crate::replica::interface::effect::{Note, Refusal};
+use crate::replica::interface::output::{Note, Refusal, WriteOutcome};
 use crate::replica::interface::part::Part;
 use crate::replica::state::step::Step;
 use crate::store::tables::{RequestRecord, SpaceIndex, record};
@@ -39,8 +38,8 @@ pub(crate) struct RequestId<'a> {
 impl<'a> RequestId<'a> {
     /// Returns `None` if the request has no ID. `others` are the later writes of a transaction.
     pub(crate) fn of(
-        first: &'a Part<'_>,
-        others: &[Part<'_>],
+        first: &'a Part,
+        others: &[Part],
         annotation: &Annotation,
         space: SpaceIndex,
     ) -> Result<Option<Self>, Refusal> {

@@ -23,7 +23,7 @@ use crate::history::DocumentHistory;
 use crate::id::{Actor, AuthorKey, DocumentName};
 use crate::identity::Identity;
 use crate::incarnation::VerifiedIncarnation;
-use crate::replica::interface::effect::{Refusal, Written};
+use crate::replica::interface::output::{Refusal, Written};
 use crate::replica::retention::job::Job;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::{Step, Touch};

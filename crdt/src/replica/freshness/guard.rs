@@ -6,7 +6,7 @@ use super::check::{Check, Situation};
 use crate::id::{AuthorKey, SpaceId};
 use crate::replica::interface::check::{CheckRequest, Shortfall};
 use crate::replica::state::step::Step;
-use crate::replica::{Action, Refusal, Reply, RequestTicket};
+use crate::replica::{Refusal, Reply, RequestTicket};
 use crate::time::Moment;
 
 const REQUESTS_MAX: usize = 256;
@@ -75,8 +75,7 @@ impl Guard {
         self.running.retain_mut(|(ticket, check)| {
             match (*ticket, check.verdict(step.now.monotonic, situation)) {
                 (Some(ticket), Some(verdict)) => {
-                    step.actions.push(Action::Checked(ticket, verdict));
-                    step.reply(ticket, Ok(Reply::Done));
+                    step.reply(ticket, Ok(Reply::Checked(verdict)));
                     return false;
                 }
                 // Expiry skips the documents whose changes could not be stored.

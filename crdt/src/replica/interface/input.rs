@@ -1,19 +1,17 @@
 //! Inputs of a step: local requests and network events.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::load::LoadResult;
+use super::request::LocalRequest;
 use crate::address::Address;
 use crate::budget::Offence;
-use crate::charter::{Label, Prefix, Role, Ticket};
 use crate::connect::{AddressSource, DialTarget};
 use crate::document::{Edit, Poison};
 use crate::exchange::MessageError;
-use crate::gossip::{ScreenedAnswer, ScreenedFrame, ScreenedRequest};
+use crate::gossip::{ScreenedAnswer, ScreenedFrame, ScreenedRequest, Screener};
 use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
-use crate::identity::Identity;
-use crate::seal::EpochKey;
-use crate::verify::{AsideDigest, Damage};
+use crate::view::SnapshotOffer;
 
 /// Identifies a local request until its reply.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -25,7 +23,7 @@ pub struct MessageToken(pub u64);
 
 /// An input to a step.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "the variants are public, and each input is moved once")]
+#[expect(clippy::large_enum_variant, reason = "each input is moved once, so a box would only cost")]
 pub enum Input {
     /// A request from a local client.
     Local {
@@ -53,6 +51,8 @@ pub enum Input {
         /// The screened frame.
         frame: ScreenedFrame,
     },
+    /// The shell has dropped gossip that was queued for this neighbour, which is told to sync.
+    GossipDropped(AuthorKey),
     /// A request from a peer.
     #[doc(alias = "request")]
     Asked {
@@ -108,6 +108,11 @@ pub enum Input {
         /// The source of the addresses.
         source: AddressSource,
     },
+    /// The addresses this node announces.
+    Listening {
+        /// The complete list.
+        addresses: Vec<Address>,
+    },
     /// The shell detected a protocol violation.
     #[doc(alias = "protocol_violation")]
     Offence {
@@ -125,7 +130,7 @@ pub enum Input {
         /// The round-trip time.
         time: Duration,
     },
-    /// A build requested by [`Effect::Build`](crate::replica::Effect::Build) finished.
+    /// A build requested by [`Output::Build`](crate::replica::Output::Build) finished.
     Built {
         /// The space.
         space: SpaceId,
@@ -134,14 +139,34 @@ pub enum Input {
         /// The invalid changes, with reasons. Also empty if the document could not be read.
         poison: Vec<Poison>,
     },
-    /// The addresses this node announces.
-    Listening {
-        /// The complete list.
-        addresses: Vec<Address>,
-    },
+    /// The result of a background load, from [`crate::replica::Load::run`].
+    Loaded(LoadResult),
+    /// A snapshot from [`crate::view::Reader::take_snapshots`].
+    Snapshot(SnapshotOffer),
 }
 
 impl Input {
+    /// The input for a result of [`Screener::screen_gossip`].
+    pub fn gossip(
+        from: AuthorKey,
+        token: MessageToken,
+        (space, frame): (Option<SpaceId>, ScreenedFrame),
+    ) -> Self {
+        Self::Gossip { from, token, space, frame }
+    }
+
+    /// Screens a peer's request.
+    #[doc(alias = "request")]
+    pub fn asked(screener: &Screener, peer: AuthorKey, id: u64, body: &[u8]) -> Self {
+        Self::Asked { peer, id, request: screener.screen_request(body) }
+    }
+
+    /// Screens a peer's response.
+    #[doc(alias = "response")]
+    pub fn answered(screener: &Screener, peer: AuthorKey, id: u64, body: &[u8]) -> Self {
+        Self::Answered { peer, id, answer: Ok(screener.screen_answer(body)) }
+    }
+
     /// Returns the input's space, if it names one. Queues use it for fairness between spaces.
     pub fn space(&self) -> Option<SpaceId> {
         match self {
@@ -154,169 +179,7 @@ impl Input {
     }
 }
 
-/// A request from a client on this host.
-#[derive(Debug)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "tickets are made rarely, and writes, which are not, have a box"
-)]
-pub enum LocalRequest {
-    /// Create a space with this node as its founder.
-    CreateSpace {
-        /// The space's name.
-        name: Label,
-        /// A random nonce from the operating system.
-        nonce: [u8; 16],
-        /// A random gossip key from the operating system.
-        epoch_key: EpochKey,
-    },
-    /// Join a space.
-    Join {
-        /// The ticket.
-        ticket: Box<Ticket>,
-    },
-    /// Leave a space and delete this node's copy of it.
-    LeaveSpace {
-        /// The space.
-        space: SpaceId,
-        /// Timeout for another node to confirm that it holds all the space's changes. `None` leaves even if this node
-        /// has the only copy.
-        confirm: Option<Duration>,
-    },
-    /// Create an invitation ticket.
-    Invite {
-        /// The space.
-        space: SpaceId,
-        /// The role to grant.
-        role: Role,
-        /// Limits the role to document names with this prefix.
-        prefix: Option<Prefix>,
-        /// Maximum number of joins.
-        uses: Option<u32>,
-        /// The ticket's lifetime.
-        expires_in: Option<Duration>,
-        /// The ticket's key pair, generated from the operating system's randomness.
-        secret: Identity,
-    },
-    /// Change a document.
-    Write(Box<Write>),
-    /// Quarantine invalid changes that a build outside the replica found.
-    Quarantine {
-        /// The space.
-        space: SpaceId,
-        /// The document.
-        document: DocumentName,
-        /// The invalid changes, with reasons.
-        poison: Vec<Poison>,
-    },
-    /// Wait until other nodes hold the changes that this node holds now.
-    Wait {
-        /// The space.
-        space: SpaceId,
-        /// The document, or `None` for the whole space.
-        document: Option<DocumentName>,
-        /// The number of other nodes to wait for.
-        nodes: Nodes,
-        /// Maximum time to wait.
-        timeout: Duration,
-    },
-    /// List the items that differ between this node and a member.
-    Compare {
-        /// The space.
-        space: SpaceId,
-        /// Restricts the comparison to this document.
-        document: Option<DocumentName>,
-        /// The member to compare with.
-        peer: AuthorKey,
-        /// Maximum time to wait.
-        timeout: Duration,
-    },
-    /// Dial this address and keep it as a seed.
-    AddPeer {
-        /// The address, as the operator gave it.
-        address: Address,
-    },
-    /// Remove seeds.
-    RemovePeer {
-        /// All addresses that the operator's argument resolves to. At least one must be a seed.
-        addresses: Vec<Address>,
-    },
-    /// Disconnect a peer and refuse its connections.
-    Block {
-        /// The peer.
-        peer: AuthorKey,
-        /// The block's duration, or `None` for a permanent block.
-        duration: Option<Duration>,
-    },
-    /// Lift a block.
-    Unblock {
-        /// The peer.
-        peer: AuthorKey,
-    },
-    /// Merge adjacent deltas in all documents and report statistics.
-    Compact,
-    /// Repair one part of the store, if it is still corrupt.
-    #[doc(alias = "repair")]
-    Mend {
-        /// The part to repair.
-        damage: Damage,
-        /// Digests of the corrupt rows that have been saved elsewhere. No other row is removed.
-        kept: BTreeSet<AsideDigest>,
-    },
-    /// Report this node's status.
-    Status,
-    /// List a space's members and their states.
-    Members {
-        /// The space.
-        space: SpaceId,
-    },
-    /// List the connected and blocked peers.
-    Peers,
-}
-
-impl LocalRequest {
-    /// Returns the request's space, if it has one.
-    pub fn space(&self) -> Option<SpaceId> {
-        match self {
-            Self::Write(write) => Some(write.space),
-            Self::LeaveSpace { space, .. }
-            | Self::Invite { space, .. }
-            | Self::Quarantine { space, .. }
-            | Self::Wait { space, .. }
-            | Self::Compare { space, .. }
-            | Self::Members { space } => Some(*space),
-            Self::CreateSpace { .. }
-            | Self::Join { .. }
-            | Self::AddPeer { .. }
-            | Self::RemovePeer { .. }
-            | Self::Block { .. }
-            | Self::Unblock { .. }
-            | Self::Compact
-            | Self::Mend { .. }
-            | Self::Status
-            | Self::Peers => None,
-        }
-    }
-
-    /// Estimates the request's memory use in bytes, for queue limits.
-    pub fn weight(&self) -> usize {
-        match self {
-            Self::Write(write) => 256 + write.document.as_str().len() + write.edit.weight(),
-            _ => 256,
-        }
-    }
-}
-
-/// The number of other nodes to wait for.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Nodes {
-    /// A fixed number.
-    Count(usize),
-    /// Every member that is neither away nor left, and at least one if the space has other members.
-    All,
-}
-
-/// A write request. It becomes one change.
+/// One write to a document. It becomes one change.
 #[derive(Clone, Debug)]
 pub struct Write {
     /// The space.

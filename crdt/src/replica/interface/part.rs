@@ -1,9 +1,9 @@
-//! One write of a transaction, in a form that takes little memory while it waits.
+//! One write of a request, in a form that takes little memory while it waits.
 
 use std::borrow::Cow;
 
-use super::effect::Refusal;
 use super::input::Write;
+use super::output::Refusal;
 use crate::document::{Edit, Json};
 
 /// Weight from which a value is worth parsing again.
@@ -11,25 +11,19 @@ const PACKED_WEIGHT_MIN: usize = 1_024;
 
 /// A write whose value may be kept as JSON text. Parsed, nested maps take up to twenty times as much.
 #[derive(Clone, Debug)]
-pub struct Part<'a> {
+pub struct Part {
     /// The write, in which null stands for a packed value.
-    pub outline: Cow<'a, Write>,
+    pub outline: Write,
     packed: Option<Box<str>>,
 }
 
-impl From<Write> for Part<'_> {
+impl From<Write> for Part {
     fn from(write: Write) -> Self {
-        Self { outline: Cow::Owned(write), packed: None }
+        Self { outline: write, packed: None }
     }
 }
 
-impl<'a> From<&'a Write> for Part<'a> {
-    fn from(write: &'a Write) -> Self {
-        Self { outline: Cow::Borrowed(write), packed: None }
-    }
-}
-
-impl Part<'_> {
+impl Part {
     /// Packs the value, unless JSON cannot express it exactly.
     #[must_use]
     pub fn packed(mut write: Write) -> Self {
@@ -40,13 +34,7 @@ impl Part<'_> {
             *value = Json::Null;
             Some(text.into())
         });
-        Self { outline: Cow::Owned(write), packed }
-    }
-
-    /// Returns true if the outline is the whole write.
-    #[must_use]
-    pub fn is_whole(&self) -> bool {
-        self.packed.is_none()
+        Self { outline: write, packed }
     }
 
     /// Estimated memory use in bytes.
@@ -59,17 +47,13 @@ impl Part<'_> {
     }
 
     pub(crate) fn unpack(&self) -> Result<Cow<'_, Write>, Refusal> {
-        let mut write = Cow::Borrowed(&*self.outline);
+        let mut write = Cow::Borrowed(&self.outline);
         if let Some(text) = self.packed.as_deref()
             && let Some(value) = value_of(&mut write.to_mut().edit)
         {
             *value = Json::parse(text).map_err(|_| Refusal::Internal)?;
         }
         Ok(write)
-    }
-
-    pub(crate) fn to_static(&self) -> Part<'static> {
-        Part { outline: Cow::Owned(Write::clone(&self.outline)), packed: self.packed.clone() }
     }
 }
 

@@ -23,7 +23,7 @@ pub struct AwaitedSync {
     pub(crate) has_secret: bool,
 }
 
-/// The reply to [`Command::Recovery`](crate::replica::Command::Recovery).
+/// The reply to [`LocalRequest::Recovery`](crate::replica::LocalRequest::Recovery).
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Recovery {

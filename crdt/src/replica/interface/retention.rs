@@ -7,7 +7,7 @@ use crate::id::{AuthorKey, StatementId};
 use crate::store::tables::DocumentRecord;
 use crate::time::WallTime;
 
-/// The reply to [`Command::Retention`](crate::replica::Command::Retention).
+/// The reply to [`Command::Retention`](crate::replica::LocalRequest::Retention).
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct RetentionStatus {
@@ -26,14 +26,12 @@ pub struct RetentionStatus {
     /// The connected members that keep another baseline, although each has seen the other's.
     pub differing_members: Vec<AuthorKey>,
     /// The time for which this node has not awaited a sync.
-    #[doc(hidden)]
     pub synced_for: Duration,
     /// The last prune that this node has installed.
     pub last_prune: Option<Prune>,
     /// The digest of that prune's baseline if other nodes ignore it, because its keeper lost the role and no admin accepted it.
     pub invalid_prune: Option<[u8; 32]>,
     /// The signers and digests of that prune and of later invalid ones that members have, latest first.
-    #[doc(hidden)]
     pub unaccepted_prunes: Vec<(AuthorKey, [u8; 32])>,
     /// True if a peer has a concurrent prune. The two nodes show different data until a keeper has merged them.
     pub awaits_merge: bool,

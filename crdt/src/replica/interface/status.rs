@@ -11,6 +11,10 @@ use crate::presence::{BEACON_PERIOD_MIN, BEACON_SPACING_MIN, Reason, State, own_
 use crate::time::WallTime;
 use crate::view::Built;
 
+/// The reason that a member sends a revoked key which tries to join. The protocol has no code for it.
+pub(crate) const JOIN_OF_REVOKED_KEY: &str =
+    "this key was revoked; only an admin's `starling grant` readmits it";
+
 /// A node's status.
 #[derive(Clone, Debug)]
 pub struct Status {
@@ -67,6 +71,13 @@ pub struct SpaceReport {
     /// Documents with more objects than advised, and their object counts. Covers only documents that the replica has
     /// built.
     pub large: BTreeMap<DocumentName, usize>,
+}
+
+impl SpaceReport {
+    /// Returns true if the join was refused because this key was revoked, so that no ticket can admit it.
+    pub fn needs_grant(&self) -> bool {
+        self.join_refused.as_deref() == Some(JOIN_OF_REVOKED_KEY)
+    }
 }
 
 /// The status of one member, as this node sees it.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::backoff::Backoff;
 use crate::id::DocumentName;
-use crate::replica::interface::effect::Note;
+use crate::replica::interface::output::Note;
 use crate::replica::state::step::Step;
 use crate::store::StoreError;
 use crate::time::Moment;

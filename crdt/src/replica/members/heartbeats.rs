@@ -15,9 +15,8 @@ use crate::id::{AuthorKey, SpaceId};
 use crate::identity::Identity;
 use crate::planted::is_planted;
 use crate::presence::{Departure, Facts, Reason, StateChange, VerifiedBeacon};
-use crate::replica::interface::effect::{Counted, Effect};
-use crate::replica::interface::event::Action;
 use crate::replica::interface::options::Options;
+use crate::replica::interface::output::{Counted, Output};
 use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
 use crate::replica::sync::notices::Outbox;
@@ -116,11 +115,7 @@ impl Membership<'_> {
         let payload = Frame::Beacon(beacon.to_bytes().into()).seal(space.key.current());
         let except =
             space.leaves.own_withheld_from(step.now.monotonic, &beacon, space.presence.member_count());
-        if except.is_empty() {
-            step.publish(Routing::URGENT, space.topic, payload);
-        } else {
-            step.actions.push(Action::Publish { topic: space.topic, payload, except });
-        }
+        step.outputs.push(Output::Publish { topic: space.topic, payload, routing: Routing::URGENT, except });
     }
 
     fn facts(&self, space: SpaceId, commit: u64) -> Option<Facts> {
@@ -296,7 +291,7 @@ impl Membership<'_> {
             {
                 space_state.views.check_soon(now, self.rng);
             }
-            step.effects.push(Effect::MemberChanged { space, change });
+            step.outputs.push(Output::MemberChanged { space, change });
         }
     }
 }

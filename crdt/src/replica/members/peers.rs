@@ -22,8 +22,7 @@ use crate::gossip::Refused;
 use crate::id::{AuthorKey, SpaceId};
 use crate::limits::ADDRESSES_MAX;
 use crate::presence::{Reason, Sighting, State};
-use crate::replica::interface::effect::{Counted, Effect, Refusal, Reply, Verdict};
-use crate::replica::interface::event::Action;
+use crate::replica::interface::output::{Counted, Output, Refusal, Reply, Verdict};
 use crate::replica::state::space::Space;
 use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
@@ -54,7 +53,7 @@ pub(crate) struct Peers {
     members_changed: bool,
     /// The same for single keys. A step's inputs bound it.
     changed: BTreeSet<(SpaceId, AuthorKey)>,
-    /// The shell handles [`Action::Member`].
+    /// The shell handles [`Output::Member`].
     reports_single_members: bool,
     writes: WriteSchedule,
 }
@@ -198,7 +197,7 @@ impl Peers {
         for (id, key) in changed.iter().copied() {
             self.want(step.now.monotonic, spaces, key);
             if let Some(space) = spaces.get(&id).filter(|_| self.reports_single_members) {
-                step.actions.push(Action::Member {
+                step.outputs.push(Output::Member {
                     topic: space.topic,
                     key,
                     name: space.charter.member(key).and_then(|member| member.name),
@@ -248,10 +247,10 @@ impl Peers {
     }
 
     fn list_members(&self, step: &mut Step<'_>, spaces: &Spaces) {
-        step.actions.push(Action::Members(self.connect.wanted().chain(self.connect.gone()).collect()));
+        step.outputs.push(Output::Members(self.connect.wanted().chain(self.connect.gone()).collect()));
         let members = |space: &Space| space.presence.all_members().map(|(member, _)| member).collect();
-        step.actions
-            .push(Action::TopicMembers(spaces.values().map(|space| (space.topic, members(space))).collect()));
+        step.outputs
+            .push(Output::TopicMembers(spaces.values().map(|space| (space.topic, members(space))).collect()));
     }
 
     /// Updates one member in the connection policy. A member that is away in every shared space may be behind a
@@ -285,21 +284,21 @@ impl Peers {
         });
         let blocked: Vec<AuthorKey> = self.connect.blocked().map(|(peer, _)| peer).collect();
         for action in self.connect.tick(now, rng) {
-            step.effects.push(match action {
-                ConnectAction::Dial { target, peer, addresses } => Effect::Dial { target, peer, addresses },
+            step.outputs.push(match action {
+                ConnectAction::Dial { target, peer, addresses } => Output::Dial { target, peer, addresses },
                 ConnectAction::Disconnect { peer, reason } => {
-                    Effect::Disconnect { peer, reason: reason.code() }
+                    Output::Disconnect { peer, reason: reason.code() }
                 }
             });
         }
         // Lift expired blocks in the network layer too.
         let over = blocked.into_iter().filter(|peer| !self.connect.is_blocked(now, *peer));
-        step.effects.extend(over.map(Effect::Unblock));
+        step.outputs.extend(over.map(Output::Unblock));
     }
 
     pub(crate) fn unblock(&mut self, step: &mut Step<'_>, peer: AuthorKey) {
         if self.connect.unblock(step.now.monotonic, peer) {
-            step.effects.push(Effect::Unblock(peer));
+            step.outputs.push(Output::Unblock(peer));
             self.store_peer(step, peer);
         }
     }
@@ -333,7 +332,7 @@ impl Peers {
             BlockError::TooMany => Refusal::TooMany { what: "blocked peers" },
             BlockError::Own => Refusal::ThisNode,
         })?;
-        step.effects.push(Effect::Block(peer));
+        step.outputs.push(Output::Block(peer));
         self.store_peer(step, peer);
         Ok(Reply::Done)
     }
@@ -346,13 +345,13 @@ impl Peers {
         offence: Offence,
         code: &'static str,
     ) {
-        step.effects.push(Effect::Offence { peer, offence, code });
+        step.outputs.push(Output::Offence { peer, offence, code });
         match self.budget.offend(step.now.monotonic, peer, offence) {
             OffenceAction::Ignore => {}
-            OffenceAction::Disconnect => step.effects.push(Effect::Disconnect { peer, reason: code }),
+            OffenceAction::Disconnect => step.outputs.push(Output::Disconnect { peer, reason: code }),
             OffenceAction::Block(time) => {
                 // Disconnect even if the block list is full.
-                step.effects.push(Effect::Disconnect { peer, reason: code });
+                step.outputs.push(Output::Disconnect { peer, reason: code });
                 self.block(step, peer, Some(time)).ok();
             }
         }

@@ -17,7 +17,7 @@ use crate::incarnation::VerifiedIncarnation;
 use crate::planted::is_planted;
 use crate::replica::documents::arrival::{Arrival, DeltaOutcome};
 use crate::replica::documents::writer::DocumentWriter;
-use crate::replica::interface::effect::{Counted, Refusal, store_error};
+use crate::replica::interface::output::{Counted, Refusal, store_error};
 use crate::replica::state::space::{OwnIncarnation, Space};
 use crate::replica::state::step::Step;
 use crate::retention::Deleted;

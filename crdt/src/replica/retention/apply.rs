@@ -17,7 +17,7 @@ use crate::id::{Actor, DocumentName};
 use crate::planted::is_planted;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::writer::DocumentWriter;
-use crate::replica::interface::effect::Refusal;
+use crate::replica::interface::output::Refusal;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::{Step, Touch};
 use crate::retention::{DocumentPrune, Plan, Rules, check_rewrite};

@@ -12,7 +12,7 @@ use crate::document::Annotation;
 use crate::history::Source;
 use crate::id::{Actor, AuthorKey, DocumentName};
 use crate::replica::documents::writer::DocumentWriter;
-use crate::replica::interface::effect::Refusal;
+use crate::replica::interface::output::Refusal;
 use crate::replica::state::step::Step;
 use crate::retention::Deleted;
 use crate::store::retention::Kind;

@@ -19,7 +19,7 @@ use crate::history::Source;
 use crate::id::{AuthorKey, ChangeHash, DocumentName};
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::writer::DocumentWriter;
-use crate::replica::interface::effect::{Refusal, store_error};
+use crate::replica::interface::output::{Refusal, store_error};
 use crate::replica::maintenance::background::RetryTimer;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;

@@ -10,8 +10,7 @@ use super::overdue::Overdue;
 use crate::charter::Charter;
 use crate::history::Source;
 use crate::id::{AuthorKey, ChangeHash, DocumentName};
-use crate::replica::interface::cause::RefusalCause;
-use crate::replica::interface::effect::{Refusal, Written};
+use crate::replica::interface::output::{Refusal, Written};
 use crate::replica::state::step::Step;
 use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, StoreRead};
@@ -28,11 +27,11 @@ impl Retention {
         &self,
         name: Option<&DocumentName>,
         is_in_scope: impl Fn(&Overdue) -> bool,
-    ) -> Option<RefusalCause> {
+    ) -> Option<Refusal> {
         let mut edits = self.overdue_edits(name).filter(|edit| is_in_scope(edit)).peekable();
         edits.peek()?;
         let is_held = self.overdue.readmission.wakeup().is_none() && edits.any(|edit| !edit.is_automatic);
-        Some(if is_held { RefusalCause::OverdueHeld } else { RefusalCause::OverduePending })
+        Some(if is_held { Refusal::OverdueHeld } else { Refusal::OverduePending })
     }
 
     /// Handles a request ID whose write was made earlier. If that is overdue, the caller's wait must cover it. Fails if
@@ -50,7 +49,7 @@ impl Retention {
             written.heads.first().copied().filter(|_| written.changed && written.heads.len() == 1);
         if let Some(change) = change.take_if(|change| !self.overdue.contains(name, change)) {
             if self.is_discarded(index, charter, &step.transaction, own, name, change)? {
-                return Err(RefusalCause::OverdueGivenUp.into());
+                return Err(Refusal::OverdueGivenUp);
             } else if self.is_rewritten(index, &step.transaction, name, change)? {
                 return Ok(());
             }

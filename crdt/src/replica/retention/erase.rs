@@ -20,9 +20,7 @@ use crate::history::{ItemKey, Items, Source};
 use crate::id::{AuthorKey, DocumentName, StatementId};
 use crate::planted::is_planted;
 use crate::replica::documents::writer::DocumentWriter;
-use crate::replica::interface::cause::RefusalCause;
-use crate::replica::interface::effect::Refusal;
-use crate::replica::interface::effect::store_error;
+use crate::replica::interface::output::{Refusal, store_error};
 use crate::replica::maintenance::background::run_page;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
@@ -153,7 +151,7 @@ impl Retention {
             }
             _ => false,
         };
-        if plan.iter().any(is_outdated) { Err(RefusalCause::OutdatedErasure.into()) } else { Ok(()) }
+        if plan.iter().any(is_outdated) { Err(Refusal::OutdatedErasure) } else { Ok(()) }
     }
 
     /// Returns true if an erased document has changes, but none by the actors that a frontier lists for it.

@@ -17,7 +17,7 @@ use crate::id::{AuthorKey, DocumentName};
 use crate::planted::is_planted;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::writer::DocumentWriter;
-use crate::replica::interface::effect::store_error;
+use crate::replica::interface::output::store_error;
 use crate::replica::maintenance::background::{RetryTimer, run_page};
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;

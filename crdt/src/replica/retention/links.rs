@@ -20,7 +20,7 @@ use crate::exchange::{Response, Signed};
 use crate::history::ItemKey;
 use crate::id::{AuthorKey, SpaceId, StatementId};
 use crate::planted::is_planted;
-use crate::replica::interface::effect::Counted;
+use crate::replica::interface::output::Counted;
 use crate::replica::state::step::Step;
 use crate::replica::sync::server::chunk::CHUNK_BYTES;
 use crate::replica::sync::sessions::Task;

@@ -21,7 +21,7 @@ use crate::history::Source;
 use crate::id::{AuthorKey, ChangeHash, DocumentName};
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::writer::DocumentWriter;
-use crate::replica::interface::effect::Refusal;
+use crate::replica::interface::output::Refusal;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::retention::Deleted;

@@ -29,7 +29,7 @@ use crate::identity::Identity;
 use crate::presence::Presence;
 use crate::presence::ShortKey;
 use crate::replica::documents::writer::DocumentWriter;
-use crate::replica::interface::effect::Note;
+use crate::replica::interface::output::Note;
 use crate::replica::maintenance::background::RetryTimer;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;

@@ -1,4 +1,4 @@
-//! The working state of one step: its transaction, pending changes and effects.
+//! The working state of one step: its transaction, pending changes and outputs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,9 +7,8 @@ use crate::document::LocalChange;
 use crate::gossip::router::Routing;
 use crate::id::{Actor, AuthorKey, DocumentName, SpaceId, Topic};
 use crate::limits::{DELTA_BYTES_MAX, DELTA_CHANGES_MAX};
-use crate::replica::interface::effect::{Counted, Effect, Note, Refusal, Reply};
-use crate::replica::interface::event::Action;
 use crate::replica::interface::input::RequestTicket;
+use crate::replica::interface::output::{Counted, Note, Output, Refusal, Reply};
 use crate::replica::retention::OverdueEvents;
 use crate::store::tables::Transaction;
 use crate::store::{StoreError, StoreRead};
@@ -22,9 +21,7 @@ pub(crate) struct Step<'s> {
     /// The number this step's commit will have.
     pub(crate) commit: u64,
     pub(crate) transaction: Transaction<'s>,
-    pub(crate) effects: Vec<Effect>,
-    /// Released before the effects, and dropped if the commit fails.
-    pub(crate) actions: Vec<Action>,
+    pub(crate) outputs: Vec<Output>,
     /// Documents whose record must be rewritten.
     pub(crate) touched: BTreeMap<(SpaceId, DocumentName), Touch>,
     /// Unsigned local changes. Each document's changes become one delta at the end of the step.
@@ -86,8 +83,7 @@ impl<'s> Step<'s> {
             now,
             commit,
             transaction: Transaction::new(store),
-            effects: Vec::new(),
-            actions: Vec::new(),
+            outputs: Vec::new(),
             touched: BTreeMap::new(),
             unsigned: BTreeMap::new(),
             unreviewed: BTreeSet::new(),
@@ -110,41 +106,32 @@ impl<'s> Step<'s> {
     pub(crate) fn drop_transient_removals(&mut self) {
         let mut removals = BTreeMap::new();
         let mut transient = BTreeSet::new();
-        for (at, effect) in self.effects.iter().enumerate() {
-            let Effect::Changed(change) = effect else { continue };
+        for (at, output) in self.outputs.iter().enumerate() {
+            let Output::Changed(change) = output else { continue };
             let document = (change.space, &change.document);
             transient.extend(removals.remove(&document));
             removals.extend(change.heads.is_empty().then_some((document, at)));
         }
         let mut positions = 0..;
-        self.effects.retain(|_| positions.next().is_none_or(|at| !transient.contains(&at)));
+        self.outputs.retain(|_| positions.next().is_none_or(|at| !transient.contains(&at)));
     }
 
     pub(crate) fn reply(&mut self, ticket: RequestTicket, reply: Result<Reply, Refusal>) {
-        self.effects.push(Effect::Reply { ticket, reply });
-    }
-
-    /// Replies to a request that failed to start. One that started gets its reply in a later step.
-    pub(crate) fn reply_if_refused(&mut self, ticket: RequestTicket, started: Result<(), Refusal>) {
-        if let Err(refusal) = started {
-            self.reply(ticket, Err(refusal));
-        }
+        self.outputs.push(Output::Reply { ticket, reply });
     }
 
     pub(crate) fn count(&mut self, what: Counted, by: u64) {
         if by > 0 {
-            self.effects.push(Effect::Count { what, by });
+            self.outputs.push(Output::Count { what, by });
         }
     }
 
-    /// Publishes a payload other than changes.
     pub(crate) fn publish(&mut self, routing: Routing, topic: Topic, payload: Vec<u8>) {
-        self.actions.push(Action::Route(payload.clone(), routing));
-        self.effects.push(Effect::Publish { topic, payload });
+        self.outputs.push(Output::Publish { topic, payload, routing, except: Vec::new() });
     }
 
     pub(crate) fn note(&mut self, note: Note) {
-        self.effects.push(Effect::Note(note));
+        self.outputs.push(Output::Note(note));
     }
 
     /// Runs one independent part of the step. A store error is reported and does not stop the other parts.

@@ -23,9 +23,8 @@ use crate::id::{AuthorKey, DocumentName, Position, SpaceId};
 use crate::limits::{COMPARED_ITEMS_MAX, COMPARISONS_MAX};
 use crate::presence::{Reason, State};
 use crate::replica::interface::comparison::{Compared, Comparison, Held, Unasked};
-use crate::replica::interface::effect::{Refusal, Reply};
-use crate::replica::interface::event::Action;
 use crate::replica::interface::input::RequestTicket;
+use crate::replica::interface::output::{Output, Refusal, Reply};
 use crate::replica::members::peers::Peers;
 use crate::replica::state::step::Step;
 use crate::store::StoreError;
@@ -277,7 +276,7 @@ impl Comparing {
         }
         if self.ask_at.is_none_or(|at| at <= now) {
             self.ask_at = Some(now + REDIAL_INTERVAL);
-            step.actions.push(Action::Reach { peer, addresses: context.peers.policy().routes(peer) });
+            step.outputs.push(Output::Reach { peer, addresses: context.peers.policy().routes(peer) });
         }
         true
     }

@@ -22,7 +22,7 @@ use crate::gossip::Screener;
 use crate::history::{ItemKey, Items};
 use crate::id::{AuthorKey, Position, StatementId};
 use crate::limits::{COMPARED_ITEMS_MAX, STATEMENT_TIPS_TOLD_MAX};
-use crate::replica::interface::effect::{Counted, Effect, Note};
+use crate::replica::interface::output::{Counted, Note, Output};
 use crate::replica::members::peers::Peers;
 use crate::replica::state::space::Space;
 use crate::replica::state::spaces::Spaces;
@@ -149,7 +149,7 @@ impl Server {
     pub(crate) fn tick(&mut self, step: &mut Step<'_>, spaces: &Spaces, peers: &mut Peers) {
         let Some(fetch) = self.fetches.take() else { return };
         let response = self.fetch(step, spaces, peers, &fetch).unwrap_or_else(busy);
-        step.effects.push(Effect::Answer { peer: fetch.peer, id: fetch.id, body: encode_message(&response) });
+        step.outputs.push(Output::Answer { peer: fetch.peer, id: fetch.id, body: encode_message(&response) });
     }
 
     fn fetch(

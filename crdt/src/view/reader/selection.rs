@@ -70,8 +70,6 @@ impl ChangeFilter {
 
 impl Reader {
     /// The documents with an overdue edit that matches a filter by unit, or by this node's key `own`.
-    /// The compatibility guarantees do not cover it.
-    #[doc(hidden)]
     pub fn matching_overdue(
         &self,
         space: SpaceId,

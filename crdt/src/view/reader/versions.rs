@@ -114,8 +114,6 @@ impl Reader {
     }
 
     /// Returns true if the headers of its changes show that the document's version at a time is the current one.
-    /// The compatibility guarantees do not cover it.
-    #[doc(hidden)]
     pub fn is_unchanged_after(
         &self,
         space: SpaceId,
@@ -129,8 +127,6 @@ impl Reader {
     }
 
     /// Visits the shown changes that `version` lacks in causal order, each with true if it is concurrent with that.
-    /// The compatibility guarantees do not cover it.
-    #[doc(hidden)]
     pub fn each_change_after(
         &self,
         space: SpaceId,

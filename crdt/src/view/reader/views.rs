@@ -75,7 +75,7 @@ impl Reader {
         }
     }
 
-    /// The snapshots that reads have taken since the last call, for [`crate::replica::Event::Snapshot`].
+    /// The snapshots that reads have taken since the last call, for [`crate::replica::Input::Snapshot`].
     pub fn take_snapshots(&self) -> Vec<SnapshotOffer> {
         std::mem::take(&mut lock(&self.offers))
     }

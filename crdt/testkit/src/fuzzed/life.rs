@@ -16,7 +16,7 @@ use starling_crdt::exchange::{Response, decode_message};
 use starling_crdt::gossip::ScreenedFrame;
 use starling_crdt::id::{AuthorKey, ChangeHash, DocumentName, SpaceId, StatementId, StoreId};
 use starling_crdt::identity::{Identity, remembering};
-use starling_crdt::replica::{Effect, Event, Input, Options, Replica, Reply, Written};
+use starling_crdt::replica::{Input, Options, Output, Replica, Reply, WriteOutcome, Written};
 use starling_crdt::seal::EpochKey;
 use starling_crdt::store::tables::{FORKED, NOT_REISSUED, QuarantineRecord, REISSUED, record};
 use starling_crdt::store::{KeyRange, MemoryStore, Store, StoreRead, Table, WriteBatch};
@@ -146,7 +146,7 @@ impl<'b> Life<'b> {
     fn step(&mut self) {
         self.now += 1_000;
         let inputs = std::mem::take(&mut self.inputs);
-        let effects = self.replica.step(now(self.now), inputs).expect("its rows can be read");
+        let effects = self.replica.advance(now(self.now), inputs).expect("its rows can be read");
         effects.into_iter().for_each(|effect| self.effect(effect));
         self.steps += 1;
         if self.steps.is_multiple_of(STEPS_PER_CHECK) {
@@ -154,23 +154,26 @@ impl<'b> Life<'b> {
         }
     }
 
-    fn effect(&mut self, effect: Effect) {
+    fn effect(&mut self, effect: Output) {
         match effect {
-            Effect::Ask { id, body, .. } => {
+            Output::Ask { id, body, .. } => {
                 decode_request(&self.replica, self.rogue.key(), id, &body);
                 self.asked.push(id);
             }
-            Effect::Answer { body, .. } => {
+            Output::Answer { body, .. } => {
                 decode_message::<Response>(&body).expect("a replica's answer is readable");
             }
-            Effect::Publish { topic, payload } => {
+            Output::Publish { topic, payload, .. } => {
                 let (_, frame) = self.replica.screener().screen_gossip(topic, &payload);
                 assert!(!matches!(frame, ScreenedFrame::Refused(_)), "its own gossip is refused: {frame:?}");
                 self.payloads.push(payload);
             }
-            Effect::Reply { ticket, reply } => {
+            Output::Reply { ticket, reply } => {
                 let document = self.writing.remove(&ticket.0);
-                if let (Some(document), Ok(Reply::Written(Written { heads, .. }))) = (document, reply)
+                if let (
+                    Some(document),
+                    Ok(Reply::Written(WriteOutcome { written: Written { heads, .. }, .. })),
+                ) = (document, reply)
                     && !heads.is_empty()
                 {
                     self.promised.push((document, heads));
@@ -236,12 +239,9 @@ impl<'b> Life<'b> {
 }
 
 /// Decodes a replica's request or notice.
-fn decode_request<S: Store>(receiver: &Replica<S>, peer: AuthorKey, id: u64, body: &[u8]) -> Event {
-    let event = Event::asked(&receiver.screener(), peer, id, body);
-    assert!(
-        !matches!(event, Event::Input(Input::Asked { request: Err(_), .. })),
-        "a replica's question is unreadable"
-    );
+fn decode_request<S: Store>(receiver: &Replica<S>, peer: AuthorKey, id: u64, body: &[u8]) -> Input {
+    let event = Input::asked(&receiver.screener(), peer, id, body);
+    assert!(!matches!(event, Input::Asked { request: Err(_), .. }), "a replica's question is unreadable");
     event
 }
 

@@ -6,8 +6,7 @@ use starling_crdt::admin::{Erased, Plan, PlanError, Planner, Removal};
 use starling_crdt::charter::RetentionPolicy;
 use starling_crdt::charter::{Charter, Grant, Role};
 use starling_crdt::id::{DocumentName, SpaceId};
-use starling_crdt::replica::RetentionStatus;
-use starling_crdt::replica::{Command, Recovery};
+use starling_crdt::replica::{LocalRequest, Recovery, Reply, RetentionStatus};
 use starling_crdt::view::KeptOut;
 
 use super::Mesh;
@@ -32,7 +31,7 @@ impl Mesh {
             node.key,
             self.clock().wall,
         )?)?;
-        self.command(index, space, Command::Issue(plan.drafts.clone())).unwrap();
+        self.request(index, LocalRequest::Issue { space, drafts: plan.drafts.clone() }).unwrap();
         Ok(plan)
     }
 
@@ -48,13 +47,17 @@ impl Mesh {
     }
 
     pub fn recovery(&mut self, index: usize, space: SpaceId) -> Recovery {
-        self.command(index, space, Command::Recovery).unwrap();
-        self.nodes[index].recovery.clone()
+        match self.request(index, LocalRequest::Recovery { space }) {
+            Ok(Reply::Recovery(_, report)) => *report,
+            other => panic!("{other:?}"),
+        }
     }
 
     pub fn retention(&mut self, index: usize, space: SpaceId) -> RetentionStatus {
-        self.command(index, space, Command::Retention).unwrap();
-        self.nodes[index].retention.clone()
+        match self.request(index, LocalRequest::Retention { space }) {
+            Ok(Reply::Retention(_, report)) => *report,
+            other => panic!("{other:?}"),
+        }
     }
 
     /// Sets a retention and a grace period in seconds, as node 0.
@@ -83,7 +86,7 @@ impl Mesh {
             let hidden = |mesh: &Self| mesh.nodes[index].reader.hidden(space, &name, |_| true).unwrap();
             let before = hidden(self);
             let changes = before.iter().map(|hidden| hidden.change).collect();
-            self.command(index, space, Command::ReadmitAll { document: name.clone(), changes }).unwrap();
+            self.request(index, LocalRequest::ReadmitAll { space, document: name.clone(), changes }).unwrap();
             match before.len() - hidden(self).len() {
                 0 => after = Some(name),
                 count => restored += count,
@@ -97,7 +100,7 @@ impl Mesh {
         let document = name.parse().unwrap();
         let hidden = self.nodes[index].reader.hidden(space, &document, |_| true).unwrap();
         let changes = hidden.iter().map(|hidden| hidden.change).collect();
-        self.command(index, space, Command::ReadmitForced { document, changes }).unwrap();
+        self.request(index, LocalRequest::ReadmitForced { space, document, changes }).unwrap();
     }
 
     pub fn quarantined(&self, index: usize, space: SpaceId, name: &str) -> Vec<KeptOut> {

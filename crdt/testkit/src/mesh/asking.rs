@@ -5,14 +5,14 @@ use std::time::Duration;
 use starling_crdt::address::Address;
 use starling_crdt::charter::{Label, Role, Ticket};
 use starling_crdt::codec;
-use starling_crdt::document::{Annotation, Edit, Json, Pointer};
+use starling_crdt::document::{Edit, Json, Pointer};
 use starling_crdt::exchange::Request;
 use starling_crdt::gossip::Frame;
 use starling_crdt::id::{AuthorKey, DocumentName, SpaceId, Topic};
 use starling_crdt::identity::Identity;
 use starling_crdt::replica::{
-    Command, Condition, Event, Input, LocalRequest, MessageToken, Refusal, Reply, RequestTicket, Write,
-    Written,
+    Condition, Input, LocalRequest, MessageToken, Refusal, Reply, RequestTicket, Write, WriteOptions,
+    WriteOutcome, WriteRequest, Written,
 };
 use starling_crdt::seal::{self, EpochKey};
 
@@ -22,14 +22,14 @@ impl Mesh {
     /// Steps a node with one input and returns its effects.
     pub fn give(&mut self, index: usize, input: Input) -> Vec<String> {
         let before = self.nodes[index].effects.len();
-        self.nodes[index].inbox.push(input.into());
+        self.nodes[index].inbox.push(input);
         self.step(index);
         self.nodes[index].effects[before..].to_vec()
     }
 
     /// Puts an input into a node's inbox for its next step.
     pub fn send_now(&mut self, index: usize, input: Input) {
-        self.nodes[index].inbox.push(input.into());
+        self.nodes[index].inbox.push(input);
     }
 
     /// Delivers a peer's request to a node, validated as in the shell.
@@ -68,7 +68,7 @@ impl Mesh {
             let (space, frame) = self.nodes[to].replica.screener().screen_gossip(*topic, payload);
             self.sequence += 1;
             let token = MessageToken(self.sequence);
-            self.nodes[to].inbox.push(Input::Gossip { from, token, space, frame }.into());
+            self.nodes[to].inbox.push(Input::Gossip { from, token, space, frame });
         }
         self.step(to);
     }
@@ -90,23 +90,14 @@ impl Mesh {
 
     /// Sends a request to a node and returns its reply, in one step.
     pub fn request(&mut self, index: usize, request: LocalRequest) -> Result<Reply, Refusal> {
-        self.tickets += 1;
-        let ticket = self.tickets;
-        self.nodes[index].inbox.push(Input::Local { ticket: RequestTicket(ticket), request }.into());
-        self.step(index);
+        let ticket = self.start_request(index, request);
         self.nodes[index].replies.remove(&ticket).expect("answered in the same step")
     }
 
-    /// Gives a node a command and returns its reply, in one step.
-    pub fn command(&mut self, index: usize, space: SpaceId, command: Command) -> Result<Reply, Refusal> {
-        let ticket = self.start_command(index, space, command);
-        self.nodes[index].replies.remove(&ticket).expect("answered in the same step")
-    }
-
-    /// Gives a node a command, and returns the ticket of its reply.
-    pub fn start_command(&mut self, index: usize, space: SpaceId, command: Command) -> u64 {
+    /// Steps a node with a request, and returns the ticket of its reply.
+    pub fn start_request(&mut self, index: usize, request: LocalRequest) -> u64 {
         self.tickets += 1;
-        self.nodes[index].inbox.push(Event::Command { ticket: RequestTicket(self.tickets), space, command });
+        self.nodes[index].inbox.push(Input::Local { ticket: RequestTicket(self.tickets), request });
         self.step(index);
         self.tickets
     }
@@ -117,7 +108,7 @@ impl Mesh {
         for request in requests {
             self.tickets += 1;
             let ticket = RequestTicket(self.tickets);
-            self.nodes[index].inbox.push(Input::Local { ticket, request }.into());
+            self.nodes[index].inbox.push(Input::Local { ticket, request });
         }
         self.step(index);
         let replies = &mut self.nodes[index].replies;
@@ -131,10 +122,7 @@ impl Mesh {
         request: LocalRequest,
         time: Duration,
     ) -> Result<Reply, Refusal> {
-        self.tickets += 1;
-        let ticket = self.tickets;
-        self.nodes[index].inbox.push(Input::Local { ticket: RequestTicket(ticket), request }.into());
-        self.step(index);
+        let ticket = self.start_request(index, request);
         self.run(time);
         self.nodes[index].replies.remove(&ticket).expect("answered in time")
     }
@@ -168,7 +156,8 @@ impl Mesh {
         let ticket = self.invite(0, space, Role::Writer);
         self.connect_all();
         for index in 1..self.nodes.len() {
-            self.request(index, LocalRequest::Join { ticket: Box::new(ticket.clone()) }).unwrap();
+            self.request(index, LocalRequest::Join { ticket: Box::new(ticket.clone()), awaited: None })
+                .unwrap();
         }
         self.run(Duration::from_secs(10));
         space
@@ -181,35 +170,33 @@ impl Mesh {
         name: &str,
         edit: Edit,
     ) -> Result<Written, Refusal> {
-        let write = Write {
-            space,
-            document: DocumentName::new(name).unwrap(),
-            edit,
-            condition: Condition::default(),
-            request_id: None,
-        };
-        match self.request(index, LocalRequest::Write(Box::new(write)))? {
-            Reply::Written(written) => Ok(written),
-            other => panic!("{other:?}"),
-        }
+        self.write_annotated(index, (space, name), (edit, WriteOptions::default()), None)
     }
 
-    /// Like [`Self::write`], with an annotation and an optional request ID.
+    /// Like [`Self::write`], with options or an annotation, and an optional request ID.
     pub fn write_annotated(
         &mut self,
         index: usize,
-        (space, name): (SpaceId, &str),
-        (edit, annotation): (Edit, Annotation),
+        place: (SpaceId, &str),
+        edit: (Edit, impl Into<WriteOptions>),
         request_id: Option<&str>,
     ) -> Result<Written, Refusal> {
+        Ok(self.write_outcome(index, place, edit, request_id)?.written)
+    }
+
+    /// Like [`Self::write_annotated`], and returns the whole reply.
+    pub fn write_outcome(
+        &mut self,
+        index: usize,
+        (space, name): (SpaceId, &str),
+        (edit, options): (Edit, impl Into<WriteOptions>),
+        request_id: Option<&str>,
+    ) -> Result<WriteOutcome, Refusal> {
         let document = DocumentName::new(name).unwrap();
         let request_id = request_id.map(str::to_owned);
-        let write = Box::new(Write { space, document, edit, condition: Condition::default(), request_id });
-        self.tickets += 1;
-        self.nodes[index].inbox.push(Event::Write { ticket: RequestTicket(self.tickets), write, annotation });
-        self.step(index);
-        match self.nodes[index].replies.remove(&self.tickets).expect("answered in the same step")? {
-            Reply::Written(written) => Ok(written),
+        let write = Write { space, document, edit, condition: Condition::default(), request_id };
+        match self.request(index, WriteRequest::single(write, options.into()).into())? {
+            Reply::Written(outcome) => Ok(outcome),
             other => panic!("{other:?}"),
         }
     }

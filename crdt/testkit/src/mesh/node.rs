@@ -4,12 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use starling_crdt::charter::{Label, VerifiedStatement};
 use starling_crdt::feature::VERSION;
-use starling_crdt::id::{AuthorKey, ChangeHash, SpaceId, StatementId, StoreId, Topic};
+use starling_crdt::id::{AuthorKey, SpaceId, StatementId, StoreId, Topic};
 use starling_crdt::identity::Identity;
-use starling_crdt::internal::{CopyState, Shortfall};
-use starling_crdt::replica::{
-    AwaitedSync, Effect, Event, Options, Recovery, Refusal, Replica, Reply, RetentionStatus,
-};
+use starling_crdt::internal::CopyState;
+use starling_crdt::replica::{AwaitedSync, Input, Options, Output, Refusal, Replica, Reply};
 use starling_crdt::seal::EpochKey;
 use starling_crdt::store::tables::{SpaceIndex, walk_prefix};
 use starling_crdt::store::{KeyRange, MemoryStore, Store, StoreRead, Table, WriteBatch};
@@ -34,20 +32,15 @@ pub struct Node {
     pub sync_failures: BTreeMap<AuthorKey, u32>,
     /// Number of times that it asked for another transport.
     pub reroutes: usize,
-    /// The latest base that it returned for a put.
-    pub next_base: Option<Vec<ChangeHash>>,
-    pub(super) recovery: Recovery,
-    pub(super) retention: RetentionStatus,
     /// The last state that it reported for a copy, and the result of each check by ticket.
     pub copy: Option<CopyState>,
     /// True if its last report said that a join is unfinished.
     pub is_joining: bool,
-    pub checked: BTreeMap<u64, Result<(), Shortfall>>,
     pub key: AuthorKey,
     pub(super) store: Failing,
     pub(super) seed: u8,
     pub(super) starts: u8,
-    pub(super) inbox: Vec<Event>,
+    pub(super) inbox: Vec<Input>,
 }
 
 /// Counts of the requests and responses that a node sent.
@@ -110,10 +103,10 @@ impl Node {
         let key = identity.key();
         let replica = Replica::open(store.clone(), identity, options, random, nonces, now(at)).unwrap();
         let topics = replica
-            .standing_effects()
+            .standing_outputs()
             .into_iter()
             .filter_map(|effect| match effect {
-                Effect::Subscribe(topic) => Some(topic),
+                Output::Subscribe(topic) => Some(topic),
                 _ => None,
             })
             .collect();
@@ -129,12 +122,8 @@ impl Node {
             synced: BTreeSet::new(),
             sync_failures: BTreeMap::new(),
             reroutes: 0,
-            next_base: None,
             copy: None,
             is_joining: false,
-            checked: BTreeMap::new(),
-            recovery: Recovery::default(),
-            retention: RetentionStatus::default(),
             key,
             store,
             seed,
@@ -192,9 +181,7 @@ impl Mesh {
 
     /// Makes the keepers prune without asking each other, as before release 0.6.0, until they restart.
     pub fn use_old_keepers(&mut self) {
-        self.nodes
-            .iter_mut()
-            .for_each(|node| starling_crdt::internal::prune_without_other_keepers(&mut node.replica));
+        self.nodes.iter_mut().for_each(|node| node.replica.prune_without_other_keepers());
     }
 
     /// Restarts a node on a backup of its store.

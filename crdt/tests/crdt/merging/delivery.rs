@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use starling_crdt::internal::{OwnWrites, Subject, WaitRequest};
-use starling_crdt::replica::{Command, LocalRequest, Nodes, RefusalCause, Reply};
+use starling_crdt::replica::{LocalRequest, Nodes, Refusal, Reply};
 
 use super::command;
 use super::fleet::Fleet;
@@ -22,7 +22,7 @@ fn returning(sides: [&str; 2]) -> Fleet {
 fn start(fleet: &mut Fleet, document: Option<&str>, own_writes: Option<OwnWrites>) -> u64 {
     let document = document.map(|name| name.parse().unwrap());
     let wait = WaitRequest::new(Subject::of(document, own_writes), Nodes::Count(1), TIMEOUT);
-    fleet.mesh.start_command(1, fleet.space, Command::Wait(wait))
+    fleet.mesh.start_request(1, LocalRequest::Wait { space: fleet.space, wait })
 }
 
 fn write(fleet: &mut Fleet, text: &str) -> Option<OwnWrites> {
@@ -31,21 +31,17 @@ fn write(fleet: &mut Fleet, text: &str) -> Option<OwnWrites> {
 }
 
 /// Runs the fleet up to the step that answers a wait, and no further.
-fn finish(fleet: &mut Fleet, ticket: u64) -> Result<bool, RefusalCause> {
+fn finish(fleet: &mut Fleet, ticket: u64) -> Result<bool, Refusal> {
     loop {
         match fleet.mesh.nodes[1].replies.remove(&ticket) {
             None => fleet.mesh.run_to_next_step(),
             Some(Ok(Reply::Waited(waited))) => return Ok(waited.satisfied),
-            Some(other) => return Err(other.unwrap_err().specific_cause().unwrap()),
+            Some(other) => return Err(other.unwrap_err()),
         }
     }
 }
 
-fn wait(
-    fleet: &mut Fleet,
-    document: Option<&str>,
-    own_writes: Option<OwnWrites>,
-) -> Result<bool, RefusalCause> {
+fn wait(fleet: &mut Fleet, document: Option<&str>, own_writes: Option<OwnWrites>) -> Result<bool, Refusal> {
     let ticket = start(fleet, document, own_writes);
     finish(fleet, ticket)
 }
@@ -70,11 +66,11 @@ fn a_held_edit_fails_waits_and_leaving_until_it_is_decided() {
         }
         fleet.reconnect();
         for document in [None, Some("doc")] {
-            assert_eq!(wait(&mut fleet, document, None), Err(RefusalCause::OverdueHeld), "{on_keeper}");
+            assert_eq!(wait(&mut fleet, document, None), Err(Refusal::OverdueHeld), "{on_keeper}");
         }
         let leave = LocalRequest::LeaveSpace { space: fleet.space, confirm: Some(TIMEOUT) };
         let refusal = fleet.mesh.request_later(1, leave, 2 * TIMEOUT).unwrap_err();
-        assert_eq!(refusal.specific_cause(), Some(RefusalCause::OverdueHeld));
+        assert_eq!(refusal, Refusal::OverdueHeld);
         fleet.wait(5);
         assert_eq!(fleet.mesh.recovery(0, fleet.space).overdue, [(fleet.mesh.nodes[1].key, 1)].into());
         fleet.discard(1, "doc");
@@ -90,13 +86,16 @@ fn a_confirmation_follows_its_own_write_and_ignores_older_edits() {
     fleet.reconnect();
     assert_eq!(finish(&mut fleet, sale), Ok(true));
     assert_eq!(field(&fleet, "doc", "/n"), counters("#11"));
-    assert_eq!([clash, repeat].map(|ticket| finish(&mut fleet, ticket)), [Err(RefusalCause::OverdueHeld); 2]);
+    assert_eq!(
+        [clash, repeat].map(|ticket| finish(&mut fleet, ticket)),
+        [const { Err(Refusal::OverdueHeld) }; 2]
+    );
 
     assert_eq!(wait(&mut fleet, Some("doc"), writes[0]), Ok(true), "a retry");
     let later = write(&mut fleet, "inc /n 1");
     assert_eq!([None, Some("doc")].map(|document| wait(&mut fleet, document, later)), [Ok(true); 2]);
     (0..2).for_each(|_| fleet.discard(1, "doc"));
-    assert_eq!(wait(&mut fleet, Some("doc"), writes[1]), Err(RefusalCause::OverdueGivenUp));
+    assert_eq!(wait(&mut fleet, Some("doc"), writes[1]), Err(Refusal::OverdueGivenUp));
 }
 
 #[test]
@@ -128,8 +127,8 @@ fn a_wait_fails_if_its_overdue_write_is_discarded() {
     let own = write(&mut fleet, "inc /n 1");
     fleet.postpone_overdue_edits();
     fleet.heal();
-    assert_eq!(wait(&mut fleet, None, None), Err(RefusalCause::OverduePending));
+    assert_eq!(wait(&mut fleet, None, None), Err(Refusal::OverduePending));
     let ticket = start(&mut fleet, Some("doc"), own);
     (0..2).for_each(|_| fleet.discard(1, "doc"));
-    assert_eq!(finish(&mut fleet, ticket), Err(RefusalCause::OverdueGivenUp));
+    assert_eq!(finish(&mut fleet, ticket), Err(Refusal::OverdueGivenUp));
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use starling_crdt::document::{Annotation, Document, Edit, Json};
 use starling_crdt::id::{ChangeHash, SpaceId};
 use starling_crdt::internal::{CopyState, FreshnessReport, WaitReason};
-use starling_crdt::replica::Command;
+use starling_crdt::replica::{LocalRequest, WriteOptions};
 use starling_crdt::view::ChangeFilter;
 use starling_testkit::mesh::Mesh;
 
@@ -84,8 +84,9 @@ impl Fleet {
     /// Discards the first overdue edit of a document.
     pub(super) fn discard(&mut self, node: usize, name: &str) {
         let change = self.mesh.quarantined(node, self.space, name)[0].change;
-        let discard = Command::DiscardOverdue { document: name.parse().unwrap(), change };
-        self.mesh.command(node, self.space, discard).unwrap();
+        let discard =
+            LocalRequest::DiscardOverdue { space: self.space, document: name.parse().unwrap(), change };
+        self.mesh.request(node, discard).unwrap();
     }
 
     pub(super) fn heal(&mut self) {
@@ -98,9 +99,9 @@ impl Fleet {
         node: usize,
         name: &str,
         edit: Edit,
-        annotation: Annotation,
+        options: impl Into<WriteOptions>,
     ) -> ChangeHash {
-        self.mesh.write_annotated(node, (self.space, name), (edit, annotation), None).expect(name).heads[0]
+        self.mesh.write_annotated(node, (self.space, name), (edit, options), None).expect(name).heads[0]
     }
 
     pub(super) fn run(&mut self, node: usize, name: &str, text: &str) -> ChangeHash {
@@ -151,9 +152,10 @@ impl Fleet {
         let annotation = Annotation::default().with_unit(unit).unwrap();
         let undo = document.undo(&selected.unwrap().expect("a change matches"), Some(&annotation)).unwrap();
         if undo.needs_record || undo.value != document.existing_value(None).unwrap() {
+            let options = WriteOptions::for_undo(&undo);
             let edit =
                 undo.value.map_or(Edit::Remove, |value| Edit::Put { value, base: Some(document.heads()) });
-            self.write(node, name, edit, undo.annotation);
+            self.write(node, name, edit, options);
         }
         let mut skipped = Vec::from_iter(
             undo.skipped.iter().chain(undo.kept.iter().map(|kept| &kept.pointer)).map(ToString::to_string),

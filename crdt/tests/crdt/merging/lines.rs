@@ -229,7 +229,7 @@ fn conflicts_of_lines_and_of_stored_words_outlast_a_prune() {
         assert_eq!((fleet.shown(name), fleet.document(last, name).conflicts().unwrap()), before);
         for conflict in before.1 {
             let resolve = Edit::Resolve { pointer: conflict.pointer, value: None };
-            fleet.write(last, name, resolve, Default::default());
+            fleet.write(last, name, resolve, Annotation::default());
         }
         fleet.wait_for_prune();
         assert_eq!((fleet.shown(name), fleet.document(0, name).conflicts().unwrap()), (before.0, vec![]));

@@ -2,7 +2,7 @@
 
 use starling_crdt::document::{Annotation, Json};
 use starling_crdt::internal::preview_readmission;
-use starling_crdt::replica::Command;
+use starling_crdt::replica::LocalRequest;
 use starling_crdt::view::ChangeFilter;
 use starling_testkit::draws::Draws;
 
@@ -68,7 +68,10 @@ fn a_clashing_edit_shows_both_values_and_can_be_forced_as_previewed() {
         );
         fleet
             .mesh
-            .command(1, fleet.space, Command::ReadmitForced { document, changes: plain.remaining })
+            .request(
+                1,
+                LocalRequest::ReadmitForced { space: fleet.space, document, changes: plain.remaining },
+            )
             .unwrap();
         fleet.wait(1);
         assert_eq!(
@@ -292,7 +295,10 @@ fn discarding_an_edit_lets_a_person_readmit_those_that_waited_for_it() {
     let change = fleet.mesh.quarantined(1, fleet.space, "doc")[0].change;
     fleet
         .mesh
-        .command(1, fleet.space, Command::DiscardOverdue { document: "doc".parse().unwrap(), change })
+        .request(
+            1,
+            LocalRequest::DiscardOverdue { space: fleet.space, document: "doc".parse().unwrap(), change },
+        )
         .unwrap();
     fleet.wait(10);
     assert_eq!(fleet.shown("doc"), counters(r#"{"n":#5}"#));

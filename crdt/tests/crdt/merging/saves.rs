@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use starling_crdt::document::{Annotation, Edit, EditError};
+use starling_crdt::document::{Edit, EditError};
 use starling_crdt::id::{ChangeHash, SpaceId};
-use starling_crdt::replica::{Refusal, Written};
+use starling_crdt::replica::{Refusal, WriteOptions, Written};
 use starling_crdt::verify::verify;
 use starling_testkit::mesh::Mesh;
 
@@ -28,10 +28,10 @@ impl Editor {
 
     fn put(&mut self, body: &str, request_id: Option<&str>) -> Result<Written, Refusal> {
         let edit = Edit::Put { value: json(body), base: Some(self.base.take().expect("a base")) };
-        let annotation = Annotation::default().with_next_base(&edit);
-        let written = self.mesh.write_annotated(0, (self.space, "d"), (edit, annotation), request_id);
-        self.base = self.mesh.nodes[0].next_base.take();
-        written
+        let options = WriteOptions::default().with_next_base(&edit);
+        let outcome = self.mesh.write_outcome(0, (self.space, "d"), (edit, options), request_id)?;
+        self.base = outcome.next_base;
+        Ok(outcome.written)
     }
 
     /// Puts a body, and checks that the next base has that value.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use starling_crdt::charter::Role;
 use starling_crdt::document::Json;
-use starling_crdt::replica::{LocalRequest, Nodes, RefusalCause, Reply};
+use starling_crdt::replica::{LocalRequest, Nodes, Refusal, Reply};
 use starling_crdt::view::ChangeFilter;
 use starling_testkit::mesh::Mesh;
 
@@ -37,9 +37,9 @@ fn run_all(fleet: &mut Fleet, node: usize, name: &str, commands: &str) {
     fleet.mesh.run(Duration::from_millis(5));
 }
 
-fn refusal(fleet: &mut Fleet, node: usize, text: &str) -> Option<RefusalCause> {
+fn refusal(fleet: &mut Fleet, node: usize, text: &str) -> Option<Refusal> {
     let written = fleet.mesh.write_annotated(node, (fleet.space, "d"), annotated(text), None);
-    written.err().map(|refusal| refusal.specific_cause().expect("a cause"))
+    written.err()
 }
 
 #[test]
@@ -140,10 +140,7 @@ fn a_write_cannot_win_at_a_list_position() {
     let mut fleet = Fleet::new(3);
     fleet.run(0, "d", "set /l [1]");
     for position in ["0", "-"] {
-        assert_eq!(
-            refusal(&mut fleet, 0, &format!("set /l/{position} 2 --wins")),
-            Some(RefusalCause::WinInList)
-        );
+        assert_eq!(refusal(&mut fleet, 0, &format!("set /l/{position} 2 --wins")), Some(Refusal::WinInList));
     }
     assert_eq!(fleet.shown("d"), r#"{"l":[1]}"#);
 }
@@ -162,11 +159,11 @@ fn after_a_join_and_a_wait_every_node_knows_every_version() {
                 mesh.nodes[node].replica.set_metered();
             }
             let ticket = Box::new(mesh.invite(0, space, Role::Writer));
-            mesh.request(node, LocalRequest::Join { ticket }).unwrap();
+            mesh.request(node, LocalRequest::Join { ticket, awaited: None }).unwrap();
             mesh.connect(node, 0);
         }
         let timeout = Duration::from_secs(20);
-        let wait = LocalRequest::Wait { space, document: None, nodes: Nodes::Count(3), timeout };
+        let wait = LocalRequest::wait(space, None, Nodes::Count(3), timeout);
         assert!(
             matches!(mesh.request_later(waiter, wait, timeout), Ok(Reply::Waited(waited)) if waited.satisfied)
         );

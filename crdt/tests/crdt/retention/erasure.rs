@@ -1,7 +1,7 @@
 //! Erasure, alone and together with pruning, absence and restore.
 
 use starling_crdt::admin::{Erased, Planner};
-use starling_crdt::replica::Command;
+use starling_crdt::replica::LocalRequest;
 
 use super::*;
 
@@ -196,10 +196,10 @@ fn the_node_that_revokes_the_erasing_one_writes_the_value_instead() {
         let planner = Planner::new(mesh.nodes[1].store(), &record, admin.key(), mesh.clock().wall).unwrap();
         let drafts = planner.erase(&erased, mesh.nodes[1].key).unwrap().drafts;
         let signed = Vec::from_iter(drafts.into_iter().map(|draft| draft.sign(&admin).unwrap()));
-        mesh.command(1, space, Command::Submit(signed.clone())).unwrap();
-        mesh.command(2, space, Command::Submit(signed.clone())).unwrap();
+        mesh.request(1, LocalRequest::Submit { space, statements: signed.clone() }).unwrap();
+        mesh.request(2, LocalRequest::Submit { space, statements: signed.clone() }).unwrap();
         if !revokes_first {
-            mesh.command(0, space, Command::Submit(signed)).unwrap();
+            mesh.request(0, LocalRequest::Submit { space, statements: signed }).unwrap();
         }
         wait(&mut mesh, 1);
         mesh.revoke(0, space, 1).unwrap();
@@ -230,7 +230,9 @@ fn finishing_an_erasure_without_its_latest_changes_is_reported() {
         let planner = Planner::new(mesh.nodes[1].store(), &record, admin.key(), mesh.clock().wall).unwrap();
         let drafts = planner.erase(&erased, mesh.nodes[1].key).unwrap().drafts;
         let signed = Vec::from_iter(drafts.into_iter().map(|draft| draft.sign(&admin).unwrap()));
-        (0..3).for_each(|index| _ = mesh.command(index, space, Command::Submit(signed.clone())).unwrap());
+        (0..3).for_each(|index| {
+            _ = mesh.request(index, LocalRequest::Submit { space, statements: signed.clone() }).unwrap()
+        });
         if revokes {
             mesh.revoke(0, space, 1).unwrap();
         } else {
@@ -255,7 +257,7 @@ fn finishing_an_erasure_without_its_latest_changes_is_reported() {
 #[test]
 fn an_erasure_that_was_planned_before_another_rewrote_the_document_is_refused() {
     use starling_crdt::admin::{Erased, Planner};
-    use starling_crdt::replica::{Command, Refusal};
+    use starling_crdt::replica::{LocalRequest, Refusal};
     for first in [0, 1] {
         let (mut mesh, space) = fleet(2, 2, &[]);
         mesh.grant(0, space, 1, Role::Admin);
@@ -268,8 +270,8 @@ fn an_erasure_that_was_planned_before_another_rewrote_the_document_is_refused() 
         wait(&mut mesh, 1);
         mesh.erase(first, space, "config");
         wait(&mut mesh, 5);
-        let issued = mesh.command(0, space, Command::Issue(plan.drafts));
-        assert!(matches!(issued, Err(Refusal::TooMany { .. })), "{issued:?}");
+        let issued = mesh.request(0, LocalRequest::Issue { space, drafts: plan.drafts });
+        assert!(matches!(issued, Err(Refusal::OutdatedErasure)), "{issued:?}");
         mesh.erase(0, space, "config");
         wait(&mut mesh, 5);
         mesh.assert_shown(&[0, 1], space, "config", Some(CLEAN));
@@ -390,7 +392,9 @@ fn erase_and_tell(mesh: &mut Mesh, space: SpaceId, document: &str, others: &[usi
     let signer = mesh.nodes[0].identity();
     let plan = mesh.erase(0, space, document);
     let signed = Vec::from_iter(plan.drafts.into_iter().map(|draft| draft.sign(&signer).unwrap()));
-    others.iter().for_each(|node| _ = mesh.command(*node, space, Command::Submit(signed.clone())).unwrap());
+    others.iter().for_each(|node| {
+        _ = mesh.request(*node, LocalRequest::Submit { space, statements: signed.clone() }).unwrap()
+    });
 }
 
 /// Admins 1 and 2 have `hunter2` in `config` and `second`, and are cut off from node 0.
@@ -463,7 +467,7 @@ fn a_node_that_lacks_the_last_prune_finishes_the_erasure_of_a_revoked_writer() {
     let signer = mesh.nodes[1].identity();
     let drafts = mesh.erase(1, space, "config").drafts;
     let signed = drafts.into_iter().map(|draft| draft.sign(&signer).unwrap()).collect();
-    mesh.command(0, space, Command::Submit(signed)).unwrap();
+    mesh.request(0, LocalRequest::Submit { space, statements: signed }).unwrap();
 
     mesh.revoke(0, space, 1).unwrap();
     wait(&mut mesh, 120);
@@ -583,7 +587,7 @@ fn an_edit_stays_listed_if_two_erasures_reach_its_node_at_once() {
     let signer = mesh.nodes[0].identity();
     let first = mesh.erase(0, space, "config");
     let signed = Vec::from_iter(first.drafts.into_iter().map(|draft| draft.sign(&signer).unwrap()));
-    mesh.command(1, space, Command::Submit(signed)).unwrap();
+    mesh.request(1, LocalRequest::Submit { space, statements: signed }).unwrap();
     mesh.heal();
     while mesh.quarantined(1, space, "config").is_empty() {
         mesh.run_to_next_step();
@@ -650,7 +654,7 @@ fn a_revocation_that_was_planned_just_before_its_members_erasure_is_refused() {
     let plan = planner.unwrap().remove(&removal).unwrap();
     mesh.erase(1, space, "config");
     wait(&mut mesh, 1);
-    let refusal = mesh.command(0, space, Command::Issue(plan.drafts)).unwrap_err();
+    let refusal = mesh.request(0, LocalRequest::Issue { space, drafts: plan.drafts }).unwrap_err();
     assert!(refusal.to_string().contains("revoke it again"), "{refusal}");
     mesh.revoke(0, space, 1).unwrap();
     wait(&mut mesh, 1);
@@ -665,7 +669,7 @@ fn a_value_is_listed_if_its_erasure_lost_its_writer_and_a_newcomer_creates_the_d
     wait(&mut mesh, 1);
     isolate(&mut mesh, 0);
     erase_and_tell(&mut mesh, space, "config", &[1]);
-    mesh.request(2, LocalRequest::Join { ticket }).unwrap();
+    mesh.request(2, LocalRequest::Join { ticket, awaited: None }).unwrap();
     mesh.connect(2, 1);
     wait(&mut mesh, 5);
     mesh.put(2, space, "config", r#"{"new":true}"#);

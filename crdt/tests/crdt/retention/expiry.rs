@@ -173,7 +173,7 @@ fn a_damaged_document_is_reported_and_blocks_neither_expiry_nor_erasure() {
         mesh.restart(0);
         mesh.connect_all();
         if verb == "erase" {
-            mesh.command(0, space, starling_crdt::replica::Command::Issue(erasure)).unwrap();
+            mesh.request(0, starling_crdt::replica::LocalRequest::Issue { space, drafts: erasure }).unwrap();
             wait(&mut mesh, 10);
             assert!(!holds(&mesh, 0, "secret of s/79"));
         }

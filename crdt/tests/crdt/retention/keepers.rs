@@ -2,7 +2,7 @@
 
 use starling_crdt::id::{ChangeHash, Topic};
 use starling_crdt::internal::{Subject, WaitRequest};
-use starling_crdt::replica::{Command, Nodes, Refusal};
+use starling_crdt::replica::{LocalRequest, Nodes, Refusal};
 use starling_crdt::store::WriteBatch;
 use starling_testkit::mesh::forged::{Forged, HEADER};
 use starling_testkit::mesh::rogue::{Rogue, altered, put};
@@ -104,7 +104,8 @@ fn a_decision_about_a_lone_keepers_prune_lasts_through_its_restore() {
         if is_forced {
             mesh.readmit_forced(holder, space, "stock");
         } else {
-            mesh.command(holder, space, Command::DiscardOverdue { document: name("stock"), change }).unwrap();
+            mesh.request(holder, LocalRequest::DiscardOverdue { space, document: name("stock"), change })
+                .unwrap();
         }
         wait(&mut mesh, 2);
         if !keepers.contains(&2) {
@@ -209,7 +210,10 @@ fn replacing_a_keeper_does_not_offer_its_refused_prune_for_acceptance() {
     wait(&mut mesh, 3);
     mesh.set_retention(space, [PERIOD, GRACE], &[0]);
     let keeper = Subject::Statements([mesh.nodes[1].key].into());
-    mesh.start_command(0, space, Command::Wait(WaitRequest::new(keeper, Nodes::All, Duration::from_secs(5))));
+    mesh.start_request(
+        0,
+        LocalRequest::Wait { space, wait: WaitRequest::new(keeper, Nodes::All, Duration::from_secs(5)) },
+    );
     wait(&mut mesh, 3);
     assert!(mesh.retention(1, space).invalid_prune.is_some());
     assert_eq!(mesh.retention(0, space).unaccepted_prunes, []);
@@ -345,7 +349,7 @@ fn a_losing_base_stays_listed_after_only_its_last_change_is_written_again() {
             let last =
                 mesh.quarantined(2, space, "doc").into_iter().filter(|kept| kept.reason.contains("last"));
             let changes = last.map(|kept| kept.change).collect();
-            mesh.command(2, space, Command::ReadmitAll { document: name("doc"), changes }).unwrap();
+            mesh.request(2, LocalRequest::ReadmitAll { space, document: name("doc"), changes }).unwrap();
         }
         wait(&mut mesh, 4 * PERIOD);
     }
@@ -530,7 +534,7 @@ fn an_admin_learns_the_last_prune_of_a_near_or_distant_former_keeper() {
         let keeper = mesh.nodes[2].key;
         let request =
             WaitRequest::new(Subject::Statements([keeper].into()), Nodes::All, Duration::from_secs(5));
-        mesh.start_command(0, space, Command::Wait(request));
+        mesh.start_request(0, LocalRequest::Wait { space, wait: request });
         wait(&mut mesh, 1);
         let prune = mesh.retention(2, space).invalid_prune.unwrap();
         assert_eq!(mesh.retention(0, space).unaccepted_prunes, [(keeper, prune)]);

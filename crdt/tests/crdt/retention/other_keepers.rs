@@ -1,7 +1,7 @@
 //! Keepers that wait for each other, and syncs between members whose baselines differ.
 
 use starling_crdt::internal::{CheckRequest, CopyState, Shortfall};
-use starling_crdt::replica::Command;
+use starling_crdt::replica::{LocalRequest, Reply};
 
 use super::*;
 
@@ -90,13 +90,13 @@ fn a_sync_that_another_baseline_blocks_confirms_nothing_and_is_not_repeated() {
 
     let before = mesh.nodes[0].effects.len();
     for (names_keepers, verdict) in [(false, Err(Shortfall::OtherBaseline(vec![keeper]))), (true, Ok(()))] {
-        let ticket = mesh.start_command(
+        let ticket = mesh.start_request(
             0,
-            space,
-            Command::Check(CheckRequest { names_keepers, ..Default::default() }),
+            LocalRequest::Check { space, check: CheckRequest { names_keepers, ..Default::default() } },
         );
         wait(&mut mesh, 5);
-        assert_eq!(mesh.nodes[0].checked[&ticket], verdict);
+        let reply = &mesh.nodes[0].replies[&ticket];
+        assert!(matches!(reply, Ok(Reply::Checked(found)) if *found == verdict), "{reply:?}");
     }
     assert!(!mesh.nodes[0].effects[before..].iter().any(|effect| effect.contains("FetchedBytes")));
 

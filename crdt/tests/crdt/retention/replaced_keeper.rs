@@ -1,7 +1,7 @@
 //! A keeper prunes while the statement that ends its role is on its way.
 
 use starling_crdt::internal::{Subject, WaitRequest};
-use starling_crdt::replica::{Command, Nodes};
+use starling_crdt::replica::{LocalRequest, Nodes};
 use starling_testkit::mesh::forged::HEADER;
 
 use super::*;
@@ -20,7 +20,7 @@ fn after_a_missed_prune(has_spread: bool) -> (Mesh, SpaceId) {
     let (mut mesh, space) = fleet(4, 3, &[]);
     let ticket = Box::new(mesh.invite(0, space, Role::Reader));
     wait(&mut mesh, 1);
-    mesh.request(3, LocalRequest::Join { ticket }).unwrap();
+    mesh.request(3, LocalRequest::Join { ticket, awaited: None }).unwrap();
     mesh.connect(3, 0);
     wait(&mut mesh, 5);
     mesh.set_retention(space, [PERIOD, GRACE], &[1, 2, 0]);
@@ -63,7 +63,7 @@ fn the_new_keepers_leave_time_to_accept_the_last_prune() {
         mesh.heal();
         let keeper = Subject::Statements([mesh.nodes[1].key].into());
         let request = WaitRequest::new(keeper, Nodes::All, Duration::from_secs(10));
-        mesh.start_command(0, space, Command::Wait(request));
+        mesh.start_request(0, LocalRequest::Wait { space, wait: request });
         wait(&mut mesh, 20);
         let [(_, prune)] = mesh.retention(0, space).unaccepted_prunes[..] else {
             panic!("no prune to accept")

@@ -187,9 +187,10 @@ mod tests {
     use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
     use starling_api::{space::Role, token::Token};
     use starling_crdt::{
-        document::{Annotation, Edit},
+        document::Edit,
         id::SpaceId,
         internal::{Subject, WaitRequest},
+        replica::WriteRequest,
         replica::{Condition, Nodes, Write},
     };
     use tokio::task::unconstrained;
@@ -240,7 +241,9 @@ mod tests {
             let document = "d".parse().expect("a name");
             let condition = Condition::default();
             let write = Write { space: SPACE, document, edit: Edit::Remove, condition, request_id: None };
-            unconstrained(caller.submit(write, &Annotation::default(), Duration::ZERO)).await.map(drop)
+            unconstrained(caller.submit(WriteRequest::single(write, Default::default()), Duration::ZERO))
+                .await
+                .map(drop)
         };
         let flooding = with_token(&node, "flooding");
         while submit(&flooding).await.is_ok() {}

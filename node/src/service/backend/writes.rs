@@ -2,17 +2,14 @@
 
 use std::time::Duration;
 
-use starling_api::filter::rules;
-use starling_crdt::document::Annotation;
-use starling_crdt::id::{ChangeHash, DocumentName, SpaceId};
-use starling_crdt::internal::{Part, WriteDetails};
+use starling_crdt::id::{DocumentName, SpaceId};
+use starling_crdt::internal::Part;
 use starling_crdt::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
-use starling_crdt::replica::{Condition, Refusal, Reply, Write, Written};
+use starling_crdt::replica::{Condition, Refusal, Reply, WriteOutcome, WriteRequest};
 use tokio::sync::oneshot;
 
 use super::allowance::{Permits, Resource};
 use super::{Backend, stopped, to_service_error, unexpected};
-use crate::driver::handle::WriteReceivers;
 use crate::inspect;
 use crate::service::error::already_exists;
 use crate::service::limits::SUBMIT_TIME_MAX;
@@ -21,19 +18,10 @@ use crate::service::{ServiceError, dot_segments};
 /// Bytes of a write that count as one place in the request queue.
 const QUEUE_PLACE_BYTES: usize = INBOX_BYTES_MAX / INBOX_INPUTS_MAX;
 
-/// A request that is durable.
-pub(in crate::service) struct Stored {
-    /// The result of its first write.
-    pub(in crate::service) written: Written,
-    /// The version from which the same editor makes its next put.
-    pub(in crate::service) next_base: Option<Vec<ChangeHash>>,
-    pub(in crate::service) details: WriteDetails,
-}
-
 /// A request that failed.
 pub(in crate::service) struct Rejected {
     pub(in crate::service) error: ServiceError,
-    /// The write at fault.
+    /// The write at fault in a transaction.
     pub(in crate::service) index: Option<usize>,
 }
 
@@ -45,7 +33,7 @@ impl From<ServiceError> for Rejected {
 
 /// A request that the driver has queued and not yet answered.
 pub(in crate::service) struct PendingWrite {
-    receivers: WriteReceivers,
+    reply: oneshot::Receiver<Result<Reply, Refusal>>,
     /// The idempotency key as a caller with a token gave it. The replica knows only the stored form.
     given_id: Option<String>,
     /// For each write, true if its only condition is that the document is absent.
@@ -54,40 +42,38 @@ pub(in crate::service) struct PendingWrite {
 
 impl PendingWrite {
     /// Holds the permits until the replica replies. A write stays queued even if its caller leaves or stops polling.
-    fn new(mut receivers: WriteReceivers, given_id: Option<String>, permits: Permits) -> Self {
+    fn new(
+        mut reply: oneshot::Receiver<Result<Reply, Refusal>>,
+        given_id: Option<String>,
+        permits: Permits,
+    ) -> Self {
         if !permits.is_empty() {
-            let (forward, reply) = oneshot::channel();
-            let original = std::mem::replace(&mut receivers.reply, reply);
+            let (forward, forwarded) = oneshot::channel();
+            let original = std::mem::replace(&mut reply, forwarded);
             tokio::spawn(async move {
                 let Ok(outcome) = original.await else { return };
                 drop(permits);
                 forward.send(outcome).ok();
             });
         }
-        Self { receivers, given_id, are_creations: Vec::new() }
+        Self { reply, given_id, are_creations: Vec::new() }
     }
 
     /// Waits until the request is durable, or refused.
-    pub(in crate::service) async fn stored(mut self) -> Result<Stored, Rejected> {
-        let reply = self.receivers.reply.await.map_err(|_| stopped())?;
-        let mut details = self.receivers.details.try_recv().unwrap_or_default();
-        let error = match (reply, details.violation.take()) {
-            (Ok(Reply::Written(written)), _) => {
-                return Ok(Stored { written, next_base: self.receivers.next_base.try_recv().ok(), details });
-            }
-            (Ok(other), _) => unexpected(&other),
-            (Err(_), Some(violation)) => rules::refusal(violation).into(),
-            (Err(Refusal::RequestIdReused(id)), _) => {
-                Refusal::RequestIdReused(self.given_id.unwrap_or(id)).into()
-            }
-            (Err(Refusal::Precondition { heads }), _)
-                if details.refused.and_then(|index| self.are_creations.get(index)) == Some(&true) =>
-            {
-                already_exists(&heads).into()
-            }
-            (Err(refusal), _) => refusal.into(),
+    pub(in crate::service) async fn stored(self) -> Result<WriteOutcome, Rejected> {
+        let refusal = match self.reply.await.map_err(|_| stopped())? {
+            Ok(Reply::Written(outcome)) => return Ok(outcome),
+            Ok(other) => return Err(unexpected(&other).into()),
+            Err(refusal) => refusal,
         };
-        Err(Rejected { error, index: details.refused })
+        let (refusal, index) = refusal.split();
+        let is_creation = self.are_creations.get(index.unwrap_or_default()) == Some(&true);
+        let error = match (refusal, self.given_id) {
+            (Refusal::RequestIdReused(_), Some(id)) => Refusal::RequestIdReused(id).into(),
+            (Refusal::Precondition { heads }, _) if is_creation => already_exists(heads).into(),
+            _ => refusal.clone().into(),
+        };
+        Err(Rejected { error, index })
     }
 }
 
@@ -96,14 +82,14 @@ impl Backend {
     /// queue. Returns the key that was replaced.
     async fn admit(
         &self,
-        writes: &mut [Part<'static>],
+        writes: &mut [Part],
         timeout: Duration,
     ) -> Result<(Option<String>, Permits), Rejected> {
         for (index, write) in writes.iter().enumerate() {
             dot_segments::check(self.reader(), &write.outline)
                 .map_err(|error| Rejected { error, index: Some(index) })?;
         }
-        let id = writes.first_mut().and_then(|first| first.outline.to_mut().request_id.as_mut());
+        let id = writes.first_mut().and_then(|first| first.outline.request_id.as_mut());
         let given_id = self.credential.as_ref().zip(id).map(|(token, id)| {
             let stored = token.stored_request_id(id);
             std::mem::replace(id, stored)
@@ -115,34 +101,29 @@ impl Backend {
     /// Queues a write, retrying until the timeout while the queue is full.
     pub(in crate::service) async fn submit(
         &self,
-        write: Write,
-        annotation: &Annotation,
+        mut request: WriteRequest,
         timeout: Duration,
     ) -> Result<PendingWrite, ServiceError> {
-        let mut writes = [write.into()];
         let (given_id, permits) =
-            self.admit(&mut writes, timeout).await.map_err(|rejected| rejected.error)?;
-        let receivers = self
-            .submit_with_retry(timeout, || self.handle.submit_writes(writes.to_vec(), annotation.clone()))
-            .await?;
-        Ok(PendingWrite::new(receivers, given_id, permits))
+            self.admit(&mut request.writes, timeout).await.map_err(|rejected| rejected.error)?;
+        let reply = self.submit_with_retry(timeout, || self.handle.submit(request.clone().into())).await?;
+        Ok(PendingWrite::new(reply, given_id, permits))
     }
 
     /// Stores all of a client's writes or none, subject to the space's rules.
     pub(in crate::service) async fn write(
         &self,
         space: SpaceId,
-        mut writes: Vec<Part<'static>>,
-        annotation: Annotation,
-    ) -> Result<Stored, Rejected> {
-        let names = Vec::from_iter(writes.iter().map(|write| write.outline.document.clone()));
-        let annotation = annotation.with_check(self.validator(space, &names).await?);
-        let (given_id, permits) = self.admit(&mut writes, SUBMIT_TIME_MAX).await?;
+        mut request: WriteRequest,
+    ) -> Result<WriteOutcome, Rejected> {
+        let names = Vec::from_iter(request.writes.iter().map(|write| write.outline.document.clone()));
+        request.options = request.options.with_check(self.validator(space, &names).await?);
+        let (given_id, permits) = self.admit(&mut request.writes, SUBMIT_TIME_MAX).await?;
         let join = self.freshness().join_progress(space);
         let absent = Condition { absent: true, ..Condition::default() };
-        let are_creations = writes.iter().map(|write| write.outline.condition == absent).collect();
-        let receivers = self.handle.submit_writes(writes, annotation).map_err(to_service_error)?;
-        let pending = PendingWrite { are_creations, ..PendingWrite::new(receivers, given_id, permits) };
+        let are_creations = request.writes.iter().map(|write| write.outline.condition == absent).collect();
+        let reply = self.handle.submit(request.into()).map_err(to_service_error)?;
+        let pending = PendingWrite { are_creations, ..PendingWrite::new(reply, given_id, permits) };
         pending.stored().await.map_err(|Rejected { error, index }| Rejected {
             error: join.explain(self.explain_write(space, &names[index.unwrap_or_default()], error)),
             index,

@@ -17,7 +17,7 @@ use starling_api::{
 use starling_crdt::{
     id::{AuthorKey, ChangeHash, DocumentName, SpaceId},
     internal::Need,
-    replica::Command,
+    replica::LocalRequest,
     store::{Table, tables::walk_prefix},
     view::{HiddenChange, Reader},
 };
@@ -60,7 +60,7 @@ impl Service {
                     .with_hint("`starling dismiss hidden-changes` leaves other changes hidden")
                     .into());
             }
-            node.command(space, Command::DiscardOverdue { document: name, change }).await?;
+            node.request(LocalRequest::DiscardOverdue { space, document: name, change }).await?;
             return Ok(request);
         }
         selection.refuse_if_stale(&hidden).await?;
@@ -68,10 +68,12 @@ impl Service {
         // One command may restore only some of the changes, so it is repeated while fewer remain hidden.
         loop {
             let command = match request.force && is_overdue {
-                true => Command::ReadmitForced { document: name.clone(), changes: [change].into() },
-                false => Command::Readmit { document: name.clone(), change },
+                true => {
+                    LocalRequest::ReadmitForced { space, document: name.clone(), changes: [change].into() }
+                }
+                false => LocalRequest::Readmit { space, document: name.clone(), change },
             };
-            node.command(space, command).await?;
+            node.request(command).await?;
             let before = std::mem::replace(&mut hidden, selection.hidden().await?).len();
             if hidden.iter().all(|hidden| hidden.change != change) {
                 return Ok(request);
@@ -180,11 +182,15 @@ impl Selection<'_> {
         while !hidden.is_empty() {
             let changes = BTreeSet::from_iter(hidden.iter().map(|hidden| hidden.change));
             if self.force {
-                let forced = Command::ReadmitForced { document: self.name.clone(), changes: changes.clone() };
-                self.node.command(self.space, forced).await?;
+                let forced = LocalRequest::ReadmitForced {
+                    space: self.space,
+                    document: self.name.clone(),
+                    changes: changes.clone(),
+                };
+                self.node.request(forced).await?;
             }
             self.node
-                .command(self.space, Command::ReadmitAll { document: self.name.clone(), changes })
+                .request(LocalRequest::ReadmitAll { space: self.space, document: self.name.clone(), changes })
                 .await?;
             // The left side is the count before this round, so the condition means that there was no progress.
             if std::mem::replace(hidden, self.hidden().await?).len() <= hidden.len() {

@@ -21,8 +21,8 @@ use starling_crdt::{
     admin::{Erased, Planner},
     charter::{Charter, Prefix, RetentionPolicy},
     id::{AuthorKey, SpaceId},
-    internal::{Backoff, CheckRequest, Need, Subject, WaitRequest, expected_keepers},
-    replica::{Command, Nodes, Refusal, RefusalCause, RetentionStatus},
+    internal::{Backoff, CheckRequest, Need, Subject, WaitRequest},
+    replica::{LocalRequest, Nodes, Refusal, Reply, RetentionStatus},
 };
 use tokio::time::sleep;
 
@@ -107,7 +107,7 @@ impl Service {
     /// Erases the history of documents on every member. It returns once the statement is durable, and this node then
     /// writes the present values again. Drafts must therefore be submitted to this node.
     pub async fn erase(&self, space: &str, request: Erase) -> Result<Erasure, ServiceError> {
-        let outdated = ServiceError::from(Refusal::from(RefusalCause::OutdatedErasure));
+        let outdated = ServiceError::from(Refusal::OutdatedErasure);
         for attempt in 0..ERASE_RETRIES {
             match self.try_erase(space, request.clone()).await {
                 // The replica refuses a plan if another erasure has replaced one of its documents meanwhile.
@@ -165,8 +165,13 @@ impl Backend {
         &self,
         space: SpaceId,
     ) -> Result<RetentionStatus, ServiceError> {
-        self.command(space, Command::Retention).await?;
-        Ok(self.handle.recovery().retention(space))
+        match self.request(LocalRequest::Retention { space }).await? {
+            Reply::Retention(_, status) => {
+                self.handle.recovery().set_retention(space, RetentionStatus::clone(&status));
+                Ok(*status)
+            }
+            other => Err(crate::service::backend::unexpected(&other)),
+        }
     }
 }
 
@@ -263,7 +268,7 @@ pub fn requested_policy(
     }
     let current = charter.retention_policy().filter(|policy| policy.period().is_some());
     let mut keepers = match request.keepers.as_slice() {
-        [] => expected_keepers(charter),
+        [] => charter.expected_keepers(),
         named => named.iter().map(|text| find_keeper(text)).collect::<Result<_, _>>()?,
     };
     if keepers.is_empty() {

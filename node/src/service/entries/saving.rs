@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use starling_api::{Code, space::Role};
 use starling_crdt::internal::WaitReason;
-use starling_crdt::{entry::Saved, id::SpaceId, replica::Command};
+use starling_crdt::{entry::Saved, id::SpaceId, replica::LocalRequest};
 use tokio::time::{sleep, timeout};
 
 use crate::driver::entry_cache::{ARRIVAL_MAX, Contents};
@@ -78,7 +78,7 @@ async fn restore(node: &Backend, space: SpaceId, mut saved: Vec<Saved>) -> bool 
     };
     let running_out: Vec<_> = saved.iter().filter_map(runs_out).collect();
     // After a failure, the entries return from peers or with their next refresh.
-    node.command(space, Command::RestoreEntries(saved)).await.ok();
+    node.request(LocalRequest::RestoreEntries { space, saved }).await.ok();
     for (_, name, ttl) in &running_out {
         node.handle.entries().await_refresh(space, name.as_str(), *ttl);
     }
@@ -120,7 +120,7 @@ async fn collect(node: &Backend) {
     for space in file.dirty() {
         // After any other failure the space stays dirty.
         if node
-            .command(space, Command::SaveEntries)
+            .request(LocalRequest::SaveEntries { space })
             .await
             .is_err_and(|error| error.code() == Code::UnknownSpace)
         {

@@ -16,7 +16,7 @@ use starling_crdt::admin::Planner;
 use starling_crdt::charter::{RetentionPolicy, Role, Ticket};
 use starling_crdt::document::Edit;
 use starling_crdt::id::{SpaceId, StoreId};
-use starling_crdt::replica::{self, Effect, Event, Input, LocalRequest, Reply, RequestTicket};
+use starling_crdt::replica::{self, Input, LocalRequest, Output, Reply, RequestTicket};
 use starling_crdt::store::tables::walk_prefix;
 use starling_crdt::store::{MemoryStore, Store, Table};
 use starling_crdt::view::Reader;
@@ -105,7 +105,7 @@ fn run(documents: u64, days: [u64; 2], retention: Option<Duration>) -> Outcome<[
         for number in 1..=WRITERS {
             let mut writer = Node::open(shared.clone(), number, &clock)?;
             if day == 1 {
-                writer.ask(LocalRequest::Join { ticket: ticket.clone() })?;
+                writer.ask(LocalRequest::Join { ticket: ticket.clone(), awaited: None })?;
             }
             sync(&mut hub, &mut writer, &clock)?;
             idle(&mut writer, &clock)?;
@@ -145,8 +145,8 @@ fn set_retention(hub: &mut Node<RedbStore>, space: SpaceId, period: Duration, cl
     let policy = RetentionPolicy::new(period, 90 * DAY, vec![hub.key], Vec::new())?;
     let drafts =
         Planner::new(hub.replica.store(), &record, hub.key, clock.now().wall)?.retention(policy)?.drafts;
-    let command = replica::Command::Issue(drafts);
-    hub.replica.advance(clock.now(), vec![Event::Command { ticket: RequestTicket(0), space, command }])?;
+    let request = LocalRequest::Issue { space, drafts };
+    hub.replica.advance(clock.now(), vec![Input::Local { ticket: RequestTicket(0), request }])?;
     Ok(())
 }
 
@@ -163,19 +163,17 @@ fn idle(node: &mut Node<impl Store>, clock: &Clock) -> Outcome<()> {
 /// Steps a node, and returns the events that its requests and responses cause on its peer.
 fn step(
     node: &mut Node<impl Store>,
-    inbox: Vec<Event>,
+    inbox: Vec<Input>,
     peer: &Node<impl Store>,
     clock: &Clock,
-) -> Outcome<Vec<Event>> {
+) -> Outcome<Vec<Input>> {
     let mut sent = Vec::new();
     let screener = peer.replica.screener();
-    for effect in
-        node.replica.advance(clock.now(), inbox)?.into_iter().filter_map(replica::Action::into_effect)
-    {
+    for effect in node.replica.advance(clock.now(), inbox)? {
         match effect {
-            Effect::Ask { id, body, .. } => sent.push(Event::asked(&screener, node.key, id, &body)),
-            Effect::Answer { id, body, .. } => sent.push(Event::answered(&screener, node.key, id, &body)),
-            Effect::Note(replica::Note::StoreFault { error }) => return Err(error.into()),
+            Output::Ask { id, body, .. } => sent.push(Input::asked(&screener, node.key, id, &body)),
+            Output::Answer { id, body, .. } => sent.push(Input::answered(&screener, node.key, id, &body)),
+            Output::Note(replica::Note::StoreFault { error }) => return Err(error.into()),
             _ => {}
         }
     }
@@ -185,9 +183,11 @@ fn step(
 /// Connects two nodes until they are quiet.
 fn sync(hub: &mut Node<impl Store>, leaf: &mut Node<impl Store>, clock: &Clock) -> Outcome<()> {
     let up = |peer| {
-        Ok::<_, Box<dyn std::error::Error>>(vec![
-            Input::PeerUp { peer, address: Address::new("bench")?, inbound: true }.into(),
-        ])
+        Ok::<_, Box<dyn std::error::Error>>(vec![Input::PeerUp {
+            peer,
+            address: Address::new("bench")?,
+            inbound: true,
+        }])
     };
     let mut to_hub = up(leaf.key)?;
     let mut to_leaf = up(hub.key)?;
@@ -218,7 +218,7 @@ fn join(hub: &mut Node<RedbStore>, ticket: &Ticket, documents: u64, clock: &Cloc
         // A new key would hold up the next prune, so this replaces a writer's host.
         let mut node = open(&place.path().join("new.redb"), 1, clock)?;
         let began = cpu_time()?;
-        node.ask(LocalRequest::Join { ticket: Box::new(ticket.clone()) })?;
+        node.ask(LocalRequest::Join { ticket: Box::new(ticket.clone()), awaited: None })?;
         sync(hub, &mut node, clock)?;
         idle(&mut node, clock)?;
         best = best.min(cpu_time()? - began);

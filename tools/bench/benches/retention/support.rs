@@ -14,7 +14,7 @@ use starling_crdt::document::{Edit, Json};
 use starling_crdt::id::{AuthorKey, DocumentName, SpaceId, Topic};
 use starling_crdt::identity::Identity;
 use starling_crdt::replica::{
-    Condition, Effect, Input, LocalRequest, Options, Replica, Reply, RequestTicket, Write,
+    Condition, Input, LocalRequest, Options, Output, Replica, Reply, RequestTicket, Write,
 };
 use starling_crdt::seal::EpochKey;
 use starling_crdt::store::Store;
@@ -137,8 +137,8 @@ impl<S: Store> Node<S> {
         Ok(Self { replica, key, clock: clock.clone(), tickets: 0 })
     }
 
-    pub fn step(&mut self, inputs: Vec<Input>) -> Outcome<Vec<Effect>> {
-        Ok(self.replica.step(self.clock.now(), inputs)?)
+    pub fn step(&mut self, inputs: Vec<Input>) -> Outcome<Vec<Output>> {
+        Ok(self.replica.advance(self.clock.now(), inputs)?)
     }
 
     pub fn local(&mut self, request: LocalRequest) -> Input {
@@ -150,7 +150,7 @@ impl<S: Store> Node<S> {
     pub fn ask(&mut self, request: LocalRequest) -> Outcome<Reply> {
         let input = self.local(request);
         let replies = self.step(vec![input])?.into_iter().find_map(|effect| match effect {
-            Effect::Reply { reply, .. } => Some(reply),
+            Output::Reply { reply, .. } => Some(reply),
             _ => None,
         });
         Ok(replies.ok_or("no reply")??)
@@ -169,7 +169,7 @@ impl<S: Store> Node<S> {
     pub fn write(&mut self, space: SpaceId, document: DocumentName, edit: Edit) -> Input {
         let condition = Condition::default();
         let write = Write { space, document, edit, condition, request_id: None };
-        self.local(LocalRequest::Write(Box::new(write)))
+        self.local(LocalRequest::write(write))
     }
 
     /// Applies all the edits, in steps of [`STEP`], and returns the published messages.
@@ -186,8 +186,8 @@ impl<S: Store> Node<S> {
             let inputs = inputs.collect();
             for effect in self.step(inputs)? {
                 match effect {
-                    Effect::Reply { reply: Err(refusal), .. } => return Err(refusal.into()),
-                    Effect::Publish { topic, payload } => published.push((topic, payload)),
+                    Output::Reply { reply: Err(refusal), .. } => return Err(refusal.into()),
+                    Output::Publish { topic, payload } => published.push((topic, payload)),
                     _ => {}
                 }
             }

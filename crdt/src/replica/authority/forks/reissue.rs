@@ -27,7 +27,7 @@ use crate::id::{AuthorKey, ChangeHash, DocumentName};
 use crate::planted::is_planted;
 use crate::replica::authority::review::review;
 use crate::replica::documents::writer::DocumentWriter;
-use crate::replica::interface::effect::{Note, Refusal};
+use crate::replica::interface::output::{Note, Refusal};
 use crate::replica::state::step::Step;
 use crate::store::Table;
 use crate::store::tables::{FORKED, NOT_REISSUED, QuarantineRecord, REISSUED};

@@ -12,7 +12,7 @@ use crate::history::Source;
 use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::replica::core::{Core, SyncParts};
 use crate::replica::documents::loads::WriteError;
-use crate::replica::interface::effect::{Note, Reply, Verdict, store_error};
+use crate::replica::interface::output::{Note, Reply, Verdict, store_error};
 use crate::replica::state::step::Step;
 use crate::replica::sync::server::{busy, not_admitted};
 use crate::replica::sync::waits::{Departure, Surroundings};

@@ -18,8 +18,8 @@ use crate::replica::core::Core;
 use crate::replica::core::governing::admission::WitnessFault;
 use crate::replica::core::governing::statements::LOG_FULL;
 use crate::replica::freshness::{Claim, Claimed, fetching};
-use crate::replica::interface::cause::JOIN_OF_REVOKED_KEY;
-use crate::replica::interface::effect::{Counted, Effect, Note};
+use crate::replica::interface::output::{Counted, Note, Output};
+use crate::replica::interface::status::JOIN_OF_REVOKED_KEY;
 use crate::replica::state::step::Step;
 use crate::replica::sync::server::queue::Fetch;
 use crate::replica::sync::server::{FAULT_RETRY_MS, Server, busy, not_admitted, refused};
@@ -71,7 +71,7 @@ impl Core {
                 }),
             },
         };
-        step.effects.push(Effect::Answer { peer, id, body: encode_message(&response) });
+        step.outputs.push(Output::Answer { peer, id, body: encode_message(&response) });
         Ok(())
     }
 

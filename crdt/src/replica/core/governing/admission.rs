@@ -7,9 +7,8 @@ use crate::charter::{Genesis, Invite, JoinRefused, JoinRequest, Label, Statement
 use crate::id::{AuthorKey, SpaceId, StatementId};
 use crate::limits::{ADDRESSES_MAX, SPACES_MAX};
 use crate::replica::core::Core;
-use crate::replica::interface::cause::RefusalCause;
-use crate::replica::interface::effect::{Effect, Refusal, Reply};
-use crate::replica::interface::input::LocalRequest;
+use crate::replica::interface::output::{Output, Refusal, Reply};
+use crate::replica::interface::request::LocalRequest;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::replica::sync::server::STATEMENTS_PAGE_BYTES;
@@ -51,14 +50,14 @@ impl Core {
             return Err(Refusal::KnownSpace(id));
         }
         if self.spaces.len() >= SPACES_MAX {
-            return Err(RefusalCause::TooManySpaces.into());
+            return Err(Refusal::TooManySpaces);
         }
-        let index = self.spaces.allocate_index().ok_or(RefusalCause::TooManySpaces)?;
+        let index = self.spaces.allocate_index().ok_or(Refusal::TooManySpaces)?;
         let own = self.identity.key();
         let space = Space::new(genesis, index, key, ticket, own, step.now);
         step.transaction.put(Table::Spaces, id.0.to_vec(), &space.record());
         self.screener.learn_space(id, space.key.current().clone());
-        step.effects.push(Effect::Subscribe(space.topic));
+        step.outputs.push(Output::Subscribe(space.topic));
         self.spaces.insert(space);
         self.peers.members_changed();
         let connected =
@@ -189,7 +188,7 @@ impl Core {
         if is_member {
             self.membership().send_heartbeat(step, id, Some(crate::presence::Departure::LeftSpace));
         }
-        step.effects.push(Effect::Unsubscribe(topic));
+        step.outputs.push(Output::Unsubscribe(topic));
         step.transaction.make_room();
         step.transaction.remove(Table::Spaces, id.0.to_vec());
         self.purge.start(step, index);

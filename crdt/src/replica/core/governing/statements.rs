@@ -14,7 +14,7 @@ use crate::gossip::{Frame, ScreenedStatement, statement_offence};
 use crate::id::{AuthorKey, SpaceId};
 use crate::replica::authority::gossip_key::{KeyMismatch, KeyOffer};
 use crate::replica::core::Core;
-use crate::replica::interface::effect::{Counted, Note, Refusal, Verdict};
+use crate::replica::interface::output::{Counted, Note, Refusal, Verdict};
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::replica::sync::server::busy;

@@ -5,8 +5,8 @@ use crate::id::{DocumentName, SpaceId};
 use crate::replica::core::Core;
 use crate::replica::documents::loads::job::{DocumentLoad, Finished, Outcome, Part, Task};
 use crate::replica::documents::loads::queue::Waiting;
-use crate::replica::interface::effect::Refusal;
 use crate::replica::interface::load::LoadResult;
+use crate::replica::interface::output::Refusal;
 use crate::replica::state::step::Step;
 use crate::store::StoreError;
 use crate::view::{Effort, Size, WriterView};
@@ -55,8 +55,8 @@ impl Core {
             space.queue_for_review(&load.key.1);
         }
         // After a failed load, the step loads the document inline, which reports the cause.
-        for Waiting { ticket, writes, annotation, waits } in self.loads.finish(&load.key, is_installed) {
-            self.transact(step, ticket, &writes, &annotation, waits + 1);
+        for Waiting { ticket, request, waits } in self.loads.finish(&load.key, is_installed) {
+            self.write(step, ticket, request, waits + 1);
         }
         self.loads.forget_if_done(&load.key);
     }

@@ -10,7 +10,7 @@ use crate::chunk::ChangeChunk;
 use crate::history::{DocumentHistory, Floor, Source, Start};
 use crate::id::{ChangeHash, DocumentName, SpaceId};
 use crate::replica::core::Core;
-use crate::replica::interface::effect::{Note, Refusal, store_error};
+use crate::replica::interface::output::{Note, Refusal, store_error};
 use crate::replica::state::step::Step;
 use crate::store::{StoreError, Table};
 use crate::view::{DocumentKey, Effort, Size, SnapshotOffer, WriterView};

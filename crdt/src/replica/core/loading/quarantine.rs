@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::document::{Poison, PoisonReason, RULES};
 use crate::id::{ChangeHash, DocumentName, SpaceId};
 use crate::replica::core::Core;
-use crate::replica::interface::effect::{Counted, Note, Refusal};
+use crate::replica::interface::output::{Counted, Note, Refusal};
 use crate::replica::state::step::{Step, Touch};
 use crate::store::tables::{OVERDUE, QuarantineRecord, document_record, record, walk_prefix};
 use crate::store::{StoreRead, Table};

@@ -23,7 +23,7 @@ use crate::limits::{
 use crate::replica::core::Core;
 use crate::replica::documents::cache::Documents;
 use crate::replica::documents::loads::WriteError;
-use crate::replica::interface::effect::{Effect, Note, store_error};
+use crate::replica::interface::output::{Note, Output, store_error};
 use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
 use crate::store::StoreError;
@@ -160,7 +160,7 @@ impl Core {
         {
             step.note(Note::StoreFault { error: store_error(refusal) });
         }
-        step.effects.push(Effect::Build { space, document: document.1 });
+        step.outputs.push(Output::Build { space, document: document.1 });
     }
 
     /// Handles the end of a reader's build, and quarantines the invalid changes that it found.

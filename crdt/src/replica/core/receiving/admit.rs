@@ -19,7 +19,7 @@ use crate::planted::is_planted;
 use crate::replica::authority::forks;
 use crate::replica::core::Core;
 use crate::replica::documents::arrival::{Arrival, DeltaOutcome};
-use crate::replica::interface::effect::{Counted, store_error};
+use crate::replica::interface::output::{Counted, store_error};
 use crate::replica::retention;
 use crate::replica::state::space::{Space, Writer};
 use crate::replica::state::step::Step;

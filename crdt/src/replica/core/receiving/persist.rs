@@ -11,7 +11,7 @@ use crate::planted::is_planted;
 use crate::proof::{ProvenFork, VerifiedFork};
 use crate::replica::core::Core;
 use crate::replica::documents::arrival::DeltaOutcome;
-use crate::replica::interface::effect::Counted;
+use crate::replica::interface::output::Counted;
 use crate::replica::state::step::{Step, Touch};
 use crate::store::tables::{ForkRecord, FrontierRecord, QuarantineRecord};
 use crate::store::{StoreError, Table};

@@ -21,7 +21,7 @@ use crate::planted::is_planted;
 use crate::replica::core::Core;
 use crate::replica::core::answering::requests::UNSUPPORTED;
 use crate::replica::documents::arrival::{Arrival, DeltaOutcome};
-use crate::replica::interface::effect::{Counted, Note};
+use crate::replica::interface::output::{Counted, Note};
 use crate::replica::state::step::Step;
 use crate::replica::sync::sessions::discovery::tagged;
 use crate::replica::sync::sessions::listing::ListTask;

@@ -5,7 +5,7 @@ use crate::incarnation::VerifiedIncarnation;
 use crate::planted::is_planted;
 use crate::replica::core::Core;
 use crate::replica::documents::spare_actors::SpareActors;
-use crate::replica::interface::effect::Refusal;
+use crate::replica::interface::output::Refusal;
 use crate::replica::state::space::OwnIncarnation;
 use crate::replica::state::step::Step;
 use crate::store::Table;

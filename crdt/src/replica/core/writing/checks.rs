@@ -1,12 +1,12 @@
 //! The first phase of a write: loads its document, and checks the permission, the limits and the conditions.
 
-use crate::document::{Annotation, Edit, EditError, has_capacity, percent_used};
+use crate::document::{Edit, EditError, has_capacity, percent_used};
 use crate::id::{DocumentName, SpaceId};
 use crate::replica::core::Core;
 use crate::replica::documents::loads::WriteError;
-use crate::replica::interface::cause::RefusalCause;
-use crate::replica::interface::effect::Refusal;
 use crate::replica::interface::input::{Condition, EntityTag, Write};
+use crate::replica::interface::output::Refusal;
+use crate::replica::interface::request::WriteOptions;
 use crate::replica::retention;
 use crate::replica::state::step::Step;
 use crate::view::Size;
@@ -17,7 +17,7 @@ impl Core {
         &mut self,
         step: &mut Step<'_>,
         write: &Write,
-        annotation: &Annotation,
+        options: &WriteOptions,
     ) -> Result<(), WriteError> {
         // A deletion adds one small change, and lets a prune free the rest.
         if let Some(full) = self.quota_refusal(write.space).filter(|_| !matches!(write.edit, Edit::Remove)) {
@@ -31,7 +31,7 @@ impl Core {
         }
         self.check_size_limit(step, write)?;
         self.load(step, write.space, &write.document)?;
-        Ok(self.check_condition(write, annotation)?)
+        Ok(self.check_condition(write, options)?)
     }
 
     pub(crate) fn check_write_permission(
@@ -45,7 +45,7 @@ impl Core {
             return Ok(());
         }
         Err(if charter.is_removed(own) {
-            RefusalCause::Revoked.into()
+            Refusal::Revoked
         } else {
             Refusal::NotAllowed { action: "write this document" }
         })
@@ -77,7 +77,7 @@ impl Core {
         Ok(Size { changes: held.changes, bytes: held.bytes }.is_long() && percent_used(&held) >= 50)
     }
 
-    pub(super) fn check_condition(&mut self, write: &Write, annotation: &Annotation) -> Result<(), Refusal> {
+    pub(super) fn check_condition(&mut self, write: &Write, options: &WriteOptions) -> Result<(), Refusal> {
         let history = self.loaded_history(write.space, &write.document)?;
         let heads = history.view_heads();
         let exists = !heads.is_empty() && !history.deleted();
@@ -93,7 +93,7 @@ impl Core {
         }
         let needs_document = matches!(write.edit, Edit::Remove | Edit::Resolve { .. });
         // An undo is recorded even if the document stays deleted.
-        if needs_document && !exists && annotation.inverse.is_none() {
+        if needs_document && !exists && options.inverse.is_none() {
             return Err(Refusal::UnknownDocument(write.document.clone()));
         }
         Ok(())
@@ -147,7 +147,10 @@ mod tests {
             request_id: None,
         };
         let put = write(Edit::Put { value: Json::parse("{}").expect("JSON"), base: None });
-        assert_eq!(core.try_write(&mut step, &put, &Annotation::default()), Err(EditError::Exhausted.into()));
+        assert_eq!(
+            core.try_write(&mut step, put.clone(), &WriteOptions::default()),
+            Err(EditError::Exhausted.into())
+        );
         assert!(core.documents.view(&key).is_none());
         assert_eq!(core.check_size_limit(&step, &write(Edit::Remove)), Ok(()));
         core.documents.insert_history(key, full(100_000), Vec::new());

@@ -2,19 +2,20 @@
 
 use super::stale_base::{Made, NextBase, StalePut, stale_put};
 use crate::document::check::Fields;
-use crate::document::{Annotation, Commit, Edit, EditError};
+use crate::document::{Commit, EditError};
 use crate::history::Source;
 use crate::id::ChangeHash;
 use crate::replica::core::Core;
 use crate::replica::documents::loads::WriteError;
-use crate::replica::interface::effect::Refusal;
 use crate::replica::interface::input::Write;
+use crate::replica::interface::output::Refusal;
+use crate::replica::interface::request::WriteOptions;
 use crate::replica::state::step::Step;
 
 /// What stays the same between the attempts of an edit.
 struct EditRequest<'a> {
     write: &'a Write,
-    annotation: &'a Annotation,
+    options: &'a WriteOptions,
     validated: Option<&'a Fields>,
     live_size_only: bool,
 }
@@ -38,17 +39,17 @@ impl Core {
         &mut self,
         step: &mut Step<'_>,
         write: &Write,
-        annotation: &Annotation,
+        options: &WriteOptions,
         validated: Option<&Fields>,
     ) -> Result<Result<Made, EditError>, WriteError> {
         let live_size_only = self.limits_live_size(write.space, &write.document)?;
-        let request = EditRequest { write, annotation, validated, live_size_only };
+        let request = EditRequest { write, options, validated, live_size_only };
         let changes = self.loaded_history(write.space, &write.document)?.shown().changes;
         let mut may_renew_snapshot = live_size_only;
         loop {
             // A build can quarantine local changes, which retires the actor, so fetch it on each attempt.
             let actor = self.own_actor(step, write.space)?;
-            let message = self.commit_message(write, annotation, changes == 0)?;
+            let message = self.commit_message(write, options, changes == 0)?;
             let commit = Commit {
                 actor,
                 time_seconds: step.now.wall.0.div_euclid(1_000),
@@ -88,19 +89,21 @@ impl Core {
     fn commit_message(
         &self,
         write: &Write,
-        annotation: &Annotation,
+        options: &WriteOptions,
         is_creation: bool,
     ) -> Result<Option<String>, WriteError> {
         let space = self.space(write.space)?;
         let serial = space.retention.next_serial(space.own.as_ref(), is_creation);
-        Ok(serial.map(|serial| annotation.numbered_message(serial)).or_else(|| annotation.commit_message()))
+        Ok(serial
+            .map(|serial| options.annotation.numbered_message(serial))
+            .or_else(|| options.commit_message()))
     }
 
     /// Tries the edit on the view as it is loaded.
     fn attempt_edit(
         &mut self,
         step: &mut Step<'_>,
-        &EditRequest { write, annotation, validated, live_size_only }: &EditRequest<'_>,
+        &EditRequest { write, options, validated, live_size_only }: &EditRequest<'_>,
         commit: Commit<'_>,
     ) -> Result<Attempt, WriteError> {
         let view = self.loaded_view(write.space, &write.document)?;
@@ -113,7 +116,7 @@ impl Core {
                     Some(Err(error)) => return Ok(Attempt::Edited(Err(error.into()))),
                     None => return Ok(Attempt::Declined),
                 };
-                let put = StalePut { base, body, annotation, overlaps, live_size_only };
+                let put = StalePut { base, body, options, overlaps, live_size_only };
                 if let Some(made) = self.put_on_base(step, write, put, commit)? {
                     return Ok(Attempt::PutOnBase(made));
                 }

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::document::{Annotation, Edit};
+use crate::document::Edit;
 use crate::id::{DocumentName, SpaceId};
-use crate::replica::interface::event::Event;
-use crate::replica::interface::input::{Condition, Input, LocalRequest, RequestTicket, Write};
+use crate::replica::interface::input::{Condition, Input, RequestTicket, Write};
+use crate::replica::interface::request::{LocalRequest, WriteRequest};
 
 /// A unit of work in a step.
 #[expect(
@@ -16,54 +16,50 @@ use crate::replica::interface::input::{Condition, Input, LocalRequest, RequestTi
     reason = "most are inputs, each moved once: a box for each would cost more"
 )]
 pub(crate) enum Work {
-    /// A single event.
-    One(Event),
-    /// Increments of one counter, all with the same sign and annotation.
+    /// A single input.
+    One(Input),
+    /// Increments of one counter, all with the same sign and options.
     Increments {
         /// The ticket and amount of each request.
         requests: Vec<(RequestTicket, i64)>,
-        /// The first write, with its amount replaced by the sum.
-        write: Box<Write>,
-        annotation: Annotation,
+        /// The first request, with its amount replaced by the sum.
+        sum: Box<WriteRequest>,
     },
 }
 
 /// Converts a step's inputs to work, in order, merging each increment into an earlier one of the same counter.
 ///
-/// An increment never moves past an input that could observe the difference: another write to its document, or a local
-/// request that is not a write.
-pub(crate) fn coalesce(inputs: Vec<Event>) -> Vec<Work> {
+/// An increment never moves past an input that could observe the difference: another write to its document, or any
+/// other local request, such as a transaction.
+pub(crate) fn coalesce(inputs: Vec<Input>) -> Vec<Work> {
     let mut works: Vec<Work> = Vec::with_capacity(inputs.len());
     let mut open: BTreeMap<(SpaceId, DocumentName), usize> = BTreeMap::new();
     for input in inputs {
-        let (ticket, write, annotation) = match input {
-            Event::Input(Input::Local { ticket, request: LocalRequest::Write(write) }) => {
-                (ticket, write, Annotation::default())
+        let (ticket, request) = match input {
+            Input::Local { ticket, request: LocalRequest::Write(request) } if !request.is_transaction => {
+                (ticket, request)
             }
-            Event::Write { ticket, write, annotation } => (ticket, write, annotation),
             other => {
-                if matches!(
-                    other,
-                    Event::Input(Input::Local { .. }) | Event::Command { .. } | Event::Transaction { .. }
-                ) {
+                if matches!(other, Input::Local { .. }) {
                     open.clear();
                 }
                 works.push(Work::One(other));
                 continue;
             }
         };
-        let Some(by) = increment(&write) else {
-            if !open.is_empty() {
+        let write = request.writes.first().map(|part| &part.outline);
+        let Some((write, by)) = write.zip(write.and_then(increment)) else {
+            if let Some(write) = write.filter(|_| !open.is_empty()) {
                 open.remove(&(write.space, write.document.clone()));
             }
-            works.push(Work::One(Event::Write { ticket, write, annotation }));
+            works.push(Work::One(Input::Local { ticket, request: LocalRequest::Write(request) }));
             continue;
         };
         let key = (write.space, write.document.clone());
         let joined = open.get(&key).and_then(|at| works.get_mut(*at));
-        if joined.is_none_or(|work| !try_merge(work, ticket, &write, &annotation)) {
+        if joined.is_none_or(|work| !try_merge(work, ticket, &request)) {
             open.insert(key, works.len());
-            works.push(Work::Increments { requests: vec![(ticket, by)], write, annotation });
+            works.push(Work::Increments { requests: vec![(ticket, by)], sum: request });
         }
     }
     works
@@ -81,15 +77,16 @@ fn increment(write: &Write) -> Option<i64> {
     }
 }
 
-/// Adds an increment to a group if it has the same counter, sign and annotation and the sum does not overflow. Returns
+/// Adds an increment to a group if it has the same counter, sign and options and the sum does not overflow. Returns
 /// true if it was added.
-fn try_merge(work: &mut Work, ticket: RequestTicket, more: &Write, its_annotation: &Annotation) -> bool {
-    let (requests, write) = match work {
-        Work::Increments { requests, write, annotation } if annotation == its_annotation => (requests, write),
+fn try_merge(work: &mut Work, ticket: RequestTicket, request: &WriteRequest) -> bool {
+    let (requests, writes) = match work {
+        Work::Increments { requests, sum } if sum.options == request.options => (requests, &mut sum.writes),
         _ => return false,
     };
+    let ([write], [more]) = (&mut writes[..], &request.writes[..]) else { return false };
     let (Edit::Increment { pointer, by: sum }, Edit::Increment { pointer: other, by }) =
-        (&mut write.edit, &more.edit)
+        (&mut write.outline.edit, &more.outline.edit)
     else {
         return false;
     };

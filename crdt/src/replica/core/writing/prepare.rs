@@ -7,13 +7,13 @@ use rand_chacha::rand_core::Rng as _;
 use super::priority;
 use super::transaction::{Failure, Prepared, Validation, only_tests};
 use crate::chunk::Share;
-use crate::document::Annotation;
 use crate::id::{DocumentName, SpaceId};
 use crate::replica::core::Core;
 use crate::replica::documents::loads::WriteError;
-use crate::replica::interface::effect::Refusal;
 use crate::replica::interface::input::Write;
+use crate::replica::interface::output::Refusal;
 use crate::replica::interface::part::Part;
+use crate::replica::interface::request::WriteOptions;
 use crate::replica::state::step::Step;
 
 impl Core {
@@ -22,10 +22,10 @@ impl Core {
         &mut self,
         step: &mut Step<'_>,
         write: &Write,
-        annotation: &Annotation,
+        options: &WriteOptions,
     ) -> Result<(), WriteError> {
-        let prepared = self.prepare(step, write, annotation).map_err(|failure| failure.error)?;
-        self.record(step, write, annotation, prepared)?;
+        let prepared = self.prepare(step, write, options).map_err(|failure| failure.error)?;
+        self.record(step, write, options, prepared)?;
         Ok(())
     }
 
@@ -33,8 +33,8 @@ impl Core {
     pub(super) fn prepare_all(
         &mut self,
         step: &mut Step<'_>,
-        parts: &[Part<'_>],
-        annotation: &Annotation,
+        parts: &[Part],
+        options: &WriteOptions,
     ) -> Result<Vec<Prepared>, Failure> {
         let mut all: Vec<Prepared> = Vec::new();
         let writes = parts.iter().map(|part| &part.outline);
@@ -55,11 +55,12 @@ impl Core {
             } else {
                 0
             };
-            let shared = NonZeroU32::new(share).map(|share| annotation.with_share(Share(share)));
+            let shared = NonZeroU32::new(share)
+                .map(|share| options.annotated(options.annotation.with_share(Share(share))));
             let outcome = part
                 .unpack()
                 .map_err(Failure::from)
-                .and_then(|whole| self.prepare(step, &whole, shared.as_ref().unwrap_or(annotation)))
+                .and_then(|whole| self.prepare(step, &whole, shared.as_ref().unwrap_or(options)))
                 .map_err(Failure::at(all.len()))
                 .inspect(|prepared| sum ^= prepared.shares())
                 .map(|prepared| all.push(prepared));
@@ -73,7 +74,7 @@ impl Core {
                 outcome?;
                 sum = 0;
                 for (index, write) in writes.clone().enumerate() {
-                    self.check_condition(write, annotation).map_err(Failure::at(index))?;
+                    self.check_condition(write, options).map_err(Failure::at(index))?;
                 }
             } else if all.len() > last && sum != 0 {
                 // That part has changed nothing, so the last one with a share is made again in its place.
@@ -88,7 +89,7 @@ impl Core {
     }
 
     /// Drops the view of one write of a transaction if the cache is full. Only its preparation needs that.
-    pub(super) fn make_room(&mut self, step: &mut Step<'_>, write: &Write, all: &[Part<'_>]) {
+    pub(super) fn make_room(&mut self, step: &mut Step<'_>, write: &Write, all: &[Part]) {
         if all.len() > 1
             && self.documents.is_far_above_budget()
             && let Err(refusal) = self.drop_view(step, write.space, &write.document)
@@ -102,12 +103,12 @@ impl Core {
         &mut self,
         step: &mut Step<'_>,
         write: &Write,
-        annotation: &Annotation,
+        options: &WriteOptions,
     ) -> Result<Prepared, Failure> {
         if self.loaded_view(write.space, &write.document).is_err() {
             self.load(step, write.space, &write.document)?;
         }
-        let mut validation = Validation::of(write, annotation);
+        let mut validation = Validation::of(write, options);
         if let Some(early) = &validation
             && early.known_result().is_some()
         {
@@ -117,13 +118,13 @@ impl Core {
         let history = self.loaded_history(write.space, &write.document)?;
         let existed = !history.view_heads().is_empty() && !history.deleted();
         let fields = validation.as_ref().map(Validation::fields);
-        let restoring = annotation.restoring_edit().map(|edit| Write { edit, ..write.clone() });
-        let made = self
-            .edit(step, restoring.as_ref().unwrap_or(write), annotation, fields.as_ref())?
-            .map_err(|error| {
-                priority::refusal(annotation, &write.edit, &error)
+        let restoring = options.restoring_edit().map(|edit| Write { edit, ..write.clone() });
+        let made = self.edit(step, restoring.as_ref().unwrap_or(write), options, fields.as_ref())?.map_err(
+            |error| {
+                priority::refusal(&options.annotation, &write.edit, &error)
                     .unwrap_or_else(|| self.edit_failed(step, write, error))
-            })?;
+            },
+        )?;
         self.documents.measure_view(&self.document_key(write.space, &write.document)?);
         let own = self.spaces.require_mut(write.space)?.own.as_mut();
         let prepared =

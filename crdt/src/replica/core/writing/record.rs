@@ -5,8 +5,9 @@ use super::transaction::Prepared;
 use crate::document::{Annotation, Edit, LocalChange};
 use crate::id::{Actor, ChangeHash, DocumentName, SpaceId};
 use crate::replica::core::Core;
-use crate::replica::interface::effect::{Counted, Refusal, Written};
 use crate::replica::interface::input::Write;
+use crate::replica::interface::output::{Counted, Refusal, Written};
+use crate::replica::interface::request::WriteOptions;
 use crate::replica::state::step::{Step, Touch, UnsignedChanges};
 use crate::time::WallTime;
 
@@ -16,7 +17,7 @@ impl Core {
         &mut self,
         step: &mut Step<'_>,
         write: &Write,
-        annotation: &Annotation,
+        options: &WriteOptions,
         prepared: Prepared,
     ) -> Result<(Written, Option<Vec<ChangeHash>>), Refusal> {
         let changed = prepared.is_change();
@@ -40,8 +41,8 @@ impl Core {
         let created = created || (changed && !existed && !matches!(write.edit, Edit::Remove));
         let commit = if changed { step.commit } else { step.commit - 1 };
         let next_base = match next_base {
-            NextBase::Heads if annotation.wants_base => Some(heads.clone()),
-            NextBase::Version(version) if annotation.wants_base => Some(version),
+            NextBase::Heads if options.wants_base => Some(heads.clone()),
+            NextBase::Version(version) if options.wants_base => Some(version),
             _ => None,
         };
         Ok((Written { heads, position: self.position(commit), changed, created }, next_base))

@@ -4,18 +4,16 @@ use std::collections::BTreeSet;
 
 use super::transaction::{Failure, only_tests};
 use super::{priority, undo};
-use crate::document::{Annotation, Edit};
+use crate::document::Edit;
 use crate::id::{ChangeHash, SpaceId};
 use crate::replica::core::Core;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::loads::queue::Waiting;
 use crate::replica::documents::request_ids::RequestId;
-use crate::replica::documents::write_outcome::WriteOutcome;
-use crate::replica::interface::cause::RefusalCause;
-use crate::replica::interface::effect::{Counted, Refusal, Reply, Written};
-use crate::replica::interface::event::{Action, WriteDetails};
 use crate::replica::interface::input::{RequestTicket, Write};
+use crate::replica::interface::output::{Counted, Refusal, Reply, WriteOutcome, Written};
 use crate::replica::interface::part::Part;
+use crate::replica::interface::request::{WriteOptions, WriteRequest};
 use crate::replica::retention;
 use crate::replica::state::step::Step;
 
@@ -27,133 +25,105 @@ const TRANSACTION_WAITS_MAX: u32 = 4;
 type Recorded = (Written, Option<Vec<ChangeHash>>);
 
 impl Core {
-    /// Handles one write. It becomes one change, is refused as a whole, or waits for its document to load.
+    /// Handles a request that has waited for a load `waits` times. Each write becomes one change, or the request is
+    /// refused as a whole, or it waits for a document to load.
     pub(crate) fn write(
         &mut self,
         step: &mut Step<'_>,
         ticket: RequestTicket,
-        write: &Write,
-        annotation: &Annotation,
-    ) {
-        self.transact(step, ticket, &[write.into()], annotation, 0);
-    }
-
-    /// Handles a request that has waited for a load `waits` times.
-    pub(crate) fn transact(
-        &mut self,
-        step: &mut Step<'_>,
-        ticket: RequestTicket,
-        parts: &[Part<'_>],
-        annotation: &Annotation,
+        request: WriteRequest,
         waits: u32,
     ) {
-        self.loads.is_bypassed = parts.len() > 1 && waits >= TRANSACTION_WAITS_MAX;
-        let outcome = self.try_writes(step, parts, annotation);
+        self.loads.is_bypassed = request.writes.len() > 1 && waits >= TRANSACTION_WAITS_MAX;
+        let outcome = self.try_writes(step, &request.writes, &request.options);
         self.loads.is_bypassed = false;
-        let (reply, details) = match outcome {
-            Ok(WriteOutcome { written, next_base, others, unit, is_replay }) => {
-                if let Some(base) = next_base {
-                    step.actions.push(Action::NextBase(ticket, base));
-                }
-                let first_unit = unit.filter(|unit| Some(unit.as_str()) != annotation.unit());
-                (
-                    Ok(Reply::Written(written)),
-                    WriteDetails { others, first_unit, is_replay, ..WriteDetails::default() },
-                )
-            }
-            Err(Failure { error, index, violation }) => {
-                if error == WriteError::Loading
-                    && let Some(write) = parts.get(index.unwrap_or_default()).map(|part| &part.outline)
-                    && let Ok(key) = self.document_key(write.space, &write.document)
-                    && self.loads.queue_write(
-                        &key,
-                        Waiting {
-                            ticket,
-                            writes: parts.iter().map(Part::to_static).collect(),
-                            annotation: annotation.clone(),
-                            waits,
-                        },
-                    )
-                {
-                    return;
-                }
-                (
-                    Err(error.into_refusal()),
-                    WriteDetails { refused: index, violation, ..WriteDetails::default() },
-                )
-            }
+        let Failure { error, index } = match outcome {
+            Ok(outcome) => return step.reply(ticket, Ok(Reply::Written(outcome))),
+            Err(failure) => failure,
         };
-        if details != WriteDetails::default() {
-            step.actions.push(Action::WriteDetails(ticket, details));
+        let at_fault = index.filter(|_| request.is_transaction);
+        if error == WriteError::Loading
+            && let Some(write) = request.writes.get(index.unwrap_or_default()).map(|part| &part.outline)
+            && let Ok(key) = self.document_key(write.space, &write.document)
+            && self.loads.queue_write(&key, Waiting { ticket, request, waits })
+        {
+            return;
         }
-        step.reply(ticket, reply);
+        let refusal = match at_fault {
+            Some(index) => Refusal::AtWrite { index, refusal: Box::new(error.into_refusal()) },
+            None => error.into_refusal(),
+        };
+        step.reply(ticket, Err(refusal));
     }
 
-    /// Writes the sum of several increments as one change, and replies to each.
+    /// Writes the sum of several increments as one change, and replies to each. `sum` holds the first, with its amount
+    /// replaced.
     pub(crate) fn increments(
         &mut self,
         step: &mut Step<'_>,
         requests: &[(RequestTicket, i64)],
-        mut write: Write,
-        annotation: &Annotation,
+        sum: &WriteRequest,
     ) {
         if let [(first, _), rest @ ..] = requests
             && !rest.is_empty()
-            && let Ok(WriteOutcome { written, .. }) = self.try_write(step, &write, annotation)
+            && let Ok(outcome) = self.try_writes(step, &sum.writes, &sum.options)
         {
-            let mut later = written.clone();
-            later.created = false;
-            step.count(Counted::Written, if written.changed { rest.len() as u64 } else { 0 });
-            step.reply(*first, Ok(Reply::Written(written)));
+            let mut later = outcome.clone();
+            later.written.created = false;
+            step.count(Counted::Written, if outcome.written.changed { rest.len() as u64 } else { 0 });
+            step.reply(*first, Ok(Reply::Written(outcome)));
             for (ticket, _) in rest {
                 step.reply(*ticket, Ok(Reply::Written(later.clone())));
             }
             return;
         }
         // Apply them separately, since some may succeed although the sum failed.
-        for (ticket, one) in requests {
-            if let Edit::Increment { by, .. } = &mut write.edit {
-                *by = *one;
+        for (ticket, amount) in requests {
+            let mut request = sum.clone();
+            if let Some(Edit::Increment { by, .. }) =
+                request.writes.first_mut().map(|part| &mut part.outline.edit)
+            {
+                *by = *amount;
             }
-            self.write(step, *ticket, &write, annotation);
+            self.write(step, *ticket, request, 0);
         }
     }
 
     pub(crate) fn try_write(
         &mut self,
         step: &mut Step<'_>,
-        write: &Write,
-        annotation: &Annotation,
+        write: Write,
+        options: &WriteOptions,
     ) -> Result<WriteOutcome, WriteError> {
-        self.try_writes(step, &[write.into()], annotation).map_err(|failure| failure.error)
+        self.try_writes(step, &[write.into()], options).map_err(|failure| failure.error)
     }
 
     fn try_writes(
         &mut self,
         step: &mut Step<'_>,
-        parts: &[Part<'_>],
-        annotation: &Annotation,
+        parts: &[Part],
+        options: &WriteOptions,
     ) -> Result<WriteOutcome, Failure> {
         let (first, others) = parts.split_first().ok_or(Refusal::Internal)?;
         let space = first.outline.space;
         self.check_request(space, parts)?;
-        let request = RequestId::of(first, others, annotation, self.space(space)?.index)?;
+        let request = RequestId::of(first, others, &options.annotation, self.space(space)?.index)?;
         if let Some(id) = &request
             && let Some(first_reply) = self.request_ids.lookup(step, id)?
         {
             self.note_repeat(step, parts, &first_reply)?;
             return Ok(first_reply);
         }
-        if annotation.replay_only {
-            return Err(Refusal::from(RefusalCause::NothingToReplay).into());
+        if options.replay_only {
+            return Err(Refusal::NothingToReplay.into());
         }
-        let annotation = &*priority::assign(annotation, step.now.wall);
-        self.load_all(step, parts, annotation)?;
-        let mut results = self.record_all(step, parts, annotation)?;
+        let options = &*priority::assign(options, step.now.wall);
+        self.load_all(step, parts, options)?;
+        let mut results = self.record_all(step, parts, options)?;
         self.hold_superseded(step, parts, &results)?;
         let (written, next_base) = results.remove(0);
         let others = results.into_iter().map(|(written, _)| written).collect();
-        let unit = annotation.unit().map(str::to_owned);
+        let unit = options.annotation.unit().map(str::to_owned);
         let outcome = WriteOutcome { written, next_base, others, unit, is_replay: false };
         if let Some(id) = request {
             self.request_ids.remember(step, id, &outcome);
@@ -162,7 +132,7 @@ impl Core {
     }
 
     /// Checks that the writes are for different documents of one space, and that this node may make them.
-    fn check_request(&mut self, space: SpaceId, parts: &[Part<'_>]) -> Result<(), Failure> {
+    fn check_request(&mut self, space: SpaceId, parts: &[Part]) -> Result<(), Failure> {
         let mut names = BTreeSet::new();
         for (index, write) in parts.iter().map(|part| &part.outline).enumerate() {
             if write.space != space || !names.insert(&write.document) {
@@ -176,7 +146,7 @@ impl Core {
             }
         }
         if self.waits.refuses_writes(space) {
-            return Err(Refusal::from(RefusalCause::Leaving).into());
+            return Err(Refusal::Leaving.into());
         }
         Ok(())
     }
@@ -185,7 +155,7 @@ impl Core {
     fn note_repeat(
         &mut self,
         step: &mut Step<'_>,
-        parts: &[Part<'_>],
+        parts: &[Part],
         first_reply: &WriteOutcome,
     ) -> Result<(), Failure> {
         let own = self.identity.key();
@@ -207,12 +177,12 @@ impl Core {
     fn load_all(
         &mut self,
         step: &mut Step<'_>,
-        parts: &[Part<'_>],
-        annotation: &Annotation,
+        parts: &[Part],
+        options: &WriteOptions,
     ) -> Result<(), Failure> {
         let mut loaded = Ok(());
         for (index, write) in parts.iter().map(|part| &part.outline).enumerate() {
-            match self.load_for(step, write, annotation).map_err(Failure::at(index)) {
+            match self.load_for(step, write, options).map_err(Failure::at(index)) {
                 Err(failure) if failure.error == WriteError::Loading => loaded = Err(failure),
                 other => other?,
             }
@@ -225,19 +195,18 @@ impl Core {
     fn record_all(
         &mut self,
         step: &mut Step<'_>,
-        parts: &[Part<'_>],
-        annotation: &Annotation,
+        parts: &[Part],
+        options: &WriteOptions,
     ) -> Result<Vec<Recorded>, Failure> {
         if let [Part { outline: write, .. }] = parts
-            && let Some(edits) =
-                annotation.inverse.as_ref().and_then(|inverse| inverse.edits_for(&write.edit))
+            && let Some(edits) = options.inverse.as_ref().and_then(|inverse| inverse.edits_for(&write.edit))
         {
             let written = undo::write(&mut self.document_writer(write.space)?, step, &write.document, edits)?;
             return Ok(vec![(written, None)]);
         }
         let mut results = Vec::new();
-        for (part, prepared) in parts.iter().zip(self.prepare_all(step, parts, annotation)?) {
-            let recorded = self.record(step, &part.outline, annotation, prepared);
+        for (part, prepared) in parts.iter().zip(self.prepare_all(step, parts, options)?) {
+            let recorded = self.record(step, &part.outline, options, prepared);
             if let Err(refusal) = &recorded
                 && parts.len() > 1
             {
@@ -252,7 +221,7 @@ impl Core {
     fn hold_superseded(
         &mut self,
         step: &mut Step<'_>,
-        parts: &[Part<'_>],
+        parts: &[Part],
         results: &[Recorded],
     ) -> Result<(), Failure> {
         let own = self.identity.key();

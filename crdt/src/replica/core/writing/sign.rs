@@ -6,6 +6,7 @@ use std::time::Duration;
 use minicbor::bytes::ByteVec;
 
 use crate::delta::{Delta, VerifiedDelta};
+use crate::gossip::router::Routing;
 use crate::gossip::{FRAME_DELTAS_MAX, Frame, ScreenedDelta};
 use crate::history::{ItemKey, stored_delta};
 use crate::id::{ChangeHash, DocumentName, SpaceId};
@@ -15,7 +16,7 @@ use crate::planted::is_planted;
 use crate::replica::authority::review::review;
 use crate::replica::core::Core;
 use crate::replica::documents::arrival::{Arrival, DeltaOutcome};
-use crate::replica::interface::effect::{DocumentChange, Effect, Note, Refusal};
+use crate::replica::interface::output::{DocumentChange, Note, Output, Refusal};
 use crate::replica::state::space::Space;
 use crate::replica::state::step::{Step, Touch, UnsignedChanges};
 use crate::store::tables::{DeltaRecord, DocumentRecord, FrontierRecord, SpaceIndex, document_record};
@@ -74,7 +75,7 @@ impl Space {
                 Frame::Deltas(incarnation.cloned(), deltas).seal(self.key.current())
             });
             match payload.filter(|payload| payload.len() <= GOSSIP_BYTES_MAX) {
-                Some(payload) => step.effects.push(Effect::Publish { topic: self.topic, payload }),
+                Some(payload) => step.publish(Routing::BULK, self.topic, payload),
                 None => deltas.iter().for_each(|delta| self.publish(step, delta, incarnation.cloned())),
             }
         }
@@ -98,7 +99,7 @@ impl Space {
             let announcement = delta.announcement();
             payload = Frame::Announcement { incarnation, announcement }.seal(self.key.current());
         }
-        step.effects.push(Effect::Publish { topic: self.topic, payload });
+        step.publish(Routing::BULK, self.topic, payload);
     }
 }
 
@@ -298,7 +299,7 @@ impl Core {
         let old = old.and_then(|value| match document_record(document, &value) {
             Ok(old) => Some(old),
             Err(error) => {
-                step.effects.push(Effect::Note(Note::StoreFault { error }));
+                step.outputs.push(Output::Note(Note::StoreFault { error }));
                 None
             }
         });
@@ -312,7 +313,7 @@ impl Core {
             None => step.transaction.remove(Table::Meta, ValueRow::key(space.index, document)),
         }
         let latest = known.as_ref().or(old.as_ref());
-        step.effects.push(Effect::Changed(DocumentChange {
+        step.outputs.push(Output::Changed(DocumentChange {
             space: space_id,
             document: document.clone(),
             heads: known.as_ref().map_or_else(Vec::new, |known| known.heads.clone()),

@@ -10,15 +10,16 @@
 //! That version is returned to the editor as its *next base*.
 
 use crate::chunk::Serial;
-use crate::document::{Annotation, Commit, Document, Edit, EditError, Edited, Json, LocalChange};
+use crate::document::{Commit, Document, Edit, EditError, Edited, Json, LocalChange};
 use crate::history::{ItemKey, Source};
 use crate::id::{Actor, ChangeHash};
 use crate::incarnation::VerifiedIncarnation;
 use crate::replica::core::Core;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::spare_actors::{SpareActor, SpareActors};
-use crate::replica::interface::effect::Refusal;
 use crate::replica::interface::input::Write;
+use crate::replica::interface::output::Refusal;
+use crate::replica::interface::request::WriteOptions;
 use crate::replica::state::step::Step;
 use crate::view::BuiltView;
 
@@ -52,7 +53,7 @@ pub(super) enum NextBase {
 pub(super) struct StalePut<'a> {
     pub(super) base: &'a [ChangeHash],
     pub(super) body: &'a Json,
-    pub(super) annotation: &'a Annotation,
+    pub(super) options: &'a WriteOptions,
     /// True if it may touch something that has changed since the base.
     pub(super) overlaps: bool,
     pub(super) live_size_only: bool,
@@ -70,7 +71,7 @@ impl Core {
         put: StalePut<'_>,
         commit: Commit<'_>,
     ) -> Result<Option<Result<Made, EditError>>, WriteError> {
-        if !put.overlaps && !put.annotation.wants_base {
+        if !put.overlaps && !put.options.wants_base {
             return Ok(None);
         }
         let Some(mut version) = self.version(step, write, put.base)? else {
@@ -78,8 +79,9 @@ impl Core {
         };
         version.limit_live_size(put.live_size_only);
         let spare = self.spare_actor(write, &version)?;
-        let numbered = Serial::of(commit.message)
-            .map(|serial| put.annotation.numbered_message(Serial { number: spare.next_serial(), ..serial }));
+        let numbered = Serial::of(commit.message).map(|serial| {
+            put.options.annotation.numbered_message(Serial { number: spare.next_serial(), ..serial })
+        });
         let message = numbered.as_deref().or(commit.message);
         let made = match version.edit(Commit { actor: spare.actor(), message, ..commit }, &write.edit) {
             Ok(edited) if edited.changes.is_empty() => {
@@ -110,7 +112,7 @@ impl Core {
         };
         let next_base = if clean.equals(put.body) {
             NextBase::Heads
-        } else if put.annotation.wants_base
+        } else if put.options.wants_base
             && let Some(merge) =
                 concurrent.changes.last().and_then(|last| clean.merge_change(last.chunk.hash, commit))
             && self.spare_actors(write)?.reserve(&spare, CLEAN_SPARE_ACTORS_MAX)

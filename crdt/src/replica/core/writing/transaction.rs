@@ -4,18 +4,18 @@
 use super::stale_base::Made;
 use crate::chunk::Share;
 use crate::document::check::{Fields, Validator};
-use crate::document::{Annotation, Edit, Json, LocalChange, PatchStep};
+use crate::document::{Edit, Json, LocalChange, PatchStep};
 use crate::id::Actor;
 use crate::replica::documents::loads::WriteError;
-use crate::replica::interface::effect::Refusal;
 use crate::replica::interface::input::Write;
+use crate::replica::interface::output::Refusal;
+use crate::replica::interface::request::WriteOptions;
 
 /// The failure of a request.
 pub(super) struct Failure {
     pub(super) error: WriteError,
     /// The write that failed, or whose document is loading.
     pub(super) index: Option<usize>,
-    pub(super) violation: Option<String>,
 }
 
 impl Failure {
@@ -26,7 +26,7 @@ impl Failure {
 
 impl<E: Into<WriteError>> From<E> for Failure {
     fn from(error: E) -> Self {
-        Self { error: error.into(), index: None, violation: None }
+        Self { error: error.into(), index: None }
     }
 }
 
@@ -66,8 +66,8 @@ pub(super) struct Validation<'a>(&'a dyn Validator, &'a Write);
 
 impl<'a> Validation<'a> {
     /// Returns `None` if no rule applies. Deletions and reverts are exempt.
-    pub(super) fn of(write: &'a Write, annotation: &'a Annotation) -> Option<Self> {
-        let validator = &*annotation.check.as_ref()?.0;
+    pub(super) fn of(write: &'a Write, options: &'a WriteOptions) -> Option<Self> {
+        let validator = &*options.check.as_ref()?.0;
         let is_exempt = matches!(write.edit, Edit::Remove | Edit::Revert { .. });
         (!is_exempt && validator.covers(&write.document)).then_some(Self(validator, write))
     }
@@ -85,12 +85,7 @@ impl<'a> Validation<'a> {
     pub(super) fn check(&self, result: Option<&Json>) -> Result<(), Failure> {
         let Self(validator, write) = self;
         let body = if let Edit::Put { value, .. } = &write.edit { Some(value) } else { None };
-        match validator.violation(&write.document, result.or(body).ok_or(Refusal::Internal)?) {
-            None => Ok(()),
-            violation => Err(Failure {
-                violation,
-                ..Refusal::NotAllowed { action: "write a value that fails a rule" }.into()
-            }),
-        }
+        let violation = validator.violation(&write.document, result.or(body).ok_or(Refusal::Internal)?);
+        violation.map_or(Ok(()), |rule| Err(Refusal::FailsRule(rule).into()))
     }
 }

@@ -8,7 +8,7 @@ use crate::history::{Loaded, Source, Start};
 use crate::id::SpaceId;
 use crate::incarnation::VerifiedIncarnation;
 use crate::replica::documents::values::job::ValueJob;
-use crate::replica::interface::event::Event;
+use crate::replica::interface::input::Input;
 use crate::replica::interface::load::LoadResult;
 use crate::replica::retention::job::{Job, JobResult};
 use crate::replica::state::space::stored_incarnation;
@@ -56,8 +56,8 @@ pub(crate) type Outcome = Task<(DocumentLoad, Option<Box<Finished>>), Box<JobRes
 
 impl Load {
     /// Runs the load, on any thread.
-    pub fn run(self, store: &dyn StoreRead) -> Event {
-        Event::Loaded(LoadResult::new::<Outcome>(match self.0 {
+    pub fn run(self, store: &dyn StoreRead) -> Input {
+        Input::Loaded(LoadResult::new::<Outcome>(match self.0 {
             Task::Document(load) => {
                 let finished = catch_unwind(AssertUnwindSafe(|| load.read(store).ok())).ok().flatten();
                 Task::Document((load, finished.map(Box::new)))

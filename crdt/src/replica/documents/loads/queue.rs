@@ -5,11 +5,10 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::job::{DocumentLoad, Load, Task};
-use crate::document::Annotation;
 use crate::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
 use crate::replica::documents::values::job::ValueJob;
 use crate::replica::interface::input::RequestTicket;
-use crate::replica::interface::part::Part;
+use crate::replica::interface::request::WriteRequest;
 use crate::replica::retention::job::Job;
 use crate::view::{DocumentKey, Effort};
 
@@ -24,8 +23,7 @@ const ROUNDS_MAX: u32 = 32;
 /// A request that waits for one of its documents.
 pub(crate) struct Waiting {
     pub(crate) ticket: RequestTicket,
-    pub(crate) writes: Vec<Part<'static>>,
-    pub(crate) annotation: Annotation,
+    pub(crate) request: WriteRequest,
     /// The number of times that it has waited before.
     pub(crate) waits: u32,
 }
@@ -112,7 +110,7 @@ impl Loads {
     }
 
     /// Queues a write behind its document's load. Returns false if there is no load or the queue is full.
-    pub(crate) fn queue_write(&mut self, key: &DocumentKey, request: Waiting) -> bool {
+    pub(crate) fn queue_write(&mut self, key: &DocumentKey, waiting: Waiting) -> bool {
         let (writes, bytes) = self
             .documents
             .values()
@@ -122,8 +120,8 @@ impl Loads {
         else {
             return false;
         };
-        tracked.bytes += request.writes.iter().map(Part::weight).sum::<usize>();
-        tracked.writes.push(request);
+        tracked.bytes += waiting.request.weight();
+        tracked.writes.push(waiting);
         true
     }
 
@@ -133,7 +131,7 @@ impl Loads {
             return Vec::new();
         };
         self.running = self.running.saturating_sub(1);
-        let first = tracked.writes.first().map(|request| request.ticket);
+        let first = tracked.writes.first().map(|waiting| waiting.ticket);
         let rounds = if first == tracked.first { tracked.rounds + 1 } else { 1 };
         let next = Tracked { has_failed: !has_succeeded, first, rounds, ..Tracked::default() };
         std::mem::replace(tracked, next).writes

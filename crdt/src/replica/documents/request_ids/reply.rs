@@ -7,8 +7,7 @@ use minicbor::{Decode, Encode};
 
 use crate::codec;
 use crate::id::{ChangeHash, Position};
-use crate::replica::documents::write_outcome::WriteOutcome;
-use crate::replica::interface::effect::Written;
+use crate::replica::interface::output::{WriteOutcome, Written};
 use crate::store::StoreError;
 use crate::store::tables::record;
 

@@ -10,7 +10,7 @@ use crate::address::Address;
 use crate::codec::Signable;
 use crate::id::AuthorKey;
 use crate::limits::SEEDS_MAX;
-use crate::replica::interface::effect::{Refusal, Reply};
+use crate::replica::interface::output::{Refusal, Reply};
 use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
 use crate::store::tables::record;

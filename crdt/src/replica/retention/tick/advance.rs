@@ -21,8 +21,7 @@ use crate::exchange::Signed;
 use crate::id::SpaceId;
 use crate::id::{AuthorKey, StatementId};
 use crate::replica::documents::writer::DocumentWriter;
-use crate::replica::interface::effect::store_error;
-use crate::replica::interface::event::Action;
+use crate::replica::interface::output::{self, store_error};
 use crate::replica::maintenance::background::{RetryTimer, run_page};
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
@@ -136,7 +135,7 @@ impl Retention {
         }
         self.delayed.check_at = step.now.monotonic;
         self.overdue.on_installed(step, index, rules, self.height())?;
-        step.actions.extend(self.last_prune().map(|prune| Action::Pruned(id, prune)));
+        step.outputs.extend(self.last_prune().map(|prune| output::Output::Pruned(id, prune)));
         Ok(Stage::Collect(Default::default(), None).into())
     }
 

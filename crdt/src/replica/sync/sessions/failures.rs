@@ -10,8 +10,7 @@ use std::time::Duration;
 use super::AntiEntropy;
 use crate::id::AuthorKey;
 use crate::limits::PEERS_KNOWN_MAX;
-use crate::replica::interface::effect::Effect;
-use crate::replica::interface::event::Action;
+use crate::replica::interface::output::Output;
 use crate::replica::state::step::Step;
 use crate::time::Moment;
 
@@ -36,12 +35,12 @@ impl SyncFailures {
             self.0.pop_first();
         }
         self.0.insert(peer, count);
-        step.actions.push(Action::SyncFailures { peer, count });
+        step.outputs.push(Output::SyncFailures { peer, count });
     }
 
     pub(super) fn clear(&mut self, step: &mut Step<'_>, peer: AuthorKey) {
         if self.0.remove(&peer).is_some() {
-            step.actions.push(Action::SyncFailures { peer, count: 0 });
+            step.outputs.push(Output::SyncFailures { peer, count: 0 });
         }
     }
 }
@@ -82,8 +81,8 @@ impl AntiEntropy {
         };
         peer.health.failures += 1;
         if peer.health.failures == CONNECTION_FAILURES_MAX {
-            step.actions.extend((!peer.inbound).then_some(Action::Reroute(key)));
-            step.effects.push(Effect::Disconnect { peer: key, reason: "cannot_sync" });
+            step.outputs.extend((!peer.inbound).then_some(Output::Reroute(key)));
+            step.outputs.push(Output::Disconnect { peer: key, reason: "cannot_sync" });
         }
         self.failures.add(step, key);
     }
@@ -92,7 +91,7 @@ impl AntiEntropy {
     pub(crate) fn record_loss(&mut self, step: &mut Step<'_>, key: AuthorKey) {
         let Some(peer) = self.peers.get(&key).filter(|peer| peer.member) else { return };
         if !peer.health.has_advanced && SHORT_LIVED.contains(&step.now.monotonic.since(peer.since)) {
-            step.actions.extend((!peer.inbound).then_some(Action::Reroute(key)));
+            step.outputs.extend((!peer.inbound).then_some(Output::Reroute(key)));
             // The request that was in flight has been counted already.
             if peer.health.failures == 0 {
                 self.failures.add(step, key);

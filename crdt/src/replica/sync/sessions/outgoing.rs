@@ -12,7 +12,7 @@ use crate::codec;
 use crate::exchange::{Request, encode_message};
 use crate::id::{AuthorKey, SpaceId, StatementId};
 use crate::limits::EXCHANGE_CHUNK_BYTES;
-use crate::replica::interface::effect::Effect;
+use crate::replica::interface::output::Output;
 use crate::replica::state::step::Step;
 use crate::time::Moment;
 
@@ -43,7 +43,7 @@ impl Sessions<'_> {
         self.state.last_request_id += 1;
         let id = self.state.last_request_id;
         peer.in_flight.insert(id, in_flight);
-        step.effects.push(Effect::Ask { peer: key, id, body: encode_message(request) });
+        step.outputs.push(Output::Ask { peer: key, id, body: encode_message(request) });
     }
 
     /// Builds the request for a task about retention. Returns `None` for any other, or if there is nothing to request.

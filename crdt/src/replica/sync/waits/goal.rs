@@ -10,9 +10,8 @@ use crate::exchange::versions::DocumentSet;
 use crate::history::Source;
 use crate::id::{AuthorKey, ChangeHash, DocumentName};
 use crate::replica::documents::cache::Documents;
-use crate::replica::interface::cause::RefusalCause;
-use crate::replica::interface::command::{OwnWrites, Subject};
-use crate::replica::interface::effect::Refusal;
+use crate::replica::interface::output::Refusal;
+use crate::replica::interface::request::{OwnWrites, Subject};
 use crate::replica::retention::{Fate, OverdueEvents};
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
@@ -106,9 +105,9 @@ impl Goal {
     }
 
     /// The reason why an overdue edit keeps every member from confirming, if one does.
-    pub(super) fn undelivered(&self, space: &Space) -> Option<RefusalCause> {
+    pub(super) fn undelivered(&self, space: &Space) -> Option<Refusal> {
         let cause = |name, scope| match scope {
-            Scope::GivenUp => Some(RefusalCause::OverdueGivenUp),
+            Scope::GivenUp => Some(Refusal::OverdueGivenUp),
             _ => space.retention.undelivered(name, |edit| scope.includes(edit)),
         };
         match self {
@@ -146,7 +145,7 @@ impl Version {
                 name,
                 change,
             )? {
-                return Err(RefusalCause::OverdueGivenUp.into());
+                return Err(Refusal::OverdueGivenUp);
             } else if space.retention.is_rewritten(space.index, &step.transaction, name, change)? {
                 scope = Scope::Own(OwnWrites { since: step.commit, change: None });
             }

@@ -17,7 +17,7 @@ use crate::gossip::Frame;
 use crate::gossip::router::Routing;
 use crate::id::{AuthorKey, SpaceId};
 use crate::identity::Identity;
-use crate::replica::interface::effect::Note;
+use crate::replica::interface::output::Note;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::replica::sync::sessions::Connected;

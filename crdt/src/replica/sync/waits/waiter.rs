@@ -15,10 +15,9 @@ use crate::connect::ConnectPolicy;
 use crate::id::{AuthorKey, SpaceId};
 use crate::presence::{Sighting, State};
 use crate::replica::documents::cache::Documents;
-use crate::replica::interface::cause::RefusalCause;
-use crate::replica::interface::command::WaitRequest;
-use crate::replica::interface::effect::{Refusal, Reply, Waited};
-use crate::replica::interface::input::{Nodes, RequestTicket};
+use crate::replica::interface::input::RequestTicket;
+use crate::replica::interface::output::{Refusal, Reply, Waited};
+use crate::replica::interface::request::{Nodes, WaitRequest};
 use crate::replica::retention::{KeeperAnswers, OverdueEvents};
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
@@ -301,11 +300,11 @@ impl Waiter {
         let is_over = now >= self.deadline()
             || self.has_all_answers()
             || (self.holders().next().is_none() && self.is_cut_off(space, node, is_alone));
-        if let Some(cause) = self.goal.undelivered(space) {
+        if let Some(refusal) = self.goal.undelivered(space) {
             // A member's decision could still arrive, until the members have what this node has.
             let is_hopeless =
-                cause == RefusalCause::OverdueGivenUp || (cause == RefusalCause::OverdueHeld && is_satisfied);
-            return (is_hopeless || is_over).then(|| Outcome::Reply(Err(cause.into())));
+                refusal == Refusal::OverdueGivenUp || (refusal == Refusal::OverdueHeld && is_satisfied);
+            return (is_hopeless || is_over).then(|| Outcome::Reply(Err(refusal)));
         }
         if !is_satisfied && !is_over {
             return None;

@@ -82,7 +82,8 @@ impl Life<'_> {
 
     fn local(&mut self, request: LocalRequest) {
         self.count += 1;
-        if let LocalRequest::Write(write) = &request {
+        if let LocalRequest::Write(request) = &request {
+            let write = &request.writes[0].outline;
             self.writing.insert(self.count, write.document.clone());
         }
         self.inputs.push(Input::Local { ticket: RequestTicket(self.count), request });
@@ -95,7 +96,7 @@ impl Life<'_> {
         let request_id = (how & 0x10 != 0).then(|| format!("r{}", how % 4));
         let condition = Condition { absent: how & 0x60 == 0x60, ..Condition::default() };
         let write = Write { space: self.space, document, edit: edit(number), condition, request_id };
-        self.local(LocalRequest::Write(Box::new(write)));
+        self.local(LocalRequest::write(write));
     }
 
     /// Gossips a change by the rogue, either valid or invalid in one of many ways.
@@ -348,7 +349,7 @@ impl Life<'_> {
                 let ticket = RequestTicket(self.count.saturating_sub(u64::from(self.choices.next())));
                 return self.inputs.push(Input::GivenUp { ticket, space: Some(space) });
             }
-            _ => LocalRequest::Wait { space, document: None, nodes: Nodes::All, timeout },
+            _ => LocalRequest::wait(space, None, Nodes::All, timeout),
         };
         self.local(request);
     }

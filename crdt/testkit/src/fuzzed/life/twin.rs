@@ -2,7 +2,7 @@
 
 use starling_crdt::address::Address;
 use starling_crdt::exchange::{Response, decode_message};
-use starling_crdt::replica::{Action, Effect, Event, Input, Replica};
+use starling_crdt::replica::{Input, Output, Replica};
 use starling_crdt::store::{MemoryStore, Store};
 use starling_crdt::verify::verify;
 
@@ -19,7 +19,7 @@ fn is_time_to_look(round: u64) -> bool {
 /// One of the two replicas and its pending inputs.
 struct Side<'r, S: Store> {
     replica: &'r mut Replica<S>,
-    inputs: Vec<Event>,
+    inputs: Vec<Input>,
 }
 
 impl<S: Store> Side<'_, S> {
@@ -27,21 +27,20 @@ impl<S: Store> Side<'_, S> {
     fn step<T: Store>(&mut self, at: u64, other: &mut Side<'_, T>) {
         let own = self.replica.key();
         let peer = other.replica.key();
-        let actions = self.replica.advance(now(at), std::mem::take(&mut self.inputs)).expect("memory");
-        for action in actions {
-            let Action::Effect(effect) = action else { continue };
-            match effect {
-                Effect::Ask { peer: asked, id, body } if asked == peer => {
+        let outputs = self.replica.advance(now(at), std::mem::take(&mut self.inputs)).expect("memory");
+        for output in outputs {
+            match output {
+                Output::Ask { peer: asked, id, body } if asked == peer => {
                     other.inputs.push(decode_request(other.replica, own, id, &body));
                 }
-                Effect::Ask { peer, id, .. } => {
+                Output::Ask { peer, id, .. } => {
                     let answer = Err("nobody is there".to_owned());
-                    self.inputs.push(Input::Answered { peer, id, answer }.into());
+                    self.inputs.push(Input::Answered { peer, id, answer });
                 }
-                Effect::Answer { peer: asker, id, body } if asker == peer => {
+                Output::Answer { peer: asker, id, body } if asker == peer => {
                     decode_message::<Response>(&body).expect("a replica's answer is readable");
                     let answer = other.replica.screener().screen_answer(&body);
-                    other.inputs.push(Input::Answered { peer: own, id, answer: Ok(answer) }.into());
+                    other.inputs.push(Input::Answered { peer: own, id, answer: Ok(answer) });
                 }
                 _ => {}
             }
@@ -59,7 +58,7 @@ pub fn agrees<S: Store>(replica: &mut Replica<S>, mut at: u64) {
     filled.commit(&BEGINNING.twin_rows).expect("memory");
     let mut twin = open(store.clone(), 3, 200, at);
     let address = || Address::new("mem").expect("an address");
-    let up = |peer, inbound| Event::from(Input::PeerUp { peer, address: address(), inbound });
+    let up = |peer, inbound| Input::from(Input::PeerUp { peer, address: address(), inbound });
     let own = replica.key();
     let peer = twin.key();
     let mut here = Side { replica, inputs: vec![up(peer, false)] };

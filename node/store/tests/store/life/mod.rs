@@ -12,7 +12,7 @@ use starling_crdt::document::{Edit, Json, Pointer};
 use starling_crdt::id::{DocumentName, SpaceId, StoreId};
 use starling_crdt::identity::Identity;
 use starling_crdt::replica::{
-    Condition, Effect, Input, LocalRequest, Options, Replica, RequestTicket, Write,
+    Condition, Input, LocalRequest, Options, Output, Replica, RequestTicket, Write,
 };
 use starling_crdt::seal::EpochKey;
 use starling_crdt::store::tables::walk_prefix;
@@ -94,10 +94,10 @@ impl<S: Store> Life<S> {
             Input::Local { ticket, request }
         });
         let inputs = inputs.collect();
-        let Ok(effects) = self.replica.step(now(step), inputs) else { return false };
+        let Ok(effects) = self.replica.advance(now(step), inputs) else { return false };
         let mut done = 0;
         for effect in effects {
-            if let Effect::Reply { reply, .. } = effect {
+            if let Output::Reply { reply, .. } = effect {
                 match reply {
                     Ok(_) => done += 1,
                     Err(starling_crdt::replica::Refusal::Store(_)) => {}
@@ -194,13 +194,13 @@ fn writes(space: SpaceId, step: usize) -> Vec<LocalRequest> {
     }
     let edits = edits(step).into_iter().enumerate();
     let writes = edits.map(|(number, (name, edit))| {
-        LocalRequest::Write(Box::new(Write {
+        LocalRequest::write(Write {
             space,
             document: DocumentName::new(&name).unwrap(),
             edit,
             condition: Condition::default(),
             request_id: Some(format!("{step}/{number}")),
-        }))
+        })
     });
     writes.collect()
 }

@@ -166,10 +166,11 @@ impl Trial<'_> {
         let annotation = Annotation::default().with_unit(&format!("u{:012x}", self.story.len())).unwrap();
         let undo = document.undo(&selected.expect("the node has the change"), Some(&annotation)).unwrap();
         if undo.needs_record || undo.value != document.existing_value(None).unwrap() {
+            let options = starling_crdt::replica::WriteOptions::for_undo(&undo);
             let edit = undo
                 .value
                 .map_or(CoreEdit::Remove, |value| CoreEdit::Put { value, base: Some(document.heads()) });
-            let write = (edit, undo.annotation);
+            let write = (edit, options);
             self.mesh.write_annotated(node, (self.space, self.name.as_str()), write, None).unwrap();
         }
         if undo.is_partial {

@@ -1,15 +1,22 @@
-//! Outputs of a step: effects, replies and refusals. They are released only after the commit.
+//! Outputs of a step, with replies and refusals. They are released only after the commit.
 
 use minicbor::{Decode, Encode};
 
+use super::check::Shortfall;
 use super::comparison::Compared;
+use super::freshness::FreshnessReport;
 use super::input::{MessageToken, RequestTicket};
+use super::recovery::Recovery;
+use super::retention::{Prune, RetentionStatus};
+use super::selection::Selected;
 use super::status::{MemberReport, PeerReport, Status};
 use crate::address::Address;
 use crate::budget::Offence;
-use crate::charter::{IssueError, JoinRefused, Ticket, VoidReason};
+use crate::charter::{IssueError, JoinRefused, Label, Ticket, VoidReason};
 use crate::connect::DialTarget;
 use crate::document::EditError;
+use crate::entry::{Entry, Saved};
+use crate::gossip::router::Routing;
 use crate::id::{AuthorKey, ChangeHash, DocumentName, Position, SpaceId, Topic};
 use crate::presence::StateChange;
 use crate::store::StoreError;
@@ -17,13 +24,41 @@ use crate::verify::Mended;
 
 /// A command or notification for the shell.
 #[derive(Debug)]
-pub enum Effect {
+pub enum Output {
     /// Reply to a local request.
     Reply {
         /// The request's ticket.
         ticket: RequestTicket,
         /// The result.
         reply: Result<Reply, Refusal>,
+    },
+    /// A document changed.
+    Changed(DocumentChange),
+    /// An expiring entry was put, refreshed or removed, or has expired.
+    Entry {
+        /// Its space.
+        space: SpaceId,
+        /// Its name.
+        name: DocumentName,
+        /// The entry now visible under the name, if any.
+        entry: Option<Entry>,
+    },
+    /// The entries to save for [`LocalRequest::SaveEntries`](crate::replica::LocalRequest::SaveEntries). They are no
+    /// part of the reply, because their order among the changes of entries matters.
+    SavedEntries(SpaceId, Vec<Saved>),
+    /// The space has completed its first sync of this run, or needs none.
+    Synced(SpaceId),
+    /// The state of a space's copy has changed.
+    Freshness(SpaceId, FreshnessReport),
+    /// This node has installed a baseline.
+    Pruned(SpaceId, Prune),
+    /// Build a document on another thread, because it would block the replica for too long. The shell reports
+    /// completion with [`Input::Built`](crate::replica::Input::Built). Only one build is outstanding at a time.
+    Build {
+        /// The space.
+        space: SpaceId,
+        /// The document.
+        document: DocumentName,
     },
     /// Subscribe to a gossip topic.
     Subscribe(Topic),
@@ -35,7 +70,15 @@ pub enum Effect {
         topic: Topic,
         /// The encrypted payload.
         payload: Vec<u8>,
+        /// The way to send it.
+        routing: Routing,
+        /// The leaves that do not need it. Only a heartbeat has any.
+        except: Vec<AuthorKey>,
     },
+    /// The gossip message with this token is urgent. Its verdict follows.
+    Urgent(MessageToken),
+    /// These leaves do not need the gossip message with this token. Its verdict follows.
+    Withhold(MessageToken, Vec<AuthorKey>),
     /// Report the validation result of a gossip message.
     Verdict {
         /// The message's token.
@@ -72,6 +115,16 @@ pub enum Effect {
         /// The addresses to try, in order of preference.
         addresses: Vec<Address>,
     },
+    /// Connect to a member, through a relay if necessary. The only expected result is
+    /// [`Input::PeerUp`](crate::replica::Input::PeerUp).
+    Reach {
+        /// The member.
+        peer: AuthorKey,
+        /// Its relayed and direct addresses.
+        addresses: Vec<Address>,
+    },
+    /// The last connection that this node opened to the member did not carry a sync. Prefer another transport for the next.
+    Reroute(AuthorKey),
     /// Close every connection to a peer.
     Disconnect {
         /// The peer.
@@ -83,15 +136,36 @@ pub enum Effect {
     Block(AuthorKey),
     /// Accept connections with a peer again.
     Unblock(AuthorKey),
-    /// A document changed.
-    Changed(DocumentChange),
-    /// Build a document on another thread, because it would block the replica for too long. The shell reports
-    /// completion with [`Input::Built`](crate::replica::Input::Built). Only one build is outstanding at a time.
-    Build {
+    /// These are now the other members of this node's spaces. Forward all gossip to them, and relay for them.
+    Members(Vec<AuthorKey>),
+    /// The other members of each space, by its topic.
+    TopicMembers(Vec<(Topic, Vec<AuthorKey>)>),
+    /// A key has become a member of one space, or is one no longer. Only a replica that was asked to emits it.
+    Member {
+        /// The space's topic.
+        topic: Topic,
+        /// The key.
+        key: AuthorKey,
+        /// Its name in the charter.
+        name: Option<Label>,
+        /// It is now a member of this space.
+        is_here: bool,
+        /// It is now a member of any of this node's spaces.
+        is_anywhere: bool,
+    },
+    /// A member's state changed.
+    MemberChanged {
         /// The space.
         space: SpaceId,
-        /// The document.
-        document: DocumentName,
+        /// The member, its old and new state, and the reason.
+        change: StateChange,
+    },
+    /// The number of consecutive failures to sync with a member, across connections, has changed. Zero ends them.
+    SyncFailures {
+        /// The member.
+        peer: AuthorKey,
+        /// The new number.
+        count: u32,
     },
     /// A peer violated the protocol.
     #[doc(alias = "protocol_violation")]
@@ -103,13 +177,6 @@ pub enum Effect {
         /// A short, stable code for the specific fault.
         code: &'static str,
     },
-    /// A member's state changed.
-    MemberChanged {
-        /// The space.
-        space: SpaceId,
-        /// The member, its old and new state, and the reason.
-        change: StateChange,
-    },
     /// Increment a metric.
     Count {
         /// The counter.
@@ -119,6 +186,29 @@ pub enum Effect {
     },
     /// Log an event for the operator.
     Note(Note),
+}
+
+impl Output {
+    /// Returns true for an output that updates the shell's own state, such as its routes and what readers see. The shell
+    /// applies these before it replies. A failed commit drops them.
+    pub fn updates_state(&self) -> bool {
+        matches!(
+            self,
+            Self::Entry { .. }
+                | Self::SavedEntries(..)
+                | Self::Synced(_)
+                | Self::Freshness(..)
+                | Self::Pruned(..)
+                | Self::Urgent(_)
+                | Self::Withhold(..)
+                | Self::Reach { .. }
+                | Self::Reroute(_)
+                | Self::Members(_)
+                | Self::TopicMembers(_)
+                | Self::Member { .. }
+                | Self::SyncFailures { .. }
+        )
+    }
 }
 
 /// The validation result of a gossip message.
@@ -253,13 +343,15 @@ pub enum Reply {
     /// A new invitation ticket.
     Ticket(Box<Ticket>),
     /// A write is durable on this node.
-    Written(Written),
+    Written(WriteOutcome),
     /// The result of waiting for replication.
     Waited(Waited),
     /// This node left a space. The listed members confirmed that they hold all its changes.
     Left(Vec<AuthorKey>),
     /// The result of a comparison with another node.
     Compared(Compared),
+    /// The result of a check of this node's copy. The error says why it is not current enough.
+    Checked(Result<(), Shortfall>),
     /// The result of a compaction pass.
     Compacted(Compacted),
     /// The result of a store repair.
@@ -271,8 +363,36 @@ pub enum Reply {
     Members(Vec<MemberReport>),
     /// Peers, connected or blocked.
     Peers(Vec<PeerReport>),
+    /// A space's charter, with reports on some members.
+    Charter(Selected),
+    /// A space's incidents and sync state.
+    Recovery(SpaceId, Box<Recovery>),
+    /// The state of a space's retention.
+    Retention(SpaceId, Box<RetentionStatus>),
     /// The request succeeded and returns no data.
     Done,
+}
+
+/// The result of a write request, which a repeat of the request gets again.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct WriteOutcome {
+    /// The result of the first write.
+    pub written: Written,
+    /// The results of a transaction's other writes.
+    pub others: Vec<Written>,
+    /// The version whose value is the body of a put, if the client asked for it as the base of its next put.
+    pub next_base: Option<Vec<ChangeHash>>,
+    /// The unit under which the request was first written.
+    pub unit: Option<String>,
+    /// True if an earlier request with the same ID had this result.
+    pub is_replay: bool,
+}
+
+impl WriteOutcome {
+    /// The result of each write, in order.
+    pub fn results(&self) -> impl Iterator<Item = &Written> {
+        std::iter::once(&self.written).chain(&self.others)
+    }
 }
 
 /// The result of a write that is durable on this node.
@@ -347,6 +467,20 @@ pub enum Refusal {
         /// The denied action.
         action: &'static str,
     },
+    /// This node's membership in the space was revoked.
+    #[error("this node may not write: its membership in this space was revoked")]
+    Revoked,
+    /// This node is handing over its last writes before it leaves the space.
+    #[error("this node may not write while it is leaving the space")]
+    Leaving,
+    /// One write of a transaction was refused.
+    #[error("{refusal}")]
+    AtWrite {
+        /// The index of the write.
+        index: usize,
+        /// The reason.
+        refusal: Box<Refusal>,
+    },
     /// The precondition does not hold.
     #[error("the document does not match the precondition")]
     Precondition {
@@ -359,6 +493,15 @@ pub enum Refusal {
     /// The edit cannot be applied to the document.
     #[error(transparent)]
     Edit(#[from] EditError),
+    /// The result would fail the validation rule with this description.
+    #[error("this node may not write a value that fails a rule")]
+    FailsRule(String),
+    /// Only a write to a field of a map can win.
+    #[error("this node may not make a write to a list position win")]
+    WinInList,
+    /// The request asked only for a replay, and this node does not know its request ID.
+    #[error("this node may not replay a request that it has not applied")]
+    NothingToReplay,
     /// The request ID was used for a different write.
     #[error("request id {0:?} was used for another write within the last 24 hours")]
     RequestIdReused(String),
@@ -371,7 +514,19 @@ pub enum Refusal {
     /// The charter has reached its size limit.
     #[error("the membership log is full")]
     CharterFull,
-    /// A limit of this node was reached.
+    /// Another erasure has replaced a document since this one was planned.
+    #[error("too many erasures of one document at once")]
+    OutdatedErasure,
+    /// This node has reached its limit of spaces.
+    #[error("too many spaces")]
+    TooManySpaces,
+    /// This node has reached its limit of expiring entries.
+    #[error("too many expiring entries")]
+    TooManyEntries,
+    /// Expiring entries are being put too often.
+    #[error("too many puts of expiring entries")]
+    TooManyEntryPuts,
+    /// Another limit of this node was reached.
     #[error("too many {what}")]
     TooMany {
         /// The limited resource.
@@ -388,6 +543,15 @@ pub enum Refusal {
     /// No other node is known to hold all of this node's changes in the space.
     #[error("no other node confirmed that it has all of this space's changes")]
     HeldNowhereElse,
+    /// A wait met an overdue edit that needs a person's decision.
+    #[error("this node may not deliver overdue edits that are held for a decision")]
+    OverdueHeld,
+    /// A wait ended before an overdue edit was written again.
+    #[error("this node may not deliver overdue edits that are not written again yet")]
+    OverduePending,
+    /// The write to confirm became overdue, and was discarded or erased.
+    #[error("this node may not deliver a write that was discarded or erased")]
+    OverdueGivenUp,
     /// The given peer is this node.
     #[error("that peer is this node")]
     ThisNode,
@@ -403,6 +567,16 @@ pub enum Refusal {
     /// Automerge failed on the document, which is a bug in Starling. Nothing was written.
     #[error("internal error while loading or editing the document; nothing was written")]
     Internal,
+}
+
+impl Refusal {
+    /// Returns the reason, and the index of the write at fault if this is a [`Self::AtWrite`].
+    pub fn split(&self) -> (&Self, Option<usize>) {
+        match self {
+            Self::AtWrite { index, refusal } => (refusal, Some(*index)),
+            refusal => (refusal, None),
+        }
+    }
 }
 
 /// Converts the failure of background work, which has no client to refuse.
