@@ -22,8 +22,8 @@ use libp2p::core::transport::timeout::TransportTimeout;
 use libp2p::core::transport::{Boxed, OrTransport};
 use libp2p::core::upgrade::Version;
 use libp2p::identity::Keypair;
-use libp2p::metrics::BandwidthTransport;
 use libp2p::{PeerId, Transport, noise, relay};
+use libp2p_metrics::BandwidthTransport;
 
 use self::dns::{ResolvingTransport, system_resolver};
 use self::multiplexer::{Multiplexer, ShortFrames};

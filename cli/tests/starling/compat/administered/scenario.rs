@@ -55,7 +55,7 @@ fn fork_under_an_edit(hub: &Node) {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let client = Client::new(NodeAddress::Unix(hub.directory.join(SOCKET_FILE)));
     let buoy = runtime.block_on(Member::join(&client, "buoy", 66, Role::Writer));
-    let mut send = |tide: &str| {
+    let send = |tide: &str| {
         let change = buoy.rogue.change(1, 1, &[], vec![put("tide", tide)]);
         buoy.peer.gossip(buoy.rogue.topic(), buoy.rogue.payload("tide", &[&change]));
     };
