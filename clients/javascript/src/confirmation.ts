@@ -30,7 +30,7 @@ export interface Confirmation {
 }
 
 type Nodes = number | "all";
-type Waited = Record<"holders" | "missing" | "not_waited_for", { key: string; name: string }[]> & { satisfied: boolean; position?: string };
+type Waited = Record<"holders" | "missing" | "not_waited_for", { key: string; name: string }[]> & { satisfied: boolean };
 type ListDocuments = () => AsyncIterable<{ name: string; heads: string[] }>;
 
 interface Write {
@@ -53,9 +53,10 @@ class Tally {
   }
 
   /** Returns the holders' keys. While other members answer than in the earlier waits, it asks for one more. */
-  async ask(wait: (nodes: Nodes) => Promise<Waited | undefined>, writes: Write[] = []): Promise<string[]> {
-    let answer = this.#isSatisfied ? await wait(this.#nodes) : undefined;
-    while (answer) {
+  async ask(wait: (nodes: Nodes) => Promise<Waited>, writes: Write[] = []): Promise<string[]> {
+    let asked = this.#nodes;
+    while (this.#isSatisfied) {
+      const answer = await wait(asked);
       for (const { key, name } of [...answer.holders, ...answer.missing, ...answer.not_waited_for]) this.#names.set(key, name);
       const keys = answer.holders.map(({ key }) => key);
       const common = keys.filter((key) => this.#common?.includes(key) ?? true);
@@ -65,9 +66,8 @@ class Tally {
         for (const write of answer.satisfied ? writes : []) write.holders = [...new Set([...write.holders, ...keys])];
         return keys;
       }
-      answer = await wait(keys.length);
+      asked = keys.length;
     }
-    this.#isSatisfied = false;
     this.#common = [];
     return [];
   }
@@ -135,13 +135,7 @@ export class OwnWrites {
 
   async #confirmWrites(tally: Tally, writes: Write[], timeoutMs: number): Promise<void> {
     const docs = writes.map(({ name, heads }) => ({ doc: name, heads }));
-    try {
-      await tally.ask(async (nodes) => (await this.#transport.call<Waited>(this.#request({ docs }, nodes, timeoutMs))).body, writes);
-    } catch (error) {
-      if (!(error instanceof Refused && error.code === "bad-request")) throw error;
-      // Before 0.7.0, a wait takes only one document.
-      for (const write of writes) await tally.ask((nodes) => this.#wait(write.name, write.heads, nodes, timeoutMs), [write]);
-    }
+    await tally.ask(async (nodes) => (await this.#transport.call<Waited>(this.#request({ docs }, nodes, timeoutMs))).body, writes);
   }
 
   #forgetOld(): void {
@@ -157,23 +151,8 @@ export class OwnWrites {
     return { method: "POST", path: `${this.#path}/wait`, body, waitMs: timeoutMs };
   }
 
-  async #wait(doc: string | undefined, heads: string[] | undefined, nodes: Nodes, timeoutMs: number): Promise<Waited | undefined> {
+  async #wait(doc: string | undefined, heads: string[] | undefined, nodes: Nodes, timeoutMs: number): Promise<Waited> {
     const request = { ...this.#request({ doc }, nodes, timeoutMs), query: { heads: heads?.join() || undefined } };
-    const first = (await this.#transport.call<Waited>(request)).body;
-    return doc && heads?.length && first.satisfied && !first.position ? this.#waitOnOlderNode(doc, request, first) : first;
-  }
-
-  /** Before 0.5.0, a wait ignores the heads. This reads them, between waits that show whether one node answers. */
-  async #waitOnOlderNode(doc: string, wait: Request, first: Waited): Promise<Waited | undefined> {
-    const second = (await this.#transport.call<Waited>({ ...wait, body: encode({ doc, nodes: 1, timeout_ms: 0 }) })).body;
-    try {
-      await this.#transport.call({ method: "GET", path: `${this.#path}/docs/${encodeURIComponent(doc)}`, query: { at: wait.query?.heads } });
-    } catch (error) {
-      if (error instanceof Refused && (error.code === "unknown-heads" || error.code === "unknown-document")) return undefined;
-      throw error;
-    }
-    const last = (await this.#transport.call<Waited>(wait)).body;
-    const isOneNode = [first, second].every(({ holders }) => holders[0]?.key === last.holders[0]?.key);
-    return isOneNode || last.position ? last : undefined;
+    return (await this.#transport.call<Waited>(request)).body;
   }
 }

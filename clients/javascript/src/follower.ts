@@ -8,10 +8,8 @@ import { Failover } from "./failover.js";
 import type { JsonObject } from "./json.js";
 import { type Applied, LocalCopy } from "./local-copy.js";
 import { FIRST_CONNECT_MAX_MS, nextConnectMaxMs, SILENCE_MAX_MS } from "./platform.js";
-import type { Request, Transport } from "./transport.js";
+import type { Transport } from "./transport.js";
 
-/** Parameters of a watch that older nodes refuse. */
-const NEWER_PARAMETERS = ["replaces", "waiting", "hold"];
 const HOLD_DEFAULT_MS = 10_000;
 
 type Values = Map<string, JsonObject>;
@@ -45,7 +43,6 @@ export class Follower {
   #connection?: AbortController;
   /** The position of a state that could not be resumed. The node holds back `synced` while it may be an empty replacement. */
   #replaces?: string;
-  #unknownParameters: string[] = [];
   #reason?: Error = new StarlingError("the node has not finished syncing");
   #failure?: Error;
   /** True while the connection's events are applied as they arrive. */
@@ -175,7 +172,6 @@ export class Follower {
       else this.#endHold();
       connectMaxMs = wasLive ? FIRST_CONNECT_MAX_MS : nextConnectMaxMs(connectMaxMs, error);
       if (!error || signal.aborted || (wasLive && this.#catchUpsAsked > this.#catchUpsDone)) continue;
-      if (this.#dropUnknownParameter(error)) continue;
       if (!this.#recover(error)) return;
       await sleep(pauseMs(failures++), signal);
     }
@@ -184,14 +180,6 @@ export class Follower {
   #endHold(): void {
     this.#isHeld = false;
     this.#wake();
-  }
-
-  #dropUnknownParameter(error: Error): boolean {
-    const detail = error instanceof Refused && error.code === "bad-request" ? error.message : "";
-    const named = NEWER_PARAMETERS.find((name) => detail.includes(`unknown field \`${name}\``) && !this.#unknownParameters.includes(name));
-    // After any other error, the node may return as a newer version.
-    this.#unknownParameters = named ? [...this.#unknownParameters, named] : [];
-    return named !== undefined;
   }
 
   /** Returns true if another connection is worth a try. */
@@ -216,9 +204,8 @@ export class Follower {
   async #watch(connectMaxMs: number): Promise<void> {
     const { position } = this.#copy;
     const { where, holdMs = HOLD_DEFAULT_MS } = this.#options;
-    const query: Request["query"] = { prefix: this.#prefix, where, initial: true, entries: true, replaces: this.#replaces, waiting: true };
-    query.hold = `${Math.round(holdMs)}ms`;
-    for (const name of this.#unknownParameters) delete query[name];
+    const hold = `${Math.round(holdMs)}ms`;
+    const query = { prefix: this.#prefix, where, initial: true, entries: true, replaces: this.#replaces, waiting: true, hold };
     const headers = position ? { "Last-Event-ID": position } : undefined;
     const catchUps = this.#catchUpsAsked;
     this.#connection = new AbortController();
@@ -232,17 +219,14 @@ export class Follower {
     let { position } = this.#copy;
     // An unfinished state may add to the one that is held, but never replace it.
     const takesUnfinished = this.#options.local && (position !== undefined || this.#copy.values.size === 0);
-    // With a node that sends no states, each commit and each entry counts as one.
-    const hasStates = !this.#unknownParameters.includes("hold");
     let isState = false;
     let isWhole = true;
     for await (const { event = "message", data = "", id } of stream) {
       this.#heardAt = Date.now();
       position = id ?? position;
       if (event === "message" && data) {
-        const change = JSON.parse(data) as ChangeData;
-        await this.#stage(change);
-        isState = !hasStates && (id !== undefined || "ttl_ms" in change);
+        await this.#stage(JSON.parse(data) as ChangeData);
+        isState = false;
       } else if (event === "holding") {
         this.#isHeld = true;
       } else if (event === "waiting") {

@@ -1,7 +1,6 @@
 // Refreshes an expiring entry in the background.
 
 import { pauseMs, sleep } from "./backoff.js";
-import { Refused } from "./errors.js";
 import { FIRST_CONNECT_MAX_MS, nextConnectMaxMs } from "./platform.js";
 import type { Request, Transport } from "./transport.js";
 
@@ -17,7 +16,9 @@ export interface Registration {
 /** Throws the error of the first put. Later errors go to `onRetry`. */
 export async function register(transport: Transport, first: Request, ttlMs: number): Promise<Registration> {
   if (!(ttlMs >= 1000)) throw new RangeError(`a TTL of ${ttlMs} ms is too short: use at least 1000`);
-  const put = await claim(transport, first);
+  // The holder keeps the removal from hitting a successor.
+  const put = { ...first, query: { ...first.query, holder: Date.now() * 1000 } };
+  await transport.call(put);
   const stop = new AbortController();
   const refreshing = refresh(transport, put, Math.min(ttlMs / REFRESHES, INTERVAL_MAX_MS), stop.signal);
   return {
@@ -28,20 +29,6 @@ export async function register(transport: Transport, first: Request, ttlMs: numb
       await transport.attempt({ ...put, query: { ...put.query, ttl: "0s" } }).catch(() => undefined);
     },
   };
-}
-
-/** Makes the first put, and returns the request to repeat. Its holder keeps the removal from hitting a successor. */
-async function claim(transport: Transport, put: Request): Promise<Request> {
-  const held = { ...put, query: { ...put.query, holder: Date.now() * 1000 } };
-  try {
-    await transport.call(held);
-    return held;
-  } catch (error) {
-    if (!(error instanceof Refused && error.code === "bad-request")) throw error;
-  }
-  // A node of version 0.2.0 takes no holder.
-  await transport.call(put);
-  return put;
 }
 
 async function refresh(transport: Transport, put: Request, intervalMs: number, stop: AbortSignal): Promise<void> {

@@ -152,7 +152,6 @@ export class SpaceClient {
    * Replaces one value. With `always`, the write is recorded even if the node already has that value.
    *
    * With `wins`, it also beats concurrent ordinary writes, and of two such writes the later wins.
-   * That throws `Refused` while this node or another member may be older than 0.7.0.
    */
   async set<T>(
     name: string,
@@ -188,8 +187,7 @@ export class SpaceClient {
   /**
    * Stores all of the lines on this node, or none. Other nodes can receive them one by one.
    *
-   * The limits are 1,024 documents, each named once, and 8 MiB. A line that fails throws `Refused` with its `line`. A node of 0.5 or
-   * earlier refuses with `unknown-route`.
+   * The limits are 1,024 documents, each named once, and 8 MiB. A line that fails throws `Refused` with its `line`.
    */
   async transact<T>(lines: Iterable<TransactionLine<T>>, options: CommitOptions = {}): Promise<Transaction> {
     const writes = [...lines];

@@ -9,18 +9,19 @@ import { Space } from "starling-client";
 import { remoteShop, start } from "./fixtures.mjs";
 
 const SALE = [{ op: "put", doc: "sales/order", value: { sku: "tea" } }, { op: "delete", doc: "sales/0" }];
+/** One document more than a wait takes. */
+const IMPORT = Array.from({ length: 257 }, (_, n) => ({ op: "put", doc: `sales/${n}`, value: {} }));
 
-/** A node of 0.6.0, whose members confirm the space and each line of the sale in the order of `holders`. The first answers. */
-async function startOlderNode(test, holders) {
+/** A node whose members confirm the space, the first 256 documents of `IMPORT` and its last in the order of `holders`. The first answers. */
+async function startMockNode(test, holders) {
   const members = (keys) => [...keys].map((key) => ({ key, name: key }));
   const server = http.createServer(async (request, response) => {
-    const { docs, writes, doc, nodes } = await json(request);
-    const answer = (status, body) => response.writeHead(status).end(JSON.stringify(body));
-    if (docs) return answer(400, { code: "bad-request", detail: "unknown field" });
-    if (writes) return answer(200, { results: writes.map((line) => ({ ...line, heads: ["0"] })) });
-    const keys = holders[SALE.findIndex((line) => line.doc === doc) + 1].slice(0, nodes);
+    const { docs = [], writes, nodes } = await json(request);
+    const answer = (body) => response.end(JSON.stringify(body));
+    if (writes) return answer({ results: writes.map((line) => ({ ...line, heads: ["0"] })) });
+    const keys = holders[[0, 256, 1].indexOf(docs.length)].slice(0, nodes);
     const missing = members("abc").filter(({ key }) => !keys.includes(key));
-    answer(200, { satisfied: keys.length === nodes, holders: members(keys), missing, not_waited_for: [], position: "0" });
+    answer({ satisfied: keys.length === nodes, holders: members(keys), missing, not_waited_for: [], position: "0" });
   });
   await once(server.listen(0, "127.0.0.1"), "listening");
   test.after(() => server.close());
@@ -35,8 +36,8 @@ describe("confirmations", { concurrency: true, timeout: 300_000 }, () => {
       [["abc", "cba", "cba"], { confirmed: true, holders: ["b"], missing: ["c"] }],
       [["ab", "cd", "cd"], { confirmed: false, holders: [], missing: ["b", "c", "d"] }],
     ]) {
-      const space = new Space(await startOlderNode(test, holders), "shop");
-      await space.transact(SALE);
+      const space = new Space(await startMockNode(test, holders), "shop");
+      await space.transact(IMPORT);
       assert.deepEqual(await space.confirm(), expected, holders.join());
     }
   });

@@ -9,31 +9,34 @@ from fixtures import CERTIFICATE, TIMEOUT, NodeTest
 from starling_client import Confirmation, Space
 
 SALE = [{"op": "put", "doc": "sales/order", "value": {"sku": "tea"}}, {"op": "delete", "doc": "sales/0"}]
+# One document more than a wait takes.
+IMPORT = [{"op": "put", "doc": f"sales/{n}", "value": {}} for n in range(257)]
 
 
-class OlderNode(BaseHTTPRequestHandler):
-    """A node of 0.6.0, whose members confirm each subject in the order of `server.holders`. The first answers."""
+class MockNode(BaseHTTPRequestHandler):
+    """A node whose members confirm each subject in the order of `server.holders`. The first answers.
+
+    The subjects are the space, the first 256 documents of `IMPORT`, and its last. The key is the number of documents.
+    """
 
     def do_POST(self) -> None:
         body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        if "docs" in body:
-            answer = {"code": "bad-request", "detail": "unknown field"}
-        elif "writes" in body:
+        if "writes" in body:
             answer = {"unit": "u", "results": [{**line, "heads": ["0"], "changed": True} for line in body["writes"]]}
         else:
-            keys = self.server.holders[body["doc"]][: body["nodes"]]
+            keys = self.server.holders[len(body.get("docs", []))][: body["nodes"]]
             groups = {"holders": keys, "missing": [key for key in "abc" if key not in keys], "not_waited_for": []}
             answer = {group: [{"key": key, "name": key} for key in members] for group, members in groups.items()}
             answer.update(satisfied=len(keys) == body["nodes"], position="0")
-        self.send_response_only(400 if "docs" in body else 200)
-        self.send_header("Content-Type", "application/problem+json" if "docs" in body else "application/json")
+        self.send_response_only(200)
+        self.send_header("Content-Type", "application/json")
         self.end_headers()
         self.wfile.write(json.dumps(answer).encode())
 
 
 class Confirmations(NodeTest):
     def test_only_members_with_every_part_count(self) -> None:
-        server = self.stack.enter_context(HTTPServer(("127.0.0.1", 0), OlderNode))
+        server = self.stack.enter_context(HTTPServer(("127.0.0.1", 0), MockNode))
         Thread(target=server.serve_forever, args=[0.01]).start()
         self.stack.callback(server.shutdown)
         for holders, expected in [
@@ -42,9 +45,9 @@ class Confirmations(NodeTest):
             (["abc", "cba", "cba"], Confirmation(True, ["b"], ["c"])),
             (["ab", "cd", "cd"], Confirmation(False, [], ["b", "c", "d"])),
         ]:
-            server.holders = dict(zip([None, "sales/order", "sales/0"], holders, strict=True))
+            server.holders = dict(zip([0, 256, 1], holders, strict=True))
             space = Space(f"http://127.0.0.1:{server.server_port}", "shop")
-            space.transact(SALE)
+            space.transact(IMPORT)
             self.assertEqual(space.confirm(), expected, holders)
 
     def test_a_prefix_token_confirms_its_documents(self) -> None:

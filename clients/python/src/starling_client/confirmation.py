@@ -7,10 +7,9 @@ Where that takes several waits, only the members that are in every answer count.
 import time
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Literal
-from urllib.parse import quote
 
 from .errors import Refused
 from .transport import Request, Transport
@@ -56,7 +55,8 @@ class _Tally:
     def ask(self, wait: Callable[[Nodes], Any], writes: Iterable[_Write] = ()) -> list[str]:
         """Returns the holders' keys. While other members answer than in the earlier waits, it asks for one more."""
         asked = self._nodes
-        while self._is_satisfied and (answer := wait(asked)):
+        while self._is_satisfied:
+            answer = wait(asked)
             for member in answer["holders"] + answer["missing"] + answer["not_waited_for"]:
                 self._names[member["key"]] = member["name"]
             keys = [member["key"] for member in answer["holders"]]
@@ -68,7 +68,6 @@ class _Tally:
                     write.holders = write.holders.union(keys)
                 return keys
             asked = len(keys)
-        self._is_satisfied = False
         self._common = frozenset()
         return []
 
@@ -132,14 +131,7 @@ class OwnWrites:
         def wait(nodes: Nodes) -> Any:
             return self._transport.call(self._request({"docs": docs}, nodes, timeout_s))[0]
 
-        try:
-            tally.ask(wait, writes.values())
-        except Refused as error:
-            if error.code != "bad-request":
-                raise
-            # Before 0.7.0, a wait takes only one document.
-            for name, write in writes.items():
-                tally.ask(partial(self._wait, name, write.heads, timeout_s=timeout_s), [write])
+        tally.ask(wait, writes.values())
 
     def _request(self, subject: dict[str, object], nodes: Nodes, timeout_s: float) -> Request:
         # The route counts this node, and lists it first.
@@ -149,21 +141,4 @@ class OwnWrites:
     def _wait(self, name: str | None, heads: Sequence[str] | None, nodes: Nodes, timeout_s: float) -> Any:
         request = self._request({"doc": name}, nodes, timeout_s)
         request.query = {"heads": ",".join(heads) if heads else None}
-        answer, _ = self._transport.call(request)
-        if name and heads and answer["satisfied"] and "position" not in answer:
-            return self._wait_on_older_node(name, request, answer)
-        return answer
-
-    def _wait_on_older_node(self, name: str, wait: Request, first: dict[str, Any]) -> Any:
-        """Before 0.5.0, a wait ignores the heads. This reads them, between waits that show whether one node answers."""
-        second, _ = self._transport.call(replace(wait, body={**wait.body, "nodes": 1, "timeout_ms": 0}))
-        read = Request("GET", f"{self._path}/docs/{quote(name, safe='')}", {"at": wait.query["heads"]})
-        try:
-            self._transport.call(read)
-        except Refused as error:
-            if error.code in ("unknown-heads", "unknown-document"):
-                return None
-            raise
-        last, _ = self._transport.call(wait)
-        is_one_node = first["holders"][:1] == second["holders"][:1] == last["holders"][:1]
-        return last if is_one_node or "position" in last else None
+        return self._transport.call(request)[0]

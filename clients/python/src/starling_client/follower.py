@@ -20,8 +20,6 @@ from .failover import Failover
 from .local_copy import Applied, LocalCopy, Update, Value, Version
 from .transport import FIRST_CONNECT_MAX_S, SILENCE_MAX_S, Request, Transport, connect, next_connect_max_s
 
-# Parameters of a watch that older nodes refuse.
-NEWER_PARAMETERS = ("replaces", "waiting", "hold")
 HOLD_DEFAULT_S = 10
 
 log = logging.getLogger(__package__)
@@ -52,7 +50,6 @@ class Follower:
         # The position of a state that could not be resumed. The node holds back `synced` while it may be an empty
         # replacement.
         self._replaces: str | None = None
-        self._unknown_parameters: set[str] = set()
         # `_changed` guards the rest.
         self._changed = Condition(_lock)
         self._copy = LocalCopy()
@@ -200,20 +197,12 @@ class Follower:
                 if was_live:
                     backoff = pauses()
                 connect_max_s = FIRST_CONNECT_MAX_S if was_live else next_connect_max_s(connect_max_s, error)
-                if not self._drop_unknown_parameter(error):
-                    self._recover(error, next(backoff))
+                self._recover(error, next(backoff))
 
     def _end_hold(self) -> None:
         with self._changed:
             self._is_held = False
             self._changed.notify_all()
-
-    def _drop_unknown_parameter(self, error: Exception) -> bool:
-        detail = error.detail if isinstance(error, Refused) and error.code == "bad-request" else ""
-        named = {name for name in NEWER_PARAMETERS if f"unknown field `{name}`" in detail} - self._unknown_parameters
-        # After any other error, the node may return as a newer version.
-        self._unknown_parameters = self._unknown_parameters | named if named else set()
-        return bool(named)
 
     def _recover(self, error: Exception, pause_s: float) -> None:
         """Pauses before the next connection, or records the error as final."""
@@ -236,9 +225,15 @@ class Follower:
 
     def _watch(self, connect_max_s: float) -> None:
         """Returns if the next connection is due at once."""
-        query = {"prefix": self._options.prefix, "where": self._options.where, "initial": True, "entries": True}
-        newer = {"replaces": self._replaces, "waiting": True, "hold": f"{round(self._options.hold_s * 1000)}ms"}
-        query.update({name: value for name, value in newer.items() if name not in self._unknown_parameters})
+        query = {
+            "prefix": self._options.prefix,
+            "where": self._options.where,
+            "initial": True,
+            "entries": True,
+            "replaces": self._replaces,
+            "waiting": True,
+            "hold": f"{round(self._options.hold_s * 1000)}ms",
+        }
         headers = {"Last-Event-ID": self._copy.position} if self._copy.position else {}
         with closing(self._transport.connection()) as connection:
             connect(connection, connect_max_s)
@@ -255,16 +250,13 @@ class Follower:
         position = self._copy.position
         # An unfinished state may add to the one that is held, but never replace it.
         takes_unfinished = self._options.local and bool(position or not self._copy.values)
-        # With a node that sends no states, each commit and each entry counts as one.
-        has_states = "hold" not in self._unknown_parameters
         is_state, is_whole = False, True
         for event in stream:
             self._heard_at = time.time()
             kind, position = event.get("event", "message"), event.get("id", position)
             if kind == "message" and event.get("data"):
-                change = json.loads(event["data"])
-                self._stage(change)
-                is_state = not has_states and ("id" in event or "ttl_ms" in change)
+                self._stage(json.loads(event["data"]))
+                is_state = False
             elif kind in ("state", "synced"):
                 is_state, is_whole = True, not json.loads(event["data"]).get("partial")
             elif kind == "holding":

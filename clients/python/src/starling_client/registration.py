@@ -9,7 +9,6 @@ from dataclasses import replace
 from threading import Event, Thread
 
 from .backoff import pauses
-from .errors import Refused
 from .transport import FIRST_CONNECT_MAX_S, Request, Transport, next_connect_max_s
 
 # Refreshes per TTL. The entry survives the loss of one.
@@ -25,7 +24,9 @@ def registered(transport: Transport, put: Request, ttl_s: float) -> Iterator[Non
     if ttl_s < 1:
         raise ValueError(f"a TTL of {ttl_s} s is too short: use at least 1 s")
     interval_s = min(ttl_s / REFRESHES, INTERVAL_MAX_S)
-    put = _claim(transport, put)
+    # The holder keeps the removal from hitting a successor.
+    put = replace(put, query={**put.query, "holder": time.time_ns() // 1000})
+    transport.call(put)
     stop = Event()
     thread = Thread(target=_refresh, args=(transport, put, interval_s, stop), daemon=True)
     thread.start()
@@ -46,20 +47,6 @@ def _remove(transport: Transport, put: Request) -> None:
         transport.attempt(replace(put, query={**put.query, "ttl": "0s"}))
     except Exception as error:
         log.warning("cannot remove %s, so it stays until it expires: %s", put.path, error)
-
-
-def _claim(transport: Transport, put: Request) -> Request:
-    """Makes the first put, and returns the request to repeat. Its holder keeps the removal from hitting a successor."""
-    held = replace(put, query={**put.query, "holder": time.time_ns() // 1000})
-    try:
-        transport.call(held)
-        return held
-    except Refused as error:
-        if error.code != "bad-request":
-            raise
-    # A node of version 0.2.0 takes no holder.
-    transport.call(put)
-    return put
 
 
 def _refresh(transport: Transport, put: Request, interval_s: float, stop: Event) -> None:

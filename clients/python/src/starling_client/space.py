@@ -175,7 +175,6 @@ class Space:
         """Replaces one value. With `always`, the write is recorded even if the node already has that value.
 
         With `wins`, it also beats concurrent ordinary writes, and of two such writes the later wins.
-        That raises `Refused` while this node or another member may be older than 0.7.0.
         """
         operation = {"op": "set", "pointer": pointer, "value": value}
         query = {"always": always, "wins": wins}
@@ -216,8 +215,7 @@ class Space:
         """Stores all of the lines on this node, or none. Other nodes can receive them one by one.
 
         A line is as in `batch`, with an optional `if_heads` or `if_absent` and no `base`. The limits are 1,024
-        documents, each named once, and 8 MiB. A line that fails raises `Refused` with its `line`. A node of 0.5 or
-        earlier refuses with `unknown-route`.
+        documents, each named once, and 8 MiB. A line that fails raises `Refused` with its `line`.
         """
         _refuse_unknown(CommitOptions, options)
         writes = [as_object(line) for line in lines]
