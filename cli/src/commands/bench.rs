@@ -1,12 +1,12 @@
 //! `starling bench`: measures a running node's throughput and latency.
 
-mod histogram;
 mod workload;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, ValueEnum};
+use hdrhistogram::Histogram;
 use serde::Serialize;
 use starling_api::command::suggest;
 use starling_api::document::BatchLine;
@@ -18,7 +18,6 @@ use crate::terminal::args::Global;
 use crate::terminal::failure::{Failure, Outcome};
 use crate::terminal::format::counted;
 use crate::terminal::output::{Output, note};
-use histogram::Histogram;
 use workload::Load;
 
 /// Name prefix of all benchmark documents.
@@ -119,7 +118,7 @@ async fn bench(global: &Global, args: &BenchArgs, out: &mut Output) -> Outcome {
     Ok(Exit::Done)
 }
 
-/// Benchmark results. Latencies are in microseconds; p50 and p99 are accurate to 4%.
+/// Benchmark results. Latencies are in microseconds; p50 and p99 are accurate to 1%.
 #[derive(Debug, Serialize)]
 struct Report {
     workload: Workload,
@@ -136,19 +135,39 @@ struct Report {
 }
 
 /// Measurements of one client, or of all clients merged.
-#[derive(Default)]
 pub(super) struct Measured {
-    times: Histogram,
+    times_us: Histogram<u64>,
+    /// The histogram knows only the bucket of its maximum.
+    max_us: u64,
     done: u64,
     errors: u64,
     first_error: Option<String>,
 }
 
+impl Default for Measured {
+    fn default() -> Self {
+        Self {
+            times_us: Histogram::new_with_max(u64::MAX, 2).expect("two significant digits are valid"),
+            max_us: 0,
+            done: 0,
+            errors: 0,
+            first_error: None,
+        }
+    }
+}
+
 impl Measured {
     /// Records one request that completed `things` operations.
     fn took(&mut self, time: Duration, things: u64) {
-        self.times.add(u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
+        let time_us = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+        self.times_us.saturating_record(time_us);
+        self.max_us = self.max_us.max(time_us);
         self.done += things;
+    }
+
+    /// Returns the quantile `share` (0 to 1) of the latencies, or 0 if there are none.
+    fn quantile_us(&self, share: f64) -> u64 {
+        self.times_us.value_at_quantile(share).min(self.max_us)
     }
 
     fn failed(&mut self, error: impl ToString) {
@@ -157,7 +176,8 @@ impl Measured {
     }
 
     fn join(&mut self, other: &Self) {
-        self.times.join(&other.times);
+        self.times_us += &other.times_us;
+        self.max_us = self.max_us.max(other.max_us);
         self.done += other.done;
         self.errors += other.errors;
         if self.first_error.is_none() {
@@ -194,9 +214,9 @@ async fn measure(session: &Session, load: Load, args: &BenchArgs) -> Result<Repo
         done: all.done,
         errors: all.errors,
         per_second: all.done as f64 / seconds,
-        p50_us: all.times.quantile(0.50),
-        p99_us: all.times.quantile(0.99),
-        max_us: all.times.max(),
+        p50_us: all.quantile_us(0.50),
+        p99_us: all.quantile_us(0.99),
+        max_us: all.max_us,
         first_error: all.first_error,
     })
 }
@@ -279,4 +299,24 @@ fn print(report: &Report, out: &mut Output) -> std::io::Result<()> {
         note(&format!("the first of {}: {error}", counted(report.errors, "error")));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn joined_latencies_have_known_quantiles_and_an_exact_maximum() {
+        let summary = |of: &Measured| [of.quantile_us(0.5), of.quantile_us(0.99), of.max_us];
+        let mut all = Measured::default();
+        assert_eq!(summary(&all), [0, 0, 0]);
+        let mut slow = Measured::default();
+        for time_us in 1..=50 {
+            all.took(Duration::from_micros(time_us), 1);
+            slow.took(Duration::from_secs(1), 1);
+        }
+        assert_eq!(summary(&all), [25, 50, 50]);
+        all.join(&slow);
+        assert_eq!(summary(&all), [50, 1_000_000, 1_000_000]);
+    }
 }

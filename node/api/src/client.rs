@@ -109,26 +109,6 @@ impl Client {
         self.request_time_max.saturating_mul(IDLE_TIMEOUT_FACTOR)
     }
 
-    /// Connects to the first of `addresses` that accepts a connection.
-    ///
-    /// # Errors
-    /// If none does. The error lists every address and its failure.
-    pub async fn connect_first(addresses: &[NodeAddress]) -> Result<Self, ClientError> {
-        let mut attempts = Vec::new();
-        for address in addresses {
-            let client = Self::new(address.clone());
-            match client.connections.open().await {
-                Ok(connection) => {
-                    client.connections.keep(connection);
-                    return Ok(client);
-                }
-                Err(ClientError::Unreachable(more)) => attempts.extend(more),
-                Err(other) => return Err(other),
-            }
-        }
-        Err(ClientError::Unreachable(attempts))
-    }
-
     /// The node's address.
     #[must_use]
     pub const fn address(&self) -> &NodeAddress {
@@ -299,7 +279,7 @@ impl Client {
         &self,
         mut write: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<Result<(), E>, ClientError> {
-        let (response, _connection) = self.accepted(self.request(Method::GET, route::BACKUP)?).await?;
+        let response = self.accepted(self.request(Method::GET, route::BACKUP)?).await?;
         let mut body = response.into_body();
         let limit = self.idle_timeout();
         while let Some(frame) = timeout(limit, body.frame()).await.map_err(|_| self.timed_out(limit))? {
@@ -481,7 +461,7 @@ impl Client {
         request: Request<RequestBody>,
         read_by: mpsc::Receiver<()>,
     ) -> Result<BatchResults, ClientError> {
-        let (response, connection) = self.accepted(request).await?;
+        let response = self.accepted(request).await?;
         Ok(BatchResults {
             address: self.address().clone(),
             body: response.into_body(),
@@ -489,7 +469,6 @@ impl Client {
             consumed: 0,
             idle_timeout: self.idle_timeout(),
             read_by,
-            _connection: connection,
         })
     }
 

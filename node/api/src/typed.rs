@@ -1,6 +1,6 @@
 //! A client for one space that reads, writes and follows serde types. Other calls are left to [`crate::Client`].
 
-mod background;
+pub(crate) mod background;
 mod confirm;
 mod error;
 mod follower;

@@ -6,7 +6,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::{Bytes, Incoming};
 use tokio::{sync::mpsc, time::timeout};
 
-use super::{connection::Connection, error::ClientError};
+use super::error::ClientError;
 use crate::{
     NodeAddress,
     document::{BatchLine, BatchResult},
@@ -69,7 +69,6 @@ pub struct BatchResults {
     pub(super) idle_timeout: Duration,
     /// Signals to the sending half that results are still being read.
     pub(super) read_by: mpsc::Receiver<()>,
-    pub(super) _connection: Connection,
 }
 
 impl BatchResults {
@@ -108,7 +107,7 @@ impl BatchResults {
                     }
                 }
                 Some(Err(source)) => {
-                    return Err(ClientError::Lost { address: self.address.clone(), source });
+                    return Err(ClientError::Lost { address: self.address.clone(), source: source.into() });
                 }
                 None if self.read.trim_ascii().is_empty() => return Ok(None),
                 None => {

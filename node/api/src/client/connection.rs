@@ -1,36 +1,46 @@
-//! A pool of connections to one node, opened on demand and reused.
+//! The connections to one node: `hyper-util`'s pool, with a connector for Unix sockets, TCP and TLS.
+//!
+//! The pool moves a request to another connection only if no byte of it was written. Connections run on the background
+//! runtime, because a caller's runtime may be idle or gone when another caller reuses them.
 
 use std::{
-    io,
+    error::Error,
+    fmt, io,
     pin::Pin,
-    sync::{Mutex, PoisonError},
+    sync::OnceLock,
     task::{Context, Poll},
     time::Duration,
 };
 
 use hyper::{
-    Request, Response,
+    Request, Response, Uri,
     body::{Body, Bytes, Frame, Incoming, SizeHint},
-    client::conn::http1::{self, SendRequest},
+    http::uri::{Authority, Scheme},
 };
-use hyper_util::rt::TokioIo;
+use hyper_util::{
+    client::legacy::{
+        self,
+        connect::{Connected, Connection},
+    },
+    rt::{TokioExecutor, TokioIo},
+};
 use tokio::{
+    io::{AsyncRead, AsyncWrite},
     net::{TcpStream, UnixStream, lookup_host},
-    runtime::{self, Handle},
     sync::mpsc,
-    task::JoinSet,
-    time::Instant,
+    task::{AbortHandle, JoinSet},
 };
 
 use super::batch::LINES_WAITING_MAX;
-use super::error::{Attempt, ClientError};
+use super::error::{Attempt, ClientError, HandshakeError};
 use crate::NodeAddress;
+use crate::typed::background;
 
-/// Maximum number of idle connections. The oldest is closed first. Each connection serves one caller at a time.
-pub(super) const IDLE_CONNECTIONS_MAX: usize = 8;
+/// Maximum number of idle connections. Further ones are closed. Each connection serves one caller at a time.
+const IDLE_CONNECTIONS_MAX: usize = 8;
 
 /// A connection that has been idle for longer is not reused. A node closes it after 60 s, and a request that crosses
-/// that close is lost.
+/// that close is lost. The pool checks the age when it takes a connection, so it needs no timer.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Timeout for opening a connection.
@@ -38,7 +48,7 @@ const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
 /// Time after which a name's next address is tried too (RFC 8305).
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 
-pub(super) type Connection = SendRequest<RequestBody>;
+type Pool = legacy::Client<Connector, RequestBody>;
 
 /// A request body: either complete, or a stream of lines.
 pub(super) enum RequestBody {
@@ -87,114 +97,176 @@ impl Body for RequestBody {
 
 /// The connections of one client.
 pub(super) struct Connections {
-    address: NodeAddress,
-    /// Each with the time at which it became idle, and the runtime of its task. Only that runtime reuses it, because the
-    /// task stalls while its runtime is not being driven.
-    idle: Mutex<Vec<(Connection, Instant, runtime::Id)>>,
-    #[cfg(feature = "tls")]
-    pub(super) tls: Option<std::sync::Arc<super::tls::Tls>>,
+    pub(super) connector: Connector,
+    /// Created by the first request.
+    pool: OnceLock<Box<Pool>>,
 }
 
 impl Clone for Connections {
     fn clone(&self) -> Self {
-        Self {
-            address: self.address.clone(),
-            idle: Mutex::default(),
-            #[cfg(feature = "tls")]
-            tls: self.tls.clone(),
-        }
+        Self { connector: self.connector.clone(), pool: OnceLock::new() }
     }
 }
 
 impl Connections {
     pub(super) const fn new(address: NodeAddress) -> Self {
-        Self {
+        let connector = Connector {
             address,
-            idle: Mutex::new(Vec::new()),
             #[cfg(feature = "tls")]
             tls: None,
-        }
+        };
+        Self { connector, pool: OnceLock::new() }
     }
 
     pub(super) const fn address(&self) -> &NodeAddress {
-        &self.address
+        &self.connector.address
     }
 
-    /// Sends a request over an idle connection or a new one. If the node has closed an idle connection and the request
-    /// comes back unsent, the next connection is tried.
+    /// Sends a request over an idle connection or a new one. The connection returns to the pool once the response has
+    /// been read to the end, and closes if the response is dropped before it has arrived in full.
     pub(super) async fn send(
         &self,
         mut request: Request<RequestBody>,
-    ) -> Result<(Response<Incoming>, Connection), ClientError> {
-        while let Some(mut connection) = self.take_idle() {
-            // If the caller has kept the runtime busy, the connection's task has not yet seen a close.
+    ) -> Result<Response<Incoming>, ClientError> {
+        *request.uri_mut() = absolute(request.uri())?;
+        let response = self.pool().request(request);
+        let task = background::spawn(async {
+            // The runtime polls its sockets before it resumes this task. The pool then knows of every connection that
+            // the node closed before this call, and does not lose the request on one.
             tokio::task::yield_now().await;
-            if connection.ready().await.is_err() {
-                continue;
-            }
-            match connection.try_send_request(request).await {
-                Ok(response) => return Ok((response, connection)),
-                Err(mut error) => match error.take_message() {
-                    Some(unsent) => request = unsent,
-                    None => return Err(self.lost(error.into_error())),
-                },
-            }
-        }
-        let mut connection = self.open().await?;
-        match connection.send_request(request).await {
-            Ok(response) => Ok((response, connection)),
-            Err(source) => Err(self.lost(source)),
-        }
+            response.await
+        });
+        let _abort = AbortOnDrop(task.abort_handle());
+        let outcome = task.await.expect("a request does not panic, and its runtime outlives the caller");
+        outcome.map_err(|error| match error.is_connect() {
+            true => self.unreachable(&error),
+            false => self.lost(SendError(error)),
+        })
     }
 
-    pub(super) async fn open(&self) -> Result<Connection, ClientError> {
-        let opened = tokio::time::timeout(CONNECT_TIME_MAX, open(self)).await;
-        opened
-            .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
-            .map_err(|error| ClientError::Unreachable(vec![Attempt { address: self.address.clone(), error }]))
+    pub(super) fn lost(&self, source: impl Error + Send + Sync + 'static) -> ClientError {
+        ClientError::Lost { address: self.address().clone(), source: source.into() }
     }
 
-    /// Returns a connection to the pool. Its response must have been read to the end.
-    pub(super) fn keep(&self, connection: Connection) {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        if !connection.is_closed() {
-            idle.push((connection, Instant::now(), Handle::current().id()));
-        }
-        if idle.len() > IDLE_CONNECTIONS_MAX {
-            idle.remove(0);
-        }
+    fn unreachable(&self, error: &legacy::Error) -> ClientError {
+        let cause = error.source().and_then(|cause| cause.downcast_ref());
+        let error = cause.map_or_else(|| io::Error::other(error.to_string()), copy_of);
+        ClientError::Unreachable(vec![Attempt { address: self.address().clone(), error }])
     }
 
-    pub(super) fn lost(&self, source: hyper::Error) -> ClientError {
-        ClientError::Lost { address: self.address.clone(), source }
-    }
-
-    fn take_idle(&self) -> Option<Connection> {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        idle.retain(|(_, since, _)| since.elapsed() < IDLE_TIME_MAX);
-        let current = Handle::current().id();
-        let index = idle.iter().rposition(|(_, _, runtime)| *runtime == current)?;
-        Some(idle.remove(index).0)
+    fn pool(&self) -> &Pool {
+        self.pool.get_or_init(|| {
+            let pool = legacy::Client::builder(TokioExecutor::new())
+                .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
+                .pool_idle_timeout(IDLE_TIME_MAX)
+                .build(self.connector.clone());
+            Box::new(pool)
+        })
     }
 }
 
-async fn open(to: &Connections) -> io::Result<Connection> {
-    match &to.address {
-        NodeAddress::Unix(path) => shake_hands(UnixStream::connect(path).await?).await,
-        NodeAddress::Http { host, port } => {
-            let stream =
-                first_to_connect(lookup_host((host.as_str(), *port)).await?.map(TcpStream::connect)).await?;
-            stream.set_nodelay(true)?;
-            #[cfg(feature = "tls")]
-            if let Some(tls) = &to.tls {
-                return shake_hands(tls.connect(host, stream).await?).await;
+/// Adds the origin that the pool requires as its key. It is never sent: the request line has only the path and query,
+/// and each request has its own `Host` header.
+fn absolute(target: &Uri) -> Result<Uri, ClientError> {
+    let mut parts = target.clone().into_parts();
+    parts.scheme = Some(Scheme::HTTP);
+    parts.authority = Some(Authority::from_static("node"));
+    Uri::from_parts(parts).map_err(|error| ClientError::BadRequest(error.to_string()))
+}
+
+/// Copies a connector's error, of which the pool gives only a reference.
+fn copy_of(error: &io::Error) -> io::Error {
+    if let Some(code) = error.raw_os_error() {
+        return io::Error::from_raw_os_error(code);
+    }
+    match error.get_ref().and_then(|inner| inner.downcast_ref::<HandshakeError>()) {
+        Some(handshake) => io::Error::new(error.kind(), handshake.clone()),
+        None => io::Error::new(error.kind(), error.to_string()),
+    }
+}
+
+/// Cancels a request when its caller is cancelled or times out.
+struct AbortOnDrop(AbortHandle);
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// The pool's error without its own message, which is only "client error (SendRequest)".
+#[derive(Debug)]
+struct SendError(legacy::Error);
+
+impl fmt::Display for SendError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self.0.source().unwrap_or(&self.0), f)
+    }
+}
+
+impl Error for SendError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        self.0.source()?.source()
+    }
+}
+
+/// Opens connections to one node.
+#[derive(Clone)]
+pub(super) struct Connector {
+    address: NodeAddress,
+    #[cfg(feature = "tls")]
+    pub(super) tls: Option<super::tls::Tls>,
+}
+
+impl Connector {
+    async fn open(self) -> io::Result<Box<dyn Stream>> {
+        match &self.address {
+            NodeAddress::Unix(path) => Ok(Box::new(UnixStream::connect(path).await?)),
+            NodeAddress::Http { host, port } => {
+                let stream =
+                    first_to_connect(lookup_host((host.as_str(), *port)).await?.map(TcpStream::connect))
+                        .await?;
+                stream.set_nodelay(true)?;
+                #[cfg(feature = "tls")]
+                if let Some(tls) = &self.tls {
+                    return Ok(Box::new(tls.connect(host, stream).await?));
+                }
+                Ok(Box::new(stream))
             }
-            shake_hands(stream).await
         }
+    }
+}
+
+impl tower::Service<Uri> for Connector {
+    type Response = TokioIo<Box<dyn Stream>>;
+    type Error = io::Error;
+    type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: Uri) -> Self::Future {
+        let opened = tokio::time::timeout(CONNECT_TIME_MAX, self.clone().open());
+        Box::pin(async { opened.await.map_err(|_| io::ErrorKind::TimedOut)?.map(TokioIo::new) })
+    }
+}
+
+/// A Unix, TCP or TLS stream.
+pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
+impl Connection for Box<dyn Stream> {
+    fn connected(&self) -> Connected {
+        Connected::new()
     }
 }
 
 /// Starts each attempt once the one before has failed or is slow. Slow ones go on.
+///
+/// `hyper-util`'s connector races only IPv6 against IPv4. Within a family, a silent address would use up its whole share
+/// of the timeout.
 async fn first_to_connect<S: Send + 'static>(
     attempts: impl Iterator<Item = impl Future<Output = io::Result<S>> + Send + 'static>,
 ) -> io::Result<S> {
@@ -212,17 +284,6 @@ async fn first_to_connect<S: Send + 'static>(
             None => return Err(failure),
         }
     }
-}
-
-async fn shake_hands<S>(stream: S) -> io::Result<Connection>
-where
-    S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static,
-{
-    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
-    // The task ends with the connection, which closes when its sender is dropped. Errors reach the caller that awaits
-    // the response.
-    tokio::spawn(connection);
-    Ok(sender)
 }
 
 #[cfg(test)]

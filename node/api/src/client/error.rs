@@ -20,7 +20,7 @@ impl Attempt {
 }
 
 /// A failed TLS handshake, carried in [`Attempt::error`].
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 #[error("TLS handshake failed: {cause}")]
 pub(super) struct HandshakeError {
     pub(super) cause: String,
@@ -39,7 +39,7 @@ pub enum ClientError {
         /// The node.
         address: NodeAddress,
         /// The connection error.
-        source: hyper::Error,
+        source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// The response was not complete within the client's timeout. A write may or may not have happened.
     #[error("no answer from {address} within {seconds} s")]

@@ -14,10 +14,7 @@ use hyper::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{
-    Client, ClientError, WriteOptions,
-    connection::{Connection, RequestBody},
-};
+use super::{Client, ClientError, WriteOptions, connection::RequestBody};
 use crate::document::{IDEMPOTENCY_HEADER, REPLAYED_HEADER};
 use crate::internal::backoff::{RECONNECT, random};
 use crate::{NodeAddress, Problem, route};
@@ -156,18 +153,17 @@ impl Client {
         self.exchange_within(self.request_time_max, request).await
     }
 
-    /// Sends a request, reads the whole response and returns the connection to the pool.
+    /// Sends a request and reads the whole response.
     pub(super) async fn exchange_within(
         &self,
         limit: Duration,
         request: Request<RequestBody>,
     ) -> Result<(u16, header::HeaderMap, Bytes), ClientError> {
         let work = async {
-            let (response, connection) = self.send(request).await?;
+            let response = self.send(request).await?;
             let (parts, body) = response.into_parts();
             let status = parts.status.as_u16();
             let body = self.collect(status, body).await?;
-            self.connections.keep(connection);
             if parts.status.is_success() || parts.status == StatusCode::NOT_MODIFIED {
                 Ok((status, parts.headers, body))
             } else {
@@ -182,7 +178,7 @@ impl Client {
         &self,
         path: &str,
         last_event: Option<&str>,
-    ) -> Result<(Response<Incoming>, Connection), ClientError> {
+    ) -> Result<Response<Incoming>, ClientError> {
         let mut request = self.request(Method::GET, path)?;
         let headers = request.headers_mut();
         headers.insert(header::ACCEPT, header::HeaderValue::from_static("text/event-stream"));
@@ -196,12 +192,12 @@ impl Client {
     pub(super) async fn accepted(
         &self,
         request: Request<RequestBody>,
-    ) -> Result<(Response<Incoming>, Connection), ClientError> {
+    ) -> Result<Response<Incoming>, ClientError> {
         let work = async {
-            let (response, connection) = self.send(request).await?;
+            let response = self.send(request).await?;
             let status = response.status();
             if status.is_success() {
-                return Ok((response, connection));
+                return Ok(response);
             }
             let body = self.collect(status.as_u16(), response.into_body()).await?;
             Err(self.refusal(status.as_u16(), &body))
@@ -211,18 +207,15 @@ impl Client {
     }
 
     /// Sends a request, and again while a proxy's rate limit turns it away, for up to half of the request timeout.
-    async fn send(
-        &self,
-        mut request: Request<RequestBody>,
-    ) -> Result<(Response<Incoming>, Connection), ClientError> {
+    async fn send(&self, mut request: Request<RequestBody>) -> Result<Response<Incoming>, ClientError> {
         let began = tokio::time::Instant::now();
         let mut failures = 0;
         loop {
             let copy =
                 matches!(self.address(), NodeAddress::Http { .. }).then(|| copy_of(&request)).flatten();
-            let (response, connection) = self.connections.send(request).await?;
+            let response = self.connections.send(request).await?;
             if response.status() != StatusCode::TOO_MANY_REQUESTS {
-                return Ok((response, connection));
+                return Ok(response);
             }
             failures += 1;
             let asked =
@@ -230,7 +223,7 @@ impl Client {
             let pause = RECONNECT.pause(failures, random()).max(Duration::from_secs(asked.unwrap_or(0)));
             match copy.filter(|_| began.elapsed().saturating_add(pause) < self.request_time_max / 2) {
                 Some(copy) => request = copy,
-                None => return Ok((response, connection)),
+                None => return Ok(response),
             }
             tokio::time::sleep(pause).await;
         }

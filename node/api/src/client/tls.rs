@@ -2,7 +2,7 @@
 
 mod failure;
 
-use std::{io, panic::AssertUnwindSafe, path::Path, sync::Arc};
+use std::{io, path::Path, sync::Arc};
 
 use rustls::{
     ClientConfig, RootCertStore,
@@ -14,8 +14,9 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 use super::{Client, ClientError};
 use crate::{NodeAddress, text};
 
-/// A TLS connector. It is never modified, so asserting its unwind safety is valid and keeps `Client` unwind safe.
-pub(super) struct Tls(AssertUnwindSafe<TlsConnector>);
+/// A TLS connector that explains a failed handshake.
+#[derive(Clone)]
+pub(super) struct Tls(TlsConnector);
 
 impl Tls {
     pub(super) async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
@@ -42,7 +43,7 @@ impl Client {
                 .map_err(|error| ClientError::BadRequest(error.to_string()))?
                 .with_root_certificates(roots(ca).map_err(ClientError::BadRequest)?)
                 .with_no_client_auth();
-        client.connections.tls = Some(Arc::new(Tls(AssertUnwindSafe(Arc::new(config).into()))));
+        client.connections.connector.tls = Some(Tls(Arc::new(config).into()));
         Ok(client)
     }
 }

@@ -11,7 +11,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use tokio::time::{Instant, timeout};
 
-use super::{Client, connection::Connection, error::ClientError};
+use super::{Client, error::ClientError};
 use crate::{
     Position,
     document::{POSITION_HEADER, WatchEvent},
@@ -64,7 +64,6 @@ struct Open {
     body: Incoming,
     parser: EventParser,
     opened_at: Instant,
-    _connection: Connection,
 }
 
 impl<'client> Watch<'client> {
@@ -240,7 +239,7 @@ impl<'client> Watch<'client> {
             ("hold", query.hold.as_deref()),
         ];
         let path = route::with_query(&route::watch(&self.space), &parameters);
-        let (response, connection) = self.client.open_watch(&path, last).await?;
+        let response = self.client.open_watch(&path, last).await?;
         self.entries.reconnected();
         self.node = response.headers().get(NODE_HEADER).and_then(|key| Some(key.to_str().ok()?.to_owned()));
         if self.position.is_none() {
@@ -251,7 +250,6 @@ impl<'client> Watch<'client> {
             body: response.into_body(),
             parser: EventParser::default(),
             opened_at: Instant::now(),
-            _connection: connection,
         })
     }
 

@@ -1,4 +1,4 @@
-//! The thread on which followers and writes in flight run.
+//! The thread on which connections, followers and writes in flight run.
 //!
 //! They outlive the call that started them, and the caller's runtime may then be idle or gone.
 
@@ -12,7 +12,7 @@ static RUNTIME: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
 });
 
 /// Uses the caller's runtime if the process could not start another.
-pub(super) fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+pub(crate) fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     match &*RUNTIME {
         Ok(runtime) => runtime.spawn(task),
         Err(_) => tokio::spawn(task),

@@ -3,6 +3,7 @@
 use std::{
     convert::Infallible,
     future::Future,
+    io::ErrorKind,
     path::Path,
     pin::Pin,
     sync::{
@@ -259,21 +260,19 @@ async fn a_request_id_with_a_line_break_is_never_sent() {
 }
 
 #[tokio::test]
-async fn the_first_address_that_answers_is_used_and_else_all_are_named() {
-    let server = Server::start(|_| async { whole(200, r#"{"items":[]}"#) });
+async fn an_unreachable_address_is_named_with_the_cause() {
     let empty = tempfile::tempdir().expect("a directory");
-    let silent = socket_in(empty.path());
     let refused = NodeAddress::Http { host: "127.0.0.1".into(), port: unused_port() };
-    let client = Client::connect_first(&[silent.clone(), server.address()]).await.expect("the second");
-    assert_eq!(client.address(), &server.address());
-    client.spaces().await.expect("an answer");
-    assert_eq!(server.accepted(), 1);
-
-    let error =
-        Client::connect_first(&[silent.clone(), refused.clone()]).await.err().expect("nobody listens");
-    let text = error.to_string();
-    assert!(text.contains(&silent.to_string()) && text.contains(&refused.to_string()), "{text}");
-    assert_eq!(error.exit_code(), ExitCode::Unreachable);
+    for (address, kind) in
+        [(socket_in(empty.path()), ErrorKind::NotFound), (refused, ErrorKind::ConnectionRefused)]
+    {
+        let error = Client::new(address.clone()).spaces().await.expect_err("nobody listens");
+        let ClientError::Unreachable(attempts) = &error else { panic!("{error:?}") };
+        assert_eq!(attempts[0].error.kind(), kind);
+        assert!(attempts[0].error.raw_os_error().is_some(), "{error:?}");
+        assert!(error.to_string().contains(&address.to_string()), "{error}");
+        assert_eq!(error.exit_code(), ExitCode::Unreachable);
+    }
 }
 
 fn unused_port() -> u16 {
@@ -296,7 +295,8 @@ fn event(name: &str, position: &str) -> Bytes {
 
 #[tokio::test]
 async fn a_watch_comes_back_at_the_position_it_reached() {
-    let calls = Arc::new(AtomicUsize::new(0));
+    let requests = Arc::new(AtomicUsize::new(0));
+    let calls = requests.clone();
     let server = Server::start(move |request: Request<Incoming>| {
         let call = calls.fetch_add(1, Ordering::SeqCst);
         async move {
@@ -329,7 +329,7 @@ async fn a_watch_comes_back_at_the_position_it_reached() {
         assert_eq!((event.name.as_str(), event.position.0.as_str()), (name, position));
         assert_eq!(watch.position(), Some(&event.position));
     }
-    assert_eq!(server.accepted(), 3);
+    assert_eq!(requests.load(Ordering::SeqCst), 3);
 }
 
 #[tokio::test]
