@@ -38,7 +38,7 @@ use tokio::net::TcpListener;
 pub(crate) use exposure::Exposure;
 pub use listen::ListenError;
 
-use crate::config::{Config, Extras, Origins};
+use crate::config::{Config, Origins};
 use crate::driver::handle::NodeHandle;
 use crate::monitoring::metrics::Metrics;
 use crate::process::Owner;
@@ -71,17 +71,13 @@ impl Http {
     /// # Errors
     /// [`ListenError`] if a listener cannot be bound.
     pub async fn bind(config: &Config) -> Result<Self, ListenError> {
-        let mut http = Self::bind_tcp(config, &Extras::default(), Owner::Node).await?;
+        let mut http = Self::bind_tcp(config, Owner::Node).await?;
         http.bind_socket().await?;
         Ok(http)
     }
 
     /// Opens the TCP listeners. Changes nothing on disk.
-    pub(crate) async fn bind_tcp(
-        config: &Config,
-        extras: &Extras,
-        owner: Owner,
-    ) -> Result<Self, ListenError> {
+    pub(crate) async fn bind_tcp(config: &Config, owner: Owner) -> Result<Self, ListenError> {
         let mut http = Self {
             unix: None,
             tcp: None,
@@ -93,13 +89,12 @@ impl Http {
         };
         if let Some(configured) = config.http {
             let address = configured.socket_addr();
-            http.exposure = Exposure::of(config, extras)
-                .and_then(|exposure| exposure.require(configured.protection))
+            http.exposure = Exposure::of(config)
                 .map_err(|(_, message)| ListenError::Tcp { address, source: io::Error::other(message) })?;
-            http.origins = extras.allow_origin.clone().unwrap_or_default();
+            http.origins = config.allow_origin.clone().unwrap_or_default();
             http.tcp = Some(listen::tcp(address).await?);
         }
-        if let Some(address) = extras.metrics_listen {
+        if let Some(address) = config.metrics_listen {
             let failed = |source| ListenError::Tcp { address, source };
             let listener = TcpListener::bind(address).await.map_err(failed)?;
             let address = listener.local_addr().map_err(failed)?;
@@ -131,7 +126,6 @@ impl Http {
             handle,
             Host::new(
                 &self.config,
-                &Default::default(),
                 crate::config::memory_budget::MemoryBudget::new(None, self.config.documents_memory),
                 crate::storage::sync_record::SyncRecord::default(),
                 metrics.clone(),

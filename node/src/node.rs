@@ -72,11 +72,7 @@ impl Node {
     /// Every invalid setting.
     pub fn from_settings(settings: &Explained) -> Result<NodeBuilder, Vec<ConfigFault>> {
         let faults = settings.faults();
-        if faults.is_empty() {
-            Ok(Self::builder(settings.config.clone()).extras(settings.extras()))
-        } else {
-            Err(faults)
-        }
+        if faults.is_empty() { Ok(Self::builder(settings.config.clone())) } else { Err(faults) }
     }
 
     /// Raises the process's open file limit and starts a node with its API socket. [`Node::run`] serves it.
@@ -148,7 +144,7 @@ impl Node {
     }
 
     /// Serves until shutdown is requested. Then sends a leave announcement and closes everything, within five seconds
-    /// plus the [`drain_timeout`](crate::config::Extras::drain_timeout).
+    /// plus the [`drain_timeout`](crate::config::Config::drain_timeout).
     ///
     /// # Errors
     /// [`NodeDied`] if a component failed. A service manager should restart the node.

@@ -79,7 +79,7 @@ async fn serve(
     starling_node::notify_started();
     let node = node.with_watchdog();
     let client = Client::new(NodeAddress::Unix(config.api_socket.clone()));
-    let scheme = if explained.extras().tls_cert.is_some() { "https" } else { "http" };
+    let scheme = if config.tls_cert.is_some() { "https" } else { "http" };
     let details = BannerDetails {
         data_dir: config.data_dir.display().to_string(),
         http: node.http_address().map(|address| format!("{scheme}://{address}")),

@@ -40,14 +40,14 @@ fn configured(directory: &Path) -> Result<Vec<Configured>, Failure> {
         |error| Failure::failed("cannot tell which files the configuration names").caused_by(&error);
     let environment = |name: &str| std::env::var_os(name);
     let overrides = ConfigOverrides::from_environment(environment).map_err(unusable)?;
-    let config = overrides.config.clone();
+    let file = overrides.config.clone();
     let overrides = ConfigOverrides { data_dir: Some(directory.to_owned()), ..overrides };
-    let extras = Explained::load(overrides, |_| Origin::Default, environment).map_err(unusable)?.extras();
-    let secrets = extras.bootstrap_paths().into_iter().map(|path| ("bootstrap", Some(path)));
-    let settings = [("config", config)].into_iter().chain(secrets).chain([
-        ("tls_cert", extras.tls_cert),
-        ("tls_key", extras.tls_key),
-        (DECLARED_TOKENS, extras.declared_tokens),
+    let config = Explained::load(overrides, |_| Origin::Default, environment).map_err(unusable)?.config;
+    let secrets = config.bootstrap.into_iter().map(|path| ("bootstrap", Some(path)));
+    let settings = [("config", file)].into_iter().chain(secrets).chain([
+        ("tls_cert", config.tls_cert),
+        ("tls_key", config.tls_key),
+        (DECLARED_TOKENS, config.declared_tokens),
     ]);
     let named = |(setting, path): (&str, _)| Some(Configured { setting: setting.to_owned(), path: path? });
     Ok(settings.filter_map(named).collect())
@@ -64,7 +64,7 @@ pub(crate) fn is_safe_name(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use starling_node::config::Extras;
+    use starling_node::config::{Flag, KEYS};
 
     use super::*;
 
@@ -84,7 +84,10 @@ mod tests {
     #[test]
     fn every_setting_that_names_a_file_is_covered() {
         let directory = tempfile::tempdir().unwrap();
-        let keys = Extras::KEYS.iter().filter(|key| key.value_name == "FILE").map(|key| key.name);
+        let keys = KEYS
+            .iter()
+            .filter(|key| matches!(key.flag, Flag::Value("FILE") | Flag::Repeatable("FILE")))
+            .map(|key| key.name);
         let lines: Vec<_> = keys.clone().map(|key| format!("{key} = 'x'")).collect();
         std::fs::write(directory.path().join("starling.toml"), lines.join("\n")).unwrap();
         let found = configured(directory.path()).unwrap();

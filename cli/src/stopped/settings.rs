@@ -1,15 +1,14 @@
 //! The configuration flags that `starling up` and `starling config` share.
 
+use std::ffi::OsStr;
 use std::path::Path;
 use std::path::PathBuf;
 
-use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use clap::error::ErrorKind;
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, value_parser};
 use starling_api::ExitCode as Exit;
 use starling_api::address::SOCKET_FILE;
-use starling_node::config::{
-    ByteSize, ConfigError, ConfigOverrides, Extras, HttpAddress, LogFormat, NodeName, Profile,
-};
-use starling_node::config::{Explained, Origin};
+use starling_node::config::{ConfigError, ConfigOverrides, Explained, Flag, KEYS, Key, Origin};
 use starling_node::node::{Node, NodeBuilder};
 
 use crate::stopped::node::is_locked_by_node;
@@ -17,69 +16,25 @@ use crate::stopped::store_path;
 use crate::terminal::args::Global;
 use crate::terminal::failure::Failure;
 
+/// The ID of `--config`, the one flag that is no key.
+const CONFIG: &str = "config";
+
 /// The configuration keys, as flags.
-#[derive(Debug, Args)]
-pub(crate) struct Settings {
-    /// Node name (default: the host name).
-    #[arg(long)]
-    name: Option<NodeName>,
-    /// Address to listen on for peers, such as /ip4/0.0.0.0/tcp/4710. Repeatable. Port 0 picks a free port.
-    #[arg(long, value_name = "MULTIADDR")]
-    listen: Vec<String>,
-    /// Address to advertise instead of the detected ones, for example behind a port forward. Repeatable.
-    #[arg(long, value_name = "MULTIADDR")]
-    advertise: Vec<String>,
-    /// Ticket of a space to join, or address of a peer to stay connected to. Repeatable.
-    #[arg(long, value_name = "TICKET|MULTIADDR|HOST[:PORT]")]
-    join: Vec<String>,
-    /// Also serve the HTTP API on this address, such as 127.0.0.1:4711. Beyond loopback it needs --tls-cert or
-    /// --behind-proxy.
-    #[arg(long, value_name = "ADDR", value_parser = HttpAddress::parse_any)]
-    http: Option<HttpAddress>,
-    /// Disable mDNS discovery on the local network.
-    #[arg(long)]
-    no_mdns: bool,
-    /// Network profile: lan, wan (no mDNS), leaf (connects to hubs only), metered (a leaf that saves traffic) or local
-    /// (loopback, free ports, no mDNS).
-    #[arg(long, value_name = "PROFILE", value_parser = |name: &str| name.parse::<Profile>().map(|_| name.to_owned()))]
-    profile: Option<String>,
-    /// Maximum size of each space's history on this node, such as 2GiB (default: unlimited).
-    #[arg(long, value_name = "SIZE")]
-    space_quota: Option<ByteSize>,
-    /// Size of the document cache, such as 64MiB (default: 256MiB, or less under --memory-limit).
-    #[arg(long, value_name = "SIZE")]
-    documents_memory: Option<ByteSize>,
-    /// Configuration file (default: starling.toml in the data directory, if present).
-    #[arg(long, value_name = "FILE")]
-    config: Option<PathBuf>,
-    /// API socket path (default: api.sock in the data directory).
-    #[arg(long, value_name = "PATH")]
-    api_socket: Option<PathBuf>,
-    /// Group that may also use the API socket.
-    #[arg(long, value_name = "GROUP")]
-    api_socket_group: Option<String>,
-    /// Log filter, such as info or starling_node=debug. Logs go to stderr.
-    #[arg(long, value_name = "FILTER")]
-    log_level: Option<String>,
-    /// Log format: text or json.
-    #[arg(long, value_name = "FORMAT")]
-    log_format: Option<LogFormat>,
-    #[command(flatten)]
-    pub(crate) extras: ExtraFlags,
-}
-
-/// The values given for the flags of [`Extras::KEYS`].
 #[derive(Debug)]
-pub(crate) struct ExtraFlags(pub(crate) Vec<(&'static str, String)>);
+pub(crate) struct Settings(Box<ConfigOverrides>);
 
-impl Args for ExtraFlags {
+impl Args for Settings {
     fn augment_args(command: Command) -> Command {
-        command.args(Extras::KEYS.iter().map(|key| {
-            let flag = Arg::new(key.name).long(key.name.replace('_', "-"));
-            let flag = flag.value_name(key.value_name).help(key.help.trim_end_matches('.'));
-            let flag = if Extras::is_repeatable(key.name) { flag.action(ArgAction::Append) } else { flag };
-            if key.value_name == "BOOL" { flag.num_args(0..=1).default_missing_value("true") } else { flag }
-        }))
+        let config = Arg::new(CONFIG)
+            .long(CONFIG)
+            .value_name("FILE")
+            .value_parser(value_parser!(PathBuf))
+            .help("Configuration file (default: starling.toml in the data directory, if present)");
+        // The help lists `--config` and the socket's flags before those of the log.
+        let (sockets, mut flags): (Vec<_>, Vec<_>) =
+            KEYS.iter().filter_map(flag).partition(|flag| flag.get_id().as_str().starts_with("api_socket"));
+        let later = flags.split_off(flags.iter().take_while(|flag| flag.get_id() != "log_level").count());
+        command.args(flags).arg(config).args(sockets).args(later)
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -87,46 +42,54 @@ impl Args for ExtraFlags {
     }
 }
 
-impl FromArgMatches for ExtraFlags {
+impl FromArgMatches for Settings {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let given = |name: &'static str| {
-            Some((name, Vec::from_iter(matches.get_many::<String>(name)?.map(String::as_str)).join("\n")))
-        };
-        Ok(Self(Extras::KEYS.iter().filter_map(|key| given(key.name)).collect()))
+        let config = matches.get_one::<PathBuf>(CONFIG).cloned();
+        let mut overrides = ConfigOverrides { config, ..ConfigOverrides::default() };
+        for key in KEYS {
+            let values = match key.flag {
+                Flag::Global => continue,
+                Flag::Negated(_) => {
+                    Vec::from_iter(matches.get_flag(&flag_id(key)).then_some(OsStr::new("false")))
+                }
+                _ => matches.get_raw(key.name).into_iter().flatten().collect(),
+            };
+            for value in values {
+                overrides
+                    .add(key, value)
+                    .map_err(|reason| clap::Error::raw(ErrorKind::ValueValidation, reason))?;
+            }
+        }
+        Ok(Self(Box::new(overrides)))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        self.0.extend(Self::from_arg_matches(matches)?.0);
+        *self.0 = Self::from_arg_matches(matches)?.0.or(*self.0.clone());
         Ok(())
     }
 }
 
-impl Settings {
-    pub(crate) fn profile(&self) -> Option<&str> {
-        self.profile.as_deref()
-    }
+fn flag_id(key: &Key) -> String {
+    if let Flag::Negated(_) = key.flag { format!("no_{}", key.name) } else { key.name.to_owned() }
+}
 
-    /// Returns the overrides from flags, falling back to the environment.
-    pub(crate) fn overrides(&self, global: &Global) -> Result<ConfigOverrides, ConfigError> {
-        let environment = ConfigOverrides::from_environment(|name| std::env::var_os(name))?;
-        Ok(ConfigOverrides {
-            config: self.config.clone(),
-            data_dir: global.data_dir.clone(),
-            name: self.name.clone(),
-            listen: self.listen.clone(),
-            advertise: self.advertise.clone(),
-            join: self.join.clone(),
-            http: self.http,
-            api_socket: self.api_socket.clone(),
-            api_socket_group: self.api_socket_group.clone(),
-            mdns: if self.no_mdns { Some(false) } else { environment.mdns },
-            profile: self.profile.as_deref().and_then(|name| name.parse().ok()),
-            space_quota: self.space_quota,
-            documents_memory: self.documents_memory,
-            log_level: self.log_level.clone(),
-            log_format: self.log_format,
-        })
-    }
+/// The flag of a key, unless it is a global one.
+fn flag(key: &'static Key) -> Option<Arg> {
+    let id = flag_id(key);
+    let flag = Arg::new(&id).long(id.replace('_', "-")).help(key.help());
+    let flag = match key.flag {
+        Flag::Global => return None,
+        Flag::Negated(help) => return Some(flag.action(ArgAction::SetTrue).help(help)),
+        Flag::Value(placeholder) => flag.value_name(placeholder),
+        Flag::Repeatable(placeholder) => flag.value_name(placeholder).action(ArgAction::Append),
+        Flag::Boolean => flag.value_name("BOOL").num_args(0..=1).default_missing_value("true"),
+    };
+    let check = move |text: &str| ConfigOverrides::default().add(key, text.as_ref());
+    Some(if key.takes_any_path() {
+        flag.value_parser(value_parser!(PathBuf))
+    } else {
+        flag.value_parser(check)
+    })
 }
 
 /// Validates the configuration, and prepares a node with it. The error lists every invalid setting.
@@ -137,18 +100,11 @@ pub(crate) fn usable(explained: &Explained) -> Result<NodeBuilder, Failure> {
 }
 
 pub(crate) fn explain(global: &Global, settings: &Settings) -> Result<Explained, Failure> {
-    let origin_of = |key: &str| origin(global, key);
-    let explained = settings
-        .overrides(global)
-        .and_then(|overrides| Explained::load(overrides, origin_of, |name| std::env::var_os(name)));
-    let mut explained = explained.map_err(|error: ConfigError| bad_config().caused_by(&error))?;
-    if let Some(name) = settings.profile() {
-        explained.refine_profile(name);
-    }
-    for (key, text) in &settings.extras.0 {
-        explained.set_extra(key, text, origin(global, key));
-    }
-    Ok(explained)
+    let environment = |name: &str| std::env::var_os(name);
+    let flags = ConfigOverrides { data_dir: global.data_dir.clone(), ..*settings.0.clone() };
+    ConfigOverrides::from_environment(environment)
+        .and_then(|variables| Explained::load(flags.or(variables), |key| origin(global, key), environment))
+        .map_err(|error: ConfigError| bad_config().caused_by(&error))
 }
 
 pub(crate) fn bad_config() -> Failure {

@@ -1,34 +1,17 @@
-//! Parsing of the address on which the HTTP API listens for TCP. `FromStr` accepts only loopback addresses.
+//! Parsing of the address on which the HTTP API listens for TCP.
 
 use std::{
+    fmt,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     str::FromStr,
 };
 
 use serde::Deserialize;
 
-/// An address for the API on TCP. `FromStr` accepts only loopback addresses.
-#[derive(Clone, Copy, Debug, Eq, Deserialize)]
+/// An address for the API on TCP. A node serves one that is not loopback only with tokens.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
-pub struct HttpAddress {
-    address: SocketAddr,
-    /// What the settings beside the address ask for. The released `Config` has no other room for it.
-    pub(crate) protection: Protection,
-}
-
-/// The protection of the API's TCP listener.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Protection {
-    None,
-    Tokens,
-    TokensAndTls,
-}
-
-impl PartialEq for HttpAddress {
-    fn eq(&self, other: &Self) -> bool {
-        self.address == other.address
-    }
-}
+pub struct HttpAddress(SocketAddr);
 
 /// Error for an unusable API address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -44,31 +27,16 @@ pub enum HttpAddressError {
 }
 
 impl HttpAddress {
-    /// Parses an address that need not be loopback. A node serves such an address only with tokens.
-    ///
-    /// # Errors
-    /// [`HttpAddressError::NotAnAddress`].
-    pub fn parse_any(text: &str) -> Result<Self, HttpAddressError> {
-        let wrong = || HttpAddressError::NotAnAddress(text.to_owned());
-        let address = match text.strip_prefix("localhost:") {
-            Some(port) => {
-                SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port.parse().map_err(|_| wrong())?)
-            }
-            None => text.parse().map_err(|_| wrong())?,
-        };
-        Ok(Self { address, protection: Protection::None })
-    }
-
-    pub(super) fn deserialize_any<'de, D: serde::Deserializer<'de>>(
-        from: D,
-    ) -> Result<Option<Self>, D::Error> {
-        Self::parse_any(&String::deserialize(from)?).map(Some).map_err(serde::de::Error::custom)
-    }
-
     /// The socket address.
     #[must_use]
     pub const fn socket_addr(self) -> SocketAddr {
-        self.address
+        self.0
+    }
+}
+
+impl fmt::Display for HttpAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
     }
 }
 
@@ -76,12 +44,14 @@ impl FromStr for HttpAddress {
     type Err = HttpAddressError;
 
     fn from_str(text: &str) -> Result<Self, HttpAddressError> {
-        let parsed = Self::parse_any(text)?;
-        if parsed.address.ip().is_loopback() {
-            Ok(parsed)
-        } else {
-            Err(HttpAddressError::NotLoopback(parsed.address))
-        }
+        let wrong = || HttpAddressError::NotAnAddress(text.to_owned());
+        let address = match text.strip_prefix("localhost:") {
+            Some(port) => {
+                SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port.parse().map_err(|_| wrong())?)
+            }
+            None => text.parse().map_err(|_| wrong())?,
+        };
+        Ok(Self(address))
     }
 }
 

@@ -10,7 +10,7 @@ use std::process::Command;
 use std::{env, fs};
 
 use super::memory_budget::MemoryBudget;
-use super::{Explained, Origin, keys};
+use super::{Explained, KEYS, Key, Origin};
 
 const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";
 /// From this limit on, the freed pages fit beside full caches.
@@ -21,10 +21,11 @@ const AMPLE_LIMIT_BYTES: u64 = 384 << 20;
 /// Call it before anything else is read or started. It returns if that is not needed or not possible. Only the calling
 /// thread's parent-death signal is kept.
 pub fn configure_allocator(settings: &Explained) {
-    let limit = MemoryBudget::new(settings.extras().memory_limit, settings.config.documents_memory).limit;
+    let limit = MemoryBudget::new(settings.config.memory_limit, settings.config.documents_memory).limit;
     // A pipe would be empty the second time.
-    let is_from_pipe = |key| matches!(settings.origin(key), Origin::File { path, .. } if !path.is_file());
-    if limit >= AMPLE_LIMIT_BYTES || env::var_os(PURGE_DELAY).is_some() || keys().any(is_from_pipe) {
+    let is_from_pipe =
+        |key: &Key| matches!(settings.origin(key.name), Origin::File { path, .. } if !path.is_file());
+    if limit >= AMPLE_LIMIT_BYTES || env::var_os(PURGE_DELAY).is_some() || KEYS.iter().any(is_from_pipe) {
         return;
     }
     // The kernel's copy also has the dynamic loader and its options, if that started the program.

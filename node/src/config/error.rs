@@ -45,6 +45,9 @@ pub enum ConfigError {
         /// A description of the error.
         message: String,
     },
+    /// A value cannot be parsed.
+    #[error(transparent)]
+    Invalid(super::ConfigFault),
     /// No data directory is set and there is no default.
     #[error("cannot determine the data directory: set HOME or XDG_DATA_HOME, or pass --data-dir")]
     NoDataDirectory,

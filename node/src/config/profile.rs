@@ -1,5 +1,6 @@
 //! Network profiles and the defaults that they set.
 
+use std::fmt;
 use std::str::FromStr;
 
 use serde::Deserialize;
@@ -18,18 +19,6 @@ pub const LISTEN_DEFAULT: [&str; 4] = [
 /// Listen addresses of the `local` profile: loopback, on free ports.
 pub const LISTEN_LOCAL: [&str; 2] = ["/ip4/127.0.0.1/tcp/0", "/ip4/127.0.0.1/udp/0/quic-v1"];
 
-/// The name of the profile for a leaf on a metered link. It is [`Profile::Wan`] with [`Extras::is_metered`].
-///
-/// [`Extras::is_metered`]: super::Extras::is_metered
-pub const PROFILE_METERED: &str = "metered";
-
-/// The name of the profile for a node that connects to its hubs only. It is [`Profile::Wan`] with [`Extras::is_leaf`].
-///
-/// [`Extras::is_leaf`]: super::Extras::is_leaf
-pub(super) const PROFILE_LEAF: &str = "leaf";
-/// The profiles that [`Profile`] reports as `Wan`.
-pub(super) const LEAF_PROFILES: [&str; 2] = [PROFILE_LEAF, PROFILE_METERED];
-
 /// A network profile. It sets the default listen addresses, mDNS discovery and the liveness timeouts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -37,8 +26,11 @@ pub enum Profile {
     /// Hosts in one building. A failed host is suspected within seconds.
     #[default]
     Lan,
+    /// A node that connects to its hubs only, and does not listen. Uses the same timeouts as `wan`.
+    Leaf,
+    /// A leaf on a metered link, which saves traffic.
+    Metered,
     /// Distant hosts or slow links. Tolerates half a minute of silence.
-    #[serde(alias = "leaf", alias = "metered")]
     Wan,
     /// Processes on one machine, for tests and the demo. Uses the same timeouts as `lan`.
     Local,
@@ -46,7 +38,7 @@ pub enum Profile {
 
 impl Profile {
     /// Every profile.
-    pub const ALL: [Self; 3] = [Self::Lan, Self::Wan, Self::Local];
+    pub const ALL: [Self; 5] = [Self::Lan, Self::Wan, Self::Local, Self::Leaf, Self::Metered];
 
     /// The profile's name in the configuration.
     #[must_use]
@@ -55,7 +47,14 @@ impl Profile {
             Self::Lan => "lan",
             Self::Wan => "wan",
             Self::Local => "local",
+            Self::Leaf => "leaf",
+            Self::Metered => "metered",
         }
+    }
+
+    /// Returns true if the node connects to its hubs only.
+    pub(crate) fn is_leaf(self) -> bool {
+        matches!(self, Self::Leaf | Self::Metered)
     }
 
     /// Default listen addresses.
@@ -63,6 +62,7 @@ impl Profile {
         match self {
             Self::Lan | Self::Wan => LISTEN_DEFAULT.map(str::to_owned).to_vec(),
             Self::Local => LISTEN_LOCAL.map(str::to_owned).to_vec(),
+            Self::Leaf | Self::Metered => Vec::new(),
         }
     }
 
@@ -75,8 +75,15 @@ impl Profile {
     pub(crate) fn timeouts(self) -> Patience {
         match self {
             Self::Lan | Self::Local => Patience::SHORT,
-            Self::Wan => Patience::LONG,
+            Self::Wan | Self::Leaf => Patience::LONG,
+            Self::Metered => Patience::METERED,
         }
+    }
+}
+
+impl fmt::Display for Profile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
     }
 }
 
@@ -85,7 +92,6 @@ impl FromStr for Profile {
 
     fn from_str(text: &str) -> Result<Self, UnknownWord> {
         let named = Self::ALL.into_iter().find(|profile| profile.name() == text);
-        let named = named.or(LEAF_PROFILES.contains(&text).then_some(Self::Wan));
         named.ok_or_else(|| UnknownWord { found: text.to_owned(), known: "lan, wan, local, leaf, metered" })
     }
 }
@@ -95,49 +101,28 @@ mod tests {
     use super::*;
 
     /// Formats a row of the guide's table: a setting and its value in each profile.
-    fn row(what: &str, value: impl Fn(Profile) -> String, [leaf, metered]: [&str; 2]) -> String {
-        format!("| {what} | {} | {leaf} | {metered} |\n", Profile::ALL.map(value).join(" | "))
+    fn row(what: &str, value: impl Fn(Profile) -> String) -> String {
+        format!("| {what} | {} |\n", Profile::ALL.map(value).join(" | "))
     }
 
     #[test]
     fn the_guide_has_the_table_of_what_each_profile_sets() {
         let seconds = |time: std::time::Duration| format!("{} s", time.as_secs_f64());
+        // A metered node leaves the pings to its hubs.
+        let timeouts = |profile: Profile| match profile {
+            Profile::Metered => Patience::TOWARDS_METERED,
+            _ => profile.timeouts(),
+        };
         let table = [
-            row("Setting", |profile| format!("`{}`", profile.name()), ["`leaf`", "`metered`"]),
-            row("---", |_| "---".to_owned(), ["---"; 2]),
-            row(
-                "Listen addresses (`listen`)",
-                |profile| {
-                    profile
-                        .listen()
-                        .iter()
-                        .map(|address| format!("`{address}`"))
-                        .collect::<Vec<_>>()
-                        .join(", ")
-                },
-                ["none"; 2],
-            ),
-            row(
-                "Local discovery (`mdns`)",
-                |profile| if profile.mdns() { "yes" } else { "no" }.to_owned(),
-                ["no"; 2],
-            ),
-            row(
-                "Ping interval",
-                |profile| seconds(profile.timeouts().ping_period),
-                [
-                    &seconds(Profile::Wan.timeouts().ping_period),
-                    &seconds(Patience::TOWARDS_METERED.ping_period),
-                ],
-            ),
-            row(
-                "Connection timeout",
-                |profile| seconds(profile.timeouts().silence_max),
-                [
-                    &seconds(Profile::Wan.timeouts().silence_max),
-                    &seconds(Patience::TOWARDS_METERED.silence_max),
-                ],
-            ),
+            row("Setting", |profile| format!("`{profile}`")),
+            row("---", |_| "---".to_owned()),
+            row("Listen addresses (`listen`)", |profile| match profile.listen() {
+                addresses if addresses.is_empty() => "none".to_owned(),
+                addresses => format!("`{}`", addresses.join("`, `")),
+            }),
+            row("Local discovery (`mdns`)", |profile| if profile.mdns() { "yes" } else { "no" }.to_owned()),
+            row("Ping interval", |profile| seconds(timeouts(profile).ping_period)),
+            row("Connection timeout", |profile| seconds(timeouts(profile).silence_max)),
         ]
         .concat();
         assert!(

@@ -1,23 +1,17 @@
 //! Records where each configuration value came from (flag, environment, file or default), for `config show` and errors.
 //!
 //! Printed settings never contain a secret.
-//!
-//! *Extras* are the settings that `Config` has no fields for. They are kept as text and parsed on demand.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use super::extras;
-use super::file::keys;
-use super::profile::LEAF_PROFILES;
+use super::keys::Basis;
 use super::{
-    CONFIG_FILE, Config, ConfigError, ConfigOverrides, Extras, LogFormat, PROFILE_METERED, file_and_directory,
+    CONFIG_FILE, Config, ConfigError, ConfigOverrides, KEYS, Key, Unparsed, check_socket_length,
+    file_and_directory,
 };
-
-/// Placeholder for a ticket, which is a secret: any holder can join.
-const HIDDEN_TICKET: &str = "starling-ticket… (hidden)";
 
 /// The source of a configuration value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,13 +68,13 @@ pub struct ConfigFault {
 /// A configuration with the origin of each value.
 #[derive(Clone)]
 pub struct Explained {
-    /// The configuration.
+    /// The configuration. A value that cannot be parsed is left at its default, so check [`Self::faults`] first.
     pub config: Config,
+    /// The values that were given, from all sources.
+    given: ConfigOverrides,
     origins: BTreeMap<&'static str, Origin>,
-    /// The values of extra keys, as given.
-    extras: BTreeMap<&'static str, String>,
-    /// The name of the profile, if it is one for a leaf.
-    leaf_profile: Option<&'static str>,
+    /// The values that cannot be parsed, ordered by key.
+    pub(crate) unparsable: Vec<ConfigFault>,
 }
 
 impl fmt::Debug for Explained {
@@ -89,34 +83,15 @@ impl fmt::Debug for Explained {
     }
 }
 
-impl ConfigOverrides {
-    fn is_set(&self, key: &str) -> bool {
-        match key {
-            "data_dir" => self.data_dir.is_some(),
-            "name" => self.name.is_some(),
-            "listen" => !self.listen.is_empty(),
-            "advertise" => !self.advertise.is_empty(),
-            "join" => !self.join.is_empty(),
-            "http" => self.http.is_some(),
-            "api_socket" => self.api_socket.is_some(),
-            "api_socket_group" => self.api_socket_group.is_some(),
-            "mdns" => self.mdns.is_some(),
-            "profile" => self.profile.is_some(),
-            "space_quota" => self.space_quota.is_some(),
-            "documents_memory" => self.documents_memory.is_some(),
-            "log_level" => self.log_level.is_some(),
-            "log_format" => self.log_format.is_some(),
-            _ => false,
-        }
-    }
-}
-
 impl Explained {
-    /// Like [`Config::load`], but records the origin of each value. `override_origin` returns the origin of a key that is set in
-    /// `overrides`.
+    /// Merges `overrides` with the configuration file and the defaults. `override_origin` returns the origin of a key
+    /// that is set in `overrides`.
+    ///
+    /// `environment` supplies the default data directory, and each [`Unparsed`] setting that `overrides` lacks, such as
+    /// `tls_cert`. The other variables count only through [`ConfigOverrides::from_environment`].
     ///
     /// # Errors
-    /// The same as [`Config::load`].
+    /// A [`ConfigError`] that names the source of the invalid value and the expected form.
     pub fn load(
         overrides: ConfigOverrides,
         override_origin: impl Fn(&str) -> Origin,
@@ -124,118 +99,53 @@ impl Explained {
     ) -> Result<Self, ConfigError> {
         let (file, data_dir) = file_and_directory(&overrides, &environment)?;
         let path = overrides.config.clone().unwrap_or_else(|| data_dir.join(CONFIG_FILE));
-        let origin = |key: &'static str| {
+        let unparsed_keys = KEYS.iter().filter(|key| key.has_field::<Unparsed>());
+        let variables = ConfigOverrides::from_variables(unparsed_keys, environment)?;
+        let origin = |key: &Key| {
             if overrides.is_set(key) {
-                return override_origin(key);
+                Some(override_origin(key.name))
+            } else if variables.is_set(key) {
+                Some(Origin::Environment(key.variable.to_owned()))
+            } else {
+                file.lines.get(key.name).map(|line| Origin::File { path: path.clone(), line: *line })
             }
-            let line = file.lines.get(key);
-            line.map_or(Origin::Default, |line| Origin::File { path: path.clone(), line: *line })
         };
-        let origins = keys().map(|key| (key, origin(key))).collect();
-        let extras = file.extras.clone();
-        // `leaf` and `metered` both parse as `Profile::Wan`, so the name is read again from its source. A flag's text
-        // is not available here, and the caller passes it to `refine_profile`.
-        let profile = match origin("profile") {
-            Origin::File { .. } => file.profile_name.clone(),
-            Origin::Environment(variable) => environment(&variable).and_then(|name| name.into_string().ok()),
-            Origin::Flag(_) | Origin::Default => None,
-        };
-        let mut config = Config::combine(overrides, file, data_dir)?;
-        config.record_protection(&extras);
-        let mut explained = Self { config, origins, extras, leaf_profile: None };
-        explained.refine_profile(profile.as_deref().unwrap_or_default());
-        for key in Extras::KEYS {
-            let Some(value) = environment(key.variable).filter(|value| !value.is_empty()) else { continue };
-            let text =
-                value.to_str().ok_or_else(|| ConfigError::variable(key.variable, "it is not UTF-8"))?;
-            explained.set_extra(key.name, text, Origin::Environment(key.variable.to_owned()));
-        }
+        let origins = KEYS.iter().filter_map(|key| Some((key.name, origin(key)?))).collect();
+        let explained = Self::resolve(overrides.or(variables).or(file.values), origins, &data_dir);
+        check_socket_length(&explained.config.api_socket)?;
         Ok(explained)
     }
 
-    /// Turns the profile `wan` into `metered`, for a flag that named it.
-    pub fn set_metered(&mut self) {
-        self.refine_profile(PROFILE_METERED);
-    }
-
-    /// Turns the profile `wan` into `leaf` or `metered`, if `name` is one of these.
-    pub fn refine_profile(&mut self, name: &str) {
-        self.leaf_profile = LEAF_PROFILES.into_iter().find(|profile| *profile == name);
-        if self.leaf_profile.is_some() && self.origin("listen") == Origin::Default {
-            self.config.listen.clear();
+    /// Replaces the default of each key that has an origin, so that an empty list in the file replaces it too.
+    fn resolve(given: ConfigOverrides, origins: BTreeMap<&'static str, Origin>, data_dir: &Path) -> Self {
+        let mut config = Config::defaults(&Basis { data_dir, profile: given.profile.unwrap_or_default() });
+        let mut unparsable = Vec::new();
+        for key in KEYS {
+            if let Some(origin) = origins.get(key.name)
+                && let Err(reason) = (key.apply)(&given, &mut config)
+            {
+                let message =
+                    format!("invalid value {:?}: {reason}", key.show(&given, &config).unwrap_or_default());
+                unparsable.push(ConfigFault { key: key.name, origin: origin.clone(), message });
+            }
         }
+        unparsable.sort_by_key(|fault| fault.key);
+        Self { config, given, origins, unparsable }
     }
 
-    /// Overrides one of [`Extras::KEYS`], as a flag does.
-    pub fn set_extra(&mut self, key: &'static str, text: &str, origin: Origin) {
-        self.extras.insert(key, text.to_owned());
-        self.origins.insert(key, origin);
-        self.config.record_protection(&self.extras);
-    }
-
-    /// The extra settings. Invalid values are left out, so check [`Self::faults`] first.
-    #[must_use]
-    pub fn extras(&self) -> Extras {
-        self.parse_extras(|_, _| {})
-    }
-
-    pub(crate) fn parse_extras(&self, mut invalid: impl FnMut(&'static str, String)) -> Extras {
-        let mut extras = Extras {
-            is_leaf: self.leaf_profile.is_some(),
-            is_metered: self.leaf_profile == Some(PROFILE_METERED),
-            ..Extras::default()
-        };
-        for (key, text) in &self.extras {
-            extras.set(key, text).unwrap_or_else(|message| invalid(key, message));
-        }
-        extras
-    }
-
-    /// The effective value of every key, in the order of the file's keys.
+    /// The effective value of every key, in the order of [`KEYS`].
     #[must_use]
     pub fn settings(&self) -> Vec<Setting> {
-        let setting = |key| Setting { key, value: self.value(key), origin: self.origin(key) };
-        keys().map(setting).collect()
+        let setting = |key: &Key| Setting {
+            key: key.name,
+            value: key.show(&self.given, &self.config),
+            origin: self.origin(key.name),
+        };
+        KEYS.iter().map(setting).collect()
     }
 
     pub(crate) fn origin(&self, key: &str) -> Origin {
         self.origins.get(key).cloned().unwrap_or(Origin::Default)
-    }
-
-    fn value(&self, key: &str) -> Option<String> {
-        let config = &self.config;
-        let list = |items: Vec<String>| (!items.is_empty()).then(|| items.join(" "));
-        match key {
-            "data_dir" => Some(config.data_dir.display().to_string()),
-            "name" => Some(config.name.as_str().to_owned()),
-            "listen" => list(config.listen.clone()),
-            "advertise" => list(config.advertise.clone()),
-            "join" => list(config.join.iter().map(|text| shown(text)).collect()),
-            "http" => config.http.map(|http| http.socket_addr().to_string()),
-            "api_socket" => Some(config.api_socket.display().to_string()),
-            "api_socket_group" => config.api_socket_group.clone(),
-            "mdns" => Some(config.mdns.to_string()),
-            "profile" => Some(self.leaf_profile.unwrap_or(config.profile.name()).to_owned()),
-            "space_quota" => config.space_quota.map(|size| size.to_string()),
-            "documents_memory" => Some(config.documents_memory.to_string()),
-            "log_level" => Some(config.log_level.clone()),
-            "log_format" => Some(log_format(config.log_format).to_owned()),
-            _ => self.extras.get(key).map(|text| extras::shown(key, text)),
-        }
-    }
-}
-
-fn shown(text: &str) -> String {
-    if crate::network::address::has_credentials(text) {
-        return "(hidden: it has a user or password)".to_owned();
-    }
-    if text.contains("starling-ticket") { HIDDEN_TICKET.to_owned() } else { text.to_owned() }
-}
-
-fn log_format(format: LogFormat) -> &'static str {
-    match format {
-        LogFormat::Text => "text",
-        LogFormat::Json => "json",
     }
 }
 
@@ -275,7 +185,7 @@ mod tests {
         assert_eq!(origin("log_level"), "STARLING_LOG_LEVEL");
         assert_eq!(origin("mdns"), format!("{}:2", directory.path().join(CONFIG_FILE).display()));
         assert_eq!(origin("profile"), "default");
-        assert_eq!(explained.settings().len(), keys().count());
+        assert_eq!(explained.settings().len(), KEYS.len());
     }
 
     #[test]

@@ -46,6 +46,21 @@ fn a_file_can_set_every_key_and_flags_override_it() {
         documents_memory = "64MiB"
         log_level = "debug"
         log_format = "json"
+        bootstrap = ["a", "b"]
+        tls_cert = "chain.pem"
+        tls_key = "key.pem"
+        behind_proxy = true
+        declared_tokens = "tokens"
+        allow_origin = ["https://app.example.org"]
+        metrics_listen = "127.0.0.1:4712"
+        metrics_hosts = true
+        max_connections = 9
+        memory_limit = "128MiB"
+        proxy = "http://proxy.example:3128"
+        no_proxy = ["a.example", "b.example"]
+        ignore_certificate_dates = true
+        dial_transports = ["tcp"]
+        drain_timeout = 0
     "#;
     let (directory, config) = with_file(text);
     let config = config.expect("a configuration");
@@ -55,6 +70,21 @@ fn a_file_can_set_every_key_and_flags_override_it() {
     assert_eq!(config.api_socket_group.as_deref(), Some("staff"));
     assert_eq!(config.space_quota.map(ByteSize::bytes), Some(2 << 30));
     assert_eq!(config.documents_memory.bytes(), 64 << 20);
+    assert_eq!(config.bootstrap, ["a", "b"].map(Path::new));
+    assert_eq!(config.tls_cert, Some("chain.pem".into()));
+    assert_eq!(config.tls_key, Some("key.pem".into()));
+    assert_eq!(config.declared_tokens, Some("tokens".into()));
+    assert!(config.behind_proxy && config.metrics_hosts && config.ignore_certificate_dates);
+    assert_eq!(config.allow_origin, Some(Origins(vec!["https://app.example.org".to_owned()])));
+    assert_eq!(config.metrics_listen.map(|address| address.port()), Some(4712));
+    assert_eq!(config.max_connections.map(u32::from), Some(9));
+    assert_eq!(config.memory_limit.map(ByteSize::bytes), Some(128 << 20));
+    assert_eq!(config.proxy, Some("proxy.example:3128".parse().expect("a proxy")));
+    assert_eq!(config.no_proxy, Some("a.example,b.example".parse().expect("a list")));
+    assert_eq!(config.dial_transports, Some("tcp".parse().expect("a list")));
+    assert_eq!(config.drain_timeout, Some(DrainTimeout(std::time::Duration::ZERO)));
+    // Only a file outside the data directory can set the first key, `data_dir`.
+    assert!(KEYS[1..].iter().all(|key| text.contains(&format!(" {} = ", key.name))));
 
     let flags = ConfigOverrides {
         name: "from-flag".parse().ok(),
@@ -80,6 +110,10 @@ fn file_errors_name_the_file_and_line() {
         ("http = \"4711\"", 1, "invalid address"),
         ("name = \"\"", 1, "1 to 64 bytes"),
         ("name = \"a\"\nlisten = [", 2, ""),
+        ("join = [\n'a',\n7]", 3, "invalid type"),
+        ("\nbootstrap = [7]", 2, "expected a list of strings"),
+        ("\ntls_cert = ['a']", 2, "expected a string, an integer or a boolean"),
+        ("\nbehind_proxy = 'yes'", 2, "behind_proxy: invalid value \"yes\""),
     ];
     for (text, line, message) in cases {
         let (directory, config) = with_file(text);
@@ -129,12 +163,11 @@ fn a_socket_path_the_kernel_would_cut_is_refused_and_one_that_fits_is_not() {
 #[test]
 fn the_api_on_tcp_is_loopback_or_refused_with_the_reason() {
     for good in ["127.0.0.1:4711", "127.8.8.8:1", "[::1]:4711", "localhost:80"] {
-        assert!(good.parse::<HttpAddress>().is_ok(), "{good}");
+        assert_eq!(load(&format!("http = '{good}'"), "").faults(), [], "{good}");
     }
     for bad in ["0.0.0.0:4711", "10.0.0.1:4711", "[::]:4711"] {
-        let error = bad.parse::<HttpAddress>().expect_err(bad);
-        assert!(matches!(error, HttpAddressError::NotLoopback(_)), "{bad}");
-        assert!(error.to_string().contains("needs TLS"));
+        let faults = load(&format!("http = '{bad}'"), "").faults();
+        assert!(faults[0].key == "http" && faults[0].message.contains("needs TLS"), "{faults:?}");
     }
     for bad in ["", "4711", "localhost", "localhost:x", "example.org:80"] {
         assert!(matches!(bad.parse::<HttpAddress>(), Err(HttpAddressError::NotAnAddress(_))), "{bad}");
@@ -154,6 +187,7 @@ fn environment_variables_are_equivalent_to_flags() {
         ("STARLING_DOCUMENTS_MEMORY", "1GiB"),
         ("STARLING_LOG_FORMAT", "json"),
         ("STARLING_LOG_LEVEL", ""),
+        ("STARLING_TLS_CERT", "chain.pem"),
     ]);
     let environment = |name: &str| set.get(name).map(OsString::from);
     let overrides = ConfigOverrides::from_environment(environment).expect("usable");
@@ -167,6 +201,7 @@ fn environment_variables_are_equivalent_to_flags() {
         space_quota: "5MiB".parse().ok(),
         documents_memory: "1GiB".parse().ok(),
         log_format: Some(LogFormat::Json),
+        tls_cert: "chain.pem".into(),
         ..ConfigOverrides::default()
     };
     assert_eq!(overrides, expected);
@@ -180,4 +215,88 @@ fn environment_variables_are_equivalent_to_flags() {
         error,
         "STARLING_PROFILE: invalid value \"moon\": expected one of lan, wan, local, leaf, metered"
     );
+}
+
+fn load(file: &str, behind_proxy: &str) -> Explained {
+    load_with(file, behind_proxy, ConfigOverrides::default())
+}
+
+/// Loads a file under a value of `STARLING_BEHIND_PROXY` and flags.
+fn load_with(file: &str, behind_proxy: &str, flags: ConfigOverrides) -> Explained {
+    let directory = tempfile::tempdir().expect("a directory");
+    fs::write(directory.path().join(CONFIG_FILE), file).expect("a file");
+    let environment = |name: &str| (name == "STARLING_BEHIND_PROXY").then(|| behind_proxy.into());
+    Explained::load(flags.or(in_directory(directory.path())), |_| Origin::Default, environment)
+        .expect("a configuration")
+}
+
+#[test]
+fn a_flag_overrides_the_environment_which_overrides_the_file() {
+    assert!(!load("", "").config.behind_proxy);
+    assert!(load("behind_proxy = true", "").config.behind_proxy);
+    assert!(!load("behind_proxy = true", "false").config.behind_proxy);
+    let flags = ConfigOverrides { behind_proxy: "true".into(), ..ConfigOverrides::default() };
+    assert!(load_with("behind_proxy = false", "false", flags).config.behind_proxy);
+    assert_eq!(load("behind_proxy = 7", "false").faults(), []);
+}
+
+#[test]
+fn an_empty_list_in_the_file_replaces_the_default() {
+    assert!(load("listen = []", "").config.listen.is_empty());
+}
+
+#[test]
+fn seeds_that_can_never_be_dialled_are_reported() {
+    let fault = |file: &str| load(file, "").unusable_seeds().map(|fault| fault.to_string());
+    assert_eq!(fault("dial_transports = 'quic'"), None);
+    assert_eq!(fault("dial_transports = 'quic'\njoin = ['wss://hub', 'hub:4710']"), None);
+    for file in
+        ["dial_transports = 'tcp'\njoin = ['wss://hub']", "proxy = 'p:1'\njoin = ['/dns/hub/udp/1/quic-v1']"]
+    {
+        assert!(fault(file).is_some_and(|text| text.contains("starling.toml:2: join: no address")), "{file}");
+    }
+}
+
+#[test]
+fn an_invalid_value_is_reported_with_its_line() {
+    let faults = load("\nbehind_proxy = 7", "").faults();
+    assert!(faults[0].to_string().contains("starling.toml:2: behind_proxy: invalid value"), "{faults:?}");
+}
+
+#[test]
+fn the_password_of_a_proxy_is_in_no_setting_and_no_fault() {
+    for url in ["http://till:secret@proxy:1", "https://till:secret@proxy", "till:secret"] {
+        let explained = load(&format!("proxy = {url:?}"), "");
+        let shown =
+            format!("{:?}", (explained.settings(), explained.faults(), &explained.config, &explained));
+        let shown =
+            format!("{shown} {:?}", ConfigOverrides { proxy: url.into(), ..ConfigOverrides::default() });
+        assert!(!shown.contains("secret"), "{shown}");
+    }
+}
+
+#[test]
+fn the_metered_profile_neither_listens_nor_dials_quic_by_default() {
+    let quic = "/dns/hub/udp/1/quic-v1";
+    let metered = load("profile = 'metered'", "");
+    assert!(
+        metered.config.profile == Profile::Metered
+            && metered.config.listen.is_empty()
+            && !metered.config.mdns
+    );
+    assert!(metered.config.egress().refusal(quic).is_some());
+    let changed =
+        load("profile = 'metered'\nlisten = ['/ip6/::/tcp/1']\ndial_transports = ['tcp', 'quic']", "");
+    assert_eq!((changed.config.listen.len(), changed.config.egress().refusal(quic)), (1, None));
+    assert!(!load("profile = 'wan'", "").config.profile.is_leaf());
+    let leaf = load("profile = 'leaf'", "");
+    assert!(leaf.config.profile == Profile::Leaf && leaf.config.listen.is_empty());
+    assert!(leaf.config.egress().refusal(quic).is_none());
+}
+
+#[test]
+fn variables_are_named_after_their_keys() {
+    for key in KEYS {
+        assert_eq!(key.variable, format!("STARLING_{}", key.name.to_uppercase()));
+    }
 }

@@ -22,7 +22,7 @@ use tokio::{
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 use super::serve::{Handshake, Listener};
-use crate::config::{Config, Extras, HttpAddressError, Protection};
+use crate::config::{Config, HttpAddressError};
 use crate::monitoring::certificate_expiry::ChainStatus;
 use crate::monitoring::metrics::Metrics;
 use crate::process::Owner;
@@ -46,17 +46,17 @@ pub(crate) enum Exposure {
 
 impl Exposure {
     /// Checks the settings and reads the files they name. Writes nothing.
-    pub(crate) fn of(config: &Config, extras: &Extras) -> Result<Self, Fault> {
+    pub(crate) fn of(config: &Config) -> Result<Self, Fault> {
         let address = config.http.map(|http| http.socket_addr());
-        let (key, exposure) = match (&extras.tls_cert, &extras.tls_key) {
+        let (key, exposure) = match (&config.tls_cert, &config.tls_key) {
             (Some(chain), Some(key)) => ("tls_cert", Self::Tls(Box::new(Certificate::load(chain, key)?))),
             (Some(_), None) => return Err(("tls_cert", "tls_key must also be set".to_owned())),
             (None, Some(_)) => return Err(("tls_key", "tls_cert must also be set".to_owned())),
-            (None, None) if extras.behind_proxy == Some(true) => ("behind_proxy", Self::BehindProxy),
-            (None, None) if extras.allow_origin.as_ref().is_some_and(|origins| !origins.0.is_empty()) => {
+            (None, None) if config.behind_proxy => ("behind_proxy", Self::BehindProxy),
+            (None, None) if config.allow_origin.as_ref().is_some_and(|origins| !origins.0.is_empty()) => {
                 return Err(("allow_origin", NEEDS_TOKENS.to_owned()));
             }
-            (None, None) if extras.declared_tokens.is_some() => {
+            (None, None) if config.declared_tokens.is_some() => {
                 return Err(("declared_tokens", NEEDS_TOKENS.to_owned()));
             }
             (None, None) => {
@@ -71,17 +71,6 @@ impl Exposure {
         }
         TokenStore::open(&config.data_dir).list().map_err(|error| ("http", error.into_problem().detail))?;
         Ok(exposure)
-    }
-
-    /// Fails if the loaded settings asked for more protection, and the program did not pass them on.
-    pub(super) fn require(self, asked: Protection) -> Result<Self, Fault> {
-        let (key, lost) = match (asked, &self) {
-            (Protection::TokensAndTls, Self::Loopback | Self::BehindProxy) => ("tls_cert", "TLS"),
-            (Protection::Tokens, Self::Loopback) => ("behind_proxy", "tokens"),
-            _ => return Ok(self),
-        };
-        let advice = "start the node with Embedded, or pass the setting to NodeBuilder::extras";
-        Err((key, format!("the API would run without {lost}, because Config does not carry {key}; {advice}")))
     }
 }
 

@@ -20,12 +20,12 @@ use super::seeds::{dial_seed_hosts, seeds};
 use super::{CloseInboxOnDrop, Node};
 use crate::bootstrap::Secrets;
 use crate::config::memory_budget::MemoryBudget;
-use crate::config::{ByteSize, Config, Extras};
+use crate::config::{ByteSize, Config, Profile};
 use crate::driver::handle::{AskError, NodeHandle};
 use crate::driver::{Inbox, Intake, Outlet, Screening, Shared, TimedStore};
 use crate::http::{Http, ListenError};
 use crate::monitoring::metrics::Metrics;
-use crate::network::{Link, NetworkConfig, NetworkHandle, Patience};
+use crate::network::{Link, NetworkConfig, NetworkHandle};
 use crate::process::clock::Clock;
 use crate::process::runtime::raise_open_file_limit;
 use crate::process::shutdown::Shutdown;
@@ -44,7 +44,6 @@ const TARGET: &str = "starling_node::node";
 #[must_use]
 pub struct NodeBuilder {
     config: Config,
-    extras: Extras,
     api_socket: bool,
     raise_file_limit: bool,
     wait_for_store: Option<Shutdown>,
@@ -52,13 +51,6 @@ pub struct NodeBuilder {
 }
 
 impl NodeBuilder {
-    /// Adds the settings that [`Config`] has no fields for. With TLS or a bootstrap directory, the node listens for
-    /// SIGHUP.
-    pub fn extras(mut self, extras: Extras) -> Self {
-        self.extras = extras;
-        self
-    }
-
     /// Raises the process's open file limit to its hard limit at startup.
     pub fn raise_file_limit(mut self) -> Self {
         self.raise_file_limit = true;
@@ -95,8 +87,8 @@ impl NodeBuilder {
             raise_open_file_limit();
         }
         // Detect configuration errors before writing anything.
-        let mut http = Http::bind_tcp(&self.config, &self.extras, self.owner).await?;
-        let paths = self.extras.bootstrap_paths();
+        let mut http = Http::bind_tcp(&self.config, self.owner).await?;
+        let paths = self.config.bootstrap.clone();
         let directories = Vec::from_iter(paths.iter().filter(|path| path.is_dir()).cloned());
         // Listen first, so that no file is missed that arrives during the start.
         let hangups = (self.owner == Owner::Node && !directories.is_empty())
@@ -124,10 +116,6 @@ impl NodeBuilder {
         Ok(node)
     }
 
-    fn is_leaf(&self) -> bool {
-        self.extras.is_leaf || self.extras.is_metered
-    }
-
     /// Creates or opens the data directory, its key and its store.
     async fn open_storage(&mut self) -> Result<Storage, StartError> {
         let config = &self.config;
@@ -140,7 +128,7 @@ impl NodeBuilder {
         crate::storage::data_dir::undo_fs_group(&config.data_dir);
         // A store never exists without a key.
         identity::load_or_make(&config.data_dir)?;
-        let memory = MemoryBudget::new(self.extras.memory_limit, config.documents_memory);
+        let memory = MemoryBudget::new(config.memory_limit, config.documents_memory);
         let options = StoreOptions { cache_bytes: memory.pages, ..StoreOptions::create(StoreId(random()?)) };
         let (mut store, lock) =
             store_lock::open(config, options, self.wait_for_store.take(), self.owner).await?;
@@ -191,10 +179,10 @@ impl NodeBuilder {
         let mut replica = Replica::open(store, author, options, random()?, nonces, clock.now())?;
         replica.set_seed_hosts(network::address::seed_hosts(&config.join, &config.advertise));
         replica.begin_run(u32::from_le_bytes(random()?));
-        if self.extras.is_metered {
-            replica.set_metered();
-        } else if self.extras.is_leaf {
-            replica.set_leaf();
+        match config.profile {
+            Profile::Metered => replica.set_metered(),
+            Profile::Leaf => replica.set_leaf(),
+            Profile::Lan | Profile::Wan | Profile::Local => {}
         }
         Ok(replica)
     }
@@ -207,7 +195,7 @@ impl NodeBuilder {
         seeds: Vec<Address>,
         secrets: &mut Secrets,
     ) -> Result<Node, StartError> {
-        let Self { config, extras, .. } = self;
+        let config = &self.config;
         let clock = Clock::start();
         let metrics = Metrics::new();
         let seed = author.seed();
@@ -226,21 +214,21 @@ impl NodeBuilder {
         }
         let shared = Shared::default();
         let link = Link {
-            egress: extras.egress(),
-            is_leaf: self.is_leaf(),
-            is_metered: extras.is_metered,
+            egress: config.egress(),
+            is_leaf: config.profile.is_leaf(),
+            is_metered: config.profile == Profile::Metered,
             ..Link::default()
         };
         let handle =
             NodeHandle::new(replica.key(), inbox.clone(), shared.clone(), reader, metrics.clone(), clock)
                 .with_link(link);
-        let network = start_network(config, extras, seed, &replica.screener(), &handle, &inbox, &shared)?;
+        let network = start_network(config, seed, &replica.screener(), &handle, &inbox, &shared)?;
         let outlet =
             Outlet { network: network.clone(), shared, inbox: inbox.clone(), handle: handle.clone() };
         let replica = driver::start(replica, clock, inbox.clone(), outlet, metrics)
             .map_err(|source| StartError::System { what: "thread", source })?;
         let (stop_service, stopping) = shutdown::channel();
-        let host = Host::new(config, extras, memory, sync_record, handle.metrics().clone(), clock, stopping);
+        let host = Host::new(config, memory, sync_record, handle.metrics().clone(), clock, stopping);
         Ok(Node {
             service: Service::new(handle.clone(), host),
             handle,
@@ -249,7 +237,7 @@ impl NodeBuilder {
             replica,
             http,
             stop_service,
-            drain_timeout: extras.drain_timeout.unwrap_or_default().0,
+            drain_timeout: config.drain_timeout.unwrap_or_default().0,
             owner: self.owner,
             _directory: lock,
         })
@@ -267,8 +255,8 @@ impl NodeBuilder {
         if let Some((_, error)) = failed.into_iter().find(|(path, _)| paths.contains(path)) {
             return Err(unusable_secret(error));
         }
-        if !self.is_leaf() {
-            let seeds = network::direct_seeds(&self.config.join, &self.extras.egress());
+        if !self.config.profile.is_leaf() {
+            let seeds = network::direct_seeds(&self.config.join, &self.config.egress());
             tokio::spawn(dial_seed_hosts(node.service(), node.network.clone(), seeds));
         }
         Ok(())
@@ -276,11 +264,11 @@ impl NodeBuilder {
 }
 
 impl Node {
-    /// Prepares a node that by default changes nothing process-wide: no limits, signal handlers or logger.
+    /// Prepares a node that by default changes no limit of the process and installs no logger. With TLS or a bootstrap
+    /// directory, it listens for SIGHUP.
     pub fn builder(config: Config) -> NodeBuilder {
         NodeBuilder {
             config,
-            extras: Extras::default(),
             api_socket: true,
             raise_file_limit: false,
             wait_for_store: None,
@@ -351,7 +339,6 @@ pub(super) fn label(text: &str) -> Label {
 
 fn start_network(
     config: &Config,
-    extras: &Extras,
     seed: Zeroizing<[u8; 32]>,
     screener: &starling_crdt::gossip::Screener,
     handle: &NodeHandle,
@@ -375,7 +362,7 @@ fn start_network(
         advertise: config.advertise.clone(),
         mdns: config.mdns,
         patience: config.profile.timeouts(),
-        connections: extras
+        connections: config
             .max_connections
             .map(|total| network::ConnectionLimits::with_total(total.get()))
             .unwrap_or_default(),
@@ -383,9 +370,8 @@ fn start_network(
         link: handle.link().clone(),
         ..NetworkConfig::new(seed)
     };
-    if extras.is_metered {
+    if config.profile == Profile::Metered {
         // Each further connection to a hub would be pinged too.
-        network.patience = Patience::METERED;
         network.connections.per_peer = 1;
     }
     handle.metrics().mdns_enabled(config.mdns);

@@ -38,17 +38,19 @@ impl Explained {
         let group = config.api_socket_group.as_deref();
         fault("api_socket_group", group.and_then(|group| socket_group_exists(group).err()));
         fault("log_level", logging::check(&config.log_level).err().map(|error| error.to_string()));
-        let extras = self.parse_extras(|key, message| fault(key, Some(message)));
-        if let Err((key, message)) = Exposure::of(config, &extras) {
+        for unparsable in &self.unparsable {
+            fault(unparsable.key, Some(unparsable.message.clone()));
+        }
+        if let Err((key, message)) = Exposure::of(config) {
             fault(key, Some(message));
         }
-        let is_blocked = extras.proxy.is_some() && extras.egress().dials_nothing();
+        let is_blocked = config.proxy.is_some() && config.egress().dials_nothing();
         fault(
             "dial_transports",
             is_blocked.then(|| "quic cannot pass a proxy; add tcp or websocket".to_owned()),
         );
-        for path in extras.bootstrap_paths() {
-            fault("bootstrap", Secrets::check(&path).err());
+        for path in &config.bootstrap {
+            fault("bootstrap", Secrets::check(path).err());
         }
         faults
     }
@@ -58,7 +60,7 @@ impl Explained {
     #[must_use]
     pub fn unusable_seeds(&self) -> Option<ConfigFault> {
         let (tickets, seeds) = seeds(&self.config.join).ok()?;
-        let egress = self.extras().egress();
+        let egress = self.config.egress();
         let texts = tickets.iter().flat_map(|ticket| &ticket.addresses).chain(&seeds);
         let found = texts.filter_map(|text| address::parse(text.as_str()).ok()).flatten();
         let reasons: Vec<_> = found.map(|found| egress.refusal(&found.address)).collect::<Option<_>>()?;
@@ -72,7 +74,7 @@ impl Explained {
     /// Returns the warnings that a node would raise about the configured TLS certificate, if it started now.
     #[must_use]
     pub fn certificate_warnings(&self) -> Vec<Warning> {
-        match Exposure::of(&self.config, &self.extras()) {
+        match Exposure::of(&self.config) {
             Ok(Exposure::Tls(certificate)) => certificate.status().warnings(Clock::start().now().wall),
             _ => Vec::new(),
         }

@@ -8,8 +8,8 @@ use std::{
 use tokio::sync::watch;
 
 use super::token_store::TokenStore;
+use crate::config::Config;
 use crate::config::memory_budget::MemoryBudget;
-use crate::config::{Config, Extras};
 use crate::monitoring::logging::LogLevel;
 use crate::monitoring::metrics::Metrics;
 use crate::process::clock::Clock;
@@ -38,7 +38,6 @@ pub(crate) struct Host {
 impl Host {
     pub(crate) fn new(
         config: &Config,
-        extras: &Extras,
         memory: MemoryBudget,
         sync_record: SyncRecord,
         metrics: Metrics,
@@ -49,7 +48,7 @@ impl Host {
             advertise: config.advertise.clone(),
             tokens: Arc::new(
                 TokenStore::open(&config.data_dir)
-                    .with_declared(extras.declared_tokens.clone(), stopping.clone()),
+                    .with_declared(config.declared_tokens.clone(), stopping.clone()),
             ),
             sync_record,
             bad_secrets: watch::Sender::default(),
@@ -58,7 +57,7 @@ impl Host {
             store_bytes_at_start: data_dir::store_bytes(&config.data_dir),
             memory,
             metrics,
-            names_hosts: extras.metrics_hosts == Some(true),
+            names_hosts: config.metrics_hosts,
             clock,
             stopping,
             log_level: OnceLock::new(),

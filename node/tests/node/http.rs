@@ -12,7 +12,7 @@ use starling_api::{
     space::{CreateInvite, JoinState, Role},
 };
 use starling_node::{
-    config::{Config, ConfigOverrides, Extras},
+    config::{Config, ConfigOverrides},
     node::{Node, NodeDied},
     shutdown::{self, ShutdownTrigger},
 };
@@ -47,10 +47,6 @@ async fn start_in(directory: tempfile::TempDir) -> Running {
 }
 
 async fn start_with_overrides(directory: tempfile::TempDir, given: ConfigOverrides) -> Running {
-    start_with(directory, given, Extras::default()).await
-}
-
-async fn start_with(directory: tempfile::TempDir, given: ConfigOverrides, extras: Extras) -> Running {
     let overrides = ConfigOverrides {
         data_dir: Some(directory.path().to_owned()),
         name: "n1".parse().ok(),
@@ -59,7 +55,7 @@ async fn start_with(directory: tempfile::TempDir, given: ConfigOverrides, extras
         ..given
     };
     let config = Config::load(overrides, |_| None).expect("a configuration");
-    let node = Node::builder(config.clone()).extras(extras).raise_file_limit().start().await.expect("a node");
+    let node = Node::builder(config.clone()).raise_file_limit().start().await.expect("a node");
     let http = node.http_address();
     let (trigger, shutdown) = shutdown::channel();
     let serving = tokio::spawn(node.run(shutdown));

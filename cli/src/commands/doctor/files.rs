@@ -193,7 +193,7 @@ impl<'a> Directory<'a> {
         if checks.is_empty() {
             checks.push(CONFIGURATION.ok("all settings are valid"));
         }
-        let egress = explained.extras().egress();
+        let egress = explained.config.egress();
         let warnings = explained.certificate_warnings();
         let config = explained.config;
         // Invalid addresses are already among the faults.

@@ -7,8 +7,9 @@ use std::{
 };
 
 use starling_node::{
+    api::Client,
     api::space::{CreateInvite, CreateSpace, Join},
-    config::{Config, ConfigOverrides, Explained, Origin},
+    config::{Config, ConfigOverrides},
     crdt::document::Edit,
     node::Node,
     service::{WriteOptions, read::Selection},
@@ -107,52 +108,34 @@ fn an_embedded_node_joins_and_counts_on_from_the_founders_value() {
 }
 
 #[tokio::test]
-async fn dropped_settings_prevent_a_start_only_if_the_api_would_lose_tokens_or_tls() {
-    for (line, variable, lost) in [
-        ("behind_proxy = true", "", Some("without tokens")),
-        ("", "true", Some("without tokens")),
-        ("tls_cert = 'a'\ntls_key = 'b'", "", Some("without TLS")),
-        ("behind_proxy = false\nmax_connections = 9", "", None),
-    ] {
-        let directory = tempfile::tempdir().expect("a directory");
+async fn a_node_from_a_loaded_configuration_requires_the_tokens_and_tls_that_it_asks_for() {
+    let load = |directory: &Path, line: &str, variable: &str| {
         let file = format!("profile = 'local'\nhttp = '127.0.0.1:0'\n{line}");
-        std::fs::write(directory.path().join("starling.toml"), file).expect("a file");
+        std::fs::write(directory.join("starling.toml"), file).expect("a file");
         let overrides =
-            ConfigOverrides { data_dir: Some(directory.path().to_owned()), ..ConfigOverrides::default() };
-        let environment = |name: &str| (name == "STARLING_BEHIND_PROXY").then(|| variable.into());
-        let config = Config::load(overrides.clone(), environment).expect("it loads");
-        let explained = Explained::load(overrides, |_| Origin::Default, environment).expect("it loads");
-        assert_eq!(config.http, "127.0.0.1:0".parse().ok());
-        let Some(lost) = lost else {
-            assert!(Node::builder(config).start().await.is_ok());
-            continue;
-        };
-        for config in [&config, &explained.config] {
-            let error = Node::builder(config.clone()).start().await.err().expect("a refusal");
-            assert!(error.source().is_some_and(|cause| cause.to_string().contains(lost)), "{error:?}");
-        }
-        if lost == "without tokens" {
-            assert!(Node::builder(config).extras(explained.extras()).start().await.is_ok());
-        }
+            ConfigOverrides { data_dir: Some(directory.to_owned()), ..ConfigOverrides::default() };
+        Config::load(overrides, |name| (name == "STARLING_BEHIND_PROXY").then(|| variable.into()))
+            .expect("it loads")
+    };
+    for (line, variable, needs_token) in
+        [("behind_proxy = true", "", true), ("", "true", true), ("behind_proxy = false", "", false)]
+    {
+        let directory = tempfile::tempdir().expect("a directory");
+        let node = Node::builder(load(directory.path(), line, variable)).start().await.expect("it starts");
+        let client =
+            Client::from_url(&format!("http://{}", node.http_address().expect("a port"))).expect("a URL");
+        let (stop, stopping) = shutdown::channel();
+        let running = tokio::spawn(node.run(stopping));
+        let refusal = client.spaces().await.err().map(|error| error.problem().expect("an answer").status);
+        assert_eq!(refusal, needs_token.then_some(401), "{line:?} {variable:?}");
+        stop.request();
+        running.await.expect("no panic").expect("it stops");
     }
-}
-
-#[test]
-fn loading_logs_the_keys_that_it_drops_without_their_values() {
     let directory = tempfile::tempdir().expect("a directory");
-    std::fs::write(
-        directory.path().join("starling.toml"),
-        "profile = 'metered'\nproxy = 'http://a:secret@b:1'",
-    )
-    .expect("a file");
-    let overrides =
-        ConfigOverrides { data_dir: Some(directory.path().to_owned()), ..ConfigOverrides::default() };
-    let log = directory.path().join("log");
-    let subscriber =
-        tracing_subscriber::fmt().with_writer(std::fs::File::create(&log).expect("a file")).finish();
-    // While there is only one dispatcher, a thread without any can disable the log line for all threads.
-    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
-    tracing::subscriber::with_default(subscriber, || Config::load(overrides, |_| None)).expect("it loads");
-    let log = std::fs::read_to_string(log).expect("a log");
-    assert!(log.contains("profile, proxy") && !log.contains("secret"), "{log}");
+    let config = load(directory.path(), "tls_cert = 'missing.pem'\ntls_key = 'b'", "");
+    let error = Node::builder(config).start().await.err().expect("a refusal");
+    assert!(
+        error.source().is_some_and(|cause| cause.to_string().contains("cannot read missing.pem")),
+        "{error:?}"
+    );
 }

@@ -16,10 +16,12 @@ use super::*;
 
 /// A node that requires tokens, with the spaces `shop` and `other` and three documents in `shop`.
 async fn start_remote() -> Running {
-    let mut extras = Extras::default();
-    extras.behind_proxy = Some(true);
-    let given = ConfigOverrides { http: "127.0.0.1:0".parse().ok(), ..ConfigOverrides::default() };
-    let node = start_with(tempfile::tempdir().expect("a directory"), given, extras).await;
+    let given = ConfigOverrides {
+        behind_proxy: "true".into(),
+        http: "127.0.0.1:0".parse().ok(),
+        ..ConfigOverrides::default()
+    };
+    let node = start_with_overrides(tempfile::tempdir().expect("a directory"), given).await;
     for space in ["shop", "other"] {
         node.client.create_space(space).await.expect("a space");
     }
@@ -306,11 +308,13 @@ async fn a_token_at_its_limit_of_entries_leaves_names_for_others() {
 
 #[tokio::test]
 async fn only_a_listed_origin_passes_a_preflight_and_it_still_needs_a_token() {
-    let mut extras = Extras::default();
-    extras.behind_proxy = Some(true);
-    extras.allow_origin = "https://app.example.org".parse().ok();
-    let given = ConfigOverrides { http: "127.0.0.1:0".parse().ok(), ..ConfigOverrides::default() };
-    let node = start_with(tempfile::tempdir().expect("a directory"), given, extras).await;
+    let given = ConfigOverrides {
+        behind_proxy: "true".into(),
+        allow_origin: "https://app.example.org".into(),
+        http: "127.0.0.1:0".parse().ok(),
+        ..ConfigOverrides::default()
+    };
+    let node = start_with_overrides(tempfile::tempdir().expect("a directory"), given).await;
     for (method, origin, status, is_allowed) in [
         ("OPTIONS", "https://app.example.org", "200", true),
         ("OPTIONS", "https://app.example.org.example.net", "200", false),
