@@ -54,6 +54,7 @@ pub(crate) enum OpenFailure {
     NotAStore,
     Newer { found: u32, known: u32 },
     Older { found: u32, known: u32 },
+    OlderLayout { found: u32 },
     Disk(IoError),
     Store(StoreError),
 }

@@ -210,12 +210,9 @@ impl Generation {
         damage: OnDamage,
         writable: bool,
     ) -> Result<(Wal, Option<String>), OpenFailure> {
-        let (mut wal, replayed) = Wal::read(handle, checkpointed, damage)?;
+        let (wal, replayed) = Wal::read(handle, checkpointed, damage)?;
         if writable {
             wal.rewrite_replayed(handle, &replayed)?;
-            if wal.is_empty() && handle.layout().is_old() {
-                wal.split_into_segments(handle.upgrade_layout().map_err(OpenFailure::Disk)?);
-            }
         }
         replayed.frozen.iter().try_for_each(|batch| tables.apply_to_overlay(batch))?;
         if wal.is_frozen() {

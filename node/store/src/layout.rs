@@ -2,10 +2,6 @@
 //!
 //! A medium without the header block comes from a release that had no WAL. Its redb pages start at byte 0, it keeps
 //! that layout, and every commit goes directly to redb.
-//!
-//! Layout version 2 splits the single WAL segment of version 1 into two halves. A release that knows only version 1
-//! would mistake the end of the first segment for the end of the WAL, so it must reject the store. A version 1 store is
-//! read as such, and upgraded when it is opened with an empty WAL.
 
 use std::io::Result as IoResult;
 use std::ops::Bound;
@@ -22,8 +18,8 @@ use crate::image::BLOCK_BYTES;
 const MAGIC: [u8; 8] = *b"starling";
 /// Version of this layout.
 const VERSION: u32 = 2;
-/// The layout version with a single WAL segment.
-const SINGLE_SEGMENT_VERSION: u32 = 1;
+/// Number of WAL segments.
+pub(crate) const WAL_SEGMENTS: usize = 2;
 /// Header size: magic, version, WAL blocks, and the first half of the SHA-256 of those fields.
 const HEADER_BYTES: usize = 8 + 4 + 4 + 16;
 
@@ -55,14 +51,9 @@ impl Layout {
         self.wal_blocks > 0
     }
 
-    /// Number of WAL segments.
-    pub(crate) fn segments(self) -> usize {
-        if self.version <= SINGLE_SEGMENT_VERSION { 1 } else { 2 }
-    }
-
     /// Blocks per segment.
     pub(crate) fn segment_blocks(self) -> usize {
-        self.wal_blocks as usize / self.segments()
+        self.wal_blocks as usize / WAL_SEGMENTS
     }
 
     /// Offset of redb's first page.
@@ -90,6 +81,9 @@ impl Layout {
         }
         if version > VERSION {
             return Err(OpenFailure::Newer { found: version, known: VERSION });
+        }
+        if version < VERSION {
+            return Err(OpenFailure::OlderLayout { found: version });
         }
         // The WAL is read into memory, and its length is untrusted input.
         if wal_blocks > WAL_BLOCKS_MAX || found.pages_start() > len {
@@ -137,19 +131,6 @@ impl Layout {
         Ok(layout)
     }
 
-    /// Returns true for an older layout whose WAL can be split into two segments.
-    pub(crate) fn is_old(self) -> bool {
-        self.version < VERSION && self.has_wal()
-    }
-
-    /// Durably upgrades the layout to the current version. The WAL must be empty. No data moves, and only the first
-    /// sector changes, which a disk writes atomically.
-    pub(crate) fn upgrade(self, backend: &dyn StorageBackend) -> IoResult<Self> {
-        let upgraded = Self { version: VERSION, ..self };
-        upgraded.write(backend)?;
-        Ok(upgraded)
-    }
-
     /// Writes the header block and syncs.
     fn write(self, backend: &dyn StorageBackend) -> IoResult<()> {
         let mut first = vec![0; BLOCK_BYTES];
@@ -191,17 +172,6 @@ fn begins_redb(backend: &dyn StorageBackend, start: u64) -> Result<bool, OpenFai
 }
 
 #[cfg(test)]
-impl Layout {
-    /// Initialises an empty medium with layout version 1.
-    pub(crate) fn create_single_segment(backend: &dyn StorageBackend, wal_blocks: u32) -> Self {
-        Self::create(backend, wal_blocks).unwrap();
-        let layout = Self { version: SINGLE_SEGMENT_VERSION, wal_blocks };
-        layout.write(backend).unwrap();
-        layout
-    }
-}
-
-#[cfg(test)]
 mod tests {
     use super::*;
     use crate::backend::LossyBackend;
@@ -212,19 +182,6 @@ mod tests {
         let made = Layout::create(&disk, 3).unwrap();
         assert_eq!(Layout::read(&disk).unwrap(), made);
         assert_eq!((made.pages_start(), disk.contents().len()), (4 * 4096, 4 * 4096));
-    }
-
-    #[test]
-    fn layout_version_1_is_read_and_can_be_upgraded() {
-        let disk = LossyBackend::new();
-        let old = Layout::create_single_segment(&disk, 4);
-        assert_eq!((Layout::read(&disk).unwrap(), old.segments(), old.segment_blocks()), (old, 1, 4));
-        let upgraded = old.upgrade(&disk).unwrap();
-        assert_eq!(
-            (Layout::read(&disk).unwrap(), upgraded.segments(), upgraded.segment_blocks()),
-            (upgraded, 2, 2)
-        );
-        assert!(old.is_old() && !upgraded.is_old() && old.pages_start() == upgraded.pages_start());
     }
 
     #[test]

@@ -1,5 +1,8 @@
 //! Starling's on-disk store: the `Store` trait of `starling_crdt`, implemented with a write-ahead log (WAL) and redb.
 //!
+//! **This crate is internal to Starling and has no stable API.** Any release may change it. Applications use
+//! `starling-node` or `starling-api`.
+//!
 //! The store runs on a file ([`RedbStore::open`]) or on any [`redb::StorageBackend`] ([`RedbStore::with_backend`]).
 //! Batches are atomic, and durable once a commit returns `Ok`. Reads never wait for a successful write. If the disk
 //! refuses a write, that commit fails, reads continue, and the store recovers automatically when the disk does.

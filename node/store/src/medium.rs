@@ -290,11 +290,6 @@ impl Handle {
         self.layout
     }
 
-    /// Upgrades the layout to the current version.
-    pub(crate) fn upgrade_layout(&self) -> IoResult<Layout> {
-        self.with(Access::ReadAndWrite, || self.layout.upgrade(self.medium.backend()))
-    }
-
     /// Reads from offset `at` of the WAL.
     pub(crate) fn read_wal(&self, at: usize, out: &mut [u8]) -> IoResult<()> {
         if out.is_empty() {

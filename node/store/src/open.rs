@@ -117,6 +117,16 @@ pub enum OpenError {
         /// The version this program reads.
         known: u32,
     },
+    /// The file has a layout that only builds before the first release wrote.
+    #[error(
+        "{place} has file layout {found}, which no release wrote and this program does not read; export its documents with the build that wrote it and import them into a new store, or move it away and join the spaces again"
+    )]
+    OlderLayout {
+        /// Path of the store.
+        place: String,
+        /// Layout version of the file.
+        found: u32,
+    },
     /// There is not enough disk space to open the store.
     #[error("no space left on the disk of {place}; free some and start again, no data is lost")]
     Full {
@@ -155,6 +165,7 @@ impl OpenError {
             OpenFailure::NotAStore => Self::NotAStore { place },
             OpenFailure::Newer { found, known } => Self::Newer { place, found, known },
             OpenFailure::Older { found, known } => Self::Older { place, found, known },
+            OpenFailure::OlderLayout { found } => Self::OlderLayout { place, found },
             OpenFailure::Disk(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
                 Self::NotPermitted { place, source: error }
             }

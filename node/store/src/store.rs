@@ -282,6 +282,7 @@ fn to_store_error(refusal: OpenFailure) -> StoreError {
         OpenFailure::Newer { found, .. } | OpenFailure::Older { found, .. } => {
             StoreError::Corrupt(format!("its schema version became {found}"))
         }
+        OpenFailure::OlderLayout { found } => StoreError::Corrupt(format!("its file layout became {found}")),
     }
 }
 

@@ -1,9 +1,9 @@
 //! The write-ahead log (WAL): the batches committed since redb's last commit, each written contiguously.
 //!
 //! For one small commit redb writes about fifteen scattered pages, whereas the WAL needs one block and one sync. A
-//! batch is durable once it is in the WAL. The WAL has two segments (one in layout version 1). A full segment is frozen
-//! and new batches go to the other. A checkpoint then writes the frozen segment to redb in one commit, together with
-//! the number of its last batch.
+//! batch is durable once it is in the WAL. The WAL has two segments. A full segment is frozen and new batches go to the
+//! other. A checkpoint then writes the frozen segment to redb in one commit, together with the number of its last
+//! batch.
 //!
 //! A batch accepted by [`Wal::append`] survives any crash until [`Wal::release`] or [`Wal::restart`] marks it as
 //! checkpointed, and its blocks are not overwritten with other data before then. A batch torn by a crash is discarded.
@@ -23,7 +23,7 @@ use starling_crdt::store::{StoreError, WriteBatch};
 
 use crate::fault::io_error;
 use crate::image::BLOCK_BYTES;
-use crate::layout::Layout;
+use crate::layout::{Layout, WAL_SEGMENTS};
 use crate::medium::Handle;
 use block::{batch_at, batch_number_of, block_count, decode, encode_blocks};
 
@@ -32,7 +32,6 @@ const LARGE_SHARE: usize = 2;
 
 /// The WAL of an open store.
 pub(crate) struct Wal {
-    segments: usize,
     /// Blocks per segment.
     segment_blocks: usize,
     /// Index of the active segment.
@@ -88,14 +87,7 @@ struct SegmentScan {
 impl Wal {
     fn new(layout: Layout, checkpointed: u64) -> Self {
         let segment_blocks = layout.segment_blocks();
-        Self {
-            segments: layout.segments(),
-            segment_blocks,
-            current: 0,
-            used: 0,
-            frozen: false,
-            last: checkpointed,
-        }
+        Self { segment_blocks, current: 0, used: 0, frozen: false, last: checkpointed }
     }
 
     /// Reads the WAL. `checkpointed` is the number of the last batch that is already in redb.
@@ -108,7 +100,7 @@ impl Wal {
         if wal.segment_blocks == 0 {
             return Ok((wal, Replayed::default()));
         }
-        let mut bytes = vec![0; wal.segments * wal.segment_blocks * BLOCK_BYTES];
+        let mut bytes = vec![0; WAL_SEGMENTS * wal.segment_blocks * BLOCK_BYTES];
         let unreadable = match (handle.read_wal(0, &mut bytes), on_damage) {
             (Ok(()), _) => 0,
             (Err(error), OnDamage::Refuse) => return Err(io_error(&error)),
@@ -160,7 +152,7 @@ impl Wal {
             content.resize((used + 1).min(self.segment_blocks) * BLOCK_BYTES, 0);
             (start, content)
         };
-        (0..self.segments).map(segment).collect()
+        (0..WAL_SEGMENTS).map(segment).collect()
     }
 
     /// Rewrites the replayed batches and syncs the medium. After a failed sync they may exist only in the page cache.
@@ -168,11 +160,6 @@ impl Wal {
     /// segment.
     pub(crate) fn rewrite_replayed(&self, handle: &Handle, replayed: &Replayed) -> Result<(), StoreError> {
         handle.rewrite_wal(&replayed.blocks_to_rewrite).map_err(|error| io_error(&error))
-    }
-
-    /// Splits an empty WAL into the two segments of the upgraded layout.
-    pub(crate) fn split_into_segments(&mut self, layout: Layout) {
-        *self = Self::new(layout, self.last);
     }
 
     /// Returns true if every batch has been checkpointed.
@@ -202,10 +189,8 @@ impl Wal {
             Destination::Redb
         } else if self.used + taken <= self.segment_blocks {
             Destination::ActiveSegment
-        } else if self.segments > 1 {
-            Destination::OtherSegment
         } else {
-            Destination::Redb
+            Destination::OtherSegment
         }
     }
 
@@ -221,7 +206,7 @@ impl Wal {
 
     /// Freezes the active segment and switches to the other, which must have been checkpointed.
     pub(crate) fn freeze(&mut self) {
-        assert!(!self.frozen && self.segments > 1, "the other WAL segment is in use");
+        assert!(!self.frozen, "the other WAL segment is in use");
         self.current = 1 - self.current;
         self.used = 0;
         self.frozen = true;

@@ -241,27 +241,6 @@ fn corruption_in_either_segment_is_an_error() {
 }
 
 #[test]
-fn a_single_segment_wal_is_read_whole_and_split_once_empty() {
-    let disk = LossyBackend::new();
-    let layout = Layout::create_single_segment(&disk, 8);
-    let medium = Handle::direct(&Medium::new(Box::new(disk.clone()), None), layout);
-    let (mut wal, _) = opened(&medium, 0);
-    append_all(&mut wal, &medium, &small(1..=6));
-    assert_eq!((read(&disk, 0).unwrap(), replayed(&disk, 0)), (small(1..=6), (0, 6)));
-    append_all(&mut wal, &medium, &small(7..=8));
-    assert_eq!(wal.destination(&batch(9, 100)), Destination::Redb, "there is no other part");
-    let medium = handle(&disk);
-    let (mut wal, _) = opened(&medium, 8);
-    assert!(wal.is_empty() && medium.layout().is_old());
-    wal.split_into_segments(medium.upgrade_layout().unwrap());
-    append_all(&mut wal, &medium, &small(9..=12));
-    assert_eq!(wal.destination(&batch(13, 100)), Destination::OtherSegment);
-    wal.freeze();
-    append_all(&mut wal, &medium, &small(13..=13));
-    assert_eq!((read(&disk, 8).unwrap(), replayed(&disk, 8)), (small(9..=13), (4, 1)));
-}
-
-#[test]
 fn a_value_that_looks_like_a_block_is_none() {
     let disk = LossyBackend::new();
     let medium = laid_out(&disk, 64);

@@ -10,8 +10,8 @@ use redb::{Database, TableDefinition};
 use sha2::{Digest, Sha256};
 use starling_crdt::id::StoreId;
 use starling_crdt::store::{KeyRange, Store, StoreError, StoreRead, Table, WriteBatch};
-use starling_store::backend::{Loss, LossyBackend, Operation};
-use starling_store::{OpenError, RedbStore, SCHEMA_VERSION, StoreOptions, Takeover};
+use starling_store::backend::{LossyBackend, Operation};
+use starling_store::{OpenError, RedbStore, SCHEMA_VERSION, StoreOptions};
 
 fn options() -> StoreOptions {
     StoreOptions::create(StoreId([9; 16]))
@@ -252,72 +252,20 @@ fn a_store_without_a_wal_opens_and_keeps_its_rows() {
     }
 }
 
-/// Returns the header of layout version 1, which has a single WAL segment.
-fn first_block_of_version_1(log_blocks: u32) -> Vec<u8> {
-    let mut first = b"starling\x00\x00\x00\x01".to_vec();
-    first.extend_from_slice(&log_blocks.to_be_bytes());
-    let digest = Sha256::digest(&first);
-    first.extend_from_slice(&digest[..16]);
-    first
-}
-
 #[test]
-fn a_store_with_a_single_segment_wal_opens_and_is_upgraded() {
-    let small = StoreOptions { log_bytes: 16 * 4096, takeover: Takeover::InTurn, ..options() };
+fn a_file_of_layout_1_is_refused_by_name_and_left_unchanged() {
     let disk = LossyBackend::new();
-    let mut store = RedbStore::with_backend(disk.clone(), small).unwrap();
-    let put = |store: &mut RedbStore, number: u8| {
-        let mut batch = WriteBatch::default();
-        batch.put(Table::Spaces, vec![number], vec![number; 50]);
-        store.commit(&batch).unwrap();
-    };
-    let count = |store: &RedbStore| store.rows(Table::Spaces, KeyRange::ALL, 99).unwrap().len();
-    // A partly filled first segment looks the same as version 1's single segment.
-    (0..5).for_each(|number| put(&mut store, number));
+    let small = StoreOptions { log_bytes: 16 * 4096, ..options() };
+    drop(RedbStore::with_backend(disk.clone(), small).unwrap());
     let mut bytes = disk.contents();
-    let first = first_block_of_version_1(16);
-    bytes[..first.len()].copy_from_slice(&first);
-    // The WAL is not split while it holds batches, and they continue past its midpoint.
+    bytes[8..12].copy_from_slice(&1_u32.to_be_bytes());
+    let digest = Sha256::digest(&bytes[..16]);
+    bytes[16..32].copy_from_slice(&digest[..16]);
     let disk = LossyBackend::holding(&bytes);
-    let mut store = RedbStore::with_backend(disk.clone(), small).unwrap();
-    (5..12).for_each(|number| put(&mut store, number));
-    assert_eq!((count(&store), disk.contents()[11]), (12, 1));
-    let disk = disk.restart(Loss::All);
-    let mut store = RedbStore::with_backend(disk.clone(), small).unwrap();
-    assert_eq!((count(&store), disk.contents()[11]), (12, 1));
-    (12..20).for_each(|number| put(&mut store, number));
-    drop(store);
-    // A clean close empties the WAL, so the next open splits it.
-    let mut store = RedbStore::with_backend(disk.clone(), small).unwrap();
-    assert_eq!((count(&store), disk.contents()[11]), (20, 2));
-    (20..40).for_each(|number| put(&mut store, number));
-    let store = RedbStore::with_backend(disk.restart(Loss::All), small).unwrap();
-    assert_eq!(count(&store), 40);
-}
-
-#[test]
-fn a_power_cut_while_the_wal_is_split_loses_nothing() {
-    let small = StoreOptions { log_bytes: 16 * 4096, takeover: Takeover::InTurn, ..options() };
-    let disk = LossyBackend::new();
-    let mut store = RedbStore::with_backend(disk.clone(), small).unwrap();
-    let mut batch = WriteBatch::default();
-    batch.put(Table::Spaces, vec![1], vec![2]);
-    store.commit(&batch).unwrap();
-    drop(store);
-    let mut bytes = disk.contents();
-    let first = first_block_of_version_1(16);
-    bytes[..first.len()].copy_from_slice(&first);
-    let whole = LossyBackend::holding(&bytes);
-    drop(RedbStore::with_backend(whole.clone(), small).unwrap());
-    for at in 0..whole.operations() {
-        for loss in [Loss::All, Loss::Nothing, Loss::Some { seed: at }] {
-            let disk = LossyBackend::holding(&bytes);
-            disk.cut_power_after(at);
-            drop(RedbStore::with_backend(disk.clone(), small));
-            let store = RedbStore::with_backend(disk.restart(loss), small).unwrap();
-            assert_eq!(store.value(Table::Spaces, &[1]).unwrap(), Some(vec![2]), "{at} {loss:?}");
-        }
-    }
+    let refused = RedbStore::with_backend(disk.clone(), small).err().unwrap();
+    assert!(matches!(refused, OpenError::OlderLayout { found: 1, .. }), "{refused}");
+    assert!(refused.to_string().contains("file layout 1"), "{refused}");
+    assert!(disk.contents() == bytes, "it is refused, and something was written");
 }
 
 #[test]
