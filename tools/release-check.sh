@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks this checkout against the releases. tools/release/parts.sh has the parts, and CONTRIBUTING.md describes them.
+# Checks this checkout against the last release. tools/release/parts.sh has the parts, and CONTRIBUTING.md describes them.
 #
 #     tools/release-check.sh                # the parts that a release needs
 #     tools/release-check.sh PART...        # these parts, even if they have passed
@@ -8,7 +8,7 @@
 # In a clean tree, each part that passes is recorded for the commit, and a run without names skips it.
 #
 # Needs git, cargo, python3, Node.js 20 with npm, and chromium. STARLING_RELEASE_CACHE (default: target/release-check)
-# holds the tools, each release's binary (COMMIT.starling) and API description (COMMIT.api), and the records (passed/COMMIT).
+# holds the tools, the last release's checkout (COMMIT) and binary (COMMIT.starling), and the records (passed/COMMIT).
 # STARLING_PACKAGE_BINARY names a ready binary to package, instead of an optimised build, and STARLING_ARM_BINARY one for
 # ARM64 Linux. Both must be built from this checkout. The drills use the first too, and run STARLING_DRILL_JOBS at once.
 set -euo pipefail
@@ -48,23 +48,23 @@ workspace_version() { # reads Cargo.toml
 
 # Lists the files that differ from the last release's in more than the version number.
 list_changed_files() {
-    local last=${releases[-1]} old new modes file
-    old=$(git show "$last:Cargo.toml" | workspace_version)
+    local old new modes file
+    old=$(git show "$last_release:Cargo.toml" | workspace_version)
     new=$(workspace_version <Cargo.toml)
     local mask=(sed -E "s/\b(${old//./\\.}|${new//./\\.})\b/VERSION/g")
     git ls-files --others --exclude-standard -z -- "$@"
-    git diff --raw --no-renames -z "$last" -- "$@" | while read -rd '' -a modes && IFS= read -rd '' file; do
+    git diff --raw --no-renames -z "$last_release" -- "$@" | while read -rd '' -a modes && IFS= read -rd '' file; do
         # An added or deleted file has the mode 000000 on one side.
-        if [[ ${modes[0]} != ":${modes[1]}" ]] || ! cmp -s <(git show "$last:$file" | "${mask[@]}") <("${mask[@]}" "$file"); then
+        if [[ ${modes[0]} != ":${modes[1]}" ]] || ! cmp -s <(git show "$last_release:$file" | "${mask[@]}") <("${mask[@]}" "$file"); then
             printf '%s\0' "$file"
         fi
     done
 }
 
-# Succeeds if the last release had another function for this part. Releases before 0.8.0 have no such file.
+# Succeeds if the last release had another function for this part.
 has_new_steps() { # PART
     local old
-    old=$(git show "${releases[-1]}:tools/release/parts.sh" 2>/dev/null) || return 1
+    old=$(git show "$last_release:tools/release/parts.sh")
     [[ $(declare -f "check_$1") != "$(bash -c "$old"$'\n'"declare -f check_$1")" ]]
 }
 
@@ -80,7 +80,7 @@ reason_to_skip() { # PART
     elif [[ ${covered[$1]:-} ]]; then
         read -ra patterns <<<"${covered[$1]//$'\n'/ }"
         changed=$(list_changed_files "${patterns[@]}" | wc -c)
-        ((changed > 0)) || has_new_steps "$1" || echo "no file that it covers has changed since the last release, ${releases[-1]}"
+        ((changed > 0)) || has_new_steps "$1" || echo "no file that it covers has changed since the last release, $last_release"
     fi
 }
 

@@ -42,7 +42,7 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - run: tools/release-check.sh upgrade semver deploy systemd clients console
+      - run: tools/release-check.sh upgrade programs deploy systemd clients console
         env:
           # Debian 12's etcd refuses to start on ARM64 without this.
           ETCD_UNSUPPORTED_ARCH: arm64

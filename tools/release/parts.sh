@@ -1,20 +1,12 @@
 # shellcheck shell=bash
-# The releases, and the parts of tools/release-check.sh. Part NAME is the function check_NAME.
+# The last release, and the parts of tools/release-check.sh. Part NAME is the function check_NAME.
 #
 # That script sets `target`, `cache`, `scratch`, `package_binary` and `arm_binary`. It sets `is_long` for the long forms.
 # shellcheck disable=SC2034,SC2154
 
-releases=(
-    73fb893  # 0.1.0
-    136125b3 # 0.2.0
-    d92aa916 # 0.3.0
-    ecd85466 # 0.4.0
-    069e8cc5 # 0.5.0
-    698ee408 # 0.6.0
-    8c2a9d29 # 0.7.0
-)
+last_release=e786a2cb # 0.8.0
 # In the order in which they run.
-parts=(upgrade semver rustdoc lint install library deploy systemd arm macos proxies clients recipes console lab idle
+parts=(upgrade programs rustdoc lint install library deploy systemd arm macos proxies clients recipes console lab idle
     confirmations drill search merges planted torture)
 # These run only by name, or with `all`.
 long_parts=(confirmations torture)
@@ -25,7 +17,7 @@ manifests='*Cargo.toml Cargo.lock .cargo'
 packages='deploy/package.sh deploy/debian deploy/starling.* cli/Cargo.toml'
 browser='cli/src/console* tools/release/web/nodes.mjs tools/release/web/package.json'
 declare -A covered=(
-    [library]="$manifests examples/rust tools/release/library.sh"
+    [library]="$manifests examples/rust node/api/examples tools/release/library.sh"
     [deploy]="deploy cli/Cargo.toml .dockerignore node/src/monitoring/metrics* docs/operate/containers.md
         docs/operate/install.md docs/operate/remote-api.md tools/release/packages.sh tools/release/deployment.py
         tools/release/cluster.py tools/release/container*"
@@ -54,66 +46,35 @@ require_tools() { # PART
     fi
 }
 
-checkout_release() { # COMMIT
-    [[ -d $cache/$1 ]] || git clone --quiet . "$cache/$1"
-    git -C "$cache/$1" checkout --quiet "$1"
+checkout_last_release() {
+    [[ -d $cache/$last_release ]] || git clone --quiet . "$cache/$last_release"
+    git -C "$cache/$last_release" checkout --quiet "$last_release"
 }
 
-# The releases share a target directory, to build common dependencies once. This checkout does not use it, because cargo
-# would confuse its crates with those of a release with the same version.
-build_release() { # COMMIT
-    [[ ! -x $cache/$1.starling ]] || return 0
-    checkout_release "$1"
-    (cd "$cache/$1" && cargo build --locked --bin starling --target-dir "$cache/target")
-    cp "$cache/target/debug/starling" "$cache/$1.starling"
+# Builds `$cache/$last_release.starling`. It has a target directory of its own, because cargo would confuse its crates
+# with this checkout's if their versions were equal.
+build_last_release() {
+    [[ ! -x $cache/$last_release.starling ]] || return 0
+    checkout_last_release
+    (cd "$cache/$last_release" && cargo build --locked --bin starling --target-dir "$cache/target")
+    cp "$cache/target/debug/starling" "$cache/$last_release.starling"
 }
 
-# A mixed fleet under writes, driven by the released CLI. The fixtures cover the stores of the releases in between.
+# A mixed fleet under writes, driven by the last release's CLI. The tests open the recorded stores of every release.
 check_upgrade() {
-    local release older=("${releases[0]}" "${releases[-1]}")
-    [[ ! $is_long ]] || older=("${releases[@]}")
     cargo build --locked
-    for release in "${older[@]}"; do
-        echo "--- upgrade from $release"
-        build_release "$release"
-        python3 tools/release/upgrade.py "$cache/$release.starling" "$target/debug/starling"
-    done
-    # Each release since 0.5.0 merges by line, and ignores the merge tags of the next one.
-    for release in "${releases[@]:4}"; do
-        echo "--- baselines of $release"
-        build_release "$release"
-        python3 tools/release/baselines.py "$cache/$release.starling" "$target/debug/starling"
-    done
+    build_last_release
+    python3 tools/release/upgrade.py "$cache/$last_release.starling" "$target/debug/starling"
+    python3 tools/release/baselines.py "$cache/$last_release.starling" "$target/debug/starling"
 }
 
-# cargo-semver-checks would resolve and build the dependencies anew for each crate, so it gets rustdoc's JSON instead.
-describe_api() { # CHECKOUT OUT
-    (cd "$1" && RUSTC_BOOTSTRAP=1 \
-        RUSTDOCFLAGS="-Z unstable-options --output-format json --document-private-items --document-hidden-items --cap-lints allow" \
-        cargo doc --locked --no-deps --lib --target-dir "$target" "${libraries[@]/#/--package=}")
-    mkdir -p "$2"
-    mv "$target"/doc/starling_*.json "$2"
-}
-
-# The last release passed this check, so its API includes that of the earlier ones.
-check_semver() {
-    export PATH=$cache/bin:$PATH
-    command -v cargo-semver-checks >/dev/null || cargo install --locked --root "$cache" cargo-semver-checks
-    describe_api . "$scratch/api"
-    local failed=0 release older=("${releases[-1]}")
-    [[ ! $is_long ]] || older=("${releases[@]}")
-    for release in "${older[@]}"; do
-        echo "--- semver against $release"
-        if [[ ! -d $cache/$release.api ]]; then
-            checkout_release "$release"
-            describe_api "$cache/$release" "$cache/$release.api"
-        fi
-        for library in "${libraries[@]//-/_}"; do
-            cargo semver-checks --release-type minor --baseline-rustdoc "$cache/$release.api/$library.json" \
-                --current-rustdoc "$scratch/api/$library.json" || failed=1
-        done
-    done
-    return "$failed"
+# Programs written for the last release work unchanged: its Rust examples build against this checkout, and its Python and
+# JavaScript clients pass their tests, which run their examples, against new nodes.
+check_programs() {
+    tools/release/library.sh "$cache/library" "$last_release"
+    cargo build --locked
+    checkout_last_release
+    (cd "$cache/$last_release" && npm ci --no-audit --no-fund && clients/check.sh "$target/debug/starling")
 }
 
 check_rustdoc() {
@@ -228,11 +189,11 @@ build_packages() {
 # The packages install, and the container and monitoring files work. Needs root, micromamba, and Debian's bubblewrap,
 # dnsmasq-base, dpkg-dev, etcd-server, iproute2, mmdebstrap, netavark, openssl, podman, prometheus, python3-yaml and systemd.
 check_deploy() {
-    local last=${releases[-1]} base=$cache/bookworm.tar
+    local base=$cache/bookworm.tar
     promtool test rules deploy/monitoring/alerts.test.yml
     build_packages
     tools/release/packages.sh
-    build_release "$last"
+    build_last_release
     if [[ ! -e $base ]]; then
         mmdebstrap --variant=minbase --include=ca-certificates bookworm "$scratch/base.tar"
         mv "$scratch/base.tar" "$base"
@@ -241,17 +202,17 @@ check_deploy() {
         micromamba create --yes --quiet --prefix "$cache/kubernetes" --override-channels --channel conda-forge \
             kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 docker-compose=5
     fi
-    PATH=$cache/kubernetes/bin:$PATH python3 tools/release/deployment.py "$base" dist/starling-*.tar.gz "$cache/$last.starling" "$last"
+    PATH=$cache/kubernetes/bin:$PATH python3 tools/release/deployment.py "$base" dist/starling-*.tar.gz \
+        "$cache/$last_release.starling" "$last_release"
 }
 
 # The Debian package and its unit in a booted system. Needs root on Debian, debootstrap, dpkg-dev and systemd-container.
 check_systemd() {
-    local last=${releases[-1]}
     build_packages
-    build_release "$last"
-    checkout_release "$last"
-    "$cache/$last/deploy/package.sh" "$cache/$last.starling"
-    tools/release/systemd.sh "$cache/debian" "$cache/$last/dist" dist
+    build_last_release
+    checkout_last_release
+    "$cache/$last_release/deploy/package.sh" "$cache/$last_release.starling"
+    tools/release/systemd.sh "$cache/debian" "$cache/$last_release/dist" dist
 }
 
 # Runs a command with a Rust toolchain that has the standard libraries of the other platforms. It has a target directory
@@ -312,7 +273,7 @@ drill_runs() { # SCENARIO FIRST_SEED PLAIN_SEEDS UPGRADING_SEEDS
     local seed
     for ((seed = $2; seed < $2 + $3 + $4; seed++)); do
         printf '%s --seed %d' "$1" "$seed"
-        ((seed < $2 + $3)) || printf ' --old-binary %q' "$cache/${releases[-1]}.starling"
+        ((seed < $2 + $3)) || printf ' --old-binary %q' "$cache/$last_release.starling"
         echo
     done
 }
@@ -321,7 +282,7 @@ drill_runs() { # SCENARIO FIRST_SEED PLAIN_SEEDS UPGRADING_SEEDS
 # A drill runs thousands of commands, so a debug build would fill the cores.
 check_drill() {
     [[ $package_binary ]] || cargo build --locked --release
-    build_release "${releases[-1]}"
+    build_last_release
     local drills=$cache/drills name
     local drill=("${package_binary:-$target/release/starling}" sim processes --out "$drills")
     local first=$((16#$(git rev-parse --short=8 HEAD))) random=(4 1) rivals=(4 0) in_use=(1 0) effects=(--allow-missed)

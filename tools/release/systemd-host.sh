@@ -156,10 +156,23 @@ watchdog_rebooted() {
     serves /usr/bin/starling new
 }
 
+# Adds a member on the installed release, and stops it. A sole node would raise its level at the upgrade, and could not go back.
+hold_back_level() {
+    local peer=(starling --data-dir /root/peer) pid
+    "${peer[@]}" up --name peer --profile local --no-mdns --join /ip4/127.0.0.1/tcp/4710 &>/dev/null &
+    pid=$!
+    eventually "${peer[@]}" peers &>/dev/null
+    "${peer[@]}" join "$(starling invite 2>/dev/null)" --wait &>/dev/null
+    starling wait --nodes 2 --timeout 60s &>/dev/null
+    kill "$pid"
+    wait "$pid"
+}
+
 upgrade() {
     local pid old_watchdog
     package install /srv/old/*.deb
     enable_and_write
+    hold_back_level
     old_watchdog=$(unit WatchdogUSec)
     serves /usr/bin/starling old
     package install /srv/new/*.deb
@@ -174,7 +187,6 @@ upgrade() {
     pid=$(unit MainPID)
     package install /srv/new/*.deb
     is MainPID "$pid"
-    # A release before 0.3.0 sends no keep-alives.
     is WatchdogUSec "$old_watchdog"
     rm /usr/sbin/policy-rc.d
     ok "policy-rc.d prevents the restart, and the old process keeps its watchdog setting"

@@ -10,7 +10,7 @@ use crate::tree::root;
 
 /// Stands in for `tools/release/parts.sh`. A part fails or edits the tree if a variable names it.
 const PARTS: &str = r#"
-releases=(last)
+last_release=last
 parts=(always packages source slow)
 long_parts=(slow)
 declare -A covered=([packages]='deploy
@@ -94,7 +94,7 @@ fn a_part_runs_only_if_a_file_that_it_covers_differs_in_more_than_the_version() 
         ("mv deploy/compose.yaml compose.yaml", "always packages"),
         ("touch 'deploy/new file'", "always packages"),
         ("echo '[workspace]' >>Cargo.toml", "always packages"),
-        ("sed -i 's/(last)/(first last)/' tools/release/parts.sh", "always"),
+        ("sed -i 's/=last/=last # 0.9.0/' tools/release/parts.sh", "always"),
         ("sed -i 's/echo ended/echo done/' tools/release/parts.sh", "always packages source"),
         ("echo '// More.' >>node/src/lib.rs", "always source"),
     ] {
