@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Two nodes, of which one restarts. tools/release/upgrade.py runs the procedures with earlier releases.
+# Two nodes, of which one restarts. tools/release/upgrade.py runs the procedures with the last release.
 fleet prod east-1 west-1
 
 #: settles members
