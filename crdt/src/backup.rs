@@ -25,9 +25,12 @@ pub use write::BackupWriter;
 
 /// The first bytes of every backup.
 pub const MAGIC: &[u8; 16] = b"starling-backup\n";
-/// The only format version that this program reads and writes. Rows are copied in the store's encoding, and version 1
-/// used a longer one.
-pub const VERSION: u32 = 2;
+/// The newest format version. A backup has it only if its store has the row
+/// [`NEEDS_0_9_KEY`](crate::store::tables::NEEDS_0_9_KEY), so that a host can roll back until then.
+pub const VERSION: u32 = 3;
+/// The version of any other backup, with the same frames. Rows are copied in the store's encoding, and version 1 used a
+/// longer one.
+const VERSION_MIN: u32 = 2;
 
 /// Bytes of rows after which a frame is closed.
 const FRAME_BYTES: usize = 256 * 1024;
@@ -142,7 +145,7 @@ pub enum BackupError {
     NotABackup,
     /// The backup was made by a later release.
     #[error(
-        "the backup has version {found}, and this program reads version {VERSION} only; use a later release"
+        "the backup has version {found}, and this program reads versions {VERSION_MIN} to {VERSION}; use a later release"
     )]
     Newer {
         /// Its version.
@@ -150,7 +153,7 @@ pub enum BackupError {
     },
     /// The backup was made by an earlier release, whose store format is not supported.
     #[error(
-        "the backup has version {found}, and this program reads version {VERSION} only; use the release that made it"
+        "the backup has version {found}, and this program reads versions {VERSION_MIN} to {VERSION}; use the release that made it"
     )]
     Older {
         /// Its version.
@@ -220,7 +223,7 @@ mod tests {
             let id = StoreId([1; 16]);
             let key = AuthorKey([2; 32]);
             let created = WallTime(3);
-            let header = Header { version: VERSION, store: id, key, created };
+            let header = Header { version: VERSION_MIN, store: id, key, created };
             assert_eq!(parts.first(), Some(&Part::Header(header)));
             assert_eq!(
                 parts[parts.len() - 2..],
@@ -309,7 +312,7 @@ mod tests {
             let bytes = [MAGIC.as_slice(), &frame(HEADER, &codec::encode(&header))].concat();
             read(&bytes, 1 << 20)
         };
-        assert_eq!(of(VERSION + 1), Err(BackupError::Newer { found: 3 }));
-        assert_eq!(of(VERSION - 1), Err(BackupError::Older { found: 1 }));
+        assert_eq!(of(VERSION + 1), Err(BackupError::Newer { found: 4 }));
+        assert_eq!(of(VERSION_MIN - 1), Err(BackupError::Older { found: 1 }));
     }
 }

@@ -29,6 +29,7 @@ mod label;
 mod markers;
 mod members;
 mod offline;
+mod release_min;
 mod retention;
 mod right;
 mod shared;
@@ -62,6 +63,7 @@ pub use verdict::VoidReason;
 use authority::{Authorised, Authority, TitleId};
 use graph::Graph;
 pub(crate) use graph::causal_order;
+use release_min::ReleaseMin;
 use shared::{SharedMap, SharedVec};
 pub(crate) use statement::decode_tips;
 
@@ -154,6 +156,7 @@ pub struct Charter {
     invites: SharedMap<StatementId, InviteState>,
     /// The keys that are marked as running no node, each with the grant that marks it.
     offline_keys: BTreeSet<(AuthorKey, StatementId)>,
+    release_min: ReleaseMin,
     /// Number of statements that count towards the bound on joins.
     joins: usize,
     fingerprint: u64,
@@ -178,6 +181,7 @@ impl Charter {
             needed: capacity::ReservedIds::default(),
             invites: SharedMap::default(),
             offline_keys: BTreeSet::new(),
+            release_min: ReleaseMin::new(),
             joins: 0,
             fingerprint: 0,
         }
@@ -493,6 +497,7 @@ impl Charter {
                 self.retention.insert(rank, at);
             }
             StatementBody::Erasure(_) | StatementBody::AcceptBaseline(_) => self.retention.insert(rank, at),
+            StatementBody::ReleaseMin(release) => self.release_min.raise(statement.issuer, *release),
             StatementBody::Invite(_)
             | StatementBody::CloseInvite(_)
             | StatementBody::Revoke(_)

@@ -27,6 +27,7 @@ mod held;
 mod introductions;
 mod lag;
 mod memory;
+mod older;
 mod probe;
 mod roster;
 mod schedule;
@@ -53,7 +54,7 @@ pub(crate) use view::{Liveness, ShortKey};
 use self::deadlines::Deadlines;
 use self::health::Health;
 use self::schedule::{HEARTBEAT_RATE, HeartbeatSchedule, REPORT_JITTER};
-use crate::charter::{WriteOff, WriteOffs};
+use crate::charter::{Label, WriteOff, WriteOffs};
 use crate::id::{AuthorKey, SpaceId};
 use crate::identity::{Identity, Signature};
 use crate::jitter::between;
@@ -98,6 +99,9 @@ pub struct Presence {
     /// The *write-offs*: admins' statements that an absent member is not expected back.
     write_offs: WriteOffs,
     connected: BTreeSet<AuthorKey>,
+    /// The connected peers that are refused because their release is below the space's minimum, with their versions.
+    /// They do not count as `connected`.
+    refused: BTreeMap<AuthorKey, Label>,
     /// Time at which a connection last closed, even to a non-member: the peer may have just been revoked.
     last_loss: Option<Moment>,
     deadlines: Deadlines,
@@ -106,7 +110,7 @@ pub struct Presence {
     /// Members whose stored record must be written or deleted promptly: after a state change other than between alive
     /// and suspect, a first or relayed heartbeat, or a removal. Other updates only set `modified` on the member's record.
     dirty: BTreeSet<AuthorKey>,
-    /// True if one of them has a new version. The merge rules depend on that, so it is stored without delay.
+    /// True if one of them has a new version. A member on the previous release holds back the minimum, so it is stored without delay.
     has_new_version: bool,
     /// The number of heartbeats that this run has signed.
     signed: u64,
@@ -131,6 +135,7 @@ impl Presence {
             departure: None,
             write_offs: WriteOffs::default(),
             connected: BTreeSet::new(),
+            refused: BTreeMap::new(),
             last_loss: None,
             deadlines: Deadlines::default(),
             health: Health::default(),
@@ -232,6 +237,9 @@ impl Presence {
     /// Records a connection to `author`. This does not clear the left state, because the node may have left only this
     /// space.
     pub fn on_peer_up(&mut self, now: Moment, author: AuthorKey) -> Option<StateChange> {
+        if self.refuses(author) {
+            return None;
+        }
         self.connected.insert(author);
         self.schedule.cancel_report(author);
         let sighting = self.members.get_mut(&author)?;

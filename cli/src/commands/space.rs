@@ -261,6 +261,7 @@ fn print_one(space: &Space, rights: &[Right], out: &mut Output) -> io::Result<()
         ("changes", Some(space.changes.to_string())),
         ("bytes", Some(bytes(space, out))),
         ("members", Some(space.members.to_string())),
+        ("level", space.level.clone()),
         ("founders", Some(space.founders.join(" "))),
         ("join refused", space.join_refused.clone()),
         ("fingerprint", space.fingerprint.clone()),

@@ -3,13 +3,11 @@
 //! A backup is a magic number followed by frames. Each frame has a 5-byte head: its kind in one byte, then the length
 //! of its content in four.
 
-use std::cmp::Ordering;
-
 use sha2::{Digest, Sha256};
 
 use super::{
     BackupError, END, End, FRAME_BYTES_MAX, HEADER, Header, HostFile, IDENTITY, Identity, MAGIC, ROWS, Rows,
-    VERSION,
+    VERSION, VERSION_MIN,
 };
 use crate::codec;
 use crate::store::{Row, Table};
@@ -55,10 +53,10 @@ impl Order {
         match part {
             Frame::Header(header) if !self.header => {
                 self.header = true;
-                match header.version.cmp(&VERSION) {
-                    Ordering::Greater => Err(BackupError::Newer { found: header.version }),
-                    Ordering::Less => Err(BackupError::Older { found: header.version }),
-                    Ordering::Equal => Ok(Part::Header(header)),
+                match header.version {
+                    found if found > VERSION => Err(BackupError::Newer { found }),
+                    found if found < VERSION_MIN => Err(BackupError::Older { found }),
+                    _ => Ok(Part::Header(header)),
                 }
             }
             Frame::Rows(table, rows) if self.header && !self.ended => {

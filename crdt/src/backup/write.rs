@@ -5,10 +5,12 @@ use std::ops::Bound;
 use minicbor::bytes::ByteVec;
 use sha2::{Digest, Sha256};
 
-use super::{END, End, FRAME_BYTES, HEADER, Header, MAGIC, PAGE_ROWS, ROWS, Rows, VERSION, frame};
+use super::{
+    END, End, FRAME_BYTES, HEADER, Header, MAGIC, PAGE_ROWS, ROWS, Rows, VERSION, VERSION_MIN, frame,
+};
 use crate::codec;
 use crate::id::AuthorKey;
-use crate::store::tables::{LEAVING_PREFIX, SpaceIndex, meta_prefixes, walk_prefix};
+use crate::store::tables::{LEAVING_PREFIX, NEEDS_0_9_KEY, SpaceIndex, meta_prefixes, walk_prefix};
 use crate::store::{KeyRange, StoreError, StoreRead, Table};
 use crate::time::WallTime;
 
@@ -29,7 +31,7 @@ pub struct BackupWriter<'s> {
 impl<'s> BackupWriter<'s> {
     /// Starts a backup of `store`. The node's key and the creation time go into the header.
     pub fn new(store: &'s dyn StoreRead, key: AuthorKey, created: WallTime) -> Self {
-        let header = Header { version: VERSION, store: store.store_id(), key, created };
+        let header = Header { version: VERSION_MIN, store: store.store_id(), key, created };
         let mut tables = Table::ALL.into_iter();
         let table = tables.next();
         let header = Some(header);
@@ -52,7 +54,10 @@ impl<'s> BackupWriter<'s> {
     /// # Errors
     /// [`StoreError`] if a read fails. The partial backup is then unusable.
     pub fn next_bytes(&mut self) -> Result<Option<Vec<u8>>, StoreError> {
-        let bytes = if let Some(header) = self.header.take() {
+        let bytes = if let Some(mut header) = self.header.take() {
+            if self.store.value(Table::Meta, NEEDS_0_9_KEY)?.is_some() {
+                header.version = VERSION;
+            }
             walk_prefix(self.store, Table::Meta, LEAVING_PREFIX, |key, _| {
                 self.leaving_spaces.extend(
                     key.strip_prefix(LEAVING_PREFIX).and_then(|index| <[u8; 4]>::try_from(index).ok()),

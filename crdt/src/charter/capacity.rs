@@ -120,6 +120,7 @@ impl Charter {
         let is_in = |past: &MissingAncestors| past.0.contains(&statement.id());
         if self.fits(statement)
             || self.has_reserve(statement)
+            || self.release_min.is_first_of_issuer(statement)
             || (is_in(&self.needed.by_admins) && self.is_below(ADMIN_FACTOR))
             || (is_in(&self.needed.by_founders) && self.is_below(FOUNDER_FACTOR))
         {
@@ -169,7 +170,9 @@ impl Charter {
     /// member can issue them.
     fn counts_as_join(&self, statement: &VerifiedStatement) -> bool {
         match &statement.body {
-            StatementBody::Frontier(_) | StatementBody::AcceptBaseline(_) => !self.is_admin(statement.issuer),
+            StatementBody::Frontier(_) | StatementBody::AcceptBaseline(_) | StatementBody::ReleaseMin(_) => {
+                !self.is_admin(statement.issuer)
+            }
             StatementBody::Join(_) => true,
             StatementBody::Grant(_)
             | StatementBody::Invite(_)
@@ -203,7 +206,8 @@ fn may_use_reserve(statement: &VerifiedStatement) -> bool {
         | StatementBody::Join(_)
         | StatementBody::Succession(_)
         | StatementBody::Retention(_)
-        | StatementBody::Erasure(_) => false,
+        | StatementBody::Erasure(_)
+        | StatementBody::ReleaseMin(_) => false,
     }
 }
 
@@ -216,6 +220,7 @@ fn is_removal(statement: &VerifiedStatement) -> bool {
         | StatementBody::Frontier(_)
         | StatementBody::Retention(_)
         | StatementBody::Erasure(_)
+        | StatementBody::ReleaseMin(_)
         | StatementBody::AcceptBaseline(_) => false,
     }
 }

@@ -52,6 +52,11 @@ impl Label {
         Ok(Self(text))
     }
 
+    /// Stands in for a text that is no label.
+    pub(crate) fn unknown() -> Self {
+        Self("unknown".to_owned())
+    }
+
     /// The text.
     pub fn as_str(&self) -> &str {
         &self.0

@@ -42,7 +42,7 @@ pub(crate) struct WriteOff {
     /// The counter of the last heartbeat that the admin's node had.
     pub(crate) counter: u64,
     pub(crate) time: WallTime,
-    /// True if the member no longer holds back the features of newer releases.
+    /// True if the member raises no warning even after it has announced a stop.
     pub(crate) is_forced: bool,
 }
 

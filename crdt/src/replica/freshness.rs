@@ -86,6 +86,8 @@ pub(crate) struct Freshness {
     answers: BTreeMap<AuthorKey, Option<Claimed>>,
     /// True once a session with a member has ended in this run.
     has_answer: bool,
+    /// True if the store was restored, and no operator has declared it current.
+    is_restored: bool,
     /// The start of a join with a secret, and its next timeout.
     search_began: Option<Moment>,
     search_wakeup: Option<Moment>,
@@ -120,6 +122,7 @@ impl Freshness {
             self.copy.is_joining = awaited.is_joining;
             self.copy.is_created = awaited.is_created && self.is_current();
         }
+        self.is_restored |= self.copy.state == CopyState::Waiting(WaitReason::Restored);
         self.search_began = self.search_began.or(awaited.has_secret.then_some(now));
         if awaited.replaced_key.is_some() && !self.is_current() {
             self.apply(Event::SecretReplaced);
@@ -136,6 +139,7 @@ impl Freshness {
     pub(crate) fn declare_current(&mut self) {
         self.apply(Event::Declared);
         self.copy.is_created = false;
+        self.is_restored = false;
     }
 
     pub(crate) fn on_created(&mut self) {
@@ -145,6 +149,12 @@ impl Freshness {
 
     fn is_current(&self) -> bool {
         self.copy.state == CopyState::Current
+    }
+
+    /// Returns true if the copy is current and its join is complete. A restored store must also have met a member, even
+    /// if it knows of none: some may have joined after the backup.
+    pub(crate) fn knows_the_members(&self) -> bool {
+        self.is_current() && !self.copy.is_joining && (!self.is_restored || self.has_answer)
     }
 
     pub(crate) fn is_awaited(&self) -> bool {
@@ -297,10 +307,6 @@ pub(super) fn is_closed(charter: &Charter, own: AuthorKey) -> bool {
 }
 
 impl Space {
-    fn accepts_answer_of(&self, peer: AuthorKey) -> bool {
-        self.charter.is_member(peer) && !self.all_spaces.refused().contains(&peer)
-    }
-
     /// Applies a finished session with a member. Changes that a partial session left unfetched are recorded as *kept
     /// out*, so that checks know that their documents are stale. Neither that nor one that another baseline blocked confirms the copy.
     fn on_answer(&mut self, step: &mut Step<'_>, peer: AuthorKey, answer: &Answer) {
@@ -387,7 +393,7 @@ impl Space {
 
     fn situation(&self, now: Now, own: AuthorKey, peers: &Connected, seeds: &Seeds) -> Situation {
         let Self { freshness, charter, presence, .. } = self;
-        let connected = peers.iter().filter(|(key, _)| self.accepts_answer_of(**key));
+        let connected = peers.iter().filter(|(key, _)| self.is_shared_with(**key));
         let has_seeds = freshness.missing_seeds().next().is_none();
         Situation {
             state: freshness.copy.state,
@@ -423,7 +429,7 @@ pub(super) fn tick(
     for (id, peer, answer) in anti_entropy.take_completed() {
         let Some(space) = spaces.get_mut(&id) else { continue };
         let answers = space.freshness.answers.len();
-        if space.accepts_answer_of(peer) {
+        if space.is_shared_with(peer) {
             space.on_answer(step, peer, &answer);
         } else if answer.theirs.is_none() && space.freshness.seeds.reached.contains(&peer) {
             space.freshness.answers.insert(peer, None);

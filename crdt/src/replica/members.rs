@@ -4,5 +4,6 @@ pub(super) mod earlier_charters;
 pub(super) mod heartbeats;
 pub(super) mod leaves;
 pub(super) mod peers;
+pub(super) mod raising;
 pub(super) mod stored;
 pub(super) mod views;

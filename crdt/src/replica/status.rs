@@ -13,6 +13,7 @@ use super::interface::recovery::{Incident, IncidentKind, Recovery};
 use super::interface::selection::{Selected, Selection};
 use super::interface::status::{ConnectionReport, LastWord, MemberReport, PeerReport, SpaceReport, Status};
 use super::members::peers::Peers;
+use super::members::raising;
 use super::state::space::Space;
 use super::state::spaces::Spaces;
 use super::sync::sessions::Connected;
@@ -72,6 +73,7 @@ impl Reporter<'_> {
             },
             bytes_max: self.options.space_bytes_max,
             fingerprint: space.items.fingerprint(),
+            release_min: space.charter.release_min(),
             large: self.documents.large().of(space.index),
         }
     }
@@ -130,6 +132,8 @@ impl Reporter<'_> {
             awaited_members: space.freshness.awaited_members(&space.presence).collect(),
             is_alone: crate::replica::freshness::is_closed(&space.charter, self.own),
             refused: space.all_spaces.refused().clone(),
+            too_old: space.presence.refused().clone(),
+            holding_back: raising::holders(space, self.connected).collect(),
             closed_joins: space
                 .charter
                 .invites()

@@ -256,6 +256,10 @@ pub const META_KEY: &[u8] = b"replica";
 /// because deleting a row leaves its bytes in the file.
 pub const REWRITE_KEY: &[u8] = b"rewrite";
 
+/// Key of the empty row in [`Table::Meta`] which shows that the store holds, or has held, a space whose minimum release
+/// is 0.9.0. The store's file and its backups then have format versions that 0.8.0 refuses.
+pub const NEEDS_0_9_KEY: &[u8] = b"needs-0.9";
+
 /// Start of the keys in [`Table::Meta`] that mark spaces this node left while rows of them remain.
 pub const LEAVING_PREFIX: &[u8] = b"leaving/";
 

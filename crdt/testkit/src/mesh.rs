@@ -113,7 +113,8 @@ impl Mesh {
             return;
         }
         // Connection events arrive in order, and before any message on the connection.
-        let ordered = matches!(input, Input::PeerUp { .. } | Input::PeerDown { .. });
+        let ordered =
+            matches!(input, Input::PeerUp { .. } | Input::Identified { .. } | Input::PeerDown { .. });
         let delay = if ordered { LATENCY } else { self.distance + LATENCY + 1 + self.draws.next() % LATENCY };
         self.sequence += 1;
         self.flights.insert((self.now + wait + delay, self.sequence), Flight { to, input });
@@ -128,6 +129,8 @@ impl Mesh {
         let up = |peer, inbound| Input::PeerUp { peer, address: Address::new("mem").unwrap(), inbound };
         self.send(a, up(key_b, false));
         self.send(b, up(key_a, true));
+        self.send(a, self.nodes[b].identified());
+        self.send(b, self.nodes[a].identified());
     }
 
     pub fn disconnect(&mut self, a: usize, b: usize) {
@@ -161,6 +164,7 @@ impl Mesh {
         self.run(Duration::from_millis(100));
         let address = Address::new("silent").unwrap();
         self.send_now(index, Input::PeerUp { peer: self.nodes[other].key, address, inbound: true });
+        self.send_now(index, self.nodes[other].identified());
     }
 
     pub fn connect_all(&mut self) {
@@ -231,6 +235,9 @@ impl Mesh {
                 }
                 Output::Withhold(token, except) => _ = withheld.insert(token.0, except),
                 Output::SyncFailures { peer, count } => _ = node.sync_failures.insert(peer, count),
+                Output::TopicMembers(topics) => {
+                    node.minimums.extend(topics.into_iter().map(|(topic, minimum, _)| (topic, minimum)));
+                }
                 Output::Reroute(_) => node.reroutes += 1,
                 Output::Entry { name, entry: Some(_), .. } => _ = node.entries.insert(name.to_string()),
                 Output::Entry { name, .. } => _ = node.entries.remove(name.as_str()),
@@ -340,7 +347,7 @@ impl Mesh {
             if to == from || !self.linked(index, to) || !self.nodes[to].topics.contains(&topic) {
                 continue;
             }
-            if except.contains(&self.nodes[to].key) {
+            if except.contains(&self.nodes[to].key) || !self.nodes[index].gossips_to(&self.nodes[to], topic) {
                 continue;
             }
             let lost = self.draws.below(100) < self.gossip_loss;

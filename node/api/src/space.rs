@@ -88,6 +88,9 @@ pub struct Space {
     pub bytes_max: Option<u64>,
     /// Members the charter admits.
     pub members: u64,
+    /// The oldest release that may take part in the space, such as `0.9.0`. It rises once every member is upgraded.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub level: Option<String>,
     /// Fingerprint of all stored changes, hex. It is equal on nodes that have the same changes.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub fingerprint: Option<String>,

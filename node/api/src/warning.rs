@@ -303,13 +303,13 @@ warnings! {
         "The pattern matches nothing, so the rule refuses good values or passes bad ones. Correct it.",
         "starling get .starling-rules";
     OLD_VERSION "old-version"
-        "Some members run a version that is too old for this release's features, or were never heard from.",
-        "Start or upgrade them. Until then, they can show the loser of an earlier `set --wins`. If one will never \
-         return, run `starling dismiss members-away --member NAME --force` as an admin.",
+        "Some members run an older release, so they hold a space's level back or are refused.",
+        "Upgrade them. A refused host keeps its writes, and sends them after its upgrade. If one will never return, \
+         revoke it, or run `starling dismiss members-away --member NAME` as an admin.",
         "starling members";
     VERSIONS "versions"
         "Some members run a different version from this node.",
-        "Different versions replicate using the features they share. Upgrade the older nodes.",
+        "A node replicates with its own release and the one before. Upgrade the older nodes.",
         "starling members";
     DOCUMENT_FILLING "document-filling"
         "A document has used half of a size limit.",

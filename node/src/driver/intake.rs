@@ -81,6 +81,7 @@ impl Intake {
                 let address = Address::new(address.clone()).ok()?;
                 Some(Input::PeerUp { peer: *peer, address, inbound: *inbound })
             }
+            Event::Identified { peer, version } => Some(Input::identified(*peer, version)),
             Event::PeerDown { peer } => {
                 self.peer_count = self.peer_count.saturating_sub(1);
                 self.metrics.peers_connected(self.peer_count);
@@ -100,7 +101,7 @@ impl Intake {
                 let source = match how {
                     Discovery::Mdns => AddressSource::LocalNetwork,
                     Discovery::Directory => AddressSource::Directory,
-                    Discovery::Identify { .. } => AddressSource::Connection,
+                    Discovery::Identify => AddressSource::Connection,
                 };
                 Some(Input::Discovered { peer: *peer, addresses: core_addresses(addresses), source })
             }

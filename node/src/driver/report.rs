@@ -71,6 +71,12 @@ fn log(note: &Note) {
         Note::ExchangeRefused { peer, reason } => {
             tracing::warn!(target: TARGET, event = "exchange_refused", %peer, reason, "peer refused a sync request");
         }
+        Note::PeerRefused { space, peer, version, needed } => {
+            tracing::warn!(target: TARGET, event = "peer_refused", %space, %peer, %version, %needed, "a peer runs too old a release; upgrade it, and its unsent writes will arrive");
+        }
+        Note::LevelRaised { space, release } => {
+            tracing::info!(target: TARGET, event = "level_raised", %space, %release, "the space's level has risen; earlier releases can no longer open this store");
+        }
         Note::VoidStatement { space, reason } => {
             tracing::warn!(target: TARGET, event = "void_statement", %space, reason = reason.code(), "membership statement has no effect");
         }

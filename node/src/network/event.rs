@@ -15,10 +15,7 @@ pub enum Discovery {
     /// A directory response from a shared neighbour. The peer is not yet authenticated.
     Directory,
     /// An identify message from the connected peer.
-    Identify {
-        /// The peer's name and version, shortened and without control characters.
-        agent: String,
-    },
+    Identify,
 }
 
 /// The reason that a request got no response.
@@ -141,6 +138,13 @@ pub enum Event {
         address: String,
         /// True if the peer opened the connection.
         inbound: bool,
+    },
+    /// A peer has given its version on a new connection.
+    Identified {
+        /// The peer.
+        peer: AuthorKey,
+        /// The version, shortened and without control characters.
+        version: String,
     },
     /// The last connection with a peer is gone.
     PeerDown {

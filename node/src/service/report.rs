@@ -89,6 +89,7 @@ pub(super) fn space(report: &SpaceReport) -> Space {
         bytes: report.bytes,
         bytes_max: report.bytes_max,
         members: report.members as u64,
+        level: Some(report.release_min.to_string()),
         fingerprint: Some(format!("{:016x}", report.fingerprint)),
         join_refused: report.join_refused.clone(),
         created: time(report.created),

@@ -166,6 +166,7 @@ fn new_space(id: SpaceId, name: String, founder: AuthorKey) -> Space {
         bytes: 0,
         bytes_max: None,
         members: 1,
+        level: None,
         fingerprint: None,
         join_refused: None,
         created: None,

@@ -8,6 +8,7 @@ mod hosts;
 mod keepers;
 mod network;
 pub(crate) mod recovery;
+mod releases;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -178,6 +179,7 @@ impl NodeSnapshot {
         warnings.extend(hosts::partly_rotated(current.clone()));
         warnings.extend(keepers::warnings(current.clone(), |scope| self.scope(scope)));
         let scope = self.scope(Scope::All);
+        warnings.extend(releases::warnings(current.clone()).map(|warning| scope.select(warning)));
         warnings
             .extend(hosts::warnings(current, self.version).into_iter().map(|warning| scope.select(warning)));
         // The sort is stable, so spaces keep their order within a kind.

@@ -24,7 +24,7 @@ use crate::medium::{Access, Handle, Medium};
 use crate::open::WhenMissing;
 use crate::pace::{Load, Throttle};
 use crate::seen::{Scan, stored_value};
-use crate::tables::{IDENTITY_NAME, Identity, Tables};
+use crate::tables::{IDENTITY_NAME, Identity, Tables, raises_schema};
 use crate::wal::{Destination, OnDamage, Wal};
 pub(crate) use snapshot::Snapshot;
 
@@ -308,6 +308,7 @@ impl Generation {
     pub(crate) fn commit(&self, batch: &WriteBatch) -> Result<(), StoreError> {
         let mut writer = self.writer();
         match writer.wal.destination(batch) {
+            _ if raises_schema(batch) => return self.checkpoint_all(&mut writer, batch),
             Destination::ActiveSegment => {}
             Destination::OtherSegment if writer.other_segment_is_free()? => self.freeze(&mut writer)?,
             // The batch is too large for a segment, or a crash left both segments in use with no checkpoint running.

@@ -50,9 +50,12 @@ pub use reserve::RESERVE_BYTES;
 pub use salvage::{Copied, Salvage};
 pub use store::RedbStore;
 
-/// The table schema version that this program writes, and the only one it reads. Version 0 had longer keys and delta
-/// records.
-pub const SCHEMA_VERSION: u32 = 1;
+/// The newest table schema version. A store gets it in the commit that writes the row
+/// [`NEEDS_0_9_KEY`](starling_crdt::store::tables::NEEDS_0_9_KEY), so that a host can roll back until then.
+pub const SCHEMA_VERSION: u32 = 2;
+
+/// The version of any other store, with the same tables. Version 0 had longer keys and delta records.
+pub const SCHEMA_VERSION_MIN: u32 = 1;
 
 /// WAL size of a new store, in bytes, as a multiple of 4 KiB. Each half is checkpointed into redb when it is full,
 /// which slows concurrent commits. A smaller WAL needs more frequent checkpoints; a larger one takes longer to replay

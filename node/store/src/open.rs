@@ -107,14 +107,14 @@ pub enum OpenError {
     },
     /// An earlier release wrote the store, in a format that this one cannot read.
     #[error(
-        "{place} has schema version {found}, and this program reads version {known} only; export its documents with the release that wrote it and import them into a new store, or move it away and join the spaces again, whose other nodes hold the history"
+        "{place} has schema version {found}, and this program reads versions from {known} on; export its documents with the release that wrote it and import them into a new store, or move it away and join the spaces again, whose other nodes hold the history"
     )]
     Older {
         /// Path of the store.
         place: String,
         /// Version of the store.
         found: u32,
-        /// The version this program reads.
+        /// The oldest version that this program reads.
         known: u32,
     },
     /// The file has a layout that only builds before the first release wrote.

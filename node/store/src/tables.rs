@@ -9,13 +9,14 @@ use std::sync::{Arc, RwLock};
 use redb::{Database, ReadableDatabase, TableDefinition, TableError};
 use starling_crdt::id::StoreId;
 use starling_crdt::internal::unpoisoned;
-use starling_crdt::store::{StoreError, WriteBatch};
+use starling_crdt::store::tables::NEEDS_0_9_KEY;
+use starling_crdt::store::{StoreError, Table, WriteBatch};
 
-use crate::SCHEMA_VERSION;
 use crate::fault::{OpenFailure, store_error};
 use crate::open::WhenMissing;
 use crate::seen::{OpenTables, ReadView};
 use crate::write::write;
+use crate::{SCHEMA_VERSION, SCHEMA_VERSION_MIN};
 
 /// Name of the identity table, which marks the file as a store. All other tables belong to the `Store` trait.
 pub(crate) const IDENTITY_NAME: &str = "starling";
@@ -169,6 +170,10 @@ impl Tables {
         let mut transaction = self.database.begin_write().map_err(store_error)?;
         transaction.set_two_phase_commit(phases == Phases::Two);
         batches.iter().try_for_each(|batch| write(&transaction, batch))?;
+        if batches.iter().any(|batch| raises_schema(batch)) {
+            let mut identity = transaction.open_table(IDENTITY).map_err(store_error)?;
+            identity.insert(SCHEMA, &SCHEMA_VERSION.to_be_bytes()[..]).map_err(store_error)?;
+        }
         if self.has_wal {
             let mut identity = transaction.open_table(IDENTITY).map_err(store_error)?;
             identity.insert(CHECKPOINT_KEY, &checkpointed.to_be_bytes()[..]).map_err(store_error)?;
@@ -184,6 +189,12 @@ impl Tables {
         while self.database.compact().map_err(store_error)? {}
         Ok(())
     }
+}
+
+/// Returns true if the batch gives the store the newest schema version. It must not go through the WAL, because the
+/// version is read before that is replayed.
+pub(crate) fn raises_schema(batch: &WriteBatch) -> bool {
+    batch.written(Table::Meta, NEEDS_0_9_KEY).is_some()
 }
 
 fn closed() -> StoreError {
@@ -202,7 +213,7 @@ fn identify(database: &Database, missing: WhenMissing) -> Result<Identity, OpenF
             // Use two phases: if these rows were rolled back, the store would look new.
             transaction.set_two_phase_commit(true);
             let mut table = transaction.open_table(IDENTITY).map_err(store_error)?;
-            table.insert(SCHEMA, &SCHEMA_VERSION.to_be_bytes()[..]).map_err(store_error)?;
+            table.insert(SCHEMA, &SCHEMA_VERSION_MIN.to_be_bytes()[..]).map_err(store_error)?;
             table.insert(ID, id.as_bytes()).map_err(store_error)?;
             drop(table);
             transaction.commit().map_err(store_error)?;
@@ -238,8 +249,8 @@ impl Identity {
         if version > SCHEMA_VERSION {
             return Err(OpenFailure::Newer { found: version, known: SCHEMA_VERSION });
         }
-        if version < SCHEMA_VERSION {
-            return Err(OpenFailure::Older { found: version, known: SCHEMA_VERSION });
+        if version < SCHEMA_VERSION_MIN {
+            return Err(OpenFailure::Older { found: version, known: SCHEMA_VERSION_MIN });
         }
         let id = StoreId::from_slice(&needed(ID)?).ok_or_else(|| wrong("its id has the wrong length"))?;
         let checkpointed = row(CHECKPOINT_KEY)?

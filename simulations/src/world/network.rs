@@ -240,6 +240,9 @@ impl World {
         self.deliver(node, Input::PeerUp { peer, address: address(to), inbound: false }, 1);
         self.deliver(node, Input::Dialled { target, peer }, 0);
         self.deliver(to, Input::PeerUp { peer: key, address: address(node), inbound: true }, 1);
+        for (here, there) in [(node, peer), (to, key)] {
+            self.deliver(here, Input::identified(there, starling_crdt::feature::VERSION), 0);
+        }
     }
 
     /// Closes a node's connection to a peer.

@@ -138,10 +138,11 @@ fn space_section(
     let has_conflicts = conflicts.is_some();
     findings.extend(conflicts.map(|text| (Health::Doubtful, text)));
     let role = space.role.map(|role| format!(" · {role}")).unwrap_or_default();
+    let level = space.level.as_ref().map(|level| format!(" · level {level}")).unwrap_or_default();
     Section {
         title: label.to_owned(),
         findings,
-        facts: format!("{}{role}", counted(space.documents, "document")),
+        facts: format!("{}{role}{level}", counted(space.documents, "document")),
         rows: members.iter().map(|member| member_row(member, &members)).collect(),
         selector: (status.spaces.len() > 1)
             .then(|| if label == space.name { label.to_owned() } else { space.id.clone() }),

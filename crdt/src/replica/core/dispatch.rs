@@ -71,6 +71,7 @@ impl Core {
             Input::Asked { peer, id, request } => return self.on_request(step, peer, id, request),
             Input::Answered { peer, id, answer } => return self.on_response(step, peer, id, answer),
             Input::PeerUp { peer, address, inbound } => self.peer_up(step, peer, address, inbound),
+            Input::Identified { peer, version } => self.identified(step, peer, version),
             Input::Dialled { target, peer } => {
                 // A first sync may be waiting for a seed.
                 self.spaces.wake_all();

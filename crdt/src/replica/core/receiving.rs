@@ -40,7 +40,8 @@ impl Core {
         // No documents are gossiped while a member that may be revoked has the gossip key.
         let withholds =
             space.and_then(|id| self.spaces.get(&id)).is_some_and(|space| space.withholds_gossip());
-        let verdict = match (space, frame) {
+        let is_refused = |id: &SpaceId| self.spaces.get(id).is_some_and(|space| space.presence.refuses(from));
+        let verdict = match (space.filter(|id| !is_refused(id)), frame) {
             (None, _) => Verdict::Ignore,
             (Some(_), ScreenedFrame::Delta(_) | ScreenedFrame::Announcement(_)) if withholds => {
                 Verdict::Ignore

@@ -39,6 +39,7 @@ impl Core {
             &mut self.peers,
         );
         self.sessions().sync_holders(changed);
+        self.raising_tick(step);
         self.retention_tick(step);
         self.sessions().reset_idle_backoff(now);
         step.attempt(|step| self.sessions().start_due(step));
@@ -169,6 +170,7 @@ impl Core {
             .chain(self.waits.wakeup(self.now, &self.spaces, self.anti_entropy.peers()))
             .chain(self.spaces.awake().filter_map(|space| space.views.next_wakeup()))
             .chain(self.spaces.awake().any(|space| space.routes.has_unanswered()).then_some(self.now))
+            .chain(self.peers.raising.wakeup())
             .chain(self.comparisons.wakeup())
             .chain(self.entries.wakeup())
             .chain(self.compaction.wakeup(self.now, self.arrival, &self.anti_entropy))

@@ -6,6 +6,7 @@ use super::load::LoadResult;
 use super::request::LocalRequest;
 use crate::address::Address;
 use crate::budget::Offence;
+use crate::charter::Label;
 use crate::connect::{AddressSource, DialTarget};
 use crate::document::{Edit, Poison};
 use crate::exchange::MessageError;
@@ -82,6 +83,13 @@ pub enum Input {
         /// True if the peer opened the connection.
         inbound: bool,
     },
+    /// A connected peer has given its version. Nothing is synced with it before.
+    Identified {
+        /// The peer.
+        peer: AuthorKey,
+        /// The version, such as `0.9.0`.
+        version: Label,
+    },
     /// The last connection to a peer closed.
     PeerDown {
         /// The peer.
@@ -153,6 +161,11 @@ impl Input {
         (space, frame): (Option<SpaceId>, ScreenedFrame),
     ) -> Self {
         Self::Gossip { from, token, space, frame }
+    }
+
+    /// The input for a version as a peer has given it.
+    pub fn identified(peer: AuthorKey, version: &str) -> Self {
+        Self::Identified { peer, version: Label::new(version).unwrap_or_else(|_| Label::unknown()) }
     }
 
     /// Screens a peer's request.

@@ -16,6 +16,7 @@ use crate::charter::{IssueError, JoinRefused, Label, Ticket, VoidReason};
 use crate::connect::DialTarget;
 use crate::document::EditError;
 use crate::entry::{Entry, Saved};
+use crate::feature::Release;
 use crate::gossip::router::Routing;
 use crate::id::{AuthorKey, ChangeHash, DocumentName, Position, SpaceId, Topic};
 use crate::presence::StateChange;
@@ -138,8 +139,9 @@ pub enum Output {
     Unblock(AuthorKey),
     /// These are now the other members of this node's spaces. Forward all gossip to them, and relay for them.
     Members(Vec<AuthorKey>),
-    /// The other members of each space, by its topic.
-    TopicMembers(Vec<(Topic, Vec<AuthorKey>)>),
+    /// The topic, the minimum release and the other members of each space. Send its gossip only to members that are
+    /// known to run that release or a later one.
+    TopicMembers(Vec<(Topic, Release, Vec<AuthorKey>)>),
     /// A key has become a member of one space, or is one no longer. Only a replica that was asked to emits it.
     Member {
         /// The space's topic.
@@ -313,6 +315,24 @@ pub enum Note {
         peer: AuthorKey,
         /// The reason that the peer gave.
         reason: String,
+    },
+    /// A peer is refused in a space, because its release is too old.
+    PeerRefused {
+        /// The space.
+        space: SpaceId,
+        /// The peer.
+        peer: AuthorKey,
+        /// The version that it runs.
+        version: Label,
+        /// The space's minimum release.
+        needed: Release,
+    },
+    /// A space's minimum release has risen.
+    LevelRaised {
+        /// The space.
+        space: SpaceId,
+        /// The new minimum.
+        release: Release,
     },
     /// A statement has no effect.
     VoidStatement {

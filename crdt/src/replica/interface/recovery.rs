@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::freshness::CopyState;
-use crate::charter::Struck;
+use crate::charter::{Label, Struck};
 use crate::id::{AuthorKey, DocumentName, StatementId};
 use crate::time::WallTime;
 
@@ -49,6 +49,10 @@ pub struct Recovery {
     pub revoked: Vec<(AuthorKey, WallTime)>,
     /// The members that this node does not sync with, because another space shows them revoked from all spaces.
     pub refused: BTreeSet<AuthorKey>,
+    /// The connected peers that are refused because their release is below the space's minimum, with their versions.
+    pub too_old: std::collections::BTreeMap<AuthorKey, Label>,
+    /// The members on the previous release that keep the minimum from rising, in every space of this node.
+    pub holding_back: BTreeSet<AuthorKey>,
     /// The removed keys that joined by an invite that is closed.
     pub closed_joins: BTreeSet<AuthorKey>,
     /// The keys that a rotation has replaced.
@@ -57,7 +61,7 @@ pub struct Recovery {
     pub offline_admins: BTreeSet<AuthorKey>,
     /// The number of overdue edits on each member that has any, by its last report.
     pub overdue: std::collections::BTreeMap<AuthorKey, u64>,
-    /// The members that are written off, and no longer hold back newer features.
+    /// The members that are written off by force.
     pub forced_write_offs: BTreeSet<AuthorKey>,
     /// The members that have deleted their copy with `space leave`.
     pub left_space: BTreeSet<AuthorKey>,

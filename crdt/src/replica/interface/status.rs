@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::address::Address;
 use crate::budget::Standing;
 use crate::charter::Member;
+use crate::feature::Release;
 use crate::id::{AuthorKey, DocumentName, Position, SpaceId};
 use crate::presence::{BEACON_PERIOD_MIN, BEACON_SPACING_MIN, Reason, State, own_beacon_period};
 use crate::time::WallTime;
@@ -68,6 +69,8 @@ pub struct SpaceReport {
     pub bytes_max: Option<u64>,
     /// Items fingerprint: equal on nodes that hold the same changes.
     pub fingerprint: u64,
+    /// The oldest release that may take part.
+    pub release_min: Release,
     /// Documents with more objects than advised, and their object counts. Covers only documents that the replica has
     /// built.
     pub large: BTreeMap<DocumentName, usize>,

@@ -238,14 +238,20 @@ impl Membership<'_> {
 
     pub(crate) fn on_peer_down(&mut self, step: &mut Step<'_>, peer: AuthorKey) {
         for space in self.spaces.keys().copied().collect::<Vec<_>>() {
-            let Some(space_state) = self.spaces.get_mut(&space) else { continue };
-            space_state.views.on_peer_down(peer);
-            space_state.leaves.on_peer_down(peer);
-            // Closing an unused connection changes no state. Often it only lost the race between TCP and QUIC.
-            if space_state.presence.is_connected(peer) {
-                let change = space_state.presence.on_peer_down(step.now.monotonic, self.rng, peer);
-                self.member_changes(step, space, change);
-            }
+            self.spaces.entry(space).and_modify(|held| held.presence.forget_refusal(peer));
+            self.presence_down(step, space, peer);
+        }
+    }
+
+    /// Ends a peer's connection for one space.
+    pub(crate) fn presence_down(&mut self, step: &mut Step<'_>, space: SpaceId, peer: AuthorKey) {
+        let Some(space_state) = self.spaces.get_mut(&space) else { return };
+        space_state.views.on_peer_down(peer);
+        space_state.leaves.on_peer_down(peer);
+        // Closing an unused connection changes no state. Often it only lost the race between TCP and QUIC.
+        if space_state.presence.is_connected(peer) {
+            let change = space_state.presence.on_peer_down(step.now.monotonic, self.rng, peer);
+            self.member_changes(step, space, change);
         }
     }
 

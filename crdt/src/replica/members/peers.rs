@@ -15,6 +15,7 @@ use std::time::Duration;
 use rand_chacha::ChaCha8Rng;
 
 use self::persist::WriteSchedule;
+use super::raising::Raising;
 use crate::address::Address;
 use crate::budget::{Budget, Offence, OffenceAction, OverBudget, Usage};
 use crate::connect::{AddressSource, BlockError, ConnectAction, ConnectPolicy, DialTarget, Direction};
@@ -56,6 +57,7 @@ pub(crate) struct Peers {
     /// The shell handles [`Output::Member`].
     reports_single_members: bool,
     writes: WriteSchedule,
+    pub(crate) raising: Raising,
 }
 
 impl Peers {
@@ -69,6 +71,7 @@ impl Peers {
             changed: BTreeSet::new(),
             reports_single_members: false,
             writes: WriteSchedule::new(now),
+            raising: Raising::default(),
         }
     }
 
@@ -249,8 +252,8 @@ impl Peers {
     fn list_members(&self, step: &mut Step<'_>, spaces: &Spaces) {
         step.outputs.push(Output::Members(self.connect.wanted().chain(self.connect.gone()).collect()));
         let members = |space: &Space| space.presence.all_members().map(|(member, _)| member).collect();
-        step.outputs
-            .push(Output::TopicMembers(spaces.values().map(|space| (space.topic, members(space))).collect()));
+        let topics = spaces.values().map(|space| (space.topic, space.charter.release_min(), members(space)));
+        step.outputs.push(Output::TopicMembers(topics.collect()));
     }
 
     /// Updates one member in the connection policy. A member that is away in every shared space may be behind a

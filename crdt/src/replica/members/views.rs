@@ -166,7 +166,7 @@ fn has_room(notices: &Outbox, peer: AuthorKey) -> bool {
 /// Sends a neighbour this node's first heartbeat, and asks it for those that this node lacks.
 fn introduce(now: Moment, space: &mut Space, peer: AuthorKey, notices: &mut Outbox, rng: &mut ChaCha8Rng) {
     if space.presence.member(peer).is_none() || !has_room(notices, peer) {
-        return space.views.introductions().on_answered(peer);
+        return space.views.introductions().give_up(peer);
     }
     if let Some(own) = space.presence.introduction(now)
         && space.views.introductions().introduce_to(peer)

@@ -363,9 +363,19 @@ impl Space {
         self.totals.bytes.saturating_sub(self.review.findings.late_bytes()).max(self.retention.quota_bytes())
     }
 
-    /// Returns true if this node exchanges no documents with a member, because it may be revoked.
+    /// Returns true for a member that this node does not refuse.
+    pub(crate) fn is_shared_with(&self, peer: AuthorKey) -> bool {
+        self.charter.is_member(peer) && !self.refuses(peer)
+    }
+
+    /// Returns true if the peer is revoked from all spaces, or runs too old a release.
+    fn refuses(&self, peer: AuthorKey) -> bool {
+        self.all_spaces.refused().contains(&peer) || self.presence.refuses(peer)
+    }
+
+    /// Returns true if this node exchanges no documents with a member, because it is refused or may be revoked.
     pub(crate) fn withholds_from(&self, peer: AuthorKey) -> bool {
-        self.freshness.withholds_from(peer) || self.all_spaces.refused().contains(&peer)
+        self.freshness.withholds_from(peer) || self.refuses(peer)
     }
 
     /// Returns true if this node gossips no documents, because a member that may be revoked has the gossip key.

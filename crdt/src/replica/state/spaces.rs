@@ -138,8 +138,7 @@ impl Spaces {
 
     /// Returns the space if `peer` is a member of it that this node does not refuse.
     pub(crate) fn shared_with(&self, peer: AuthorKey, id: SpaceId) -> Option<&Space> {
-        self.get(&id)
-            .filter(|space| space.charter.is_member(peer) && !space.all_spaces.refused().contains(&peer))
+        self.get(&id).filter(|space| space.is_shared_with(peer))
     }
 
     pub(crate) fn by_index(&self, index: SpaceIndex) -> Option<&Space> {

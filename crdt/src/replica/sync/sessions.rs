@@ -41,6 +41,7 @@ use self::stall::Fingerprints;
 use super::lag::ArrivalTimes;
 use crate::address::Address;
 use crate::backoff::Backoff;
+use crate::charter::Label;
 use crate::exchange::{OfferedItem, Reconciliation};
 use crate::history::ItemKey;
 use crate::id::{AuthorKey, DocumentName, SpaceId, StatementId};
@@ -239,6 +240,10 @@ impl AntiEntropy {
         self.peers.insert(key, Peer::new(address, inbound, now));
     }
 
+    pub(crate) fn set_version(&mut self, key: AuthorKey, version: Label) {
+        self.peers.entry(key).and_modify(|peer| peer.version = Some(version));
+    }
+
     /// Removes a peer. Returns its requests in flight.
     pub(crate) fn disconnect(&mut self, key: AuthorKey) -> Vec<InFlight> {
         self.fetching.retain(|_, by| *by != key);
@@ -251,9 +256,11 @@ impl AntiEntropy {
         self.peers.values_mut().for_each(|peer| peer.forget_space(id));
     }
 
-    /// Records a message from a peer. Returns true if it is the first on this connection.
+    /// Records a message from a peer. Returns true if it is the first since the peer gave its version.
     pub(crate) fn note_message(&mut self, key: AuthorKey) -> bool {
-        self.peers.get_mut(&key).is_some_and(|peer| !std::mem::replace(&mut peer.has_sent, true))
+        self.peers
+            .get_mut(&key)
+            .is_some_and(|peer| peer.version.is_some() && !std::mem::replace(&mut peer.has_sent, true))
     }
 
     /// Removes a request in flight.
@@ -361,7 +368,7 @@ impl AntiEntropy {
         let strangers = self.peers.values().filter(|peer| peer.running && !peer.member).count();
         let joining = strangers > 0 && is_joining(spaces);
         let free = running < EXCHANGES_MAX;
-        move |peer| free && !peer.running && (peer.member || joining || strangers == 0)
+        move |peer| free && !peer.running && (peer.member || joining || strangers == 0) && peer.is_supported()
     }
 
     /// Returns the earliest time at which a session may start.
@@ -545,8 +552,12 @@ impl<'a> Sessions<'a> {
     fn should_yield(&self, now: Moment, key: AuthorKey) -> bool {
         let slice_expired =
             self.state.peers.get(&key).is_some_and(|peer| now.since(peer.session_started_at) >= TIME_SLICE);
-        let waits =
-            |peer: &Peer| !peer.running && peer.due < now && (peer.member || is_joining(self.context.spaces));
+        let waits = |peer: &Peer| {
+            !peer.running
+                && peer.due < now
+                && peer.is_supported()
+                && (peer.member || is_joining(self.context.spaces))
+        };
         slice_expired
             && self.state.peers.values().filter(|peer| peer.running).count() >= EXCHANGES_MAX
             && self.state.peers.values().any(waits)

@@ -78,6 +78,7 @@ impl Mesh {
         self.rogues.insert(peer, answers);
         let address = Address::new("mem").unwrap();
         self.give(to, Input::PeerUp { peer, address, inbound: true });
+        self.give(to, Input::identified(peer, starling_crdt::feature::VERSION));
     }
 
     /// Orphans a node holds.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use starling_crdt::charter::{Label, VerifiedStatement};
-use starling_crdt::feature::VERSION;
+use starling_crdt::feature::{Release, VERSION};
 use starling_crdt::id::{AuthorKey, SpaceId, StatementId, StoreId, Topic};
 use starling_crdt::identity::Identity;
 use starling_crdt::internal::CopyState;
@@ -37,6 +37,9 @@ pub struct Node {
     /// True if its last report said that a join is unfinished.
     pub is_joining: bool,
     pub key: AuthorKey,
+    pub(super) version: String,
+    /// The minimum release of each topic's space.
+    pub(super) minimums: BTreeMap<Topic, Release>,
     pub(super) store: Failing,
     pub(super) seed: u8,
     pub(super) starts: u8,
@@ -125,11 +128,23 @@ impl Node {
             copy: None,
             is_joining: false,
             key,
+            version: version.to_owned(),
+            minimums: BTreeMap::new(),
             store,
             seed,
             starts,
             inbox: Vec::new(),
         }
+    }
+
+    /// The input that tells a peer this node's version.
+    pub(super) fn identified(&self) -> Input {
+        Input::identified(self.key, &self.version)
+    }
+
+    /// Returns true if the other node's release is recent enough for this one's gossip.
+    pub(super) fn gossips_to(&self, other: &Self, topic: Topic) -> bool {
+        Release::of(&other.version) >= self.minimums.get(&topic).copied().unwrap_or(Release::PREVIOUS)
     }
 
     /// Overwrites a row with bytes that do not decode.

@@ -246,11 +246,7 @@ impl<'client> Watch<'client> {
             let began = response.headers().get(POSITION_HEADER).and_then(|value| value.to_str().ok());
             self.position = began.map(|text| Position(text.to_owned()));
         }
-        Ok(Open {
-            body: response.into_body(),
-            parser: EventParser::default(),
-            opened_at: Instant::now(),
-        })
+        Ok(Open { body: response.into_body(), parser: EventParser::default(), opened_at: Instant::now() })
     }
 
     fn not_understood(&self, what: &str) -> ClientError {

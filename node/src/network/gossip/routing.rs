@@ -1,6 +1,6 @@
 //! Gossip routing: chooses the recipients of each message, and the topics that this node lists in the directory.
 //!
-//! A message goes only to the directly connected members of its space.
+//! A message goes only to the directly connected members of its space whose release is known to be recent enough.
 //!
 //! Any neighbour can see a listing. A node with several spaces therefore lists only a large space that all members of
 //! its other spaces share, and those in which it reaches no member. A leaf lists nothing.
@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use starling_crdt::feature::Release;
 use starling_crdt::id::{AuthorKey, Topic};
 
 use crate::network::limits::TOPICS_MAX;
@@ -19,13 +20,16 @@ const LARGE_MEMBERS_MIN: usize = 8;
 /// Most spaces of a node that looks for the members of any of them in the directory.
 const LISTED_SPACES_MAX: usize = 8;
 
-/// The other members of each space.
-pub(crate) type TopicMembers = Vec<(Topic, Vec<AuthorKey>)>;
+/// The minimum release and the other members of each space.
+pub(crate) type TopicMembers = Vec<(Topic, Release, Vec<AuthorKey>)>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Topics {
     held: BTreeSet<Topic>,
     members: BTreeMap<Topic, BTreeSet<AuthorKey>>,
+    minimums: BTreeMap<Topic, Release>,
+    /// The release of each connected peer that has given it.
+    releases: BTreeMap<AuthorKey, Release>,
     /// The peers with a direct connection.
     neighbours: BTreeSet<AuthorKey>,
     /// The topics that this node registers in the directory.
@@ -59,7 +63,11 @@ impl Topics {
     pub(crate) fn set_members(&mut self, new: TopicMembers) {
         // A space that was just left still sends its last heartbeat.
         self.members.retain(|topic, _| self.held.contains(topic));
-        self.members.extend(new.into_iter().map(|(topic, keys)| (topic, BTreeSet::from_iter(keys))));
+        self.minimums.retain(|topic, _| self.held.contains(topic));
+        for (topic, minimum, keys) in new {
+            self.minimums.insert(topic, minimum);
+            self.members.insert(topic, BTreeSet::from_iter(keys));
+        }
         self.is_stale = true;
     }
 
@@ -74,6 +82,18 @@ impl Topics {
 
     pub(crate) fn disconnected(&mut self, peer: &AuthorKey) {
         self.is_stale |= self.neighbours.remove(peer);
+    }
+
+    pub(crate) fn set_release(&mut self, peer: AuthorKey, release: Release) {
+        self.releases.insert(peer, release);
+    }
+
+    pub(crate) fn forget_release(&mut self, peer: &AuthorKey) {
+        self.releases.remove(peer);
+    }
+
+    pub(crate) fn knows_release(&self, peer: &AuthorKey) -> bool {
+        self.releases.contains_key(peer)
     }
 
     /// Chooses the listed topics again if anything has changed, and returns the previous and the new choice.
@@ -107,12 +127,14 @@ impl Topics {
         Some((std::mem::replace(&mut self.listed, listed), &self.listed))
     }
 
-    /// The neighbours that are members of the topic's space. Nobody else is sent its messages.
+    /// The neighbours that are members of the topic's space, and not too old for it. Nobody else is sent its messages.
     pub(crate) fn recipients(&self, topic: &Topic) -> impl Iterator<Item = AuthorKey> {
+        let minimum = self.minimums.get(topic).unwrap_or(&Release::PREVIOUS);
         self.members
             .get(topic)
             .into_iter()
             .flat_map(|members| members.intersection(&self.neighbours))
+            .filter(move |peer| self.releases.get(peer) >= Some(minimum))
             .copied()
     }
 }
@@ -131,11 +153,15 @@ mod tests {
     fn hub(shops: u8) -> Topics {
         let mut topics = Topics::default();
         let shops = (1..=shops).map(shop);
-        let mut members = Vec::from_iter(shops.clone().map(|(topic, key)| (topic, vec![key])));
-        members.push((PRICES, shops.clone().map(|(_, key)| key).collect()));
-        members.iter().for_each(|(topic, _)| topics.hold(*topic));
+        let mut members =
+            Vec::from_iter(shops.clone().map(|(topic, key)| (topic, Release::PREVIOUS, vec![key])));
+        members.push((PRICES, Release::CURRENT, shops.clone().map(|(_, key)| key).collect()));
+        members.iter().for_each(|(topic, ..)| topics.hold(*topic));
         topics.set_members(members);
-        shops.for_each(|(_, key)| topics.connected(key));
+        for (_, key) in shops {
+            topics.connected(key);
+            topics.set_release(key, Release::CURRENT);
+        }
         topics.choose();
         topics
     }
@@ -179,6 +205,19 @@ mod tests {
         topics.disconnected(&shop(1).1);
         assert!(topics.recipients(&PRICES).eq([shop(2).1]));
         assert_eq!(topics.recipients(&unknown).count(), 0);
+    }
+
+    #[test]
+    fn an_older_member_is_a_recipient_only_in_the_spaces_that_allow_its_release() {
+        let mut topics = hub(1);
+        let (site, key) = shop(1);
+        let counts = |topics: &Topics| [site, PRICES].map(|topic| topics.recipients(&topic).count());
+        topics.set_release(key, Release::PREVIOUS);
+        assert_eq!(counts(&topics), [1, 0]);
+        topics.set_release(key, Release::of("0.7.0"));
+        assert_eq!(counts(&topics), [0, 0]);
+        topics.forget_release(&key);
+        assert_eq!(counts(&topics), [0, 0]);
     }
 
     #[test]

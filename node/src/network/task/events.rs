@@ -9,8 +9,9 @@ use std::collections::BTreeMap;
 use libp2p::connection_limits::Exceeded;
 use libp2p::core::ConnectedPoint;
 
-use libp2p::swarm::{ConnectionId, ListenError, SwarmEvent};
+use libp2p::swarm::{ConnectionId, ListenError, StreamUpgradeError, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, identify, mdns, ping, relay};
+use starling_crdt::feature::Release;
 use starling_crdt::id::AuthorKey;
 use tokio::time::Instant;
 
@@ -220,6 +221,7 @@ impl SwarmTask {
         }
         if connections.is_empty() {
             self.connections_by_peer.remove(&peer);
+            self.topics.forget_release(&peer);
             self.relays.on_disconnected(peer_id);
             self.pending_gossip.forget(&peer);
             self.transfers.forget(&peer);
@@ -249,8 +251,14 @@ impl SwarmTask {
             ProtocolsEvent::Identify(identify::Event::Received { connection_id, peer_id, info }) => {
                 self.identified(&peer_id, connection_id, info);
             }
-            ProtocolsEvent::Identify(identify::Event::Error { peer_id, error, .. }) => {
+            ProtocolsEvent::Identify(identify::Event::Error { peer_id, connection_id, error }) => {
                 tracing::debug!(event = "identify_failed", peer = %peer_id, error = root_cause(&error), "cannot identify a peer");
+                // Nothing is synced without the peer's version, and a new connection asks for it again.
+                let is_known =
+                    peer_id::author_key(&peer_id).is_some_and(|peer| self.topics.knows_release(&peer));
+                if !is_known && !matches!(error, StreamUpgradeError::NegotiationFailed) {
+                    self.swarm.close_connection(connection_id);
+                }
             }
             ProtocolsEvent::Nat(event) => self.handle_nat_event(event),
             ProtocolsEvent::Ping(event) => self.on_ping(event),
@@ -291,8 +299,14 @@ impl SwarmTask {
             let _ = self.swarm.disconnect_peer_id(*peer_id);
             return;
         }
+        let agent = sanitise(self.instances.identified(connection, &info.agent_version));
         if self.connections_by_peer.contains_key(&peer) {
             self.requests.set_decompresses(peer, info.protocols.contains(&DEFLATE_PROTOCOL));
+            if introduction == IdentifyKind::First {
+                let version = agent.strip_prefix("starling/").unwrap_or(&agent).to_owned();
+                self.topics.set_release(peer, Release::of(&version));
+                self.outbox.send_essential(Event::Identified { peer, version });
+            }
         }
         if info.protocols.contains(&METERED_PROTOCOL) {
             self.liveness.set_timeouts(connection, Patience::TOWARDS_METERED);
@@ -310,12 +324,9 @@ impl SwarmTask {
                 self.agenda.bring_forward(Instant::now());
             }
         }
-        let how = Discovery::Identify {
-            agent: sanitise(self.instances.identified(connection, &info.agent_version)),
-        };
         // A restarted process ignores its predecessor's QUIC connections, which would swallow messages until they time out.
         self.instances.predecessors(connection).for_each(|older| self.liveness.mark_suspect(older));
-        self.discovered(peer, info.listen_addrs, how);
+        self.discovered(peer, info.listen_addrs, Discovery::Identify);
     }
 
     fn found_by_mdns(&mut self, found: Vec<(PeerId, Multiaddr)>) {
@@ -339,7 +350,7 @@ impl SwarmTask {
             .filter(of_peer)
             .map(|address| address.address)
             .collect::<Vec<_>>();
-        if addresses.is_empty() && !matches!(how, Discovery::Identify { .. }) {
+        if addresses.is_empty() && !matches!(how, Discovery::Identify) {
             return;
         }
         self.outbox.send_best_effort(Event::Discovered { peer, addresses, how });

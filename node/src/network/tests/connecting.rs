@@ -188,13 +188,10 @@ fn a_peer_announces_its_addresses() {
     let mut a = Node::new(80, TCP);
     let mut b = Node::with(&settings, 1_000).expect("starts");
     connect(&mut a, &mut b);
-    let (addresses, agent) = a.wait("addresses", |event| match event {
-        Event::Discovered { addresses, how: Discovery::Identify { agent }, .. } => {
-            Some((addresses.clone(), agent.clone()))
-        }
+    let addresses = a.wait("addresses", |event| match event {
+        Event::Discovered { addresses, how: Discovery::Identify, .. } => Some(addresses.clone()),
         _ => None,
     });
-    assert_eq!(agent, settings.agent);
     assert!(!addresses.contains(&b.address), "advertised addresses replace those listened on");
     for expected in ["/dns/starling.example/tcp/4711", "/dns/starling.example/udp/4711/quic-v1"] {
         assert!(addresses.iter().any(|address| address == expected), "{expected} in {addresses:?}");

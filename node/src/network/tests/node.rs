@@ -123,6 +123,11 @@ impl Node {
         self.wait("connection", |event| {
             matches!(event, Event::PeerUp { peer, .. } if *peer == other).then_some(())
         });
+        let version = self.wait("version", |event| match event {
+            Event::Identified { peer, version } if *peer == other => Some(version.clone()),
+            _ => None,
+        });
+        assert_eq!(version, starling_crdt::feature::VERSION);
     }
 
     pub(super) fn wait_down(&mut self, other: AuthorKey) {

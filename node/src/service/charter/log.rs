@@ -126,6 +126,7 @@ fn entry(charter: &Charter, roster: &Roster, statement: &VerifiedStatement) -> O
         StatementBody::AcceptBaseline(_) => {
             ("accept", None, "accepted the last prune, so that it outlasts its keeper".to_owned())
         }
+        StatementBody::ReleaseMin(release) => ("level", None, format!("raised the level to {release}")),
         // Frontier parts have no effect of their own.
         _ => return None,
     };

@@ -30,6 +30,7 @@ pub fn space_summary(reader: &Reader, id: SpaceId, own: Option<AuthorKey>) -> Re
         bytes,
         bytes_max: None,
         members: charter.nodes().count() as u64,
+        level: Some(charter.release_min().to_string()),
         fingerprint: None,
         join_refused: None,
         created: report::time(genesis.time()),

@@ -53,6 +53,7 @@ pub(crate) fn space(members: Vec<MemberReport>) -> SpaceSnapshot {
         bytes: 700,
         bytes_max: None,
         fingerprint: 0,
+        release_min: starling_crdt::feature::Release::CURRENT,
         large: BTreeMap::new(),
     };
     SpaceSnapshot {

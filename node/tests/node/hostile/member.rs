@@ -65,7 +65,7 @@ impl Hostile {
         peer.send(Command::Dial { peer: None, addresses: vec![address.to_owned()] });
         peer.node = peer
             .wait(|event| match event {
-                Event::PeerUp { peer, .. } => Some(peer),
+                Event::Identified { peer, .. } => Some(peer),
                 _ => None,
             })
             .await;
@@ -87,7 +87,11 @@ impl Hostile {
 
     /// Gossips to the node.
     pub fn gossip(&self, topic: Topic, payload: Vec<u8>) {
-        self.handle.set_topic_members(vec![(topic, vec![self.node])]);
+        self.handle.set_topic_members(vec![(
+            topic,
+            starling_crdt::feature::Release::PREVIOUS,
+            vec![self.node],
+        )]);
         self.send(Command::Publish { topic, payload });
     }
 

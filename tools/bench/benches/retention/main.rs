@@ -183,11 +183,10 @@ fn step(
 /// Connects two nodes until they are quiet.
 fn sync(hub: &mut Node<impl Store>, leaf: &mut Node<impl Store>, clock: &Clock) -> Outcome<()> {
     let up = |peer| {
-        Ok::<_, Box<dyn std::error::Error>>(vec![Input::PeerUp {
-            peer,
-            address: Address::new("bench")?,
-            inbound: true,
-        }])
+        Ok::<_, Box<dyn std::error::Error>>(vec![
+            Input::PeerUp { peer, address: Address::new("bench")?, inbound: true },
+            Input::identified(peer, starling_crdt::feature::VERSION),
+        ])
     };
     let mut to_hub = up(leaf.key)?;
     let mut to_leaf = up(hub.key)?;

@@ -51,9 +51,13 @@ impl Core {
             Ok(ScreenedRequest::Heartbeats(_, relayed)) => Usage::Confirm(relayed.len() as u64),
             _ => self.request_usage(peer),
         };
-        let response = match self.peers.charge_request(step, peer, usage) {
-            Err(over) => busy(over),
-            Ok(()) => match request {
+        let refusal = match self.peers.charge_request(step, peer, usage) {
+            Err(over) => Some(busy(over)),
+            Ok(()) => request.as_ref().ok().and_then(|request| self.refuse_request(step, peer, request)),
+        };
+        let response = match refusal {
+            Some(refusal) => refusal,
+            None => match request {
                 Err(error) => self.unreadable(step, peer, error),
                 Ok(ScreenedRequest::Plain(Request::Fetch { space, wants, bytes_max }))
                     if self.spaces.shared_with(peer, space).is_some() =>

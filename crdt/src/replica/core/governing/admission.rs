@@ -35,6 +35,7 @@ impl Core {
         let id = genesis.space_id();
         self.add_space(step, genesis, key, None)?;
         self.spaces.require_mut(id)?.freshness.on_created();
+        self.raise_in_new_space(step, id)?;
         Ok(Reply::Space(id))
     }
 
@@ -59,6 +60,7 @@ impl Core {
         self.screener.learn_space(id, space.key.current().clone());
         step.outputs.push(Output::Subscribe(space.topic));
         self.spaces.insert(space);
+        self.refuse_older_members(step, id);
         self.peers.members_changed();
         let connected =
             self.anti_entropy.peers().iter().filter(|(_, peer)| peer.has_sent).map(|(key, _)| *key);
@@ -126,7 +128,7 @@ impl Core {
     }
 
     /// Signs, stores and gossips a statement by this node.
-    fn issue(
+    pub(super) fn issue(
         &mut self,
         step: &mut Step<'_>,
         space_id: SpaceId,

@@ -107,7 +107,8 @@ impl Core {
                     if charter.is_some_and(|charter| {
                         !charter.syncs_with(from)
                             && (!charter.may_bring(from, &statement) || charter.is_excess_removal(&statement))
-                    }) {
+                    }) || self.is_raise_by_removed_key(from, &statement)
+                    {
                         continue;
                     }
                     step.source_peers.insert(from);
@@ -168,6 +169,7 @@ impl Core {
         let titles = space.charter.titles_of(own);
         let fingerprint = space.charter.fingerprint();
         let evaluations = space.charter.evaluations();
+        let release_min = space.charter.release_min();
         let inserted = Arc::make_mut(&mut space.charter).insert(statement).map_err(|error| match error {
             InsertError::Full(_) => StatementFault::Full,
             InsertError::ForeignSpace(_) => StatementFault::Full,
@@ -261,6 +263,11 @@ impl Core {
         for (_, reason) in void {
             step.count(Counted::Refused(reason.code()), 1);
             step.note(Note::VoidStatement { space: space_id, reason: *reason });
+        }
+        if space.charter.release_min() > release_min {
+            self.on_raised(step, space_id);
+        } else if removes || !admitted.is_empty() {
+            self.refuse_older_members(step, space_id);
         }
         if removes || revision > 0 {
             self.sessions().resync_charter(space_id, |peer| removes || admitted.contains(peer));

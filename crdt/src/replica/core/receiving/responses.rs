@@ -331,7 +331,8 @@ impl Core {
 
     fn receive_greetings(&mut self, step: &mut Step<'_>, key: AuthorKey, greetings: &[Greeting]) {
         let greetings = &tagged(greetings);
-        let theirs = self.sessions().recognise(key, greetings);
+        let mut theirs = self.sessions().recognise(key, greetings);
+        theirs.retain(|space, _| self.spaces.get(space).is_some_and(|space| !space.presence.refuses(key)));
         for (space, greeting) in &theirs {
             self.record_greeting(step, *space, key);
             self.membership().on_mark(*space, key, greeting, greetings);
@@ -340,6 +341,7 @@ impl Core {
                 self.entries.on_greeting(step.now.monotonic, *space, key);
                 if greeting.statements == space_state.charter.fingerprint() {
                     space_state.note_fingerprint(step.now.monotonic, key, greeting.items);
+                    self.peers.raising.on_equal_statements(step.now.monotonic, space_state, key);
                 }
             }
         }

@@ -24,8 +24,9 @@ pub(crate) struct Introductions {
 
 struct Asked {
     members: BTreeSet<ShortKey>,
-    /// `None` once the neighbour has answered.
+    /// `None` once the answer is no longer awaited.
     until: Option<Moment>,
+    is_answered: bool,
 }
 
 impl Introductions {
@@ -38,14 +39,28 @@ impl Introductions {
         let unknown = presence.unknown_versions();
         let is_any_unknown = !unknown.is_empty();
         if self.asked.get(&peer).is_none_or(|asked| !unknown.is_subset(&asked.members)) {
-            self.asked
-                .insert(peer, Asked { members: unknown, until: is_any_unknown.then(|| now + ANSWER_TIME) });
+            let until = is_any_unknown.then(|| now + ANSWER_TIME);
+            self.asked.insert(peer, Asked { members: unknown, until, is_answered: false });
             self.due.insert(peer);
         }
         is_any_unknown && self.asked.get(&peer).is_some_and(|asked| asked.until > Some(now))
     }
 
+    /// Returns true if the neighbour has sent all that it knows of the members whose version is unknown. If its answer
+    /// is overdue, it is asked again.
+    pub(crate) fn is_complete(&mut self, now: Moment, presence: &Presence, peer: AuthorKey) -> bool {
+        if self.asked.get(&peer).is_some_and(|asked| !asked.is_answered && asked.until <= Some(now)) {
+            self.asked.remove(&peer);
+        }
+        !self.ask(now, presence, peer)
+    }
+
     pub(super) fn on_answered(&mut self, peer: AuthorKey) {
+        self.give_up(peer);
+        self.asked.entry(peer).and_modify(|asked| asked.is_answered = true);
+    }
+
+    pub(super) fn give_up(&mut self, peer: AuthorKey) {
         self.asked.entry(peer).and_modify(|asked| asked.until = None);
     }
 

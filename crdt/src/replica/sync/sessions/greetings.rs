@@ -32,7 +32,7 @@ impl Sessions<'_> {
         let Some(peer) = self.state.peers.get_mut(&key) else { return };
         let mut must_greet = false;
         peer.lacking = peer.pushed.iter().filter(|space| !theirs.contains_key(space)).copied().collect();
-        for space in self.context.spaces.values() {
+        for space in self.context.spaces.values().filter(|space| !space.presence.refuses(key)) {
             // A removed node cannot sync, so the proof of its removal is pushed instead: to the peer if the peer was
             // removed, or to a member if this node was.
             let removed = if space.charter.is_member(key) { own } else { key };

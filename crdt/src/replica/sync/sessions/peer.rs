@@ -11,6 +11,8 @@ use super::pulls::PullState;
 use super::stall::Stall;
 use super::{FETCHES_MAX, Goal, Goals, InFlight, Task};
 use crate::address::Address;
+use crate::charter::Label;
+use crate::feature::Release;
 use crate::history::ItemKey;
 use crate::id::SpaceId;
 use crate::limits::{EXCHANGES_MAX, FETCH_WANTS_MAX, REFUSED_ITEMS_MAX};
@@ -43,6 +45,8 @@ pub(crate) struct Peer {
     pub(crate) inbound: bool,
     pub(crate) since: Moment,
     pub(crate) round_trip: Option<Duration>,
+    /// The version that the peer runs. Until it is known, nothing is synced.
+    pub(crate) version: Option<Label>,
     /// True once a message has arrived on this connection.
     pub(crate) has_sent: bool,
     /// True if the peer is a member of at least one space.
@@ -100,6 +104,7 @@ impl Peer {
             inbound,
             since: now,
             round_trip: None,
+            version: None,
             has_sent: false,
             member: false,
             discovery: Discovery::default(),
@@ -129,6 +134,15 @@ impl Peer {
             is_first_session: true,
             covered: BTreeMap::new(),
         }
+    }
+
+    pub(crate) fn release(&self) -> Option<Release> {
+        self.version.as_ref().map(|version| Release::of(version.as_str()))
+    }
+
+    /// Returns true if the peer is known to run a release that this one replicates with.
+    pub(super) fn is_supported(&self) -> bool {
+        self.release() >= Some(Release::PREVIOUS)
     }
 
     /// Returns the number of session requests in flight, and true if all of them are fetches.

@@ -173,6 +173,7 @@ impl Life<'_> {
             0 => Input::PeerDown { peer },
             inbound => Input::PeerUp { peer, address, inbound: inbound == 1 },
         });
+        self.inputs.push(Input::identified(peer, starling_crdt::feature::VERSION));
     }
 
     fn key(&mut self) -> ItemKey {

@@ -58,11 +58,16 @@ pub fn agrees<S: Store>(replica: &mut Replica<S>, mut at: u64) {
     filled.commit(&BEGINNING.twin_rows).expect("memory");
     let mut twin = open(store.clone(), 3, 200, at);
     let address = || Address::new("mem").expect("an address");
-    let up = |peer, inbound| Input::from(Input::PeerUp { peer, address: address(), inbound });
+    let up = |peer, inbound| {
+        vec![
+            Input::PeerUp { peer, address: address(), inbound },
+            Input::identified(peer, starling_crdt::feature::VERSION),
+        ]
+    };
     let own = replica.key();
     let peer = twin.key();
-    let mut here = Side { replica, inputs: vec![up(peer, false)] };
-    let mut there = Side { replica: &mut twin, inputs: vec![up(own, true)] };
+    let mut here = Side { replica, inputs: up(peer, false) };
+    let mut there = Side { replica: &mut twin, inputs: up(own, true) };
     let mut last: Option<(Shown, Shown)> = None;
     for round in 1..=ROUNDS_MAX {
         at += 500_000;
