@@ -6,6 +6,7 @@ mod administered;
 mod contents;
 mod decided;
 mod deployed;
+mod levels;
 mod nodes;
 mod pruned;
 mod record;

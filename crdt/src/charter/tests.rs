@@ -3,6 +3,7 @@
 mod forms;
 mod joins;
 mod order;
+mod release_min;
 mod removals;
 
 use super::*;

@@ -38,6 +38,7 @@ mod out_of_space;
 mod protocol_golden;
 mod recovery;
 mod relayed;
+mod releases;
 mod replayed_reads;
 mod replicas;
 mod restarts;

@@ -80,7 +80,6 @@ fn shown_document(mesh: &Mesh, node: usize, space: SpaceId, name: &str) -> Docum
     view.expect("the document exists").0
 }
 
-#[derive(Clone)]
 /// The form in which a change is written.
 #[derive(Clone, Copy)]
 enum Form {
@@ -89,6 +88,7 @@ enum Form {
     Early,
 }
 
+#[derive(Clone)]
 struct Node {
     actor: Actor,
     form: Form,

@@ -1,11 +1,6 @@
 //! The configuration file: TOML, where an unknown key is an error.
 
-use std::{
-    collections::BTreeMap,
-    fs::File,
-    io::Read as _,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeMap, fs::File, io::Read as _, path::Path};
 
 use toml::de::DeTable;
 

@@ -127,7 +127,7 @@ fn read_documents(space: &mut SpaceSnapshot, reader: &Reader, now: WallTime) -> 
         let is_member = |key| space.members.iter().any(|report| report.member.key == key);
         space.quarantine.forks = forks.iter().filter(|kept| is_member(kept.fork.author)).count() as u64;
     }
-    space.long = reader.long_documents(id, now, false).unwrap_or_default();
+    space.long = reader.long_documents(id, now).unwrap_or_default();
     Ok(())
 }
 

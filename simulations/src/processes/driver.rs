@@ -47,7 +47,6 @@ struct Done {
     reply: Reply,
 }
 
-#[expect(clippy::large_enum_variant, reason = "most replies are of the large kind")]
 enum Reply {
     Written(PlannedWrite, Result<Written, ClientError>),
     Confirmed { write: u64, asked: usize, result: Result<Waited, ClientError> },

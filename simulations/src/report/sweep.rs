@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn a_table_that_is_wider_than_the_terminal_becomes_blocks() {
-        let rows = [Row::of(&["network.link.0.latency"], &["1ms".to_owned()], &[held().into()])];
+        let rows = [Row::of(&["network.link.0.latency"], &["1ms".to_owned()], &[held()])];
         assert_eq!(table(&rows, Some(200)), table(&rows, None));
         assert!(
             table(&rows, Some(80)).starts_with("network.link.0.latency=1ms\n  held               1 of 1\n")

@@ -61,7 +61,7 @@ pub fn member(node: &Node, name: &str) -> Value {
     members["items"].as_array().unwrap().iter().find(|it| it["name"] == name).cloned().unwrap_or_default()
 }
 
-/// Starts two members of a new space, and waits until both write with the newest merge rules.
+/// Starts two members of a new space, and waits until each has heard from the other.
 pub fn hub_and_till(scratch: &Path) -> [Node; 2] {
     let [hub, till] = ["hub", "till"].map(|name| Node::start(&scratch.join(name), &["--name", name]));
     all(&hub, &["space create shop"]);

@@ -10,7 +10,7 @@ use rusqlite::Connection;
 use serde_json::json;
 
 pub use self::record::record;
-use super::nodes::{TIMEOUT, address, all, ask, text};
+use super::nodes::{TIMEOUT, address, all, ask};
 use super::sync_record::mark_as_original;
 use super::{contents, file, json, releases_since};
 use crate::support::{Node, until};
@@ -43,8 +43,6 @@ pub fn assert_all(recording: &Path) {
         let member = members["items"].as_array().unwrap().iter().find(|member| member["key"] == *key);
         assert_eq!(member.unwrap()["state"], "left", "{members}");
     }
-    // The edits are written only if the recorded forced write-off counts too.
-    all(&hub, &[&format!("dismiss members-away --force --member {}", text(&written_off["plain"]))]);
     assert_saved_edits_are_written(&hub, &till);
 }
 

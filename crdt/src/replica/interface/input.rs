@@ -24,7 +24,6 @@ pub struct MessageToken(pub u64);
 
 /// An input to a step.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "each input is moved once, so a box would only cost")]
 pub enum Input {
     /// A request from a local client.
     Local {

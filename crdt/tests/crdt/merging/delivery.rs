@@ -93,7 +93,7 @@ fn a_confirmation_follows_its_own_write_and_ignores_older_edits() {
 
     assert_eq!(wait(&mut fleet, Some("doc"), writes[0]), Ok(true), "a retry");
     let later = write(&mut fleet, "inc /n 1");
-    assert_eq!([None, Some("doc")].map(|document| wait(&mut fleet, document, later)), [Ok(true); 2]);
+    assert_eq!([None, Some("doc")].map(|document| wait(&mut fleet, document, later)), [Ok(true), Ok(true)]);
     (0..2).for_each(|_| fleet.discard(1, "doc"));
     assert_eq!(wait(&mut fleet, Some("doc"), writes[1]), Err(Refusal::OverdueGivenUp));
 }

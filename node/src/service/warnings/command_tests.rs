@@ -34,7 +34,7 @@ fn replica_reports() -> (RecoverySnapshot, Vec<LongDocument>) {
     let id = mesh.shared_space();
     (0..600).for_each(|count| _ = mesh.set(0, id, "long", "/n", &count.to_string()));
     mesh.run(Duration::from_secs(10));
-    let long = mesh.nodes[0].reader.long_documents(id, mesh.clock().wall, false).expect("a readable store");
+    let long = mesh.nodes[0].reader.long_documents(id, mesh.clock().wall).expect("a readable store");
     mesh.set_retention(id, [10, 100], &[0]);
     mesh.run(Duration::from_secs(300));
     let retention = mesh.retention(0, id);

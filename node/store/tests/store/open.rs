@@ -9,6 +9,7 @@ use std::process::Command;
 use redb::{Database, TableDefinition};
 use sha2::{Digest, Sha256};
 use starling_crdt::id::StoreId;
+use starling_crdt::store::tables::NEEDS_0_9_KEY;
 use starling_crdt::store::{KeyRange, Store, StoreError, StoreRead, Table, WriteBatch};
 use starling_store::backend::{LossyBackend, Operation};
 use starling_store::{OpenError, RedbStore, SCHEMA_VERSION, StoreOptions};
@@ -147,12 +148,33 @@ fn a_newer_store_is_refused_with_both_versions() {
     transaction.commit().unwrap();
     drop(database);
     let refused = RedbStore::open(&path, options()).err().unwrap();
-    assert!(matches!(refused, OpenError::Newer { found: 42, known: 1, .. }), "{refused}");
+    assert!(matches!(refused, OpenError::Newer { found: 43, known: 2, .. }), "{refused}");
     let text = refused.to_string();
     assert!(
-        text.contains("version 42") && text.contains("up to 1") && text.contains("restore a backup"),
+        text.contains("version 43") && text.contains("up to 2") && text.contains("restore a backup"),
         "{text}"
     );
+}
+
+/// The schema version of a store that was killed after `batch`.
+fn schema_after_kill(batch: &WriteBatch) -> u32 {
+    let disk = LossyBackend::new();
+    let mut store =
+        RedbStore::with_backend(disk.clone(), StoreOptions { log_bytes: 0, ..options() }).unwrap();
+    store.commit(batch).unwrap();
+    let database = redb::Builder::new().create_with_backend(LossyBackend::holding(&disk.contents())).unwrap();
+    let identity = TableDefinition::<&str, &[u8]>::new("starling");
+    let table = redb::ReadableDatabase::begin_read(&database).unwrap().open_table(identity).unwrap();
+    u32::from_be_bytes(table.get("schema").unwrap().unwrap().value().try_into().unwrap())
+}
+
+#[test]
+fn the_schema_version_rises_only_in_the_commit_that_needs_it() {
+    let mut batch = WriteBatch::default();
+    batch.put(Table::Meta, b"k".to_vec(), b"v".to_vec());
+    assert_eq!(schema_after_kill(&batch), 1);
+    batch.put(Table::Meta, NEEDS_0_9_KEY.to_vec(), Vec::new());
+    assert_eq!(schema_after_kill(&batch), 2);
 }
 
 /// If redb opened the file, its crash recovery would write to it.

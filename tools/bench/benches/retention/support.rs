@@ -187,7 +187,7 @@ impl<S: Store> Node<S> {
             for effect in self.step(inputs)? {
                 match effect {
                     Output::Reply { reply: Err(refusal), .. } => return Err(refusal.into()),
-                    Output::Publish { topic, payload } => published.push((topic, payload)),
+                    Output::Publish { topic, payload, .. } => published.push((topic, payload)),
                     _ => {}
                 }
             }

@@ -1,5 +1,4 @@
-//! Records the space. `till` returns after a prune, and saves its edits. It does not write them again, because one
-//! member was never heard from and may run an older release.
+//! Records the space. `till` returns after a prune, and writes its edits again. The one that clashes stays saved.
 
 use std::fs;
 use std::path::Path;
@@ -7,7 +6,7 @@ use std::path::Path;
 use rusqlite::Connection;
 use serde_json::json;
 
-use super::{files, sync_sqlite};
+use super::{assert_saved_edits_are_written, files, sync_sqlite};
 use crate::compat::contents;
 use crate::compat::nodes::{TIMEOUT, address, all, ask, assert_only_loopback, key, text};
 use crate::compat::record::save;
@@ -26,11 +25,6 @@ pub fn record(recording: &Path) {
     till.run(&["join", hub.run(&["invite"]).expect(0).line(), "--wait"]).expect(0);
     assert_only_loopback(&hub);
     assert_only_loopback(&till);
-    until("both know the other's version", TIMEOUT, || {
-        [&hub, &till].iter().all(|node| {
-            ask(node, "members")["items"].as_array().unwrap().iter().any(|it| it["version"].is_string())
-        })
-    });
     write_apart(&hub, &till);
     all(&hub, &["space retention 5s --grace 5s --yes"]);
     until("the history is pruned", TIMEOUT, || {
@@ -39,6 +33,7 @@ pub fn record(recording: &Path) {
     all(&hub, &["space retention 30d --yes"]);
     write_off(&hub, scratch.path(), &out);
     all(&hub, &["peers unblock till", &format!("peers add {}", address(&till))]);
+    assert_saved_edits_are_written(&hub, &till);
     until("the till has caught up", TIMEOUT, || ask(&till, "export") == ask(&hub, "export"));
 
     sync_sqlite(&hub, &out);
