@@ -109,7 +109,8 @@ pub(super) fn apply(charter: &mut Charter, position: usize) {
         | StatementBody::Frontier(_)
         | StatementBody::Retention(_)
         | StatementBody::Erasure(_)
-        | StatementBody::AcceptBaseline(_) => {}
+        | StatementBody::AcceptBaseline(_)
+        | StatementBody::ReleaseMin(_) => {}
     }
 }
 

@@ -166,7 +166,8 @@ impl Charter {
             | StatementBody::Frontier(_)
             | StatementBody::Retention(_)
             | StatementBody::Erasure(_)
-            | StatementBody::AcceptBaseline(_) => None,
+            | StatementBody::AcceptBaseline(_)
+            | StatementBody::ReleaseMin(_) => None,
         }
     }
 }
@@ -200,7 +201,8 @@ pub(super) fn name_in(charter: &Charter, position: usize) -> Option<Label> {
         | StatementBody::Frontier(_)
         | StatementBody::Retention(_)
         | StatementBody::Erasure(_)
-        | StatementBody::AcceptBaseline(_) => None,
+        | StatementBody::AcceptBaseline(_)
+        | StatementBody::ReleaseMin(_) => None,
     }
 }
 

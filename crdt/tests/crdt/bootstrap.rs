@@ -44,7 +44,6 @@ impl Secret {
         let join = self.charter.issue(&witness, WallTime(1), body).unwrap();
         let statements = self.charter.statements().cloned().chain([join]).collect();
         let ticket = Box::new(self.ticket.clone());
-        let space = ticket.genesis.space_id();
         mesh.request(index, LocalRequest::Bootstrap { ticket, statements, awaited: None }).unwrap();
     }
 }

@@ -89,7 +89,6 @@ impl Lanes {
     /// Queues an input without a capacity check.
     pub(super) fn push(&mut self, space: Option<SpaceId>, input: Input, bytes: usize, now: Instant) {
         let lane = self.lanes.entry(space).or_default();
-        let input = input.into();
         lane.inputs += weight(&input);
         self.inputs += weight(&input);
         lane.waiting.push_back((input, bytes));

@@ -27,7 +27,7 @@ pub fn write_unchecked(directory: &Path, name: &str, json: &str) {
             condition: Condition::default(),
             request_id: None,
         };
-        node.handle().request(LocalRequest::Write(Box::new(write))).await.unwrap();
+        node.handle().request(LocalRequest::write(write)).await.unwrap();
         let (trigger, shutdown) = starling_node::shutdown::channel();
         trigger.request();
         node.run(shutdown).await.unwrap();

@@ -273,7 +273,7 @@ impl Core {
         self.waits.start(step, self.spaces.require(space)?, &mut self.documents, node, ticket, request)
     }
 
-    fn peer_up(&mut self, step: &mut Step<'_>, peer: AuthorKey, address: Address, inbound: bool) {
+    pub(super) fn peer_up(&mut self, step: &mut Step<'_>, peer: AuthorKey, address: Address, inbound: bool) {
         self.peers.on_peer_up(step.now, &mut self.rng, peer, inbound);
         if peer == self.identity.key() {
             return step.outputs.push(Output::Disconnect { peer, reason: "this_node" });
@@ -297,7 +297,7 @@ impl Core {
         self.notices.set_spaces(peer, count);
     }
 
-    fn peer_down(&mut self, step: &mut Step<'_>, peer: AuthorKey) {
+    pub(super) fn peer_down(&mut self, step: &mut Step<'_>, peer: AuthorKey) {
         let now = step.now.monotonic;
         self.peers.on_peer_down(now, &mut self.rng, peer);
         self.server.on_peer_down(peer);
