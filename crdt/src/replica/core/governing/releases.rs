@@ -80,9 +80,10 @@ impl Core {
         request: &ScreenedRequest,
     ) -> Option<Response> {
         let peer = self.anti_entropy.peers().get(&key)?;
-        if peer.release() >= Some(Release::CURRENT)
-            || matches!(request, ScreenedRequest::Plain(Request::WellConnected(_)))
-        {
+        // These are sent as soon as a connection opens, so they can overtake the version, and `Busy` does not repeat them.
+        let is_sent_once =
+            matches!(request, ScreenedRequest::Plain(Request::WellConnected(_) | Request::GossipKey { .. }));
+        if peer.release() >= Some(Release::CURRENT) || is_sent_once {
             return None;
         }
         let Some(version) = peer.version.clone() else {
