@@ -193,7 +193,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Plans a *write-off*, which declares that absent members are gone. It lapses if a member is heard from again.
-    /// With `is_forced`, they no longer hold back newer features.
+    /// With `is_forced`, they are also left out of the warnings about versions and clocks.
     ///
     /// # Errors
     /// [`PlanError::NotAdmin`], or an error of the store.

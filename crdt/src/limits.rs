@@ -244,5 +244,5 @@ pub const REQUESTS_IN_FLIGHT_MAX: usize = 1_024;
 pub const COMPARED_ITEMS_MAX: usize = 1_024;
 /// Spaces that one node holds. Beyond it creating and joining are rejected.
 pub const SPACES_MAX: usize = 2_048;
-/// Spaces that a release before 0.3.0 holds. The limits for one peer are sized for this many, and grow if it shares more.
+/// The limits for one peer are sized for this many spaces, and grow if it shares more.
 pub(crate) const SPACES_PER_PEER_BASE: usize = 96;

@@ -43,7 +43,7 @@ pub(crate) struct DismissArgs {
     /// until it is heard from. Repeatable.
     #[arg(long, value_name = "MEMBER", required_if_eq("code", MEMBERS_AWAY.code))]
     member: Vec<String>,
-    /// With members-away: the member also no longer holds back the features of newer releases.
+    /// With members-away: also leave the member out of the warnings about versions and clocks.
     #[arg(long)]
     force: bool,
     /// Do not ask on a terminal before overdue edits are discarded.

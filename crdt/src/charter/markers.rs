@@ -42,7 +42,7 @@ pub(crate) struct WriteOff {
     /// The counter of the last heartbeat that the admin's node had.
     pub(crate) counter: u64,
     pub(crate) time: WallTime,
-    /// True if the member raises no warning even after it has announced a stop.
+    /// True if the member is also left out of the warnings about versions and clocks.
     pub(crate) is_forced: bool,
 }
 

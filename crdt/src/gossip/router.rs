@@ -142,7 +142,7 @@ pub struct Control {
     /// Trees that the sender grafts (true) or prunes (false).
     #[n(2)]
     pub eager: BTreeMap<TreeId, bool>,
-    /// The tree of each ID in `have`, in order. The last one stands for all further IDs. Release 0.5 omits and ignores it.
+    /// The tree of each ID in `have`, in order. The last one stands for all further IDs.
     #[n(3)]
     pub trees: Option<Vec<TreeId>>,
 }

@@ -80,7 +80,7 @@ pub struct Dismiss {
     /// For `members-away`, the members to write off.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub members: Vec<String>,
-    /// For `members-away`: the members also no longer hold back newer features.
+    /// For `members-away`: also leaves the members out of the warnings about versions and clocks.
     #[serde(default)]
     pub force: bool,
     /// An admin's public key. The node changes nothing and returns `drafts` for that key to sign.

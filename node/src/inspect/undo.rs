@@ -129,7 +129,7 @@ impl Inspector<'_> {
                 ));
             }
             target.remarks.skipped.extend(undo.skipped.iter().map(ToString::to_string));
-            // Older clients know only `skipped`.
+            // `skipped` lists the kept values too.
             let pointers = BTreeSet::from_iter(undo.kept.iter().map(|kept| &kept.pointer));
             target.remarks.skipped.extend(pointers.into_iter().map(ToString::to_string));
             for kept in undo.kept {

@@ -1,8 +1,7 @@
 //! Simulated gossip: runs the node's own router over the modelled links.
 //!
 //! A message reaches only the neighbours that subscribe to its topic. A leaf forwards nothing, and its hub can withhold
-//! a message from it. All nodes run the same release, so gossipsub is not modelled. A packet that brings its receiver
-//! nothing new costs bytes but no event.
+//! a message from it. A packet that brings its receiver nothing new costs bytes but no event.
 //!
 //! The router keeps a broadcast tree for each publisher and topic. It sends a message in full over the tree's *eager*
 //! links, and only its ID over the others. A control packet announces IDs (`have`), requests messages (`want`) and adds

@@ -58,7 +58,7 @@ struct Parents {
 
 struct Missing {
     since: Moment,
-    /// Unknown if only neighbours on release 0.5 have announced it.
+    /// Unknown if no announcement has named it.
     tree: Option<TreeId>,
     /// The neighbours that have not been asked, with the times of their announcements.
     announcers: Vec<(AuthorKey, Moment)>,

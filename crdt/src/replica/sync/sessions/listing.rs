@@ -4,8 +4,7 @@
 //! that is *far behind* therefore pages through the peer's items in name order, and fetches those it lacks. An ordinary
 //! reconciliation follows. It finds whatever the listing missed, so convergence does not depend on this module.
 //!
-//! A peer declares its number of items in an extra greeting, which also shows that it serves listings. Older releases
-//! ignore that greeting.
+//! A peer declares its number of items in an extra greeting, which also shows that it serves listings.
 
 use std::time::Duration;
 

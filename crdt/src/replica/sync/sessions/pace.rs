@@ -17,7 +17,7 @@ const FIRST_BYTES: usize = CHUNK_BYTES / 4;
 const LEAST_BYTES: usize = 4 * 1024;
 /// Latency up to which a response counts as fast.
 const FAST: Duration = Duration::from_secs(4);
-/// Latency above which the size halves. A peer before 0.4.0 abandons a response after 20 s.
+/// Latency above which the size halves.
 const SLOW: Duration = Duration::from_secs(16);
 /// Fast responses needed before the size doubles, so that a breaking link loses no more than it has delivered.
 const FAST_ANSWERS: u32 = 2;
