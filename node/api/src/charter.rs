@@ -175,8 +175,8 @@ pub struct CharterQuery {
 pub struct CharterEntry {
     /// The statement's ID; the space's ID for the first entry.
     pub statement: String,
-    /// One of create, grant, invite, join, close, revoke, rotate, retention, erase and accept. Later releases may add
-    /// more.
+    /// One of create, grant, invite, join, close, revoke, rotate, retention, erase, accept and level. Later releases
+    /// may add more.
     pub kind: String,
     /// The key that signed it.
     pub issuer: String,
