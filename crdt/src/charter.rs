@@ -181,7 +181,7 @@ impl Charter {
             needed: capacity::ReservedIds::default(),
             invites: SharedMap::default(),
             offline_keys: BTreeSet::new(),
-            release_min: ReleaseMin::new(),
+            release_min: ReleaseMin::default(),
             joins: 0,
             fingerprint: 0,
         }
@@ -489,6 +489,10 @@ impl Charter {
                     self.admissions.get_or_default(key).push(at);
                 }
             }
+            StatementBody::Frontier(_) if statement.body.raises_release_min() => {
+                self.release_min.is_raised |= self.is_by_writer(at);
+                self.release_min.issuers.insert(statement.issuer);
+            }
             StatementBody::Frontier(part) => {
                 self.markers.extend(part.entries.first().is_some_and(|entry| entry.seq == 0).then_some(at));
             }
@@ -497,7 +501,6 @@ impl Charter {
                 self.retention.insert(rank, at);
             }
             StatementBody::Erasure(_) | StatementBody::AcceptBaseline(_) => self.retention.insert(rank, at),
-            StatementBody::ReleaseMin(release) => self.release_min.raise(statement.issuer, *release),
             StatementBody::Invite(_)
             | StatementBody::CloseInvite(_)
             | StatementBody::Revoke(_)

@@ -6,18 +6,14 @@
 
 use std::fmt;
 
-use minicbor::{Decode, Encode};
 
 /// The version of this crate: the label a node should put in its heartbeats.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// A major and a minor version. Versions that differ only after those have the same formats.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Encode, Decode)]
-#[cbor(map)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct Release {
-    #[n(0)]
     major: u32,
-    #[n(1)]
     minor: u32,
 }
 
@@ -27,6 +23,11 @@ impl Release {
 
     /// The oldest release that this one replicates with.
     pub const PREVIOUS: Self = Self { major: 0, minor: 8 };
+
+    /// The major version in the upper 64 bits, and the minor one in the lower.
+    pub(crate) fn number(self) -> u128 {
+        u128::from(self.major) << 64 | u128::from(self.minor)
+    }
 
     /// The release of a version label such as `0.9.1`. Any other text counts as older than every release.
     pub fn of(label: &str) -> Self {

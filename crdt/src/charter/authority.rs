@@ -91,7 +91,7 @@ pub(super) enum Act {
         from: AuthorKey,
         to: AuthorKey,
     },
-    /// A statement that changes no right: a frontier part, or one about retention or the minimum release.
+    /// A statement that changes no right: a frontier part, or one about retention.
     Record,
 }
 

@@ -170,9 +170,7 @@ impl Charter {
     /// member can issue them.
     fn counts_as_join(&self, statement: &VerifiedStatement) -> bool {
         match &statement.body {
-            StatementBody::Frontier(_) | StatementBody::AcceptBaseline(_) | StatementBody::ReleaseMin(_) => {
-                !self.is_admin(statement.issuer)
-            }
+            StatementBody::Frontier(_) | StatementBody::AcceptBaseline(_) => !self.is_admin(statement.issuer),
             StatementBody::Join(_) => true,
             StatementBody::Grant(_)
             | StatementBody::Invite(_)
@@ -206,8 +204,7 @@ fn may_use_reserve(statement: &VerifiedStatement) -> bool {
         | StatementBody::Join(_)
         | StatementBody::Succession(_)
         | StatementBody::Retention(_)
-        | StatementBody::Erasure(_)
-        | StatementBody::ReleaseMin(_) => false,
+        | StatementBody::Erasure(_) => false,
     }
 }
 
@@ -220,7 +217,6 @@ fn is_removal(statement: &VerifiedStatement) -> bool {
         | StatementBody::Frontier(_)
         | StatementBody::Retention(_)
         | StatementBody::Erasure(_)
-        | StatementBody::ReleaseMin(_)
         | StatementBody::AcceptBaseline(_) => false,
     }
 }

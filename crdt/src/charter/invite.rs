@@ -109,8 +109,7 @@ pub(super) fn apply(charter: &mut Charter, position: usize) {
         | StatementBody::Frontier(_)
         | StatementBody::Retention(_)
         | StatementBody::Erasure(_)
-        | StatementBody::AcceptBaseline(_)
-        | StatementBody::ReleaseMin(_) => {}
+        | StatementBody::AcceptBaseline(_) => {}
     }
 }
 

@@ -9,6 +9,7 @@
 //! - A *write-off* dismisses the absence of one member.
 //! - One before a revocation says that it is meant for all of its issuer's spaces.
 //! - One makes a bootstrap secret [ephemeral](super::ephemeral).
+//! - One raises the space's [minimum release](super::release_min).
 //! - One at the end of a removal's own frontier describes what its issuer had pruned.
 //!
 //! An *incident* is hidden work or a reversed decision. A *bootstrap secret* is a ticket whose holder approves its own

@@ -166,8 +166,7 @@ impl Charter {
             | StatementBody::Frontier(_)
             | StatementBody::Retention(_)
             | StatementBody::Erasure(_)
-            | StatementBody::AcceptBaseline(_)
-            | StatementBody::ReleaseMin(_) => None,
+            | StatementBody::AcceptBaseline(_) => None,
         }
     }
 }
@@ -201,8 +200,7 @@ pub(super) fn name_in(charter: &Charter, position: usize) -> Option<Label> {
         | StatementBody::Frontier(_)
         | StatementBody::Retention(_)
         | StatementBody::Erasure(_)
-        | StatementBody::AcceptBaseline(_)
-        | StatementBody::ReleaseMin(_) => None,
+        | StatementBody::AcceptBaseline(_) => None,
     }
 }
 

@@ -10,7 +10,6 @@ use super::{
 };
 use crate::bounded::decode_sorted;
 use crate::codec::{CodecError, Signable, decode, encode};
-use crate::feature::Release;
 use crate::id::{AuthorKey, SpaceId, StatementId};
 use crate::identity::{BadSignature, Identity, Signature, verify};
 use crate::limits::{STATEMENT_BYTES_MAX, TIPS_MAX};
@@ -136,8 +135,6 @@ pub enum StatementBody {
     Erasure(Erasure),
     /// Keeps a baseline valid after its signer stops being a keeper.
     AcceptBaseline(AcceptBaseline),
-    /// Raises the oldest release that may take part in the space.
-    ReleaseMin(Release),
 }
 
 impl StatementBody {
@@ -154,7 +151,6 @@ impl StatementBody {
             Self::Retention(_) => "retention",
             Self::Erasure(_) => "erasure",
             Self::AcceptBaseline(_) => "accept_baseline",
-            Self::ReleaseMin(_) => "release_min",
         }
     }
 
@@ -170,8 +166,7 @@ impl StatementBody {
             | Self::Frontier(_)
             | Self::Retention(_)
             | Self::Erasure(_)
-            | Self::AcceptBaseline(_)
-            | Self::ReleaseMin(_) => None,
+            | Self::AcceptBaseline(_) => None,
         }
     }
 
@@ -187,8 +182,7 @@ impl StatementBody {
             | Self::CloseInvite(_)
             | Self::Join(_)
             | Self::Retention(_)
-            | Self::AcceptBaseline(_)
-            | Self::ReleaseMin(_) => None,
+            | Self::AcceptBaseline(_) => None,
         }
     }
 
@@ -205,7 +199,6 @@ impl StatementBody {
             Self::Retention(_) => 7,
             Self::Erasure(_) => 8,
             Self::AcceptBaseline(_) => 9,
-            Self::ReleaseMin(_) => 10,
         }
     }
 
@@ -221,7 +214,6 @@ impl StatementBody {
             Self::Retention(policy) => encode(policy),
             Self::Erasure(erasure) => encode(erasure),
             Self::AcceptBaseline(accepted) => encode(accepted),
-            Self::ReleaseMin(release) => encode(release),
         }
     }
 
@@ -242,10 +234,6 @@ impl StatementBody {
             }
             8 => Self::Erasure(decode(bytes, "erasure")?),
             9 => Self::AcceptBaseline(decode(bytes, "acceptance of a baseline")?),
-            10 => match decode(bytes, "minimum release")? {
-                release if release <= Release::CURRENT => Self::ReleaseMin(release),
-                _ => return Err(StatementError::UnknownKind(kind)),
-            },
             unknown => return Err(StatementError::UnknownKind(unknown)),
         })
     }
@@ -283,7 +271,7 @@ impl StatementBody {
                     signable.bytes(&entry.item.0).number(entry.seq).bytes(&entry.hash)
                 })
             }
-            Self::Retention(_) | Self::Erasure(_) | Self::AcceptBaseline(_) | Self::ReleaseMin(_) => {
+            Self::Retention(_) | Self::Erasure(_) | Self::AcceptBaseline(_) => {
                 self.sign_part(signable).bytes(&self.to_bytes())
             }
         }

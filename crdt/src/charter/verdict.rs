@@ -85,14 +85,9 @@ impl Charter {
             }
             StatementBody::Retention(_) | StatementBody::Erasure(_) => (Act::Record, &None),
             StatementBody::AcceptBaseline(_) => {
-                // Any member may issue this kind, so it must not be a way to opt in.
+                // Older releases stall on this kind, so it must not be a way for any member to opt in.
                 let has_opted_in = self.retention.values().any(|at| cited.contains(*at));
                 return Authorised::by(Act::Record, self.authority.support(issuer, &cited, |_| has_opted_in));
-            }
-            StatementBody::ReleaseMin(_) => {
-                let mut support = self.authority.support(issuer, &cited, |right| right.role >= Role::Writer);
-                support.retain(|title| !self.is_bootstrap_title(*title));
-                return Authorised::by(Act::Record, support);
             }
             StatementBody::Frontier(part) => {
                 // Items must ascend from one part to the next.

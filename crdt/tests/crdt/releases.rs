@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use starling_crdt::charter::{Role, StatementBody};
+use starling_crdt::charter::Role;
 use starling_crdt::feature::Release;
 use starling_crdt::id::SpaceId;
 use starling_crdt::replica::LocalRequest;
@@ -66,7 +66,7 @@ fn it_rises_with_the_last_host_by_a_single_statement() {
     upgrade(&mut mesh, [0]);
     assert!((0..12).all(|node| is_raised(&mesh, node, space) && !can_roll_back(&mesh, node)));
     let charter = mesh.charter(3, space);
-    assert_eq!(charter.statements().filter(|it| matches!(it.body, StatementBody::ReleaseMin(_))).count(), 1);
+    assert_eq!(charter.statements().filter(|it| it.body.raises_release_min()).count(), 1);
 }
 
 #[test]

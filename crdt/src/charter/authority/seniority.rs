@@ -12,6 +12,11 @@ impl Authority {
         self.outcome.links.contains_key(&at)
     }
 
+    /// The titles by which a statement's issuer made it.
+    pub(in crate::charter) fn support_of(&self, at: usize) -> &[TitleId] {
+        &self.statements[at].support
+    }
+
     /// Returns true if the statement's issuer was an admin of the whole space.
     pub(in crate::charter) fn is_by_admin(&self, at: usize) -> bool {
         self.statements[at].support.iter().any(|title| self.title(*title).right.covers(Role::Admin, None))

@@ -1,9 +1,7 @@
-//! Tests of the statement that raises the minimum release.
+//! Tests of the marker that raises the minimum release.
 
 use super::*;
 use crate::feature::Release;
-
-const RAISE: StatementBody = StatementBody::ReleaseMin(Release::CURRENT);
 
 fn with_members() -> Charter {
     let mut charter = charter();
@@ -16,14 +14,11 @@ fn with_members() -> Charter {
 #[test]
 fn any_writer_raises_it_and_nobody_else() {
     let mut charter = with_members();
-    for issuer in [4, 5] {
-        let statement = sign_unchecked(&charter, issuer, RAISE);
-        void_reason(&mut charter, statement);
-    }
+    let by_stranger = sign_unchecked(&charter, 5, StatementBody::release_min());
+    void_reason(&mut charter, by_stranger);
+    add(&mut charter, 4, StatementBody::release_min());
     assert_eq!(charter.release_min(), Release::PREVIOUS);
-    add(&mut charter, 2, RAISE);
-    assert_eq!(charter.release_min(), Release::CURRENT);
-    add(&mut charter, 3, StatementBody::ReleaseMin(Release::PREVIOUS));
+    add(&mut charter, 2, StatementBody::release_min());
     assert_eq!(charter.release_min(), Release::CURRENT);
 }
 
@@ -35,7 +30,7 @@ fn a_concurrent_revocation_of_its_issuer_does_not_lower_it() {
     drafts.push(StatementBody::Revoke(Revoke { member: who(2).key(), scope: None, frontier }));
     let mut statements =
         Vec::from_iter(drafts.finish().into_iter().map(|draft| draft.sign(&who(1)).unwrap()));
-    statements.push(sign_unchecked(&start, 2, RAISE));
+    statements.push(sign_unchecked(&start, 2, StatementBody::release_min()));
     for _ in 0..2 {
         let mut charter = start.clone();
         statements.iter().for_each(|statement| _ = charter.insert(statement.clone()).unwrap());
@@ -49,14 +44,15 @@ fn a_concurrent_revocation_of_its_issuer_does_not_lower_it() {
 fn a_full_log_admits_one_from_each_writer() {
     let mut charter = with_members();
     charter.joins = STATEMENTS_JOINS_MAX;
-    add(&mut charter, 2, RAISE);
-    add(&mut charter, 3, RAISE);
-    let repeat = sign_unchecked(&charter, 2, RAISE);
+    add(&mut charter, 2, StatementBody::release_min());
+    add(&mut charter, 3, StatementBody::release_min());
+    let repeat = sign_unchecked(&charter, 2, StatementBody::release_min());
     assert!(matches!(charter.insert(repeat), Err(InsertError::Full(_))));
 }
 
 #[test]
-fn a_later_release_is_not_understood() {
-    let statement = sign_unchecked(&with_members(), 2, StatementBody::ReleaseMin(Release::of("99.0.0")));
-    assert_eq!(VerifiedStatement::from_bytes(&statement.to_bytes()), Err(StatementError::UnknownKind(10)));
+fn its_bytes_are_fixed() {
+    let StatementBody::Frontier(part) = StatementBody::release_min() else { panic!("not a frontier part") };
+    let bytes = [&[0x81, 0x83, 0x50][..], b"starling/release", &[0x00, 0x50], &9_u128.to_be_bytes()].concat();
+    assert_eq!(crate::codec::encode(&part.entries), bytes);
 }

@@ -30,6 +30,7 @@ pub(crate) struct Raising {
     turns: BTreeMap<SpaceId, Turn>,
     /// The spaces in which a neighbour has shown equal statements in this step, after this node's turn came.
     compared: BTreeSet<SpaceId>,
+    has_ticked: bool,
 }
 
 struct Turn {
@@ -82,6 +83,11 @@ fn delay(space: &Space, own: AuthorKey) -> Duration {
 }
 
 impl Raising {
+    /// Returns true only at its first call.
+    pub(crate) fn is_first_tick(&mut self) -> bool {
+        !std::mem::replace(&mut self.has_ticked, true)
+    }
+
     /// Records that a neighbour's greeting has this node's statements.
     pub(crate) fn on_equal_statements(&mut self, now: Moment, space: &mut Space, peer: AuthorKey) {
         if self.turns.get(&space.id).is_some_and(|turn| turn.attempts > 0)

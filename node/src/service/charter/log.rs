@@ -9,6 +9,7 @@ use starling_api::{
     duration::exact,
     space::Role,
 };
+use starling_crdt::feature::Release;
 use starling_crdt::charter::StatementBody;
 use starling_crdt::{
     admin::first_seen,
@@ -126,7 +127,7 @@ fn entry(charter: &Charter, roster: &Roster, statement: &VerifiedStatement) -> O
         StatementBody::AcceptBaseline(_) => {
             ("accept", None, "accepted the last prune, so that it outlasts its keeper".to_owned())
         }
-        StatementBody::ReleaseMin(release) => ("level", None, format!("raised the level to {release}")),
+        body if body.raises_release_min() && charter.release_min() == Release::CURRENT => ("level", None, format!("raised the level to {}", Release::CURRENT)),
         // Frontier parts have no effect of their own.
         _ => return None,
     };

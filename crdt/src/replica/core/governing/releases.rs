@@ -80,14 +80,19 @@ impl Core {
         request: &ScreenedRequest,
     ) -> Option<Response> {
         let peer = self.anti_entropy.peers().get(&key)?;
-        // These are sent as soon as a connection opens, so they can overtake the version, and `Busy` does not repeat them.
-        let is_sent_once =
-            matches!(request, ScreenedRequest::Plain(Request::WellConnected(_) | Request::GossipKey { .. }));
-        if peer.release() >= Some(Release::CURRENT) || is_sent_once {
+        if peer.release() >= Some(Release::CURRENT) || matches!(request, ScreenedRequest::Plain(Request::WellConnected(_))) {
             return None;
         }
         let Some(version) = peer.version.clone() else {
-            return Some(Response::Busy { retry_after_ms: UNIDENTIFIED_RETRY_MS });
+            // These are not sent again after `Busy`, and their responses hold nothing of a space.
+            let only_delivers = matches!(
+                request,
+                ScreenedRequest::Acks(..)
+                    | ScreenedRequest::Heartbeats(..)
+                    | ScreenedRequest::Entries(..)
+                    | ScreenedRequest::Plain(Request::GossipKey { .. } | Request::View { .. })
+            );
+            return (!only_delivers).then_some(Response::Busy { retry_after_ms: UNIDENTIFIED_RETRY_MS });
         };
         let (code, spaces) = self.spaces_of_request(key, request);
         let minimums = Vec::from_iter(spaces.into_iter().map(|id| self.refuse_if_older(step, id, key)));
@@ -126,7 +131,7 @@ impl Core {
     /// Returns true if a removed key's statement would lock out a member, and comes from a peer that is none. Such a key
     /// can backdate anything.
     pub(super) fn is_raise_by_removed_key(&self, from: AuthorKey, statement: &VerifiedStatement) -> bool {
-        matches!(statement.body, StatementBody::ReleaseMin(_))
+        statement.body.raises_release_min()
             && self.spaces.get(&statement.space).is_some_and(|space| {
                 !space.charter.is_member(from)
                     && space.charter.is_removed(statement.issuer)
@@ -138,7 +143,7 @@ impl Core {
     /// Starts a new space at this release, unless a member of another space runs the previous one and may want to join.
     pub(super) fn raise_in_new_space(&mut self, step: &mut Step<'_>, id: SpaceId) -> Result<(), Refusal> {
         if self.runs_current_release() && find_holder(&self.spaces, self.anti_entropy.peers()).is_none() {
-            self.issue(step, id, StatementBody::ReleaseMin(Release::CURRENT))?;
+            self.issue(step, id, StatementBody::release_min())?;
         }
         Ok(())
     }
@@ -147,12 +152,16 @@ impl Core {
         if !self.runs_current_release() {
             return;
         }
+        // Only for 0.8.0: it may have stored the marker without knowing its meaning.
+        if self.peers.raising.is_first_tick() && self.spaces.values().any(|space| space.charter.release_min() == Release::CURRENT) {
+            require_current_release(step);
+        }
         let own = self.identity.key();
         for id in self.peers.raising.tick(self.now, own, &mut self.spaces, &mut self.anti_entropy) {
             // The space keeps its turn until its minimum has risen, so a failure is retried.
             if !self.commit_uncertain
                 && let Err(Refusal::Store(error)) =
-                    self.issue(step, id, StatementBody::ReleaseMin(Release::CURRENT))
+                    self.issue(step, id, StatementBody::release_min())
             {
                 step.note(Note::StoreFault { error });
             }
@@ -166,13 +175,18 @@ impl Core {
 
     /// Applies a new minimum, in the commit that stores its statement.
     pub(super) fn on_raised(&mut self, step: &mut Step<'_>, id: SpaceId) {
-        if !matches!(step.transaction.value(Table::Meta, NEEDS_0_9_KEY), Ok(Some(_))) {
-            step.transaction.put_bytes(Table::Meta, NEEDS_0_9_KEY.to_vec(), Vec::new());
-        }
+        require_current_release(step);
         if let Some(space) = self.spaces.get(&id) {
             step.note(Note::LevelRaised { space: id, release: space.charter.release_min() });
         }
         self.peers.members_changed();
         self.refuse_older_members(step, id);
     }
+}
+
+/// Keeps the previous release from opening the store.
+fn require_current_release(step: &mut Step<'_>) {
+        if !matches!(step.transaction.value(Table::Meta, NEEDS_0_9_KEY), Ok(Some(_))) {
+            step.transaction.put_bytes(Table::Meta, NEEDS_0_9_KEY.to_vec(), Vec::new());
+        }
 }
