@@ -1,6 +1,6 @@
 //! Parses arguments that select a document version: heads, head prefixes, times and ages.
 
-use jiff::{SignedDuration, Timestamp, Zoned, civil, tz::Offset};
+use jiff::{SignedDuration, Timestamp, ZonedDateTime, civil, tz::Offset};
 
 use crate::terminal::args;
 use crate::terminal::heads::{HASH_DIGITS, HASH_DIGITS_MIN, are_hashes};
@@ -12,9 +12,9 @@ pub(crate) fn time(text: &str) -> Result<String, String> {
         if text.contains('[') && !text.ends_with("[UTC]") {
             return Err("give the offset in place of the zone, as in 2026-01-31T12:00:00+01:00".to_owned());
         }
-        let own = Zoned::now().time_zone().to_offset(utc);
+        let own = ZonedDateTime::now().time_zone().to_offset(utc);
         if own != Offset::UTC {
-            let offset = utc.to_zoned(own.to_time_zone()).strftime("%:z");
+            let offset = utc.to_zoned_datetime(own.to_time_zone()).strftime("%:z");
             note(&format!(
                 "note: {text} has no offset, so it is read as UTC; this host's offset is {offset}"
             ));
@@ -22,7 +22,7 @@ pub(crate) fn time(text: &str) -> Result<String, String> {
     }
     if text.contains('[') && text.parse::<Timestamp>().is_ok() {
         // The node would ignore a zone that contradicts the offset.
-        text.parse::<Zoned>().map_err(|error| format!("{error}; give the offset alone"))?;
+        text.parse::<ZonedDateTime>().map_err(|error| format!("{error}; give the offset alone"))?;
     }
     Ok(args::duration(text).ok().and_then(ago).unwrap_or_else(|| text.to_owned()))
 }

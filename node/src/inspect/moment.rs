@@ -181,7 +181,7 @@ pub(super) fn seconds(text: &str) -> Option<i64> {
         if text.contains('[') && !text.ends_with("[UTC]") {
             return None;
         }
-        return Some(civil.to_zoned(TimeZone::UTC).ok()?.timestamp().as_second());
+        return Some(civil.to_zoned_datetime(TimeZone::UTC).ok()?.timestamp().as_second());
     }
     let (time, offset) = text.rsplit_once(' ')?;
     Some(format!("{time}+{offset}").parse::<Timestamp>().ok()?.as_second())

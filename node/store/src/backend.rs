@@ -14,7 +14,7 @@ use std::io::{ErrorKind, Result as IoResult};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 use starling_crdt::internal::lock;
 
 use self::disk::Disk;
@@ -215,24 +215,24 @@ impl fmt::Debug for LossyBackend {
 }
 
 impl StorageBackend for LossyBackend {
-    fn len(&self) -> IoResult<u64> {
-        self.disk().len()
+    fn len(&self) -> Result<u64, BackendError> {
+        Ok(self.disk().len()?)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> IoResult<()> {
-        self.disk().read(offset, out)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.disk().read(offset, out)?)
     }
 
-    fn set_len(&self, len: u64) -> IoResult<()> {
-        self.disk().set_len(len)
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
+        Ok(self.disk().set_len(len)?)
     }
 
-    fn sync_data(&self) -> IoResult<()> {
-        self.disk().sync()
+    fn sync_data(&self) -> Result<(), BackendError> {
+        Ok(self.disk().sync()?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> IoResult<()> {
-        self.disk().write(offset, data)
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.disk().write(offset, data)?)
     }
 }
 

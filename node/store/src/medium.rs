@@ -334,45 +334,45 @@ impl Handle {
 }
 
 impl StorageBackend for Handle {
-    fn len(&self) -> IoResult<u64> {
-        self.with(Access::Read, || match &*self.writes {
+    fn len(&self) -> Result<u64, BackendError> {
+        Ok(self.with(Access::Read, || match &*self.writes {
             Writes::Direct => self.pages().len(),
             Writes::Beside(overlay) => Ok(lock(overlay).image.len()),
-        })
+        })?)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> IoResult<()> {
-        self.with(Access::Read, || match &*self.writes {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.with(Access::Read, || match &*self.writes {
             Writes::Direct => self.pages().read(offset, out),
             Writes::Beside(overlay) => lock(overlay).read(self.pages(), offset, out),
-        })
+        })?)
     }
 
-    fn set_len(&self, len: u64) -> IoResult<()> {
-        self.with(Access::ReadAndWrite, || match &*self.writes {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
+        Ok(self.with(Access::ReadAndWrite, || match &*self.writes {
             Writes::Direct => self.pages().set_len(len),
             Writes::Beside(overlay) => {
                 lock(overlay).resize(len);
                 Ok(())
             }
-        })
+        })?)
     }
 
-    fn sync_data(&self) -> IoResult<()> {
-        self.with(Access::ReadAndWrite, || match &*self.writes {
+    fn sync_data(&self) -> Result<(), BackendError> {
+        Ok(self.with(Access::ReadAndWrite, || match &*self.writes {
             Writes::Direct => self.pace.sync(|| self.medium.backend.sync_data()),
             Writes::Beside(_) => Ok(()),
-        })
+        })?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> IoResult<()> {
-        self.with(Access::ReadAndWrite, || match &*self.writes {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.with(Access::ReadAndWrite, || match &*self.writes {
             Writes::Direct => {
                 self.pages().write(offset, data)?;
                 self.pace.wrote(data.len(), || self.medium.backend.sync_data())
             }
             Writes::Beside(overlay) => lock(overlay).write(self.pages(), offset, data),
-        })
+        })?)
     }
 
     // `close` is left at its default, which does nothing: the medium outlives its handles.

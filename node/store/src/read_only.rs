@@ -1,7 +1,7 @@
 //! A redb backend for reading a store whose file cannot be opened for writing, as on a disk that has become read-only.
 
 use std::fs::File;
-use std::io::{ErrorKind, Result as IoResult};
+use std::io::ErrorKind;
 use std::ops::Bound;
 use std::path::Path;
 
@@ -18,32 +18,32 @@ impl ReadOnlyFile {
         let refusal = File::options().read(true).write(true).open(path).err()?.kind();
         let is_read_only = matches!(refusal, ErrorKind::ReadOnlyFilesystem | ErrorKind::PermissionDenied);
         let file = (is_read_only && path.is_file()).then(|| File::open(path))?.ok()?;
-        FileBackend::new(file).ok().map(Self)
+        Some(Self(FileBackend::new(file)))
     }
 }
 
 impl StorageBackend for ReadOnlyFile {
-    fn len(&self) -> IoResult<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.0.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> IoResult<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.0.read(offset, out)
     }
 
-    fn set_len(&self, _: u64) -> IoResult<()> {
-        Err(ErrorKind::ReadOnlyFilesystem.into())
+    fn set_len(&self, _: u64) -> Result<(), BackendError> {
+        Err(BackendError::Io(ErrorKind::ReadOnlyFilesystem.into()))
     }
 
-    fn sync_data(&self) -> IoResult<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         Ok(())
     }
 
-    fn write(&self, _: u64, _: &[u8]) -> IoResult<()> {
-        Err(ErrorKind::ReadOnlyFilesystem.into())
+    fn write(&self, _: u64, _: &[u8]) -> Result<(), BackendError> {
+        Err(BackendError::Io(ErrorKind::ReadOnlyFilesystem.into()))
     }
 
-    fn close(&self) -> IoResult<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.0.close()
     }
 
@@ -85,7 +85,7 @@ mod tests {
     fn a_reader_without_write_access_and_a_writer_exclude_each_other() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("store");
-        let reader = || ReadOnlyFile(FileBackend::new(File::open(&path).unwrap()).unwrap());
+        let reader = || ReadOnlyFile(FileBackend::new(File::open(&path).unwrap()));
         let writer = RedbStore::open(&path, StoreOptions::create(StoreId([1; 16]))).unwrap();
         assert!(ReadOnlyFile::open(&path).is_none());
         assert!(matches!(lock(&reader()), Err(OpenFailure::InUse)));

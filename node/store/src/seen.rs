@@ -200,7 +200,7 @@ fn first_rows(
     }
     let written = written.into_iter();
     let Some(rows) = pages.open(table)? else { return merged(std::iter::empty(), written, limit) };
-    let stored = rows.range::<&[u8]>((range.start, range.end)).map_err(store_error)?;
+    let stored = rows.range((range.start, range.end)).map_err(store_error)?;
     merged(stored.map(owned), written, limit)
 }
 
@@ -215,7 +215,7 @@ fn last_row(
         return Ok(None);
     }
     let rows = pages.open(table)?;
-    let stored = rows.map(|rows| rows.range::<&[u8]>((range.start, range.end)));
+    let stored = rows.map(|rows| rows.range((range.start, range.end)));
     let mut stored = stored.transpose().map_err(store_error)?;
     let mut next = || stored.as_mut().and_then(|stored| stored.next_back()).map(owned).transpose();
     // Walk both sources downwards. A tombstone for redb's last row moves `last` to the row before it.

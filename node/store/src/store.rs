@@ -101,8 +101,7 @@ impl RedbStore {
         let place = on_file.path.display().to_string();
         let refused = |failure| OpenError::at(place.clone(), failure);
         let backend = on_file.file.try_clone().map_err(|error| refused(OpenFailure::Disk(error)))?;
-        let backend = FileBackend::new(backend).map_err(|error| refused(error.into()))?;
-        Self::on_medium(Medium::new(Box::new(backend), Some(on_file)), options, place)
+        Self::on_medium(Medium::new(Box::new(FileBackend::new(backend)), Some(on_file)), options, place)
     }
 
     fn on_medium(medium: Arc<Medium>, options: StoreOptions, place: String) -> Result<Self, OpenError> {
@@ -290,8 +289,7 @@ fn medium_to_read(path: &Path, place: &str) -> Result<Arc<Medium>, OpenError> {
     if let Some(file) = ReadOnlyFile::open(path) {
         return Ok(Medium::new(Box::new(file), None));
     }
-    let backend = FileBackend::new(open_file(path, WhenMissing::Refuse, place)?)
-        .map_err(|error| OpenError::at(place.to_owned(), error.into()))?;
+    let backend = FileBackend::new(open_file(path, WhenMissing::Refuse, place)?);
     Ok(Medium::new(Box::new(backend), None))
 }
 

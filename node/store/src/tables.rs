@@ -186,7 +186,7 @@ impl Tables {
         // redb cannot move pages while a read transaction is open.
         self.replace(None);
         // `compact` returns false once there is nothing left to move.
-        while self.database.compact().map_err(store_error)? {}
+        while self.database.compact(redb::CompactionMode::Balanced).map_err(store_error)? {}
         Ok(())
     }
 }

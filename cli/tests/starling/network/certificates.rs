@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair};
 use rustix::process::{Pid, Signal, kill_process};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -60,15 +60,16 @@ fn authority(name: &str, period: (i64, i64)) -> CertificateParams {
 
 /// Writes `ca`, `chain` and `key`. Each certificate has a BOM, as after a Windows editor, and `ca` is UTF-16.
 fn issue(directory: &Path, server: CertificateParams, intermediate: (i64, i64)) {
-    let keys = [(); 3].map(|()| KeyPair::generate().expect("a key"));
-    let root = authority("root", VALID).self_signed(&keys[0]).expect("a root");
-    let issuer = authority("issuing", intermediate).signed_by(&keys[1], &root, &keys[0]).expect("an issuer");
-    let own = server.signed_by(&keys[2], &issuer, &keys[1]).expect("a certificate");
+    let key = || KeyPair::generate().expect("a key");
+    let root = CertifiedIssuer::self_signed(authority("root", VALID), key()).expect("a root");
+    let issuer = CertifiedIssuer::signed_by(authority("issuing", intermediate), key(), &root).expect("an issuer");
+    let own_key = key();
+    let own = server.signed_by(&own_key, &issuer).expect("a certificate");
     let ca = Vec::from_iter(format!("\u{feff}{}", root.pem()).encode_utf16().flat_map(u16::to_le_bytes));
     fs::write(directory.join("ca"), ca).expect("a file");
     fs::write(directory.join("chain"), format!("\u{feff}{}\u{feff}{}", own.pem(), issuer.pem()))
         .expect("a file");
-    fs::write(directory.join("key"), format!("\u{feff}{}", keys[2].serialize_pem())).expect("a file");
+    fs::write(directory.join("key"), format!("\u{feff}{}", own_key.serialize_pem())).expect("a file");
 }
 
 fn configure(directory: &Path) {

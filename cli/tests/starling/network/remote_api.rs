@@ -11,7 +11,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 pub fn write_certificate(directory: &Path, name: &str) {
     let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
     fs::write(directory.join(format!("{name}.crt")), made.cert.pem()).expect("a file");
-    fs::write(directory.join(format!("{name}.key")), made.key_pair.serialize_pem()).expect("a file");
+    fs::write(directory.join(format!("{name}.key")), made.signing_key.serialize_pem()).expect("a file");
 }
 
 fn run_in(directory: &Path, line: &str) -> Ran {

@@ -166,7 +166,7 @@ async fn signals_variables_and_systemd_are_left_to_the_application() -> Outcome 
     }
     let certified = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
     std::fs::write(path("cert"), certified.cert.pem())?;
-    std::fs::write(path("key"), certified.key_pair.serialize_pem())?;
+    std::fs::write(path("key"), certified.signing_key.serialize_pem())?;
     std::fs::create_dir(path("secrets"))?;
     let handlers = || -> Outcome<String> {
         let status = std::fs::read_to_string("/proc/self/status")?;

@@ -7,7 +7,7 @@ use std::io::Result as IoResult;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::{self, ThreadId};
 
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 use starling_store::backend::LossyBackend;
 
 /// A completed sync.
@@ -112,19 +112,19 @@ impl Gated {
 }
 
 impl StorageBackend for Gated {
-    fn len(&self) -> IoResult<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.disk.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> IoResult<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.disk.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> IoResult<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.change(|disk| disk.set_len(len))
     }
 
-    fn sync_data(&self) -> IoResult<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.change(LossyBackend::sync_data)?;
         let is_checkpoint = thread::current().id() != self.writer;
         let mut passing = self.passing();
@@ -134,7 +134,7 @@ impl StorageBackend for Gated {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> IoResult<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.change(|disk| disk.write(offset, data))
     }
 }
