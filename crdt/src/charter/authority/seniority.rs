@@ -3,7 +3,7 @@
 //! A *level* is a distance from the founders, and a lower one is more senior. A *title* is one source of a key's
 //! rights, such as a grant. A statement *stands* unless a concurrent removal cancels it.
 
-use super::{Act, Authority, Level, MEMBER_LEVEL, Prefix, Role, is_within};
+use super::{Act, Authority, Level, MEMBER_LEVEL, Prefix, Role, TitleId, is_within};
 use crate::id::AuthorKey;
 
 impl Authority {
