@@ -38,8 +38,8 @@ impl fmt::Display for Hex<'_> {
         const DIGITS: &[u8; 16] = b"0123456789abcdef";
         self.0.chunks(32).try_for_each(|bytes| {
             let mut text = [0; 64];
-            for (pair, byte) in text.chunks_exact_mut(2).zip(bytes) {
-                pair.copy_from_slice(&[DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]]);
+            for (pair, byte) in text.as_chunks_mut::<2>().0.iter_mut().zip(bytes) {
+                *pair = [DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]];
             }
             f.write_str(std::str::from_utf8(&text[..2 * bytes.len()]).unwrap_or_default())
         })
@@ -52,7 +52,7 @@ fn parse_hex<const N: usize>(text: &str) -> Result<[u8; N], IdError> {
         return Err(fail());
     }
     let mut bytes = [0; N];
-    for (byte, digits) in bytes.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
+    for (byte, digits) in bytes.iter_mut().zip(text.as_bytes().as_chunks::<2>().0) {
         let digits = std::str::from_utf8(digits).map_err(|_| fail())?;
         if digits.starts_with('+') {
             return Err(fail());

@@ -209,12 +209,13 @@ fn print_spaces(spaces: &[Space], out: &mut Output) -> io::Result<()> {
         out.fields([(
             "space",
             Some(format!(
-                "{} {:.12} as {role}: {}, {}, {}",
+                "{} {:.12} as {role}: {}, {}, {}{}",
                 space.name,
                 space.id,
                 counted(space.documents, "document"),
                 counted(space.changes, "change"),
                 counted(space.members, "member"),
+                space.level.as_ref().map(|level| format!(", level {level}")).unwrap_or_default(),
             )),
         )])?;
     }

@@ -69,7 +69,7 @@ impl Charter {
     /// Looks up a key that runs a node, or was admitted once and has no right left.
     pub(crate) fn node_or_former(&self, key: AuthorKey) -> Option<Member> {
         match self.member(key) {
-            Some(member) => Some(member).filter(|_| !self.is_offline_key(key)),
+            Some(member) => (!self.is_offline_key(key)).then_some(member),
             None => member(self, key, self.authority.given(key)),
         }
     }

@@ -334,7 +334,7 @@ pub(super) fn carrier_message(message: Option<&str>) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::document::tag::{Intent, Tag};
+    use crate::document::tag::{Intent, Mark, Tag};
     use crate::document::{Commit, Document, Edit, Json, PlainDocument};
     use crate::limits::CHANGE_MESSAGE_BYTES_MAX;
 
@@ -361,9 +361,9 @@ mod tests {
         let words = "u5f0c9a1b22d7 tk1@2 z0a0a0a0a0a0a:3-5";
         assert_eq!(
             Vec::from_iter(chunks.iter().filter_map(|chunk| chunk.message.clone())),
-            [format!("> ~op k\n~set {words}"), format!("> ~op k\n~op rm {words}"), "delete".to_owned()]
+            [format!("> ~op k\n~set {words} vu"), format!("> ~op k\n~op rm {words}"), "delete".to_owned()]
         );
-        assert_eq!(Tag::parse(chunks[0].message.as_deref()), Tag { intent: Intent::Set, ..Tag::default() });
+        assert_eq!(Tag::parse(chunks[0].message.as_deref()), Tag { intent: Intent::Set, mark: Some(Mark::Undo), ..Tag::default() });
         assert_eq!([Annotation::of(&chunks[0]), Annotation::of(&chunks[1])], [wanted.clone(), wanted]);
         assert_eq!(Vec::from_iter(chunks.iter().map(Annotation::is_carrier)), [false, true, false]);
         assert!(document.is_deleted(None));

@@ -425,7 +425,7 @@ mod tests {
 
     fn edit(document: &mut Document, actor: u8, edit: &Edit) -> Vec<u8> {
         let commit = Commit { actor: Actor([actor; 16]), time_seconds: 0, message: None };
-        document.edit(commit, edit).expect("it can be made").changes.remove(0).bytes
+        document.edit_in_early_form(commit, edit).expect("it can be made").changes.remove(0).bytes
     }
 
     #[test]

@@ -203,8 +203,9 @@ impl PlainDocument {
         {
             changes.push(edit::admit(&carrier, &mut self.index).ok()?);
         }
-        let message =
-            Tag { intent: Intent::of(edit, created), ..Tag::default() }.message(commit.message, edit);
+        let mut tag = Tag { intent: Intent::of(edit, created), ..Tag::default() };
+        tag.choose_mark(commit.message);
+        let message = tag.message(commit.message, edit);
         let commit = Commit { message: message.as_deref(), ..commit };
         let change = edit::build_change(operations, commit, self.index.heads(), &self.index);
         changes.push(edit::admit(&change, &mut self.index).ok()?);

@@ -328,7 +328,7 @@ impl Rules {
         let generation = match self.deleted {
             // A document that was created afresh would show the values from before its deletion.
             Deleted::Keep { generation } if is_revived || prefix.later.is_empty() => {
-                Some(generation).filter(|_| since.is_none_or(|since| since.generation >= generation))
+                since.is_none_or(|since| since.generation >= generation).then_some(generation)
             }
             Deleted::DropUnused if is_revived => since.map(|since| since.generation),
             Deleted::Keep { .. } | Deleted::DropUnused | Deleted::Drop => None,

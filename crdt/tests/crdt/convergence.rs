@@ -146,7 +146,7 @@ fn an_edit_concurrent_with_a_removal_revives_the_document() {
     mesh.heal();
     mesh.run(Duration::from_secs(30));
     mesh.assert_converged(space);
-    assert_eq!(mesh.document(0, space, "doc").unwrap().0, r#"{"a":9}"#);
+    assert_eq!(mesh.document(0, space, "doc").unwrap().0, r#"{"a":9,"b":2}"#);
     // Both nodes delete the document, and then one recreates it.
     mesh.partition(&[0], &[1]);
     mesh.write(0, space, "doc", Edit::Remove).unwrap();

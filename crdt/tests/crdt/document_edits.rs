@@ -83,7 +83,7 @@ fn a_put_is_read_back_and_one_change() {
 fn a_put_on_a_base_keeps_what_others_did_since() {
     let (mut a, mut b) = pair(
         r#"{"n": {"$counter": 10}, "x": 1, "y": 1, "list": ["a", "b", "c"],
-        "text": {"$text": "the cat sat"}, "map": {"k": 1}}"#,
+        "text": {"$text": "the cat\nwho\nsat"}, "map": {"k": 1}}"#,
     );
     let base = a.document.heads();
     for changes in
@@ -91,15 +91,15 @@ fn a_put_on_a_base_keeps_what_others_did_since() {
     {
         a.receive(&changes);
     }
-    a.receive(&b.set("/text", r#"{"$text": "the black cat sat"}"#));
+    a.receive(&b.set("/text", r#"{"$text": "the black cat\nwho\nsat"}"#));
     a.put_on(
         &base,
         r#"{"n": {"$counter": 11}, "x": 3, "y": 1, "list": ["b", "z", "c"],
-        "text": {"$text": "the cat sat down"}, "map": {"k": 2}}"#,
+        "text": {"$text": "the cat\nwho\nsat down"}, "map": {"k": 2}}"#,
     );
     a.shows(
         r#"{"n": {"$counter": 16}, "x": 3, "y": 2, "list": ["b", "z", "c", "d"],
-        "text": {"$text": "the black cat sat down"}, "map": {"k": 2, "new": true}}"#,
+        "text": {"$text": "the black cat\nwho\nsat down"}, "map": {"k": 2, "new": true}}"#,
     );
 }
 

@@ -242,7 +242,7 @@ fn a_document_with_more_runs_than_one_request_takes_reaches_a_node_that_has_none
     mesh.gossip_batch(1, author, &payloads);
     mesh.heal();
     mesh.run(Duration::from_secs(10));
-    for node in 0..3 {
-        assert_eq!(mesh.nodes[node].reader.document(space, &"doc".parse().unwrap()).unwrap().heads, heads);
+    for node in &mesh.nodes {
+        assert_eq!(node.reader.document(space, &"doc".parse().unwrap()).unwrap().heads, heads);
     }
 }

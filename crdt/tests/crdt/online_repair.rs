@@ -71,8 +71,8 @@ fn assert_healed(mesh: &mut Mesh, space: SpaceId, what: &str) {
         mesh.assert_converged(space);
         let report = check(mesh, 1);
         assert!(report.is_sound(), "{what}, restarted: {restarted}: {:?}", report.findings);
-        for index in 0..3 {
-            assert!(rows(mesh.nodes[index].store(), Table::Forks).is_empty(), "{what}: node {index}");
+        for (index, node) in mesh.nodes.iter().enumerate() {
+            assert!(rows(node.store(), Table::Forks).is_empty(), "{what}: node {index}");
         }
         if !restarted {
             mesh.restart(1);

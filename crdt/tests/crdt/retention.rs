@@ -238,7 +238,7 @@ fn pruning_waits_for_an_absent_member_which_then_notices_nothing() {
 }
 
 #[test]
-fn a_host_that_returns_after_the_grace_period_resurrects_nothing_and_can_readmit_its_edits() {
+fn a_host_that_returns_after_the_grace_period_resurrects_nothing_and_writes_its_edits_again() {
     let (mut mesh, space) = fleet(3, 3, &[0]);
     for name in ["stock", "deleted", "edited", "quiet"] {
         mesh.put(0, space, name, r#"{"a":1,"n":{"$counter":0}}"#);
@@ -261,7 +261,7 @@ fn a_host_that_returns_after_the_grace_period_resurrects_nothing_and_can_readmit
     wait(&mut mesh, 5);
     let counter = |n: u32| format!(r#"{{"a":1,"n":{{"$counter":{n}}}}}"#);
     for (name, value) in
-        [("stock", Some(counter(101))), ("quiet", Some(counter(31))), ("deleted", None), ("edited", None)]
+        [("stock", Some(counter(131))), ("quiet", Some(counter(31))), ("deleted", None), ("edited", None)]
     {
         mesh.assert_shown(&[0, 1, 2], space, name, value.as_deref());
     }
@@ -270,12 +270,12 @@ fn a_host_that_returns_after_the_grace_period_resurrects_nothing_and_can_readmit
         let [IncidentKind::Overdue(holders, affected)] = &incidents(&mut mesh, index, space)[..] else {
             panic!("no warning")
         };
-        assert_eq!((&holders[..], affected.changes, affected.documents), (&[mesh.nodes[2].key][..], 4, 2));
+        assert_eq!((&holders[..], affected.changes, affected.documents), (&[mesh.nodes[2].key][..], 2, 1));
     }
     mesh.restart(2);
     mesh.connect_all();
-    assert_eq!(mesh.quarantined(2, space, "stock").len(), 2);
-    assert_eq!((mesh.readmit_all(2, space), mesh.readmit_all(2, space)), (2, 0));
+    assert_eq!(["stock", "edited"].map(|name| mesh.quarantined(2, space, name).len()), [0, 2]);
+    assert_eq!(mesh.readmit_all(2, space), 0);
     mesh.assert_shown(&[2], space, "edited", None);
     mesh.readmit_forced(2, space, "edited");
     wait(&mut mesh, 5);
@@ -298,7 +298,7 @@ fn an_old_backup_resurrects_nothing_and_repeats_no_readmitted_edit() {
     wait(&mut mesh, GRACE + 4 * PERIOD);
     mesh.heal();
     wait(&mut mesh, 5);
-    assert_eq!(mesh.readmit_all(2, space), 1);
+    mesh.assert_shown(&[0, 1, 2], space, "stock", Some(r#"{"n":{"$counter":111}}"#));
     wait(&mut mesh, 4 * PERIOD);
 
     mesh.restore(2, space, &backup);
@@ -356,7 +356,7 @@ fn nodes_agree_and_lose_nothing_if_two_reuse_a_name_across_a_prune() {
         isolate(&mut mesh, 1);
         wait(&mut mesh, 3);
         mesh.put(installed, space, "doc", r#"{"fresh":1}"#);
-        mesh.put(1, space, "doc", r#"{"revived":1}"#);
+        mesh.put(1, space, "doc", r#"{"fresh":2,"revived":1}"#);
         wait(&mut mesh, 1);
         if restarts {
             mesh.restart(0);
@@ -373,7 +373,7 @@ fn nodes_agree_and_lose_nothing_if_two_reuse_a_name_across_a_prune() {
         assert!(matches!(incidents(&mut mesh, 0, space)[..], [IncidentKind::Overdue(..)]), "case {case}");
         mesh.readmit_forced(1, space, "doc");
         wait(&mut mesh, 1);
-        mesh.assert_shown(&[0, 1, 2], space, "doc", Some(r#"{"fresh":1,"revived":1}"#));
+        mesh.assert_shown(&[0, 1, 2], space, "doc", Some(r#"{"fresh":2,"revived":1}"#));
         wait(&mut mesh, 4 * PERIOD);
         assert_settled(&mut mesh, &[0, 1, 2], space);
         let last = mesh.retention(0, space).last_prune;

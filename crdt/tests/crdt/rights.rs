@@ -96,7 +96,7 @@ fn a_statement_of_a_newer_kind_is_counted_and_nobodys_offence() {
     .unwrap();
     let kind = VerifiedStatement::from_bytes(&bytes).unwrap().body.kind();
     // Key 4 is the kind; key 5 follows.
-    let at = bytes.windows(3).position(|part| part[0] == 4 && part[1] < 4 && part[2] == 5).unwrap();
+    let at = bytes.windows(3).position(|part| part[0] == 4 && part[1] < 23 && part[2] == 5).unwrap();
     bytes[at + 1] = 23;
     let rogue = Rogue::of(&mesh.nodes[1], space, 61);
     let payload = Frame::Statement(bytes.clone().into()).seal(&rogue.epoch);

@@ -99,7 +99,7 @@ fn a_lost_statement_takes_nothing_along_that_does_not_rest_on_it() {
     mesh.invite(0, space, Role::Reader);
     mesh.put(0, space, "d", r#"{"a": 1}"#);
     let before = mesh.contents(0, space);
-    let (key, _) = rows(mesh.nodes[0].store(), Table::Statements).remove(0);
+    let (key, _) = rows(mesh.nodes[0].store(), Table::Statements).pop().unwrap();
     plant(&mut mesh, 0, Table::Statements, key, Some(vec![0xff; 9]));
     let (report, aside) = repair_store(&mut mesh, 0);
     assert_eq!((report.wrong, report.lost, aside.len()), (1, 0, 1), "{report:?}");

@@ -10,7 +10,7 @@
 mod disk;
 
 use std::fmt;
-use std::io::{ErrorKind, Result as IoResult};
+use std::io::ErrorKind;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 

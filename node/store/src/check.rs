@@ -180,7 +180,7 @@ impl<'a> Walk<'a> {
             count += 1;
         }
         buffer.resize((end - from) as usize, 0);
-        self.backend.read(self.trees.start + from, buffer).map_err(OpenFailure::Disk)?;
+        self.backend.read(self.trees.start + from, buffer)?;
         Ok(count)
     }
 }

@@ -65,6 +65,12 @@ impl From<StoreError> for OpenFailure {
     }
 }
 
+impl From<redb::BackendError> for OpenFailure {
+    fn from(error: redb::BackendError) -> Self {
+        OpenFailure::Disk(error.into())
+    }
+}
+
 impl From<redb::DatabaseError> for OpenFailure {
     fn from(error: redb::DatabaseError) -> Self {
         match error {

@@ -65,12 +65,12 @@ fn is_half_created(medium: &Medium) -> Result<bool, OpenFailure> {
 /// so a crash during creation leaves it blank.
 fn check_creation(medium: &Medium, layout: Layout) -> Result<(), OpenFailure> {
     let backend = medium.backend();
-    let has_no_pages = backend.len().map_err(OpenFailure::Disk)? <= layout.pages_start();
+    let has_no_pages = backend.len()? <= layout.pages_start();
     if !layout.has_wal() || !(has_no_pages || is_half_created(medium)?) {
         return Ok(());
     }
     let mut wal = vec![0; layout.wal_bytes()];
-    backend.read(Layout::WAL_START, &mut wal).map_err(OpenFailure::Disk)?;
+    backend.read(Layout::WAL_START, &mut wal)?;
     if wal.iter().all(|byte| *byte == 0) {
         return Ok(());
     }
@@ -91,7 +91,7 @@ impl Generation {
         let create = || {
             let backend = medium.backend();
             let is_new = matches!(settings.missing, WhenMissing::Create(_))
-                && backend.len().map_err(OpenFailure::Disk)? == 0;
+                && backend.len()? == 0;
             let layout =
                 if is_new { Layout::create(backend, settings.wal_blocks) } else { Layout::read(backend) }?;
             Self::create(Handle::direct(medium, layout), settings, true)
@@ -99,7 +99,7 @@ impl Generation {
         match create() {
             Err(OpenFailure::NotAStore) if is_half_created(medium)? => {
                 // The failed attempt locked the medium, and the lock is still held.
-                medium.backend().set_len(0).map_err(OpenFailure::Disk)?;
+                medium.backend().set_len(0)?;
                 create()
             }
             other => other,
@@ -161,7 +161,7 @@ impl Generation {
 
     /// Opens redb on the handle and replays the WAL. Creates the database only if `settings` allows that.
     fn create(handle: Handle, settings: OpenSettings, writable: bool) -> Result<Self, OpenFailure> {
-        if matches!(settings.missing, WhenMissing::Refuse) && handle.len().map_err(OpenFailure::Disk)? == 0 {
+        if matches!(settings.missing, WhenMissing::Refuse) && handle.len()? == 0 {
             return Err(OpenFailure::Missing);
         }
         let backend = handle.clone();

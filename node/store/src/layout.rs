@@ -64,11 +64,11 @@ impl Layout {
     /// Reads the layout. An unrecognised medium is treated as a plain redb file, which leaves the diagnosis to redb.
     pub(crate) fn read(backend: &dyn StorageBackend) -> Result<Self, OpenFailure> {
         let mut first = [0; HEADER_BYTES];
-        let len = backend.len().map_err(OpenFailure::Disk)?;
+        let len = backend.len()?;
         if len < BLOCK_BYTES as u64 {
             return Ok(Self::PAGES_ONLY);
         }
-        backend.read(0, &mut first).map_err(OpenFailure::Disk)?;
+        backend.read(0, &mut first)?;
         if first[..8] != MAGIC {
             return Ok(Self::PAGES_ONLY);
         }
@@ -117,7 +117,7 @@ impl Layout {
             return Ok(layout);
         }
         lock(backend)?;
-        if backend.len().map_err(OpenFailure::Disk)? > 0 {
+        if backend.len()? > 0 {
             // Another process created the store first and has since exited.
             return Self::read(backend);
         }
@@ -136,7 +136,7 @@ impl Layout {
         let mut first = vec![0; BLOCK_BYTES];
         first[..HEADER_BYTES].copy_from_slice(&self.header_bytes());
         backend.write(0, &first)?;
-        backend.sync_data()
+        Ok(backend.sync_data()?)
     }
 
     fn header_bytes(self) -> [u8; HEADER_BYTES] {
@@ -164,10 +164,10 @@ pub(crate) fn lock(backend: &dyn StorageBackend) -> Result<(), OpenFailure> {
 /// Returns true if redb's magic number is at `start`.
 fn begins_redb(backend: &dyn StorageBackend, start: u64) -> Result<bool, OpenFailure> {
     let mut magic = [0; REDB_MAGIC.len()];
-    if backend.len().map_err(OpenFailure::Disk)? < start + magic.len() as u64 {
+    if backend.len()? < start + magic.len() as u64 {
         return Ok(false);
     }
-    backend.read(start, &mut magic).map_err(OpenFailure::Disk)?;
+    backend.read(start, &mut magic)?;
     Ok(magic == *REDB_MAGIC)
 }
 

@@ -87,7 +87,7 @@ impl Medium {
             Some(on_file) => platform::write_durably(&on_file.wal, offset, bytes),
             None => {
                 self.backend.write(offset, bytes)?;
-                self.backend.sync_data()
+                Ok(self.backend.sync_data()?)
             }
         }
     }
@@ -159,15 +159,15 @@ impl Pages<'_> {
     }
 
     fn read(self, offset: u64, out: &mut [u8]) -> IoResult<()> {
-        self.backend.read(self.start + offset, out)
+        Ok(self.backend.read(self.start + offset, out)?)
     }
 
     fn set_len(self, len: u64) -> IoResult<()> {
-        self.backend.set_len(self.start + len)
+        Ok(self.backend.set_len(self.start + len)?)
     }
 
     fn write(self, offset: u64, data: &[u8]) -> IoResult<()> {
-        self.backend.write(self.start + offset, data)
+        Ok(self.backend.write(self.start + offset, data)?)
     }
 }
 
@@ -295,7 +295,7 @@ impl Handle {
         if out.is_empty() {
             return Ok(());
         }
-        self.with(Access::Read, || self.medium.backend.read(Layout::WAL_START + at as u64, out))
+        self.with(Access::Read, || Ok(self.medium.backend.read(Layout::WAL_START + at as u64, out)?))
     }
 
     /// Writes durably at offset `at` of the WAL.
@@ -360,7 +360,7 @@ impl StorageBackend for Handle {
 
     fn sync_data(&self) -> Result<(), BackendError> {
         Ok(self.with(Access::ReadAndWrite, || match &*self.writes {
-            Writes::Direct => self.pace.sync(|| self.medium.backend.sync_data()),
+            Writes::Direct => self.pace.sync(|| Ok(self.medium.backend.sync_data()?)),
             Writes::Beside(_) => Ok(()),
         })?)
     }
@@ -369,7 +369,7 @@ impl StorageBackend for Handle {
         Ok(self.with(Access::ReadAndWrite, || match &*self.writes {
             Writes::Direct => {
                 self.pages().write(offset, data)?;
-                self.pace.wrote(data.len(), || self.medium.backend.sync_data())
+                self.pace.wrote(data.len(), || Ok(self.medium.backend.sync_data()?))
             }
             Writes::Beside(overlay) => lock(overlay).write(self.pages(), offset, data),
         })?)

@@ -9,7 +9,7 @@ use std::iter::Peekable;
 use std::ops::Bound;
 use std::sync::{Arc, OnceLock};
 
-use redb::{ReadTransaction, TableDefinition, TableError};
+use redb::{ReadTransaction, ReadableTable, TableDefinition, TableError};
 use starling_crdt::store::{KeyRange, Row, StoreError, Table, WriteBatch};
 
 use crate::fault::store_error;

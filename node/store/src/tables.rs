@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, RwLock};
 
-use redb::{Database, ReadableDatabase, TableDefinition, TableError};
+use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition, TableError};
 use starling_crdt::id::StoreId;
 use starling_crdt::internal::unpoisoned;
 use starling_crdt::store::tables::NEEDS_0_9_KEY;

@@ -96,7 +96,7 @@ pub fn breaks(old: &Value, new: &Value) -> Vec<String> {
     for (command, old) in old.as_object().unwrap() {
         let mut accepts = old["accepts"].clone();
         if HIDDEN_FORCE.iter().chain(&REMOVED_FORCE).any(|name| *command == format!("starling {name}")) {
-            accepts.as_object_mut().unwrap().remove("--force");
+            accepts.as_object_mut().unwrap().retain(|fact, _| fact.split(' ').next() != Some("--force"));
         }
         breaks.extend(lost(command, &accepts, &new[command]["accepts"]));
         if new[command]["required"].as_u64() > old["required"].as_u64() {

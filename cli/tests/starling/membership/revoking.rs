@@ -100,7 +100,7 @@ fn a_stolen_host_stops_writing_and_reading_although_it_reached_an_uninformed_mem
     fits("charter", &log);
     fits("invites", &invites);
     let kinds: Vec<_> = log["items"].as_array().unwrap().iter().map(|entry| &entry["kind"]).collect();
-    assert_eq!(kinds, ["create", "invite", "join", "join", "close", "revoke"]);
+    assert_eq!(kinds, ["create", "level", "invite", "join", "join", "close", "revoke"]);
     assert_eq!(invites["items"][0]["state"], "closed");
     shop.run(&["verify"]).expect(0);
 }

@@ -106,7 +106,7 @@ fn bad_backups_change_nothing_and_say_what_is_wrong() {
     altered[middle] ^= 1;
     // The header's version is the first number in it.
     let version = 16 + 5 + 2;
-    assert_eq!(good[version], 2);
+    assert_eq!(good[version], 3);
     newer[version] = 9;
     older[version] = 1;
     for (bytes, message) in [

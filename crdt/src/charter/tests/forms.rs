@@ -23,13 +23,13 @@ fn a_changed_statement_is_refused() {
 fn newer_statement_kinds_are_reported_and_unknown_fields_skipped() {
     let charter = charter();
     let bytes = sign_unchecked(&charter, 1, grant(2, Role::Reader, "")).to_bytes();
-    // Key 4 is the kind: replace kind 0 by kind 9.
+    // Key 4 is the kind: replace kind 0 by kind 23.
     let at = bytes.windows(2).position(|pair| pair == [4, 0]).unwrap();
     let mut newer = bytes.clone();
-    newer[at + 1] = 9;
+    newer[at + 1] = 23;
     let error = Statement::from_bytes(&newer).unwrap_err();
-    assert_eq!(error, StatementError::UnknownKind(9));
-    assert_eq!(error.to_string(), "unknown kind 9 of statement, made by a newer version");
+    assert_eq!(error, StatementError::UnknownKind(23));
+    assert_eq!(error.to_string(), "unknown kind 23 of statement, made by a newer version");
     // A field this version does not know is skipped.
     let mut wider = bytes.clone();
     wider[0] += 1;

@@ -198,8 +198,8 @@ fn halves_that_have_connections_enough_still_find_each_other() {
     let heal = network.clock + Duration::from_secs(1_800);
     network.run(heal, |_| false);
     assert!(!network.is_whole());
-    for n in 0..40 {
-        let degree = network.nodes[n].connected().count();
+    for (n, node) in network.nodes.iter().enumerate() {
+        let degree = node.connected().count();
         assert!((DEGREE_TARGET..=DEGREE_HIGH).contains(&degree), "node {n}: {degree}");
     }
     network.cut(|_| 0);

@@ -65,8 +65,11 @@ fn each_kind_of_operation_is_described_with_its_pointer() {
     assert_eq!(text, [r#"/a/t erase 4"#, r#"/a/t write "i!""#]);
     assert_eq!(told[5], ["/a/b remove gone"]);
     let last = document.tell(&[&rest[5]]).expect("sound");
-    assert_eq!(words(&last[0]), ["/a remove", "/n remove"]);
-    let lost = document.tell(&[&rest[0]]).expect("sound");
+    assert_eq!(words(&last[0]), [""; 0], "a deletion keeps the fields");
+    let commit = Commit { actor: Actor([1; 16]), time_seconds: 0, message: None };
+    let cleared = before.edit_in_early_form(commit, &Edit::Remove).expect("fits").changes.remove(0).bytes;
+    assert_eq!(words(&before.tell(&[&cleared]).expect("sound")[0]), ["/a remove", "/n remove"]);
+    let lost = before.tell(&[&rest[0]]).expect("sound");
     assert!(words(&lost[0])[0].ends_with(" gone"), "{lost:?}");
 }
 

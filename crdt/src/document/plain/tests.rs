@@ -182,7 +182,7 @@ fn ordinary_writes_stay_on_the_fast_path() {
         put(r#"{"colour": "green"}"#),
     ];
     for edit in &edits {
-        twins.edit(1, edit).expect("both agree");
+        twins.edit(0, edit).expect("both agree");
     }
     assert_eq!(twins.made, edits.len());
 }

@@ -43,7 +43,7 @@ impl SavedEdit {
         let mut document = Document::new();
         let first =
             document.edit(commit, &Edit::Put { value: from, base: None }).ok()?.changes.pop()?.chunk.hash;
-        let commit = Commit { message: Some(tag).filter(|_| intent != Intent::Set), ..commit };
+        let commit = Commit { message: (intent != Intent::Set).then_some(tag), ..commit };
         let mut body = match document.edit(commit, &Edit::Put { value: to, base: None }).ok()?.changes.pop() {
             Some(made) => document.save(&made.chunk, &Annotation::default(), Matching::Values).ok()?.body,
             None => Body::Operations(Vec::new()),

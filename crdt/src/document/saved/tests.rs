@@ -68,7 +68,7 @@ fn an_edit_is_repeated_on_a_version_that_lacks_an_earlier_one() {
         {} | {"l":[9]} | {"l":[9,9]} | {"l":[9]} | Shifted
         {"l":[1]} | {"l":[1,9]} | {"l":[1]} | {"l":[1]} | Partial
         {"l":[]} | {"l":[{"id":9,"q":1}]} | {"l":[{"id":9,"q":2}]} | - | Same
-        {} | {"t":{"$text":"X"}} | {"t":{"$text":"X é"}} | {"t":{"$text":" é"}} | Shifted
+        {} | {"t":{"$text":"X\n"}} | {"t":{"$text":"X\né"}} | {"t":{"$text":"é"}} | Shifted
         {"t":{"$text":"a b"}} | {"t":{"$text":"a X b"}} | {"t":{"$text":"c"}} | {"t":{"$text":"c"}} | Partial"#;
     for row in rows.lines().skip(1) {
         let cells = Vec::from_iter(row.split('|').map(str::trim));

@@ -401,7 +401,8 @@ proptest! {
         let mut pairs = vec![Pair::default(); 3];
         pairs[0].edit(0, &set("", START));
         sync_all(&mut pairs);
-        let is_local = |edit: &Edit| !matches!(edit, Edit::Remove | Edit::Resolve { .. } | Edit::Splice { .. }) && *edit != set("", START);
+        // A rewritten text merges by lines, which takes the full document.
+        let is_local = |edit: &Edit| !matches!(edit, Edit::Remove | Edit::Resolve { .. } | Edit::Splice { .. } | Edit::Set { value: Json::Text(_), .. }) && *edit != set("", START);
         for (one, other, syncs) in rounds.iter().filter(|(one, other, _)| is_local(one) && is_local(other)) {
             pairs[0].edit(0, one);
             pairs[1].edit(1, other);

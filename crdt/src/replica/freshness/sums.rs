@@ -244,7 +244,7 @@ impl Sums {
         {
             for actor in Vec::from_iter(self.incomplete.actors.keys().copied()) {
                 let is_lost = self.sums.get_mut(&actor).is_none_or(|sum| {
-                    let current = Some(sum.value).filter(|_| !is_away(sum.author));
+                    let current = (!is_away(sum.author)).then_some(sum.value);
                     std::mem::replace(&mut sum.checked, current).is_some_and(|last| Some(last) == current)
                 });
                 if is_lost {

@@ -142,6 +142,7 @@ fn a_write_cannot_win_at_a_list_position() {
     for position in ["0", "-"] {
         assert_eq!(refusal(&mut fleet, 0, &format!("set /l/{position} 2 --wins")), Some(Refusal::WinInList));
     }
+    fleet.wait(1);
     assert_eq!(fleet.shown("d"), r#"{"l":[1]}"#);
 }
 

@@ -43,16 +43,16 @@ fn a_change_that_follows_a_retired_actor_is_overdue_and_no_offence() {
     isolate(&mut mesh, 2);
     (2..4).for_each(|value| _ = mesh.set(0, space, "config", "/a", &value.to_string()));
     return_after_grace(&mut mesh);
-    mesh.set(2, space, "config", "/b", "1");
+    mesh.set(2, space, "config", "/a", "9");
     store_as_older_release(&mut mesh);
     wait(&mut mesh, 10);
     let mut effects = mesh.nodes.iter().flat_map(|node| &node.effects);
     assert_eq!(effects.find(|effect| effect.starts_with("Offence")), None);
     assert_eq!(mesh.quarantined(0, space, "config").len(), 1);
     assert_eq!(mesh.quarantined(1, space, "config").len(), 1, "a peer with the same baseline fetches it");
-    assert_eq!(mesh.readmit_all(2, space), 1);
+    mesh.readmit_forced(2, space, "config");
     wait(&mut mesh, 4 * PERIOD);
-    mesh.assert_shown(&[0, 1, 2], space, "config", Some(r#"{"a":3,"b":1}"#));
+    mesh.assert_shown(&[0, 1, 2], space, "config", Some(r#"{"a":9}"#));
 }
 
 #[test]

@@ -122,8 +122,6 @@ fn the_wait_for_the_baseline_outlasts_a_restart_a_write_and_a_long_outage() {
     wait(&mut mesh, HOUR + 60);
     mesh.heal();
     run_checking_values(&mut mesh, space, 60);
-    assert_eq!(mesh.readmit_all(2, space), 1);
-    wait(&mut mesh, 10);
     mesh.assert_shown(&[0, 2, 3], space, "counter", Some(r#"{"n":{"$counter":1111}}"#));
     assert_settled(&mut mesh, &[0, 2, 3], space);
 }

@@ -74,7 +74,7 @@ fn whole_examples_round_trip() {
         json!({"space": A, "name": "a", "heads": [], "author": A, "position": "s-9", "deleted": true}),
     );
     round_trips::<MemberList>(
-        json!({"items": [{"name": "n2", "key": A, "role": "admin", "prefix": "p/", "state": "self", "reason": "heard", "connected": true, "since_ms": 1,
+        json!({"items": [{"name": "n2", "key": A, "role": "admin", "prefix": "p/", "rights": [], "state": "self", "reason": "heard", "connected": true, "since_ms": 1,
         "version": "0.1.0", "addresses": ["/ip4/10.0.0.1/tcp/4710"], "in_sync": false, "documents": 1, "changes": 2,
         "age_ms": 30}]}),
     );
@@ -98,7 +98,7 @@ fn sparse_examples_round_trip() {
         json!({"items": [{"key": A, "peer_id": "12D3", "connected": false, "blocked": {}}]}),
     );
     round_trips::<MemberList>(
-        json!({"items": [{"name": "n2", "key": A, "role": "reader", "state": "unknown", "addresses": []}]}),
+        json!({"items": [{"name": "n2", "key": A, "role": "reader", "rights": [], "state": "unknown", "addresses": []}]}),
     );
 }
 

@@ -256,7 +256,7 @@ impl SwarmTask {
                 // Nothing is synced without the peer's version, and a new connection asks for it again.
                 let is_known =
                     peer_id::author_key(&peer_id).is_some_and(|peer| self.topics.knows_release(&peer));
-                if !is_known && !matches!(error, StreamUpgradeError::NegotiationFailed) {
+                if !is_known && matches!(error, StreamUpgradeError::Timeout) {
                     self.swarm.close_connection(connection_id);
                 }
             }

@@ -49,7 +49,7 @@ fn connect_raw(mut swarm: Swarm<Raw>, node: &mut Node, ask: Vec<u8>, answer: Vec
             }
         }
     });
-    node.wait_up(key);
+    node.wait_connected(key);
     key
 }
 
@@ -177,7 +177,7 @@ async fn connect_twice(swarm: &mut Swarm<Protocols>, node: &mut Node, topic: Top
         })
         .await;
     }
-    node.wait_up(key);
+    node.wait_connected(key);
     node.share(topic, key);
     let payload = format!("{connections:?}");
     node.publish(topic, payload.as_bytes());

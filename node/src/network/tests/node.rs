@@ -119,10 +119,15 @@ impl Node {
         self.passed.iter().any(pick)
     }
 
-    pub(super) fn wait_up(&mut self, other: AuthorKey) {
+    pub(super) fn wait_connected(&mut self, other: AuthorKey) {
         self.wait("connection", |event| {
             matches!(event, Event::PeerUp { peer, .. } if *peer == other).then_some(())
         });
+    }
+
+    /// Waits until another node is connected and has told its version.
+    pub(super) fn wait_up(&mut self, other: AuthorKey) {
+        self.wait_connected(other);
         let version = self.wait("version", |event| match event {
             Event::Identified { peer, version } if *peer == other => Some(version.clone()),
             _ => None,

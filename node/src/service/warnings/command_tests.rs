@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Instant;
 
 use starling_crdt::{
-    charter::{Prefix, Right, Role, Struck},
+    charter::{Label, Prefix, Right, Role, Struck},
     id::{SpaceId, StatementId},
     internal::WaitReason,
     replica::{Affected, IncidentKind},
@@ -91,6 +91,7 @@ fn troubled_spaces() -> Vec<SpaceSnapshot> {
         report.revoked.push((SHIP, PLAUSIBLE_TIME_MIN));
         report.log_used_percent = 50;
         report.silent_members.push(SHIP);
+        report.too_old.insert(SHIP, Label::new("0.7.0").expect("a label"));
         report.replaced_keys.insert(SHIP);
         report.offline_admins.insert(SHIP);
         retention.clone_from(&recovery.retention);

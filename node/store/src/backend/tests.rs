@@ -59,7 +59,7 @@ fn a_full_disk_still_takes_writes_over_what_is_there() {
     disk.limit_room(BLOCK_BYTES);
     disk.write(0, &[2; BLOCK_BYTES]).unwrap();
     let refused = disk.write(BLOCK_BYTES as u64, &[2]).unwrap_err();
-    assert_eq!(refused.kind(), ErrorKind::StorageFull);
+    assert_eq!(std::io::Error::from(refused).kind(), ErrorKind::StorageFull);
     disk.heal();
     disk.write(BLOCK_BYTES as u64, &[2]).unwrap();
 }
@@ -104,7 +104,7 @@ fn a_scheduled_full_disk_still_allows_overwrites() {
     disk.write(0, &[1; BLOCK_BYTES]).unwrap();
     disk.write(0, &[2; BLOCK_BYTES]).unwrap();
     let refused = disk.write(BLOCK_BYTES as u64, &[2]).unwrap_err();
-    assert_eq!(refused.kind(), ErrorKind::StorageFull);
+    assert_eq!(std::io::Error::from(refused).kind(), ErrorKind::StorageFull);
     disk.heal();
     disk.write(BLOCK_BYTES as u64, &[2]).unwrap();
 }

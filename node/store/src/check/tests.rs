@@ -1,4 +1,4 @@
-use redb::{Builder, Database, TableDefinition};
+use redb::{Builder, Database, ReadableTable, TableDefinition};
 
 use super::*;
 use crate::backend::LossyBackend;

@@ -10,10 +10,10 @@ use starling_crdt::charter::{JoinRequest, Label, StatementBody, Ticket, Verified
 use starling_crdt::codec;
 use starling_crdt::exchange::{OfferedItem, Request, Response, decode_message, encode_message};
 use starling_crdt::history::ItemKey;
-use starling_crdt::id::{AuthorKey, Topic};
+use starling_crdt::id::{AuthorKey, SpaceId, Topic};
 use starling_crdt::identity::Identity;
 use starling_node::metrics::Registry;
-use starling_node::network::{Command, Event, NetworkConfig, NetworkHandle, start};
+use starling_node::network::{Command, Event, NetworkConfig, NetworkHandle, RequestFailure, start};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::timeout;
@@ -69,7 +69,26 @@ impl Hostile {
                 _ => None,
             })
             .await;
+        peer.wait_until_identified().await;
         peer
+    }
+
+    /// The node answers `Busy` until it has learned this peer's version.
+    async fn wait_until_identified(&mut self) {
+        loop {
+            self.ask(encode_message(&Request::Statements { space: SpaceId([0; 32]), tips: vec![], after: 0 }));
+            let answer = self.answer().await.ok().and_then(|answer| decode_message(&answer).ok());
+            let Some(Response::Busy { retry_after_ms }) = answer else { return };
+            tokio::time::sleep(Duration::from_millis(retry_after_ms.into())).await;
+        }
+    }
+
+    async fn answer(&mut self) -> Result<Vec<u8>, RequestFailure> {
+        self.wait(|event| match event {
+            Event::Response { result, .. } => Some(result),
+            _ => None,
+        })
+        .await
     }
 
     pub fn send(&self, command: Command) {
@@ -155,12 +174,7 @@ impl Member {
         let name = Label::new(name).expect("a label");
         let request = JoinRequest::new(&ticket, &identity, name);
         peer.ask(encode_message(&Request::Join(codec::encode(&request).into())));
-        let answer = peer
-            .wait(|event| match event {
-                Event::Response { result, .. } => Some(result.expect("an answer")),
-                _ => None,
-            })
-            .await;
+        let answer = peer.answer().await.expect("an answer");
         let statements = match decode_message(&answer).expect("readable") {
             Response::Joined(statements) => statements,
             other => panic!("not witnessed: {other:?}"),

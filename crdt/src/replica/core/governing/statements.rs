@@ -238,7 +238,7 @@ impl Core {
         if space.charter.revision() > 0 && space.charter.titles_of(own) != titles {
             space.own = None;
         }
-        let added = Some(effective.as_slice()).filter(|_| !is_reevaluated);
+        let added = (!is_reevaluated).then_some(effective.as_slice());
         if space.retention.on_statements(step, space.index, &space.charter, added, space.totals.changes > 0) {
             // Only an incarnation that cites an erasure may write the erased documents.
             space.own = None;
