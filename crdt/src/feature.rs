@@ -6,7 +6,6 @@
 
 use std::fmt;
 
-
 /// The version of this crate: the label a node should put in its heartbeats.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 

@@ -277,6 +277,8 @@ def check_content(readers: list[Host], writers: list[Host]) -> None:
 def check_old_commands(host: Host) -> None:
     for command in OLD_COMMANDS:
         host.run("--output=json", *command.split())
+    # The CLI signs this itself, so it must be able to read the whole membership log.
+    host.run("--output=json", "grant", "leaf-1", "--role=admin", f"--admin-key={host.directory}/identity.pem")
     print(f"ok: {len(OLD_COMMANDS)} commands of the old CLI work on a new node", flush=True)
 
 

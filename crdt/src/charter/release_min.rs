@@ -50,7 +50,8 @@ impl Charter {
 
     /// Returns true if a statement's issuer was a writer or an admin, other than as the key of a bootstrap secret.
     pub(super) fn is_by_writer(&self, at: usize) -> bool {
-        let writes = |title| self.authority.title(title).right.role >= Role::Writer && !self.is_bootstrap_title(title);
+        let writes =
+            |title| self.authority.title(title).right.role >= Role::Writer && !self.is_bootstrap_title(title);
         self.authority.support_of(at).iter().copied().any(writes)
     }
 }

@@ -363,7 +363,10 @@ mod tests {
             Vec::from_iter(chunks.iter().filter_map(|chunk| chunk.message.clone())),
             [format!("> ~op k\n~set {words} vu"), format!("> ~op k\n~op rm {words}"), "delete".to_owned()]
         );
-        assert_eq!(Tag::parse(chunks[0].message.as_deref()), Tag { intent: Intent::Set, mark: Some(Mark::Undo), ..Tag::default() });
+        assert_eq!(
+            Tag::parse(chunks[0].message.as_deref()),
+            Tag { intent: Intent::Set, mark: Some(Mark::Undo), ..Tag::default() }
+        );
         assert_eq!([Annotation::of(&chunks[0]), Annotation::of(&chunks[1])], [wanted.clone(), wanted]);
         assert_eq!(Vec::from_iter(chunks.iter().map(Annotation::is_carrier)), [false, true, false]);
         assert!(document.is_deleted(None));

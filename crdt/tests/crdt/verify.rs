@@ -1,7 +1,7 @@
 //! Store verification and offline repair: an intact store passes, all injected damage is found, and a repaired store
 //! converges with its peers again.
 
-use starling_crdt::charter::Role;
+use starling_crdt::charter::{Role, StatementBody, VerifiedStatement};
 use starling_crdt::id::{DocumentName, SpaceId};
 use starling_crdt::store::tables::{DeltaRecord, record, space_record};
 use starling_crdt::store::{Row, Table};
@@ -99,7 +99,10 @@ fn a_lost_statement_takes_nothing_along_that_does_not_rest_on_it() {
     mesh.invite(0, space, Role::Reader);
     mesh.put(0, space, "d", r#"{"a": 1}"#);
     let before = mesh.contents(0, space);
-    let (key, _) = rows(mesh.nodes[0].store(), Table::Statements).pop().unwrap();
+    let is_invite = |(_, bytes): &(Vec<u8>, Vec<u8>)| {
+        matches!(VerifiedStatement::from_bytes(bytes).unwrap().body, StatementBody::Invite(_))
+    };
+    let (key, _) = rows(mesh.nodes[0].store(), Table::Statements).into_iter().find(is_invite).unwrap();
     plant(&mut mesh, 0, Table::Statements, key, Some(vec![0xff; 9]));
     let (report, aside) = repair_store(&mut mesh, 0);
     assert_eq!((report.wrong, report.lost, aside.len()), (1, 0, 1), "{report:?}");

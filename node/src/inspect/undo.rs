@@ -116,7 +116,7 @@ impl Inspector<'_> {
                 target.remarks.skipped = selected.skipped_earlier().map(str::to_owned).collect();
             }
             let (undo, current, heads) = inspector.with_document(name, |document, _| {
-                let undo = document.undo(&selected, Some(annotation).filter(|_| !dry_run));
+                let undo = document.undo(&selected, (!dry_run).then_some(annotation));
                 let read = undo.and_then(|undo| Ok((undo, document.existing_value(None)?, document.heads())));
                 read.map_err(|error| read_problem(&error))
             })??;

@@ -1,5 +1,7 @@
 //! The node's combined libp2p behaviour: all of its protocols, and the gates that can deny a connection.
 
+#![expect(unreachable_code, reason = "the derive forwards events that cannot occur")]
+
 use libp2p::allow_block_list::{self, BlockedPeers};
 use libp2p::identity::Keypair;
 use libp2p::request_response::{self, ProtocolSupport};

@@ -246,7 +246,7 @@ impl Drop for Reservation {
 
 fn add(used: &AtomicUsize, more: usize, limit: usize) -> Result<(), SendError> {
     let quota = |used: usize| used.checked_add(more).filter(|sum| *sum <= limit);
-    used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, quota).map(|_| ()).map_err(|_| SendError::Full)
+    used.try_update(Ordering::Relaxed, Ordering::Relaxed, quota).map(|_| ()).map_err(|_| SendError::Full)
 }
 
 #[cfg(test)]

@@ -90,8 +90,7 @@ impl Generation {
     pub(crate) fn open(medium: &Arc<Medium>, settings: OpenSettings) -> Result<Self, OpenFailure> {
         let create = || {
             let backend = medium.backend();
-            let is_new = matches!(settings.missing, WhenMissing::Create(_))
-                && backend.len()? == 0;
+            let is_new = matches!(settings.missing, WhenMissing::Create(_)) && backend.len()? == 0;
             let layout =
                 if is_new { Layout::create(backend, settings.wal_blocks) } else { Layout::read(backend) }?;
             Self::create(Handle::direct(medium, layout), settings, true)

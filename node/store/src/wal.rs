@@ -106,7 +106,8 @@ impl Wal {
             (Err(error), OnDamage::Refuse) => return Err(io_error(&error)),
             (Err(_), OnDamage::ReplayPrefix) => read_blocks(handle, &mut bytes),
         };
-        let blocks: Vec<&[u8]> = bytes.chunks_exact(BLOCK_BYTES).collect();
+        let blocks: Vec<&[u8]> =
+            bytes.as_chunks::<BLOCK_BYTES>().0.iter().map(|block| block.as_slice()).collect();
         let segments: Vec<&[&[u8]]> = blocks.chunks_exact(wal.segment_blocks).collect();
         let mut scans: Vec<SegmentScan> = Vec::new();
         while let Some(scan) = scan_next_segment(&segments, &scans, wal.last + 1)? {
@@ -227,7 +228,7 @@ impl Wal {
 
 /// Reads the WAL block by block, zeroing unreadable blocks. Returns their number.
 fn read_blocks(handle: &Handle, bytes: &mut [u8]) -> usize {
-    let blocks = bytes.chunks_exact_mut(BLOCK_BYTES).enumerate();
+    let blocks = bytes.as_chunks_mut::<BLOCK_BYTES>().0.iter_mut().enumerate();
     blocks
         .filter_map(|(number, block)| {
             handle.read_wal(number * BLOCK_BYTES, block).err().map(|_| block.fill(0))

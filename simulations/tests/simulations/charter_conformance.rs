@@ -221,8 +221,8 @@ impl Twin {
                 _ => {}
             }
         }
-        for key in 0..KEYS {
-            let rights = node.rights_of(self.keys[key].key());
+        for (key, identity) in self.keys[..KEYS].iter().enumerate() {
+            let rights = node.rights_of(identity.key());
             for (role, real_role) in ROLES {
                 for on in [Prefix::All, Prefix::Only(0), Prefix::Only(1)] {
                     let may = real::covers(&rights, real_role, prefix(on).as_ref());

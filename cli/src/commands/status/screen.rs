@@ -350,7 +350,7 @@ fn next_step(status: &Status, sections: &[Section]) -> Option<String> {
     }
     let prunable = status.usage.iter().find(|usage| needs_retention(usage))?;
     let retention = suggest("space retention").to_string();
-    let command = in_space(retention, Some(&prunable.space).filter(|_| status.spaces.len() > 1));
+    let command = in_space(retention, (status.spaces.len() > 1).then_some(&prunable.space));
     Some(format!("{command}  # mostly history; an admin can prune it"))
 }
 

@@ -7,7 +7,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
+};
 use rustix::process::{Pid, Signal, kill_process};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -62,7 +64,8 @@ fn authority(name: &str, period: (i64, i64)) -> CertificateParams {
 fn issue(directory: &Path, server: CertificateParams, intermediate: (i64, i64)) {
     let key = || KeyPair::generate().expect("a key");
     let root = CertifiedIssuer::self_signed(authority("root", VALID), key()).expect("a root");
-    let issuer = CertifiedIssuer::signed_by(authority("issuing", intermediate), key(), &root).expect("an issuer");
+    let issuer =
+        CertifiedIssuer::signed_by(authority("issuing", intermediate), key(), &root).expect("an issuer");
     let own_key = key();
     let own = server.signed_by(&own_key, &issuer).expect("a certificate");
     let ca = Vec::from_iter(format!("\u{feff}{}", root.pem()).encode_utf16().flat_map(u16::to_le_bytes));

@@ -60,7 +60,7 @@ fn read(inspector: &mut Inspector<'_>, reader: &str, first: &str, author: Author
     undo.author = Some(author.to_string());
     undo.since = Some("1970-01-01T00:00:00Z".to_owned());
     let is_of_space = ["space history", "conflicts", "undo"].contains(&reader);
-    let answer = inspector.consistently(Some(name).filter(|_| !is_of_space), |it| {
+    let answer = inspector.consistently((!is_of_space).then_some(name), |it| {
         Ok(match reader {
             "history" => format!("{:?}", it.history(Some(name), &Default::default())?),
             "space history" => format!("{:?}", it.history(None, &Default::default())?),

@@ -78,7 +78,7 @@ impl Budget {
 
     /// Reserves `more` bytes. Returns false and reserves nothing if they are not available.
     fn try_reserve(&self, more: usize) -> bool {
-        let taken = self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |used| {
+        let taken = self.used.try_update(Ordering::Relaxed, Ordering::Relaxed, |used| {
             used.checked_add(more).filter(|used| *used <= self.limit)
         });
         if taken.is_err() {

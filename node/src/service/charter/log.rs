@@ -9,8 +9,8 @@ use starling_api::{
     duration::exact,
     space::Role,
 };
-use starling_crdt::feature::Release;
 use starling_crdt::charter::StatementBody;
+use starling_crdt::feature::Release;
 use starling_crdt::{
     admin::first_seen,
     charter::{Charter, InviteState, Prefix, RetentionPolicy, VerifiedStatement},
@@ -127,7 +127,9 @@ fn entry(charter: &Charter, roster: &Roster, statement: &VerifiedStatement) -> O
         StatementBody::AcceptBaseline(_) => {
             ("accept", None, "accepted the last prune, so that it outlasts its keeper".to_owned())
         }
-        body if body.raises_release_min() && charter.release_min() == Release::CURRENT => ("level", None, format!("raised the level to {}", Release::CURRENT)),
+        body if body.raises_release_min() && charter.release_min() == Release::CURRENT => {
+            ("level", None, format!("raised the level to {}", Release::CURRENT))
+        }
         // Frontier parts have no effect of their own.
         _ => return None,
     };

@@ -436,7 +436,7 @@ impl Source {
         if completes {
             // A watcher of states resumes after one, or inside the first.
             let is_inside = self.positions.state.is_some_and(|state| position.commit < state.commit);
-            self.release(position, Some(position).filter(|_| self.states.is_none() || is_inside));
+            self.release(position, (self.states.is_none() || is_inside).then_some(position));
         }
         Ok(())
     }

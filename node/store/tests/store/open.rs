@@ -165,7 +165,9 @@ fn schema_after_kill(batch: &WriteBatch) -> u32 {
     let database = redb::Builder::new().create_with_backend(LossyBackend::holding(&disk.contents())).unwrap();
     let identity = TableDefinition::<&str, &[u8]>::new("starling");
     let table = redb::ReadableDatabase::begin_read(&database).unwrap().open_table(identity).unwrap();
-    u32::from_be_bytes(table.get("schema").unwrap().unwrap().value().try_into().unwrap())
+    u32::from_be_bytes(
+        redb::ReadableTable::get(&table, "schema").unwrap().unwrap().value().try_into().unwrap(),
+    )
 }
 
 #[test]

@@ -76,7 +76,11 @@ impl Hostile {
     /// The node answers `Busy` until it has learned this peer's version.
     async fn wait_until_identified(&mut self) {
         loop {
-            self.ask(encode_message(&Request::Statements { space: SpaceId([0; 32]), tips: vec![], after: 0 }));
+            self.ask(encode_message(&Request::Statements {
+                space: SpaceId([0; 32]),
+                tips: vec![],
+                after: 0,
+            }));
             let answer = self.answer().await.ok().and_then(|answer| decode_message(&answer).ok());
             let Some(Response::Busy { retry_after_ms }) = answer else { return };
             tokio::time::sleep(Duration::from_millis(retry_after_ms.into())).await;

@@ -1,7 +1,7 @@
 //! Behaviour at and beyond a node's limits: too many clients, stalled watchers, documents that exceed the cache, and
 //! documents larger than advised.
 
-use tokio::{io::AsyncReadExt as _, net::TcpStream};
+use tokio::net::TcpStream;
 
 use super::*;
 

@@ -2,7 +2,6 @@
 //! and watches work without the client library.
 
 use starling_api::{route, space::LeaveQuery};
-use tokio::io::AsyncReadExt as _;
 
 use super::*;
 

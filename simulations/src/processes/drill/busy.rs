@@ -33,7 +33,7 @@ pub(super) async fn write(ledger: Shared, node: usize, client: Rc<Client>) {
     };
     let mut ticks = interval(INTERVAL);
     let mut written = 0;
-    for tick in node.. {
+    for tick in node..=usize::MAX {
         let is_late = ticks.tick().await.elapsed() > Duration::from_secs(1);
         let writers = ledger.borrow().hosts.iter().filter(|host| is_in_service(host)).count();
         if is_late || !is_in_service(&ledger.borrow().hosts[node]) || tick % writers != 0 {

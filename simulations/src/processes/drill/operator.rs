@@ -459,7 +459,7 @@ impl<'a> Operator<'a> {
             self.forgetting.check_lease(site, agreement, space).await?;
             repairs::resolve_all(site, agreement, &mut self.documents, space).await?;
             if let Some((host, backup)) = returned.take_if(|_| space == step.space && !decided.is_empty()) {
-                let backup = Some(backup).filter(|_| draws.below(4) > 0);
+                let backup = (draws.below(4) > 0).then_some(backup);
                 decisions::check_lasting(
                     &mut self.hosts,
                     &mut self.documents,

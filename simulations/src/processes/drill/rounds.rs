@@ -154,7 +154,7 @@ impl Rounds<'_> {
             self.push(Kind::Expire, &[on]);
         } else if is_long {
             // An isolated keeper holds up pruning, so that none of its edits becomes overdue.
-            let spared = Some(on).filter(|_| self.draws.below(4) > 0);
+            let spared = (self.draws.below(4) > 0).then_some(on);
             let keepers = Vec::from_iter(self.hubs.iter().copied().filter(|hub| Some(*hub) != spared));
             self.push_with(Kind::Expire, &keepers, |step| Step { with: spared, ..step });
             self.push(Kind::Renew, &all);

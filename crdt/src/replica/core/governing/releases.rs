@@ -80,7 +80,9 @@ impl Core {
         request: &ScreenedRequest,
     ) -> Option<Response> {
         let peer = self.anti_entropy.peers().get(&key)?;
-        if peer.release() >= Some(Release::CURRENT) || matches!(request, ScreenedRequest::Plain(Request::WellConnected(_))) {
+        if peer.release() >= Some(Release::CURRENT)
+            || matches!(request, ScreenedRequest::Plain(Request::WellConnected(_)))
+        {
             return None;
         }
         let Some(version) = peer.version.clone() else {
@@ -153,15 +155,16 @@ impl Core {
             return;
         }
         // Only for 0.8.0: it may have stored the marker without knowing its meaning.
-        if self.peers.raising.is_first_tick() && self.spaces.values().any(|space| space.charter.release_min() == Release::CURRENT) {
+        if self.peers.raising.is_first_tick()
+            && self.spaces.values().any(|space| space.charter.release_min() == Release::CURRENT)
+        {
             require_current_release(step);
         }
         let own = self.identity.key();
         for id in self.peers.raising.tick(self.now, own, &mut self.spaces, &mut self.anti_entropy) {
             // The space keeps its turn until its minimum has risen, so a failure is retried.
             if !self.commit_uncertain
-                && let Err(Refusal::Store(error)) =
-                    self.issue(step, id, StatementBody::release_min())
+                && let Err(Refusal::Store(error)) = self.issue(step, id, StatementBody::release_min())
             {
                 step.note(Note::StoreFault { error });
             }
@@ -186,7 +189,7 @@ impl Core {
 
 /// Keeps the previous release from opening the store.
 fn require_current_release(step: &mut Step<'_>) {
-        if !matches!(step.transaction.value(Table::Meta, NEEDS_0_9_KEY), Ok(Some(_))) {
-            step.transaction.put_bytes(Table::Meta, NEEDS_0_9_KEY.to_vec(), Vec::new());
-        }
+    if !matches!(step.transaction.value(Table::Meta, NEEDS_0_9_KEY), Ok(Some(_))) {
+        step.transaction.put_bytes(Table::Meta, NEEDS_0_9_KEY.to_vec(), Vec::new());
+    }
 }

@@ -3,7 +3,6 @@
 //!
 //! The gate opens after the first error, because the store then waits for the running checkpoint.
 
-use std::io::Result as IoResult;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::{self, ThreadId};
 
@@ -92,7 +91,10 @@ impl Gated {
         self.passing().events.clone()
     }
 
-    fn change(&self, change: impl FnOnce(&LossyBackend) -> IoResult<()>) -> IoResult<()> {
+    fn change(
+        &self,
+        change: impl FnOnce(&LossyBackend) -> Result<(), BackendError>,
+    ) -> Result<(), BackendError> {
         let in_checkpoint = thread::current().id() != self.writer;
         if in_checkpoint {
             let mut passing = self.passing();
