@@ -29,11 +29,10 @@ HUBS = 2
 class Host(Node):
     """A node in its own network namespace, with a directory of bootstrap secrets. A shop is behind NAT."""
 
-    def __init__(self, binary: str, root: Path, name: str, number: int, secrets: Path | None, *, is_old: bool = False) -> None:
-        profile = "leaf" if number > HUBS and not is_old else "wan"
+    def __init__(self, binary: str, root: Path, name: str, number: int, secrets: Path) -> None:
+        profile = "leaf" if number > HUBS else "wan"
         flags = ["--name", name, "--profile", profile, *(f"--join=198.18.{hub}.2" for hub in range(1, HUBS + 1))]
-        if secrets:
-            flags += ["--bootstrap", str(secrets)]
+        flags += ["--bootstrap", str(secrets)]
         super().__init__(binary, root / name, flags, wrapper=["ip", "netns", "exec", name], timeout=GIVE_UP_SECONDS)
         self.address = network.add_host(name, number, nat=number > HUBS)
 
@@ -110,10 +109,9 @@ class Benchmark:
     def offline(self, *args: str) -> None:
         subprocess.run([self.binary, "space", *args], cwd=self.root, capture_output=True, check=True)
 
-    def add_sites(self, total: int, without_retention: int = 0) -> None:
+    def add_sites(self, total: int) -> None:
         for n in range(self.sites + 1, total + 1):
-            retention = [] if n == without_retention else self.retention
-            self.offline("init", f"shop-{n}", "--out", f"hubs/shop-{n}", *self.admin_key, *retention)
+            self.offline("init", f"shop-{n}", "--out", f"hubs/shop-{n}", *self.admin_key, *self.retention)
         self.sites = total
         self.reload()
 
@@ -127,27 +125,22 @@ class Benchmark:
             hub.run("--space", "*", "wait", "--nodes", "2", "--timeout", f"{GIVE_UP_SECONDS}s")
         self.report(f"the hubs share {self.sites} sites after SIGHUP (s)", time.monotonic() - began)
 
+    def add_shop(self, binary: str) -> None:
+        n = len(self.shops) + 1
+        secrets = self.root / f"secrets-{n}"
+        secrets.mkdir()
+        issue = ["bootstrap", *self.admin_key, "--from"]
+        self.offline(*issue, f"hubs/shop-{n}/bootstrap", "--out", str(secrets / "sales"))
+        self.offline(*issue, "prices/bootstrap", "--role", "reader", "--out", str(secrets / "prices"))
+        shop = Host(binary, self.root, f"shop-{n}", HUBS + n, secrets)
+        shop.boot()
+        self.shops.append(shop)
+
     def add_shops(self, total: int) -> None:
-        for n in range(len(self.shops) + 1, total + 1):
-            secrets = self.root / f"secrets-{n}"
-            secrets.mkdir()
-            issue = ["bootstrap", *self.admin_key, "--from"]
-            self.offline(*issue, f"hubs/shop-{n}/bootstrap", "--out", str(secrets / "sales"))
-            self.offline(*issue, "prices/bootstrap", "--role", "reader", "--out", str(secrets / "prices"))
-            self.shops.append(Host(self.binary, self.root, f"shop-{n}", HUBS + n, secrets))
-            self.shops[-1].boot()
+        while len(self.shops) < total:
+            self.add_shop(self.binary)
         waited = arrival(self.shops, self.hubs[0].write("prices"))
         self.report(f"{total} shops have the prices after the last start (s)", waited, GIVE_UP_SECONDS)
-
-    def add_old_shop(self, binary: str) -> None:
-        """Adds a shop that runs an earlier release. It reads only one bootstrap file, so it joins with tickets."""
-        n = len(self.shops) + 1
-        shop = Host(binary, self.root, f"shop-{n}", HUBS + n, None, is_old=True)
-        shop.boot()
-        admin_key = ["--admin-key", str(self.root / "prices/admin.pem")]
-        for space, role in ("prices", "reader"), (shop.name, "writer"):
-            shop.run("join", self.hubs[0].run("--space", space, "invite", "--role", role, *admin_key))
-        self.shops.append(shop)
 
     def idle(self, when: str) -> None:
         time.sleep(self.window)
@@ -226,11 +219,11 @@ def main() -> int:
         benchmark.add_sites(1)
         benchmark.add_shops(1)
         benchmark.idle("1 site, 1 shop")
-        benchmark.add_sites(args.sites, without_retention=args.shops + 1)
+        benchmark.add_sites(args.sites)
         benchmark.idle(f"{args.sites} sites, 1 shop")
         benchmark.add_shops(args.shops)
         if args.old:
-            benchmark.add_old_shop(args.old)
+            benchmark.add_shop(args.old)
         benchmark.idle(f"{args.sites} sites, {len(benchmark.shops)} shops")
         benchmark.writes()
         benchmark.inspection()
