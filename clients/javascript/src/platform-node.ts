@@ -17,9 +17,7 @@ export const nodePlatform: Platform = {
       throw new TypeError(`invalid node address "${node}": use unix:PATH, http://HOST:PORT or https://HOST:PORT`);
     }
     const url = new URL(node);
-    // Node.js 18 takes a copy of all these options for a URL, and then ignores the request's path.
-    const { protocol, hostname, port, auth } = urlToHttpOptions(url);
-    return exchange({ protocol, hostname, port, auth, ca: ca && Buffer.from(ca) }, url.pathname.replace(/\/$/, ""));
+    return exchange({ ...urlToHttpOptions(url), ca: ca && Buffer.from(ca) }, url.pathname.replace(/\/$/, ""));
   },
   randomId: () => randomUUID(),
 };
@@ -28,7 +26,7 @@ function exchange(options: https.RequestOptions, root: string): Exchange {
   const protocol = options.protocol === "https:" ? https : http;
   return async ({ method, target, headers, body, silenceMaxMs, connectMaxMs, signal }) => {
     const growth = (connectMaxMs ?? SILENCE_MAX_MS) / FIRST_CONNECT_MAX_MS;
-    const connection = { ...options, autoSelectFamily: true, autoSelectFamilyAttemptTimeout: growth * FIRST_ADDRESS_MAX_MS };
+    const connection = { ...options, autoSelectFamilyAttemptTimeout: growth * FIRST_ADDRESS_MAX_MS };
     const response = await new Promise<http.IncomingMessage>((resolve, reject) => {
       const request = protocol.request({ ...connection, method, path: root + target, headers, signal, timeout: silenceMaxMs }, resolve);
       const isConnecting = superviseConnecting(request, connectMaxMs);

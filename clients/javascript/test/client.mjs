@@ -7,10 +7,9 @@ import { cpSync, readFileSync, renameSync, rmSync } from "node:fs";
 import http from "node:http";
 import { createInterface } from "node:readline";
 import { describe, it } from "node:test";
-import { fileURLToPath } from "node:url";
 import { Space, Unavailable } from "starling-client";
 import { freePort, Node, until } from "../../../tools/release/web/nodes.mjs";
-import { all, forward, QUIET, shop, start } from "./fixtures.mjs";
+import { forward, QUIET, shop, start } from "./fixtures.mjs";
 
 const { TEST_CERTIFICATE, TEST_KEY } = process.env;
 
@@ -83,8 +82,8 @@ describe("the client", { concurrency: true, timeout: 300_000 }, () => {
     for (const field of "abcde") await space.merge("d/1", { [field]: field.repeat(900_000) });
     await space.put("d/2", { n: 5 });
     await space.putEntry("d/live", { n: 5 }, 3_600_000);
-    assert.deepEqual((await all(space.list("d/", { values: true }))).map(({ value }) => value.n), [undefined, 5]);
-    const found = await all(space.list("d/", { where: "@.n == 5", entries: true }));
+    assert.deepEqual((await Array.fromAsync(space.list("d/", { values: true }))).map(({ value }) => value.n), [undefined, 5]);
+    const found = await Array.fromAsync(space.list("d/", { where: "@.n == 5", entries: true }));
     assert.deepEqual(found.map((item) => [item.name, item.ttl_ms]), [["d/2", undefined], ["d/live", 3_600_000]]);
     const follower = await space.follow();
     follower.close();
@@ -187,7 +186,7 @@ describe("the client", { concurrency: true, timeout: 300_000 }, () => {
     test.after(() => registration.close());
     const follower = await space.follow("s/");
     test.after(() => follower.close());
-    const [seen, names] = [all(follower), () => [...follower.snapshot().keys()].sort().join(" ")];
+    const [seen, names] = [Array.fromAsync(follower), () => [...follower.snapshot().keys()].sort().join(" ")];
     await node.kill();
     await until("the loss is noticed", () => !follower.isCurrent);
     assert.equal(names(), "s/deleted s/kept s/live s/removed");
@@ -211,7 +210,7 @@ describe("the client", { concurrency: true, timeout: 300_000 }, () => {
     const { address, space } = await shop(test);
     await space.put("flags/größe", { enabled: true });
     for (const [name, words, expected] of [["flags", [], ["flags/größe"]], ["registry", ["web", "a:80"], ["a:80"]]]) {
-      const script = fileURLToPath(new URL(`../../../examples/javascript/${name}.mjs`, import.meta.url));
+      const script = `${import.meta.dirname}/../../../examples/javascript/${name}.mjs`;
       const example = spawn(process.execPath, [script, address, "shop", ...words], { stdio: ["ignore", "pipe", "ignore"] });
       test.after(() => example.kill());
       const [line] = await once(createInterface(example.stdout), "line");

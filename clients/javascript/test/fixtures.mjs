@@ -1,15 +1,10 @@
 // A node with the space `shop` for each test, and a proxy that fails on request.
 
-import { webcrypto } from "node:crypto";
 import { once } from "node:events";
 import http from "node:http";
 import { pipeline } from "node:stream";
-import { buffer } from "node:stream/consumers";
 import { Space } from "starling-client";
 import { freePort, Node } from "../../../tools/release/web/nodes.mjs";
-
-// The browser's client needs this global, which Node.js 18 lacks.
-globalThis.crypto ??= webcrypto;
 
 export const QUIET = { onRetry() {} };
 let started = 0;
@@ -38,15 +33,11 @@ export async function follow(test, space, options) {
   return follower;
 }
 
-/**
- * Passes a request on in one write, and returns the answer. A pipe would end with an empty write. On Node.js 18, which asks the node to
- * close the connection, that fails with EPIPE if the node has already answered.
- */
-export async function forward(request, node, path = request.url) {
-  const body = await buffer(request);
+/** Passes a request on, and returns the answer. */
+export function forward(request, node, path = request.url) {
   const headers = { ...request.headers, host: "localhost" };
   const upstream = http.request({ socketPath: `${node.directory}/api.sock`, method: request.method, path, headers });
-  return new Promise((resolve, reject) => upstream.on("response", resolve).on("error", reject).end(body));
+  return new Promise((resolve, reject) => request.pipe(upstream).on("response", resolve).on("error", reject));
 }
 
 /** Relays requests to a node. While its `status` is set, it answers new ones with that error. `open` counts those in progress. */
@@ -62,10 +53,4 @@ export async function startProxy(test, node) {
   test.after(() => server.close());
   const proxy = { url: `http://127.0.0.1:${server.address().port}`, node, status: undefined, open: 0 };
   return proxy;
-}
-
-export async function all(iterable) {
-  const items = [];
-  for await (const item of iterable) items.push(item);
-  return items;
 }

@@ -6,7 +6,7 @@ import { describe, it } from "node:test";
 import { promisify } from "node:util";
 import { Space } from "starling-client";
 import { until } from "../../../tools/release/web/nodes.mjs";
-import { all, remoteShop, shop, start } from "./fixtures.mjs";
+import { remoteShop, shop, start } from "./fixtures.mjs";
 
 describe("concurrent calls", { concurrency: true, timeout: 300_000 }, () => {
   it("write in order although the first needs a retry", async (test) => {
@@ -40,7 +40,7 @@ describe("concurrent calls", { concurrency: true, timeout: 300_000 }, () => {
     const writes = [space.put("d", value, { base }), space.batch([{ op: "put", doc: "e", value }])];
     value.n = 2;
     await Promise.all(writes);
-    assert.deepEqual((await all(space.list("", { values: true }))).map((item) => item.value.n), [1, 1]);
+    assert.deepEqual((await Array.fromAsync(space.list("", { values: true }))).map((item) => item.value.n), [1, 1]);
   });
 
   it("queue when they outnumber the process's files", async (test) => {
@@ -50,7 +50,7 @@ describe("concurrent calls", { concurrency: true, timeout: 300_000 }, () => {
       const space = new Space(process.argv[1], "shop", { retryMs: 0 });
       await Promise.all(Array.from({ length: 600 }, () => space.get("d")));`;
     const limited = ["-c", 'ulimit -n 256 && exec "$@"', "sh", process.execPath, "--input-type=module", "-e", program, address];
-    await promisify(execFile)("sh", limited, { cwd: new URL(".", import.meta.url) });
+    await promisify(execFile)("sh", limited, { cwd: import.meta.dirname });
   });
 
   it("pass writes that wait for confirmation", async (test) => {

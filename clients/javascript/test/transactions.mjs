@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import { Space } from "starling-client";
-import { all, QUIET, shop, start, startProxy } from "./fixtures.mjs";
+import { QUIET, shop, start, startProxy } from "./fixtures.mjs";
 
 const SALE = [
   { op: "put", doc: "order", value: { sku: "tea" }, if_absent: true },
@@ -15,7 +15,7 @@ describe("transactions", { concurrency: true, timeout: 300_000 }, () => {
     const { node, space } = await shop(test);
     const till = await space.put("till", {});
     const done = await space.transact([...SALE, { op: "put", doc: "till", value: {}, if_heads: till.heads }], { message: "tea" });
-    const stored = (await all(space.list())).map(({ name, heads }) => ({ name, heads, changed: name !== "till" }));
+    const stored = (await Array.fromAsync(space.list())).map(({ name, heads }) => ({ name, heads, changed: name !== "till" }));
     assert.deepEqual([done.results, done.confirmed], [stored, undefined]);
     assert.match(node.run("history", "stock"), /tea/);
     node.run("undo", done.unit, "--yes");
@@ -31,7 +31,7 @@ describe("transactions", { concurrency: true, timeout: 300_000 }, () => {
     await assert.rejects(sellIf({ if_absent: true }), { status: 412, line: 3 });
     await assert.rejects(sellIf({ ifAbsent: true }), { name: "Refused" });
     await assert.rejects(space.transact(SALE, { ifAbsent: true }), TypeError);
-    assert.deepEqual((await all(space.list())).map(({ name }) => name), ["till"]);
+    assert.deepEqual((await Array.fromAsync(space.list())).map(({ name }) => name), ["till"]);
   });
 
   it("name the rule that refuses them", async (test) => {

@@ -5,7 +5,7 @@ import { describe, it } from "node:test";
 import { Space } from "starling-client";
 import { Space as FetchSpace } from "starling-client/browser";
 import { until } from "../../../tools/release/web/nodes.mjs";
-import { all, QUIET, remoteShop, shop, startProxy } from "./fixtures.mjs";
+import { QUIET, remoteShop, shop, startProxy } from "./fixtures.mjs";
 
 const read = async (watch) => (await watch.next()).value;
 const summary = (events) => events.map(({ kind, name }) => (name ? `${kind} ${name}` : kind));
@@ -106,7 +106,7 @@ describe("a watch", { concurrency: true, timeout: 300_000 }, () => {
       await untilSynced(remote.watch());
       await until("the loop's connection ends", () => proxy.open === 0);
       const ended = new AbortController();
-      const rest = all(await begin(test, remote, { signal: ended.signal }));
+      const rest = Array.fromAsync(await begin(test, remote, { signal: ended.signal }));
       assert.equal(proxy.open, 1);
       ended.abort();
       assert.deepEqual(await rest, []);

@@ -6,7 +6,7 @@ import { describe, it } from "node:test";
 import { runInNewContext } from "node:vm";
 import { Space } from "starling-client";
 import { until } from "../../../tools/release/web/nodes.mjs";
-import { all, remoteShop, shop, start } from "./fixtures.mjs";
+import { remoteShop, shop, start } from "./fixtures.mjs";
 
 describe("writes", { concurrency: true, timeout: 300_000 }, () => {
   it("report each line of a batch", async (test) => {
@@ -21,7 +21,7 @@ describe("writes", { concurrency: true, timeout: 300_000 }, () => {
     const results = await space.batch(lines, { message: "stock take" });
     const outcomes = results.map(({ name, error }) => `${name} ${error?.code ?? "ok"}`);
     assert.deepEqual(outcomes, ["d ok", "d ok", "bad root-not-object", "old ok"]);
-    const found = (await all(space.list("", { values: true }))).map(({ name, value, heads }) => [name, value, heads]);
+    const found = (await Array.fromAsync(space.list("", { values: true }))).map(({ name, value, heads }) => [name, value, heads]);
     assert.deepEqual(found, [["d", { a: 1, n: { $counter: 2 } }, results[1].heads]]);
     assert.match(node.run("history", "d"), /stock take/);
     assert.deepEqual(await space.batch([]), []);
@@ -34,7 +34,7 @@ describe("writes", { concurrency: true, timeout: 300_000 }, () => {
     await node.kill();
     await node.start();
     assert.deepEqual((await space.batch(lines, { requestId: "sales" })).map(({ error }) => error), Array(300).fill(undefined));
-    assert.deepEqual((await all(space.list("", { values: true }))).map(({ value }) => value.n.$counter), Array(20).fill(15));
+    assert.deepEqual((await Array.fromAsync(space.list("", { values: true }))).map(({ value }) => value.n.$counter), Array(20).fill(15));
   });
 
   it("beat a concurrent put with wins, and are marked", async (test) => {
@@ -46,7 +46,7 @@ describe("writes", { concurrency: true, timeout: 300_000 }, () => {
     const conflicts = await space.conflicts("d");
     const sides = conflicts.map(({ values }) => values.map(({ value, wins }) => [value, wins]));
     assert.deepEqual(sides, Array(2).fill([[1, true], [2, undefined]]));
-    assert.deepEqual(await all(space.listConflicts()), conflicts);
+    assert.deepEqual(await Array.fromAsync(space.listConflicts()), conflicts);
   });
 
   it("list conflicts until they are resolved", async (test) => {
@@ -59,7 +59,7 @@ describe("writes", { concurrency: true, timeout: 300_000 }, () => {
     const sides = conflicts.map(({ name, pointer, values }) => [name, pointer, values.map(({ value }) => value).sort()]);
     assert.deepEqual(sides, [["d", "/a", [1, 2]], ["d", "/b", [1, 2]]]);
     assert.equal(conflicts[0].values[0].value, shown.a);
-    assert.deepEqual(await all(space.listConflicts()), conflicts);
+    assert.deepEqual(await Array.fromAsync(space.listConflicts()), conflicts);
     await space.resolve("d", "/a");
     await space.resolve("d", "/b", null);
     assert.deepEqual((await space.get("d")).value, { a: shown.a, b: null });
