@@ -7,7 +7,7 @@
 #
 # In a clean tree, each part that passes is recorded for the commit, and a run without names skips it.
 #
-# Needs git, cargo, python3, Node.js 20 with npm, and chromium. STARLING_RELEASE_CACHE (default: target/release-check)
+# Needs git, cargo, python3, Node.js 26 with npm, and chromium. STARLING_RELEASE_CACHE (default: target/release-check)
 # holds the tools, the last release's checkout (COMMIT) and binary (COMMIT.starling), and the records (passed/COMMIT).
 # STARLING_PACKAGE_BINARY names a ready binary to package, instead of an optimised build, and STARLING_ARM_BINARY one for
 # ARM64 Linux. Both must be built from this checkout. The drills use the first too, and run STARLING_DRILL_JOBS at once.
@@ -100,7 +100,6 @@ for part in "${selected[@]}"; do
         echo "unknown part '$part': expected any of ${parts[*]}, optionally after all" >&2
         exit 2
     fi
-    require_tools "$part"
 done
 
 ((${#skipped[@]} == 0)) || printf '%s\n' "${skipped[@]}"

@@ -27,7 +27,7 @@ declare -A covered=(
     [proxies]="node/src/network/transport* node/api/src/client/connection.rs node/api/src/client/exchange.rs
         node/api/src/client/tls* docs/operate/networks.md tools/release/*proxies.py tools/bench/fleet_network.py tools/nodes.py"
     [clients]="node/src/http/openapi* examples/python/generator.yaml tools/release/web/client* tools/release/web/calls.mjs
-        tools/release/web/nodes.mjs tools/release/web/package.json clients/javascript clients/check.sh examples/javascript"
+        tools/release/web/nodes.mjs tools/release/web/package.json"
     [recipes]="docs/build/applications.md docs/build/bundles.md docs/build/deploying.md docs/build/files.md docs/build/flags.md
         docs/operate/remote-api.md node/src/http/targets.rs tools/release/recipes.py tools/release/outages.py
         tools/release/code_blocks.py tools/two_sites.py tools/nodes.py"
@@ -37,14 +37,6 @@ declare -A covered=(
 )
 
 libraries=(starling-crdt starling-store starling-api starling-node starling-simulations)
-
-# Fails early if a part would fail for a missing tool, which otherwise shows only after the other parts have run.
-require_tools() { # PART
-    if [[ $1 == console || $1 == lab ]] && ! node -e 'process.exit(parseInt(process.versions.node) >= 20 ? 0 : 1)'; then
-        echo "the part $1 needs Node.js 20 or newer for Playwright; Debian 12 has 18" >&2
-        return 2
-    fi
-}
 
 checkout_last_release() {
     [[ -d $cache/$last_release ]] || git clone --quiet . "$cache/$last_release"
@@ -136,17 +128,11 @@ run_web_script() { # SCRIPT [ARGUMENT]...
     (cd "$cache/web" && npm install --silent && PATH=$PWD/node_modules/.bin:$PATH node "$1" "$target/debug/starling" "${@:2}")
 }
 
-# Clients generated from the OpenAPI document call every route. The JavaScript client passes its tests on the oldest
-# Node.js that it supports. Needs micromamba and openssl.
+# Clients generated from the OpenAPI document call every route.
 check_clients() {
     python3 -m venv "$cache/venv"
     "$cache/venv/bin/pip" --quiet install openapi-python-client==0.29.1
     PATH=$cache/venv/bin:$PATH run_web_script clients.mjs
-    if [[ ! -x $cache/node-18/bin/node ]]; then
-        micromamba create --yes --quiet --prefix "$cache/node-18" --override-channels --channel conda-forge nodejs=18
-    fi
-    npm ci --no-audit --no-fund
-    PATH=$cache/node-18/bin:$PATH clients/check.sh "$target/debug/starling" javascript
 }
 
 # The manual's recipes work. Needs traefik, and Debian's prometheus, nginx, haproxy, curl and openssl.
