@@ -25,7 +25,7 @@ jobs:
       # The same Node.js as in the release workflow.
       - uses: actions/setup-node@v5
         with:
-          node-version: 22
+          node-version: 26
       - uses: Swatinem/rust-cache@v2
         with:
           save-if: ${{ github.ref == 'refs/heads/main' }}

@@ -204,11 +204,11 @@ check_systemd() {
 # Runs a command with a Rust toolchain that has the standard libraries of the other platforms. It has a target directory
 # of its own, because two compilers would rebuild each other's output. Needs micromamba.
 with_cross_toolchain() { # COMMAND...
-    if [[ ! -x $cache/rust/bin/cargo ]]; then
-        micromamba create --yes --quiet --prefix "$cache/rust" --override-channels --channel conda-forge \
-            rust=1.94 rust-std-aarch64-unknown-linux-gnu=1.94 rust-std-aarch64-apple-darwin=1.94
+    if [[ ! -x $cache/rust-1.100/bin/cargo ]]; then
+        micromamba create --yes --quiet --prefix "$cache/rust-1.100" --override-channels --channel conda-forge \
+            rust=1.100 rust-std-aarch64-unknown-linux-gnu=1.100 rust-std-aarch64-apple-darwin=1.100
     fi
-    PATH=$cache/rust/bin:$PATH CARGO_TARGET_DIR=$cache/cross "$@"
+    PATH=$cache/rust-1.100/bin:$PATH CARGO_TARGET_DIR=$cache/cross "$@"
 }
 
 # The ARM64 packages build, and their binary agrees with the x86-64 one under QEMU. Needs Linux 6.7 on x86-64, and
