@@ -27,7 +27,7 @@ def is_on() -> bool:
     return False
 
 
-shown = None
+shown = ""
 while True:
     if (state := "on" if is_on() else "off") != shown:
         print(state, flush=True)

@@ -22,7 +22,16 @@ import fleet_network as network
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from nodes import cpu_seconds, until
-from stores import CLIENT_PORTS, SPACE, TIMEOUT, Starling, Store, etcd_cluster, starling_cluster, to_json
+from stores import (
+    CLIENT_PORTS,
+    SPACE,
+    TIMEOUT,
+    Starling,
+    Store,
+    etcd_cluster,
+    starling_cluster,
+    to_json,
+)
 
 # A node allows local clients 256 watches.
 WATCHERS = 250

@@ -20,7 +20,6 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "clients/python/src"))
 from nodes import ANY_LOOPBACK_PORT, Node, cpu_seconds
-
 from starling_client import Space
 
 FOLLOWERS = 250

@@ -197,7 +197,8 @@ class Fleet:
 
     def failed_reads(self, writes: list[Write]) -> int:
         """Reads every write and registration on every node, and counts those that are absent or wrong."""
-        values = {write.name: write.value for write in writes} | {REGISTRY + node.name: {} for node in self.nodes}
+        values: dict[str, object] = {write.name: write.value for write in writes}
+        values |= {REGISTRY + node.name: {} for node in self.nodes}
         return sum(
             node.request("GET", f"{SPACE}/docs/{name}") != (200, value)
             for node in self.nodes

@@ -17,7 +17,13 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 import etcd
-from nodes import ANY_LOOPBACK_PORT, Node, cpu_seconds, cpu_seconds_once_idle, free_loopback_port
+from nodes import (
+    ANY_LOOPBACK_PORT,
+    Node,
+    cpu_seconds,
+    cpu_seconds_once_idle,
+    free_loopback_port,
+)
 
 CLIENTS = (1, 16, 64)
 SECONDS = 5

@@ -17,7 +17,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-from nodes import ANY_LOOPBACK_PORT, Node  # noqa: E402
+from nodes import ANY_LOOPBACK_PORT, Node
 
 FIXTURES = Path(__file__).resolve().parents[2] / "cli/tests/fixtures"
 PAGE_BYTES = 16 * 1024

@@ -112,7 +112,7 @@ class Kubelet(threading.Thread):
         try:
             while not self._stopping.wait(1):
                 self._reconcile()
-        except Exception:
+        except Exception:  # noqa: BLE001 - Any failure ends the check.
             # The main thread would wait for its pods forever.
             traceback.print_exc()
             os._exit(1)

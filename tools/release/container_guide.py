@@ -38,7 +38,7 @@ def blocks(heading: str, page: str = "containers.md") -> list[str]:
 
 
 def attempt(command: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(command, shell=True, input="", capture_output=True, text=True)
+    return subprocess.run(command, shell=True, input="", capture_output=True, text=True, check=False)
 
 
 def prints(command: str, output: str) -> None:

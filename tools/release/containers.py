@@ -34,7 +34,7 @@ def shell(script: str) -> str:
 
 
 def succeeds(command: list[str]) -> bool:
-    result = subprocess.run(command, input=b"", capture_output=True, timeout=60)
+    result = subprocess.run(command, input=b"", capture_output=True, timeout=60, check=False)
     return result.returncode == 0
 
 

@@ -14,7 +14,14 @@ from functools import partial
 from pathlib import Path
 
 from nodes import Node, free_loopback_port, until
-from two_sites import CLIENTS_PER_WRITER, LOAD_PREFIX, Client, Load, Proxy, is_dialled_by
+from two_sites import (
+    CLIENTS_PER_WRITER,
+    LOAD_PREFIX,
+    Client,
+    Load,
+    Proxy,
+    is_dialled_by,
+)
 
 SPACE = "/v1/spaces/s"
 # The hubs that each host dials.

@@ -74,8 +74,8 @@ class Site:
 
     def _start_pair(self, binary: str, api_flags: dict[str, list[str]]) -> dict[str, Node]:
         hosts = {}
-        for name in api_flags:
-            flags = [f"--name={name}", f"--listen={free_loopback_address()}", *api_flags[name]]
+        for name, own_flags in api_flags.items():
+            flags = [f"--name={name}", f"--listen={free_loopback_address()}", *own_flags]
             hosts[name] = Node(binary, self.home / name, flags, timeout=TIMEOUT).start_in(self.stack)
         hosts["east"].run("space", "create", "app")
         hosts["west"].run("join", "--wait", hosts["east"].run("invite"))
@@ -102,7 +102,8 @@ class Site:
 
     def run(self, node: Node | str, script: str, code: int = 0) -> str:
         shell = ["sh", "-c", script]
-        done = subprocess.run(shell, env=self._environment(node), capture_output=True, text=True, timeout=TIMEOUT)
+        environment = self._environment(node)
+        done = subprocess.run(shell, env=environment, capture_output=True, text=True, timeout=TIMEOUT, check=False)
         assert done.returncode == code, done
         return done.stdout.strip()
 
@@ -208,11 +209,11 @@ def openfeature(site: Site) -> None:
     expect("the file is written", lambda: has("flags.json", "checkout"))
     program: dict[str, Any] = {}
     source = site.recipe(page, "FlagdProvider")
-    exec(source, program)
+    exec(source, program)  # noqa: S102 - The manual's code is under test.
     site.stack.callback(program["api"].shutdown)
 
     def shows(state: str) -> bool:
-        exec(source.splitlines()[-1], program)
+        exec(source.splitlines()[-1], program)  # noqa: S102 - The manual's code is under test.
         return program["is_on"] is (state == "on") and site.run(site.east, site.recipe(page, "echo off")) == state
 
     assert program["is_on"] is True
@@ -231,7 +232,7 @@ def users_with_feature(site: Site, flag: str = "checkout") -> set[str]:
     """Renders the flags, starts the manual's program, and reads each user once. A second read could hide a late provider."""
     site.run(site.east, site.recipe("build/flags.md", "--once").splitlines()[0])
     program: dict[str, Any] = {}
-    exec(site.recipe("build/flags.md", "FlagdProvider"), program)
+    exec(site.recipe("build/flags.md", "FlagdProvider"), program)  # noqa: S102 - The manual's code is under test.
     client = program["api"].get_client()
     answers = {user: client.get_boolean_details(flag, False, program["EvaluationContext"](user)) for user in USERS}
     program["api"].shutdown()

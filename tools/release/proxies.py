@@ -14,8 +14,8 @@ from pathlib import Path
 
 TOOLS = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(TOOLS), str(TOOLS / "bench")]
-import fleet_network as network  # noqa: E402
-from nodes import Node, until  # noqa: E402
+import fleet_network as network
+from nodes import Node, until
 
 HUB, PROXY, SHOP = "198.18.1.2", "198.18.2.2", "198.18.3.2"
 NAME = "hub.example.org"
@@ -169,7 +169,7 @@ def main() -> None:
         office.hub.stop(signal.SIGKILL)
         office.hub.start()
         office.hub.run("put", "after", "{}", "--confirm", "2", "--timeout", "60s")
-        counter = subprocess.check_output("nft list counter ip shop blocked".split(), text=True)
+        counter = subprocess.check_output(["nft", "list", "counter", "ip", "shop", "blocked"], text=True)
         expect("no packet tried to bypass the proxy", "packets 0 " in counter, counter)
 
         shown = "".join(path.read_text() for path in office.root.glob("*.log"))

@@ -15,8 +15,8 @@ from pathlib import Path
 
 TOOLS = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(TOOLS), str(TOOLS / "bench")]
-import fleet_network as network  # noqa: E402
-from nodes import ANY_LOOPBACK_PORT, Node, until  # noqa: E402
+import fleet_network as network
+from nodes import ANY_LOOPBACK_PORT, Node, until
 
 API = "127.0.0.1:4711"
 ROWS = 3_000
@@ -45,7 +45,9 @@ def traefik(root: Path, port: int) -> list[str]:
 
 def check(command: list[str], node: Node, root: Path) -> None:
     def run(*words: str, stdin: str = "") -> str:
-        done = subprocess.run([*command, *words], input=stdin, capture_output=True, text=True, timeout=COMMAND_SECONDS_MAX, cwd=root)
+        done = subprocess.run(
+            [*command, *words], input=stdin, capture_output=True, text=True, timeout=COMMAND_SECONDS_MAX, cwd=root, check=False
+        )
         if done.returncode:
             sys.exit(f"FAILED: {' '.join(words)} exited {done.returncode}\n{done.stderr}")
         return done.stdout.strip()
@@ -68,7 +70,8 @@ def check(command: list[str], node: Node, root: Path) -> None:
     run("undo", unit, "--yes")
     expect("lines/", 0)
     run("put", "large", "-", stdin=json.dumps({"text": "x" * 900_000}))
-    for line in "inc a /n,get a,ls,history a,diff a,revert --prefix a --to 1h --yes,export,status,members,wait,verify,backup all".split(","):
+    on_documents = ["inc a /n", "get a", "ls", "history a", "diff a", "revert --prefix a --to 1h --yes", "export"]
+    for line in [*on_documents, "status", "members", "wait", "verify", "backup all"]:
         run(*line.split())
 
 
@@ -87,7 +90,7 @@ def main() -> None:
             command = [binary, "--node", f"http://127.0.0.1:{port}", "--token-file", str(root / "token")]
 
             def answers(command: list[str] = command) -> bool:
-                return subprocess.run([*command, "ls"], capture_output=True).returncode == 0
+                return subprocess.run([*command, "ls"], capture_output=True, check=False).returncode == 0
 
             until(f"{proxy.__name__} answers", answers, 60)
             began = time.monotonic()

@@ -58,8 +58,8 @@ OLD_COMMANDS = [
     "token list",
     "token revoke app",
     "space retention 30d --yes",
-    *"wait ls export history conflicts quarantine forks members peers charter".split(),
-    *"status id invite log-level compact verify".split(),
+    *["wait", "ls", "export", "history", "conflicts", "quarantine", "forks", "members", "peers", "charter"],
+    *["status", "id", "invite", "log-level", "compact", "verify"],
 ]
 
 

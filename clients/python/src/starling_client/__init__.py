@@ -2,11 +2,12 @@
 
 from .batch import BatchResult
 from .changes import Change
+from .confirmation import Confirmation
 from .conflicts import Conflict, ConflictValue
 from .errors import Refused, StarlingError, Unavailable, Waiting
 from .follower import Follower
 from .lab import Lab, LabCopy, LabLink, LabNode, LabStatus
-from .replication import Confirmation, Freshness
+from .replication import Freshness
 from .space import CommitOptions, Document, Item, Space, WriteOptions, Written
 from .transaction import Transaction, TransactionResult
 from .watch import Watch, WatchEvent

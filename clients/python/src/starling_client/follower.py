@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from threading import Condition, RLock, Thread, current_thread
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from .backoff import pauses
@@ -19,6 +19,9 @@ from .events import events, read_omitted_value
 from .failover import Failover
 from .local_copy import Applied, LocalCopy, Update, Value, Version
 from .transport import FIRST_CONNECT_MAX_S, SILENCE_MAX_S, Request, Transport, connect, next_connect_max_s
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
 
 HOLD_DEFAULT_S = 10
 
@@ -139,7 +142,7 @@ class Follower:
             self._changed.notify_all()
             self._disconnect()
 
-    def __enter__(self) -> "Follower":
+    def __enter__(self) -> "Self":
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -187,7 +190,7 @@ class Follower:
         while not self._is_closed and not self._failure:
             try:
                 self._watch(connect_max_s)
-            except Exception as error:
+            except Exception as error:  # noqa: BLE001 - The thread retries, or passes the error to its readers.
                 with self._changed:
                     was_live, self._is_live = self._is_live, False
                     if not was_live:

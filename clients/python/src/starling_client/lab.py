@@ -6,12 +6,15 @@ import re
 from collections.abc import Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 from .errors import StarlingError, Unavailable
 from .lab_process import hosted
 from .space import Space, Written
 from .transport import Request, Transport
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
 
 # The origin, and the secret as the path.
 URL = re.compile(r"(http://[\w.:\[\]-]+)/\w+/?", re.ASCII)
@@ -93,7 +96,7 @@ class Lab:
         """Stops a private lab and deletes its data. An attached lab keeps running, with its faults."""
         self._owned.close()
 
-    def __enter__(self) -> "Lab":
+    def __enter__(self) -> "Self":
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -45,7 +45,7 @@ def registered(transport: Transport, put: Request, ttl_s: float) -> Iterator[Non
 def _remove(transport: Transport, put: Request) -> None:
     try:
         transport.attempt(replace(put, query={**put.query, "ttl": "0s"}))
-    except Exception as error:
+    except Exception as error:  # noqa: BLE001 - The entry expires if it cannot be removed.
         log.warning("cannot remove %s, so it stays until it expires: %s", put.path, error)
 
 
@@ -58,7 +58,7 @@ def _refresh(transport: Transport, put: Request, interval_s: float, stop: Event)
             transport.attempt(replace(put, silence_max_s=interval_s, connect_max_s=connect_max_s))
             connect_max_s = FIRST_CONNECT_MAX_S
             pause, backoff = interval_s, pauses()
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001 - The thread must keep refreshing.
             log.warning("cannot refresh %s, retrying: %s", put.path, error)
             connect_max_s = next_connect_max_s(connect_max_s, error)
             pause = min(next(backoff), began + interval_s - time.monotonic())

@@ -4,7 +4,6 @@ from dataclasses import dataclass
 from http.client import HTTPException
 from typing import Any
 
-from .confirmation import Confirmation as Confirmation
 from .errors import Refused
 from .transport import Request, Transport
 

@@ -14,13 +14,16 @@ from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from threading import Condition, Thread
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal
 from urllib.parse import quote
 
 from .backoff import pauses
 from .errors import Refused, StarlingError
 from .events import events, read_omitted_value
 from .transport import FIRST_CONNECT_MAX_S, Request, Transport, connect, next_connect_max_s
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
 
 log = logging.getLogger(__package__)
 
@@ -131,7 +134,7 @@ class Watch:
                     # A TLS socket's own method would make the thread read ciphertext.
                     socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
 
-    def __enter__(self) -> "Watch":
+    def __enter__(self) -> "Self":
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -169,7 +172,7 @@ class Watch:
     def _run(self) -> None:
         try:
             self._reconnect_until_closed()
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001 - The reader raises it.
             with self._changed:
                 self._failure = error
                 self._notify()
