@@ -16,7 +16,7 @@ check_python() {
     "$scratch/venv/bin/pip" --quiet wheel --wheel-dir "$scratch" clients/python
     "$scratch/venv/bin/pip" --quiet install --no-index "$scratch"/starling_client-*.whl
     PYTHONPATH=tools "$scratch/venv/bin/python" -B -m unittest discover --start-directory clients/python/tests
-    "$scratch/venv/bin/pip" --quiet install pytest==8.4.2
+    "$scratch/venv/bin/pip" --quiet install pytest==9.2.0
     "$TEST_BINARY" lab run examples/python/partition.toml --strict -- \
         "$scratch/venv/bin/python" -B -m pytest -p no:cacheprovider examples/python/test_partition.py
 }
@@ -26,7 +26,7 @@ check_javascript() {
     # Node.js finds a package from the importing file, so the tests run from copies beside the installed one.
     cp --parents clients/javascript/test/* examples/javascript/* tools/release/web/nodes.mjs "$scratch"
     npm install --loglevel=error --no-audit --no-fund --prefix "$scratch" "$scratch"/starling-client-*.tgz
-    npm exec --no --workspace clients/javascript -- tsc --noEmit --strict --target es2022 --module nodenext --skipLibCheck \
+    npm exec --no --workspace clients/javascript -- tsc --ignoreConfig --noEmit --strict --target es2022 --module nodenext --skipLibCheck \
         "$scratch/clients/javascript/test/types.mts"
     for name in client connecting retries queues writes transactions confirmations follower watch lab; do
         node "$scratch/clients/javascript/test/$name.mjs" "$TEST_BINARY"
