@@ -41,7 +41,7 @@ jobs:
       - uses: Swatinem/rust-cache@v2
         with:
           save-if: ${{ github.ref == 'refs/heads/main' }}
-      - run: cargo install --locked mdbook --version 0.5.2
+      - run: cargo install --locked mdbook --version 0.5.4
       - run: mdbook build docs
       - run: mdbook build docs/internals
       - uses: actions/upload-artifact@v4

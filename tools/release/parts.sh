@@ -229,7 +229,7 @@ check_arm() {
 # The workspace type-checks for macOS. Nothing is linked or run. Zig compiles the C code of the dependencies.
 check_macos() {
     python3 -m venv "$cache/venv"
-    "$cache/venv/bin/pip" --quiet install cargo-zigbuild==0.24.1 ziglang==0.17.1
+    "$cache/venv/bin/pip" --quiet install cargo-zigbuild==0.25.1 ziglang==0.17.1
     PATH=$cache/venv/bin:$PATH with_cross_toolchain cargo-zigbuild check --locked --workspace --target aarch64-apple-darwin
 }
 
