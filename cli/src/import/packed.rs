@@ -3,23 +3,22 @@
 use serde::Serialize;
 use serde::de::DeserializeSeed as _;
 use serde_json::Value;
-use serde_json::value::{RawValue, to_raw_value};
 
-use starling_api::internal::json::Reader;
+use starling_api::internal::json::{Raw, Reader};
 
 #[derive(Debug, Serialize)]
-pub(crate) struct Packed(Box<RawValue>);
+pub(crate) struct Packed(Raw);
 
 impl Packed {
     /// `value` must come from JSON text, which bounds its depth.
     pub(crate) fn of(value: &Value) -> Self {
-        Self(to_raw_value(value).expect("every `Value` has a JSON form"))
+        Self(Raw::of(value).expect("every `Value` has a JSON form"))
     }
 
     pub(crate) fn value(&self) -> Value {
         // `Value`'s own parser gives one key a special meaning, and can fail on it.
         Reader::RefuseDuplicates
-            .deserialize(&*self.0)
+            .deserialize(&mut serde_json::Deserializer::from_str(self.0.get()))
             .expect("the text of a `Value` is valid, and has no duplicate keys")
     }
 }

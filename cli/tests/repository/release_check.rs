@@ -15,7 +15,6 @@ parts=(always packages source slow)
 long_parts=(slow)
 declare -A covered=([packages]='deploy
     Cargo.toml' [source]='*.rs')
-require_tools() { :; }
 for name in "${parts[@]}"; do
     eval "check_$name() {
         echo ran $name\${is_long:+-long}

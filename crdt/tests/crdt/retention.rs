@@ -364,7 +364,7 @@ fn nodes_agree_and_lose_nothing_if_two_reuse_a_name_across_a_prune() {
         mesh.heal();
         mesh.connect_all();
         wait(&mut mesh, 3);
-        mesh.assert_shown(&[0, 1, 2], space, "doc", Some(r#"{"fresh":1}"#));
+        mesh.assert_shown(&[0, 1, 2], space, "doc", Some(r#"{"fresh":1,"revived":1}"#));
         assert_eq!(
             [0, 1, 2].map(|node| mesh.quarantined(node, space, "doc").len()),
             [0, 1, 0],

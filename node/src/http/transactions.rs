@@ -5,7 +5,9 @@ use axum::http::{HeaderMap, StatusCode, request::Parts};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::value::RawValue;
+use starling_api::Code;
 use starling_api::document::WriteQuery;
+use starling_api::internal::json::masked;
 use starling_api::transaction::{BYTES_MAX, Committed, RuleList};
 use starling_crdt::document::body::TransactionLine;
 
@@ -13,7 +15,7 @@ use super::answer::{JsonResponse, JsonResult, PathParams, QueryParams, ok, parse
 use super::input;
 use super::limits::{BODY_BYTES_MAX, BODY_TIME_MAX};
 use super::writes::replay_headers;
-use crate::service::{Confirm, Service, ServiceError, WriteOptions};
+use crate::service::{Confirm, Service, ServiceError, WriteOptions, refused};
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -39,6 +41,14 @@ struct Body<'a> {
     writes: Vec<&'a RawValue>,
 }
 
+fn lines(sent: &[u8]) -> Result<Vec<&str>, ServiceError> {
+    let text = str::from_utf8(sent).map_err(|error| refused(Code::BadJson, error.to_string()))?;
+    let masked = masked(text);
+    let Body { writes } = parse_json(masked.as_bytes())?;
+    let range = |line: &RawValue| masked.substr_range(line.get()).expect("a line borrows from the body");
+    Ok(writes.into_iter().map(|line| &text[range(line)]).collect())
+}
+
 pub(super) async fn run(
     service: Service,
     PathParams(space): PathParams<String>,
@@ -59,12 +69,12 @@ pub(super) async fn run(
         replay_only,
         ..WriteOptions::default()
     };
-    let Body { writes } = parse_json(&sent)?;
+    let writes = lines(&sent)?;
     for (index, line) in writes.iter().enumerate() {
-        service.check_line_size(&space, line.get()).await.map_err(|error| error.at_index(index))?;
+        service.check_line_size(&space, line).await.map_err(|error| error.at_index(index))?;
     }
     let lines = (0..writes.len())
-        .map(|index| TransactionLine::parse(writes[index].get().as_bytes()).map_err(input::wrong_body));
+        .map(|index| TransactionLine::parse(writes[index].as_bytes()).map_err(input::wrong_body));
     let (committed, is_replay) = service.transact(&space, lines, options).await?;
     let is_confirmed = committed.confirmed.as_ref().is_none_or(|confirmed| confirmed.satisfied);
     let status = if is_confirmed { StatusCode::OK } else { StatusCode::ACCEPTED };

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::value::RawValue;
+use starling_api::internal::json::masked;
 use starling_api::space::Role;
 use starling_api::transaction::{Committed, LineResult, WRITES_MAX};
 use starling_api::{Code, Problem};
@@ -40,6 +41,7 @@ impl Service {
         if excess_of(line) == 0 {
             return Ok(());
         }
+        let line = &*masked(line);
         let Envelope { doc, patch } =
             serde_json::from_str(line).map_err(|error| refused(Code::BadRequest, error.to_string()))?;
         // A step of a JSON Patch costs nothing if it tests or repeats another, so only the largest counts.

@@ -1,9 +1,9 @@
 //! `starling batch --atomic`: sends all lines as one transaction.
 
 use serde_json::json;
-use serde_json::value::{RawValue, to_raw_value};
 use starling_api::client::WriteOptions;
 use starling_api::document::{BatchLine, BatchResult};
+use starling_api::internal::json::Raw;
 use starling_api::transaction::{BYTES_MAX, Line, WRITES_MAX};
 use starling_api::{ClientError, Code, ExitCode as Exit};
 
@@ -80,7 +80,7 @@ pub(super) async fn run(global: &Global, args: &BatchArgs, out: &mut Output) -> 
 
 #[derive(Default)]
 struct Input {
-    lines: Vec<Box<RawValue>>,
+    lines: Vec<Raw>,
     origins: Vec<String>,
     names: Vec<String>,
     bytes: usize,
@@ -123,15 +123,15 @@ impl Input {
 }
 
 /// A line with the name of its document.
-fn unparsed(text: &str) -> serde_json::Result<(String, Box<RawValue>)> {
+fn unparsed(text: &str) -> serde_json::Result<(String, Raw)> {
     #[derive(serde::Deserialize)]
     struct Named {
         doc: String,
     }
-    Ok((serde_json::from_str::<Named>(text)?.doc, serde_json::from_str(text)?))
+    Ok((serde_json::from_str::<Named>(text)?.doc, Raw::new(text)?))
 }
 
-fn checked(text: &str, size: Size) -> Result<(String, Box<RawValue>), String> {
+fn checked(text: &str, size: Size) -> Result<(String, Raw), String> {
     let value = strict_json(text).map_err(|error| format!("invalid JSON: {error}"))?;
     // A script whose variable is unset must not make an unconditional write.
     if value.get("if_heads").is_some_and(|heads| !heads.is_array()) {
@@ -148,5 +148,5 @@ fn checked(text: &str, size: Size) -> Result<(String, Box<RawValue>), String> {
         return Err("a transaction takes no base; use if_heads".to_owned());
     }
     rules::check(&line.write, size)?;
-    Ok((line.write.doc().to_owned(), to_raw_value(&line).map_err(|error| error.to_string())?))
+    Ok((line.write.doc().to_owned(), Raw::of(&line).map_err(|error| error.to_string())?))
 }

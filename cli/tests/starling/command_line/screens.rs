@@ -24,7 +24,7 @@ fn assert_screens(snapshot: &str, data: &Path, hashes: &mut Hashes) {
         let words = Vec::from_iter(command.split(' ').skip(1).map(|word| hashes.translated(word)));
         let printed =
             on_terminal(&Vec::from_iter(words.iter().map(String::as_str)), COLUMNS, data, data).stdout;
-        let printed = printed.replace(env!("CARGO_PKG_VERSION"), "VERSION");
+        let printed = printed.replace(concat!("Starling ", env!("CARGO_PKG_VERSION")), "Starling VERSION");
         let compared = hashes.compare(&output, &printed);
         if compared.is_err() || printed.lines().any(|line| line.chars().count() > COLUMNS.into()) {
             differences += &format!("$ {command}\n{printed}: {compared:?}\n\n");

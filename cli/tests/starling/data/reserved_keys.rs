@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use crate::support::run_with_input;
 use crate::support::spaces::node_with_shop;
 
 #[test]
@@ -14,6 +15,9 @@ fn every_reader_shows_a_reserved_key_and_no_rule_is_passed_by_it() {
             let map = json!({ key: inner });
             node.run(&["put", "d", &json!({ "x": map }).to_string()]).expect(0);
             node.run(&["set", "d", "/y", &map.to_string()]).expect(0);
+            let line = json!({ "op": "put", "doc": "t", "value": { "x": map } }).to_string();
+            run_with_input(node.command(&["batch", "--atomic"]), &line).expect(0);
+            assert!(node.run(&["get", "t"]).expect(0).stdout.contains(key));
             let readers: [&[&str]; 8] = [
                 &["get", "d"],
                 &["export", "d"],

@@ -69,7 +69,7 @@ fn an_edit_is_repeated_on_a_version_that_lacks_an_earlier_one() {
         {"l":[1]} | {"l":[1,9]} | {"l":[1]} | {"l":[1]} | Partial
         {"l":[]} | {"l":[{"id":9,"q":1}]} | {"l":[{"id":9,"q":2}]} | - | Same
         {} | {"t":{"$text":"X\n"}} | {"t":{"$text":"X\né"}} | {"t":{"$text":"é"}} | Shifted
-        {"t":{"$text":"a b"}} | {"t":{"$text":"a X b"}} | {"t":{"$text":"c"}} | {"t":{"$text":"c"}} | Partial"#;
+        {"t":{"$text":"a\nb\n"}} | {"t":{"$text":"a\nX\nb\n"}} | {"t":{"$text":"c\n"}} | {"t":{"$text":"c\n"}} | Partial"#;
     for row in rows.lines().skip(1) {
         let cells = Vec::from_iter(row.split('|').map(str::trim));
         let mut ancestor = Document::new();

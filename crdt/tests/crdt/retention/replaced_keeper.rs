@@ -23,6 +23,7 @@ fn after_a_missed_prune(has_spread: bool) -> (Mesh, SpaceId) {
     mesh.request(3, LocalRequest::Join { ticket, awaited: None }).unwrap();
     mesh.connect(3, 0);
     wait(&mut mesh, 5);
+    mesh.connect_all();
     mesh.set_retention(space, [PERIOD, GRACE], &[1, 2, 0]);
     wait(&mut mesh, 3);
     mesh.put(2, space, "doc", r#"{"list":[],"n":{"$counter":0}}"#);

@@ -1,14 +1,16 @@
 //! Reads JSON values in which every key is only a name.
 //!
 //! The `Deserialize` of `serde_json::Value` gives `RAW_KEY` a meaning of its own, and a document may have a field of
-//! that name. Read a user's value with this module, never as a `Value`.
+//! that name. `RawValue` refuses such a field. Read a user's value with this module, never as one of those types.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::LazyLock;
 
-use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Serialize, Serializer};
+use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 /// The key under which serde_json passes on unparsed text.
@@ -27,6 +29,56 @@ static NUMBERS_ARE_MAPS: LazyLock<bool> = LazyLock::new(|| {
 /// If the text is not JSON.
 pub fn parse(text: &str) -> serde_json::Result<Value> {
     serde_json::from_str(text).map(|Plain(value)| value)
+}
+
+/// A value that stays text, and is serialised as it is.
+#[derive(Debug)]
+pub struct Raw(Result<Box<RawValue>, String>);
+
+impl Raw {
+    /// Checks and copies a text.
+    ///
+    /// # Errors
+    /// If the text is not JSON.
+    pub fn new(text: &str) -> serde_json::Result<Self> {
+        match serde_json::from_str(text) {
+            Ok(raw) => Ok(Self(Ok(raw))),
+            Err(_) => parse(text).map(|_| Self(Err(text.to_owned()))),
+        }
+    }
+
+    /// Serialises a value.
+    ///
+    /// # Errors
+    /// If the value has no JSON form.
+    pub fn of(value: &impl Serialize) -> serde_json::Result<Self> {
+        Self::new(&serde_json::to_string(value)?)
+    }
+
+    /// The JSON text.
+    #[must_use]
+    pub fn get(&self) -> &str {
+        self.0.as_ref().map_or_else(String::as_str, |raw| raw.get())
+    }
+}
+
+impl Serialize for Raw {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match &self.0 {
+            Ok(raw) => raw.serialize(serializer),
+            Err(text) => parse(text).map_err(serde::ser::Error::custom)?.serialize(serializer),
+        }
+    }
+}
+
+/// Returns a text that can be split into `RawValue`s. Each part has the same position as in `text`.
+#[must_use]
+pub fn masked(text: &str) -> Cow<'_, str> {
+    if text.contains(RAW_KEY) {
+        text.replace(RAW_KEY, &RAW_KEY.replace('$', "_")).into()
+    } else {
+        text.into()
+    }
 }
 
 /// A value, for places that need a type with `Deserialize`.
@@ -143,7 +195,6 @@ impl<'de> Visitor<'de> for Reader {
 
 #[cfg(test)]
 mod tests {
-    use serde::Serialize;
     use serde::de::DeserializeOwned;
     use serde_json::json;
 

@@ -6,10 +6,11 @@ use std::{
 };
 
 use serde::Serialize;
-use serde_json::{Value, value::RawValue};
+use serde_json::Value;
 use starling_api::{
     Code, Heads,
     document::DocumentItem,
+    internal::json::Raw,
     listing::{Item, Listing, ListingQuery},
 };
 use starling_crdt::{
@@ -55,7 +56,7 @@ struct TextItem {
     #[serde(flatten)]
     item: Item,
     #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<Box<RawValue>>,
+    value: Option<Raw>,
 }
 
 impl TextPage {
@@ -201,9 +202,7 @@ impl Row {
     fn with_value(&self, text: Option<&str>) -> Result<TextItem, ServiceError> {
         let mut listed = TextItem { item: self.item(), value: None };
         match (self, text) {
-            (Self::Document(..), Some(text)) => {
-                listed.value = Some(RawValue::from_string(text.to_owned()).map_err(invalid_value)?)
-            }
+            (Self::Document(..), Some(text)) => listed.value = Some(Raw::new(text).map_err(invalid_value)?),
             (Self::Entry(..), Some(text)) => listed.item.value = Some(parse_value(text)?),
             (_, None) => {}
         }
