@@ -56,6 +56,7 @@ pub(crate) mod record;
 mod saved;
 mod snapshot;
 mod stale;
+mod stamp;
 mod tag;
 mod timeline;
 mod undo;
@@ -97,6 +98,7 @@ pub(crate) use saved::{
 pub(crate) use snapshot::SNAPSHOT_RULES;
 pub(crate) use snapshot::{Base, Compactor, Extent, Snapshot};
 pub(crate) use stale::merged_put;
+pub use stamp::Stamp;
 pub use timeline::{HeadsFault, PastChange};
 pub(crate) use undo::Inverse;
 pub use undo::{KeptValue, Undo, Undoable};

@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! > spring prices
-//! ~set u5f0c9a1b22d7 ttill-4 s/cents z0a1b2c3d4e5f:3-5
+//! ~set m1767225600000 u5f0c9a1b22d7 ttill-4 s/cents z0a1b2c3d4e5f:3-5
 //! ```
 //!
 //! The user's message is a line that starts with `> `. The rest are words of the merge tag (see `tag`), which older
@@ -13,14 +13,14 @@
 //! empty change directly before it, with the word `rm`. See `docs/internals/decisions/0076-undo.md`.
 //!
 //! The *merge tag* is the message's last line. Its first word, such as `~set`, is the *intent*, which says how the
-//! change merges with equal concurrent ones. Here `u` starts the unit, `t` the token, `s` the skipped pointer and `z` a
-//! range of undone changes. A *serial number* counts an actor's writes across documents, for the ledger.
+//! change merges with equal concurrent ones. Here `m` starts the stamp, `u` the unit, `t` the token, `s` the skipped
+//! pointer and `z` a range of undone changes. A *serial number* counts an actor's writes across documents, for the ledger.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::ops::RangeInclusive;
 
-use super::{Edit, Pointer};
+use super::{Edit, Pointer, Stamp};
 use crate::chunk::{ChangeChunk, Serial, Share};
 use crate::id::Actor;
 use crate::time::WallTime;
@@ -47,6 +47,7 @@ pub struct Annotation {
     pub(crate) always: bool,
     /// Orders the values of such a set before concurrent ones: its time in milliseconds if it must win, and otherwise 0.
     priority: Option<u64>,
+    stamp: Option<Stamp>,
     /// True for a splice or patch that writes part of a whole value, and so counts once.
     declarative: bool,
     /// For a part of a transaction. It is never read back, so that an edit which is written again has none.
@@ -161,8 +162,19 @@ impl Annotation {
         Self { priority: Some(priority), ..self.clone() }
     }
 
-    pub(crate) fn with_share(&self, share: Share) -> Self {
-        Self { share: Some(share), ..self.clone() }
+    /// Gives the write its time, which orders its values among concurrent ones.
+    #[must_use]
+    pub fn with_stamp(self, stamp: Option<Stamp>) -> Self {
+        Self { stamp, ..self }
+    }
+
+    /// The time of the write, if it has one.
+    pub fn stamp(&self) -> Option<Stamp> {
+        self.stamp
+    }
+
+    pub(crate) fn with_share(self, share: Option<Share>) -> Self {
+        Self { share, ..self }
     }
 
     /// Makes `edit`, if it is a splice or a JSON Patch, count once beside an equal concurrent one.
@@ -199,6 +211,7 @@ impl Annotation {
             message: lines.find_map(|line| line.strip_prefix(MESSAGE_PREFIX)).map(str::to_owned),
             always: is_always(Some(tag)),
             priority: words().find_map(parse_priority),
+            stamp: words().find_map(Stamp::parse),
             unit: words().find(|word| is_unit(word)).map(str::to_owned),
             token: words().find_map(|word| word.strip_prefix('t')).map(str::to_owned),
             undone: words().filter_map(SeqRange::parse).collect(),
@@ -242,7 +255,7 @@ impl Annotation {
     }
 
     /// The commit message that gives an edit this annotation; `None` if it is empty.
-    pub(crate) fn commit_message(&self) -> Option<String> {
+    pub fn commit_message(&self) -> Option<String> {
         (*self != Self::default()).then(|| self.pending_message())
     }
 
@@ -261,6 +274,7 @@ impl Annotation {
         let mut text =
             self.message.as_ref().map_or_else(String::new, |message| format!("{MESSAGE_PREFIX}{message}\n"));
         text += intent;
+        text.extend(self.stamp.map(|stamp| format!(" {stamp}")));
         text.extend(self.always.then_some(" a"));
         text.extend(self.priority.map(|priority| format!(" w{priority}")));
         text.extend(self.declarative.then_some(" p"));
@@ -327,7 +341,10 @@ pub(super) fn with_intent(message: Option<&str>, intent: &str) -> Option<String>
 
 /// The message of the carrier for a deletion with this commit message, if it has an annotation.
 pub(super) fn carrier_message(message: Option<&str>) -> Option<String> {
-    let bare = Serial::of(message).map(|serial| Annotation::default().numbered_message(serial));
+    // A revert has a stamp even if it turns out to be a deletion.
+    let bare = Annotation::default().with_stamp(Stamp::of(message));
+    let bare =
+        Serial::of(message).map(|serial| bare.numbered_message(serial)).or_else(|| bare.commit_message());
     with_intent(message.filter(|_| message != bare.as_deref()), CARRIER_TAG)
 }
 

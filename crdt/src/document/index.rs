@@ -28,9 +28,9 @@ pub(super) use races::Place;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use super::digest;
 use super::origin::{EditId, Origin};
 use super::tag::{self, Intent, Settlement, Tag};
+use super::{Stamp, digest};
 use crate::history::{ChangeCounts, HistoryTotals};
 use crate::id::{Actor, ChangeHash};
 use races::Races;
@@ -128,12 +128,13 @@ struct OpRange {
 pub(super) struct ChangeNode {
     pub(super) hash: ChangeHash,
     pub(super) actor: ActorRef,
-    /// Says whether equal concurrent writes count once. Like the next four fields, it comes from the change's message.
+    /// Says whether equal concurrent writes count once. Like the next five fields, it comes from the change's message.
     pub(super) intent: Intent,
     /// True if the change rewrites whole lines of a text instead of words.
     pub(super) whole_lines: bool,
     pub(super) mark: Option<tag::Mark>,
     pub(super) priority: Option<u64>,
+    pub(super) stamp: Option<Stamp>,
     /// Present if the change reapplies or undoes an earlier edit. Nodes that do so independently use the same edit ID,
     /// so that their changes can count once.
     pub(super) origin: Option<Origin>,
@@ -600,6 +601,7 @@ impl Index {
             whole_lines: change.tag.whole_lines,
             mark: change.tag.mark,
             priority: change.tag.priority,
+            stamp: change.tag.stamp,
             origin: change.origin,
             first_op: mark.ops as OpRef,
             start_op: change.start_op,

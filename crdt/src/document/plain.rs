@@ -27,7 +27,7 @@ use super::pointer::Pointer;
 use super::snapshot::Extent;
 use super::tag::{Intent, Tag};
 use super::{Commit, Edit, EditError, Edited};
-use crate::id::ChangeHash;
+use crate::id::{Actor, ChangeHash};
 use draft::Draft;
 
 /// Maximum number of fields of an existing document that is loaded into the fast path.
@@ -161,7 +161,9 @@ impl PlainDocument {
             }
             // A set that is marked `always` must also write unchanged values, which the fast path skips.
             Edit::Set { pointer, value } if !is_always(commit.message) => {
-                self.set(&mut draft, pointer, value)?;
+                if !(edit.records_repeat(commit.message) && self.repeat(&mut draft, pointer, value)?) {
+                    self.set(&mut draft, pointer, value)?;
+                }
                 false
             }
             Edit::Unset { pointer } => {
@@ -219,6 +221,20 @@ impl PlainDocument {
         };
         let (map, members) = self.map(parent.steps())?;
         draft.change_member(&map, members, key, wanted)
+    }
+
+    /// Writes a field again if it has the value `wanted`, and otherwise returns false. Declines if the value has a
+    /// priority to keep.
+    fn repeat(&mut self, draft: &mut Draft, pointer: &Pointer, wanted: &Json) -> Option<bool> {
+        let (parent, key) = pointer.split_last()?;
+        let (map, members) = self.map(parent.steps())?;
+        let is_wanted =
+            |member: &&mut Member| matches!(&member.value, Value::Scalar(value) if value == wanted);
+        let Some(member) = members.get_mut(key).filter(is_wanted) else { return Some(false) };
+        let OpId(counter, actor) = member.id.clone();
+        draft.replace(&map, key, member, wanted)?;
+        let replaced = self.index.op_by_id((counter, Actor(actor.to_bytes().try_into().ok()?)))?;
+        (self.index.node(self.index.op(replaced).change).priority <= Some(0)).then_some(true)
     }
 
     /// Increments a counter. Returns true if it created the counter.

@@ -35,7 +35,7 @@ use sha2::{Digest, Sha256};
 use super::origin::EditId;
 use super::read::{Crashed, Entry, Node, View};
 use super::tag::Intent;
-use super::{Annotation, Json, Pointer, SeqRange, digest};
+use super::{Annotation, Json, Pointer, SeqRange, Stamp, digest};
 use crate::id::ChangeHash;
 
 use elements::Span;
@@ -252,6 +252,17 @@ impl SavedEdit {
             annotation.record_undone(*range);
         }
         self.annotation = annotation.commit_message();
+    }
+
+    /// The edit as a new write, which has this stamp if it sets a value. Otherwise an edit keeps its first one.
+    pub(crate) fn restamped(&self, stamp: Option<Stamp>) -> Self {
+        let sets_values = matches!(self.body, Body::Restore(_))
+            || self
+                .operations()
+                .iter()
+                .any(|operation| matches!(operation.action, Action::Set(_) | Action::Splice(..)));
+        let annotation = self.annotation().with_stamp(stamp.filter(|_| sets_values)).commit_message();
+        Self { annotation, ..self.clone() }
     }
 
     /// The edit with its ID and annotation, but no effect.

@@ -30,7 +30,7 @@ use minicbor::{Decode, Encode};
 use super::index::{Index, Kind};
 use super::origin::Origin;
 use super::tag::{Intent, Mark, Settlement};
-use super::{Document, RULES};
+use super::{Document, RULES, Stamp};
 use crate::history::{ChangeCounts, Floor, HistoryTotals};
 use crate::id::{Actor, ChangeHash};
 use crate::store::tables::FrontierRecord;
@@ -40,7 +40,7 @@ pub(super) use restore::Aliases;
 
 /// Versions of the merge rules, in the upper half, and of the validation rules. A snapshot keeps only what its own merge
 /// rules need, so one from another version is rebuilt. So is a stored value.
-pub(crate) const SNAPSHOT_RULES: u32 = 5 << 16 | RULES;
+pub(crate) const SNAPSHOT_RULES: u32 = 6 << 16 | RULES;
 /// Estimated stored size in bytes of a change and of an operation, excluding names and values.
 const CHANGE_BYTES: usize = 64;
 const OP_BYTES: usize = 4;
@@ -111,6 +111,8 @@ pub(super) struct KeptChange {
     pub(super) mark: Option<Mark>,
     #[n(17)]
     pub(super) priority: Option<u64>,
+    #[n(18)]
+    pub(super) stamp: Option<Stamp>,
 }
 
 #[derive(Debug, Clone, Encode, Decode)]

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::RangeInclusive;
 
-use super::{Annotation, DELETION_MESSAGE, Edit, annotation};
+use super::{Annotation, DELETION_MESSAGE, Edit, Stamp, annotation};
 use crate::chunk::{NUMBERED_DELETION, Serial};
 use crate::id::Actor;
 use crate::limits::CHANGE_MESSAGE_BYTES_MAX;
@@ -185,6 +185,8 @@ pub(super) struct Tag {
     pub(super) mark: Option<Mark>,
     /// Written by the change's annotation, or by a `resolve` that keeps a winner. See `merge::priorities`.
     pub(super) priority: Option<u64>,
+    /// Only read here. It is written as part of the annotation, which always fits.
+    pub(super) stamp: Option<Stamp>,
     pub(super) settlements: BTreeSet<Settlement>,
 }
 
@@ -199,6 +201,7 @@ impl Tag {
                 whole_lines: words.clone().any(|word| word == WHOLE_LINES),
                 mark: words.clone().find_map(|word| Mark::ALL.into_iter().find(|mark| mark.word() == word)),
                 priority: words.clone().find_map(annotation::parse_priority),
+                stamp: words.clone().find_map(Stamp::parse),
                 settlements: words.filter_map(Settlement::parse).collect(),
             },
             None => Self::default(),

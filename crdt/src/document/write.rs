@@ -86,6 +86,8 @@ pub(super) struct Writer<'a, 'd> {
     pub(super) resolves_conflict: bool,
     /// Set when every value other than a map is replaced, even by an equal one, so that it conflicts with concurrent writes.
     pub(super) always: bool,
+    /// As [`Edit::records_repeat`](super::Edit::records_repeat).
+    pub(super) records_repeat: bool,
     /// Set for a new write that must win, which only one to a field can.
     pub(super) wins: bool,
     /// Set if a changed line of a text may be rewritten whole.
@@ -252,6 +254,12 @@ impl<'d> Writer<'_, 'd> {
     /// Returns true if `set --wins` wrote this value. An edit inside it would keep its priority.
     pub(super) fn is_winner(&self, entry: &Entry) -> bool {
         self.scope.op(&entry.id).is_some_and(|op| self.scope.priority(op) > 0)
+    }
+
+    /// Gives the change the priority of a value, if `set --wins` wrote that.
+    pub(super) fn keep_priority(&mut self, entry: &Entry) {
+        let priority = self.scope.op(&entry.id).map(|op| self.scope.priority(op));
+        self.tag.priority = priority.filter(|priority| *priority > 0);
     }
 
     /// Writes `wanted` whole, unless the client left the value unchanged or the slot already holds only that value.

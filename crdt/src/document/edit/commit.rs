@@ -108,6 +108,7 @@ impl Document {
             last_text: None,
             resolves_conflict: false,
             always: matches!(edit, Edit::Set { .. }) && is_always(commit.message),
+            records_repeat: start.script.is_none() && edit.records_repeat(commit.message),
             wins: start.script.is_none() && is_always(commit.message) && annotation.wins(),
         };
         let last_put = self.last_put.as_ref().filter(|_| base.is_none() && matches!(edit, Edit::Put { .. }));

@@ -147,8 +147,7 @@ fn rewrite_winner(writer: &mut Writer<'_, '_>, slot: &Slot, entry: &Entry) -> Re
     };
     if children.is_empty() {
         let value = view.json(&entry.node)?;
-        let priority = writer.scope.op(&entry.id).map(|op| writer.scope.priority(op));
-        writer.tag.priority = priority.filter(|priority| *priority > 0);
+        writer.keep_priority(entry);
         writer.replace(slot, &value)?;
         return Ok(true);
     }

@@ -20,7 +20,13 @@ pub(super) fn write(writer: &mut Writer<'_, '_>, edit: &Edit) -> Result<bool, Ed
             Ok(false)
         }
         Edit::Put { .. } => Err(EditError::RootNotObject),
-        Edit::Set { pointer, value } => ending_wins(writer, pointer, |writer| set(writer, pointer, value)),
+        Edit::Set { pointer, value } => ending_wins(writer, pointer, |writer| {
+            if writer.records_repeat && repeat(writer, pointer, value)? {
+                Ok(())
+            } else {
+                set(writer, pointer, value)
+            }
+        }),
         Edit::Unset { pointer } => unset(writer, pointer).map(|()| false),
         Edit::Insert { pointer, value } => insert(writer, pointer, value).map(|()| false),
         Edit::Splice { pointer, at, delete, insert } => {
@@ -37,6 +43,20 @@ pub(super) fn write(writer: &mut Writer<'_, '_>, edit: &Edit) -> Result<bool, Ed
         // The caller has already cleared the root if necessary.
         Edit::Remove => Ok(false),
     }
+}
+
+/// Writes a field again if it shows `value`, with the priority that it has. Returns false if it shows anything else.
+fn repeat(writer: &mut Writer<'_, '_>, pointer: &Pointer, value: &Json) -> Result<bool, EditError> {
+    let Some((parent, key)) = pointer.split_last() else { return Ok(false) };
+    let Some(Node::Map(maps)) = writer.find_for_write(&parent)? else { return Ok(false) };
+    let shown = writer.view().member(&maps, key)?;
+    let Some(shown) = shown.filter(|entry| matches!(&entry.node, Node::Scalar(shown) if shown == value))
+    else {
+        return Ok(false);
+    };
+    writer.keep_priority(&shown);
+    writer.replace(&Slot::Member { maps, key: key.to_owned() }, value)?;
+    Ok(true)
 }
 
 /// Makes a declarative write. If it changes a list that `set --wins` wrote, that is then replaced by an ordinary one.

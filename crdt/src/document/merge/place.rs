@@ -10,7 +10,7 @@
 //! - Hide *superseded* values, of which a copy was overwritten or removed. If A sets 2 and then 3 while B sets 2,
 //!   automerge holds both 3 and B's 2, but only 3 is shown.
 //! - Hide values that a `resolve` discarded, unless that would hide them all.
-//! - Order the values of a field by their priority (see `priorities`).
+//! - Order the values of a field by their precedence (see `priorities`).
 //! - Compute the values of counters.
 //! - Group the objects that merge into one.
 //!
@@ -26,6 +26,7 @@ use std::cmp::Reverse;
 use automerge::ObjId;
 
 use super::Scope;
+use super::priorities::Precedence;
 use crate::document::index::{Clock, Effect, Kind, NONE, OpRef, Place};
 use crate::document::json::Json;
 use crate::document::read::{Entry, Node};
@@ -95,6 +96,7 @@ impl Scope<'_> {
         if values.len() > 1 && !values.iter().all(|(_, op)| is_discarded(*op)) {
             values.retain(|(_, op)| !is_discarded(*op));
         }
+        // This decides the order within each group of objects that merge, which stamps leave alone.
         if has_winner && places.iter().all(|(object, _)| self.index.object(*object).kind == Kind::Map) {
             values.sort_by_key(|(_, op)| Reverse(self.priority(*op)));
         }
@@ -220,7 +222,8 @@ impl Scope<'_> {
         if values.iter().any(|(_, op)| self.is_tagged_counter(*op) && !is_created_by_inc(*op)) {
             values.retain(|(_, op)| !is_created_by_inc(*op));
         }
-        let Some(first) = values.iter().map(|(_, op)| *op).find(|op| self.is_tagged_counter(*op)) else {
+        let tagged = values.iter().map(|(_, op)| *op).filter(|op| self.is_tagged_counter(*op));
+        let Some(first) = tagged.min_by_key(|op| Reverse(self.precedence(*op))) else {
             return;
         };
         let amount = |op: OpRef| self.index.op(op).content.cast_signed();
@@ -252,16 +255,21 @@ impl Scope<'_> {
         }
     }
 
-    /// Groups the objects that merge into one.
+    /// Groups the objects that merge into one, and orders the results by the greatest precedence in each.
     fn group_merged_objects(&self, values: Vec<((Node, ObjId), OpRef)>) -> Vec<(Node, ObjId)> {
-        let mut united: Vec<((Node, ObjId), OpRef)> = Vec::new();
+        let mut united: Vec<((Node, ObjId), OpRef, Precedence)> = Vec::new();
         for ((node, id), op) in values {
-            match united.iter_mut().take(COPIES_MAX).find(|(_, first)| self.merge_into_one(*first, op)) {
-                Some(((Node::Map(ids) | Node::List(ids) | Node::Text(ids), _), _)) => ids.push(id),
-                _ => united.push(((node, id), op)),
+            let precedence = self.precedence(op);
+            match united.iter_mut().take(COPIES_MAX).find(|(_, first, _)| self.merge_into_one(*first, op)) {
+                Some(((Node::Map(ids) | Node::List(ids) | Node::Text(ids), _), _, greatest)) => {
+                    ids.push(id);
+                    *greatest = precedence.max(*greatest);
+                }
+                _ => united.push(((node, id), op, precedence)),
             }
         }
-        united.into_iter().map(|(value, _)| value).collect()
+        united.sort_by_key(|(.., greatest)| Reverse(*greatest));
+        united.into_iter().map(|(value, ..)| value).collect()
     }
 
     /// Returns true if two concurrent values at one place are objects that merge into one. Lists and texts merge only

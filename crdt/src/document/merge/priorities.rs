@@ -1,14 +1,28 @@
-//! The merge rules for `set --wins` and `set --always`, whose changes have a *priority*: the author's time, and 0.
+//! The order of a field's concurrent values: by priority, then by stamp, then by actor.
 //!
-//! Priorities only order concurrent values. A write replaces every value that it has seen, so no clock can lock one.
+//! Only `set --wins` and `set --always` have a *priority*: the author's time, and 0. All three keys belong to the change,
+//! so one write wins every field that it contests with another. Changes without a stamp keep automerge's order.
+//!
+//! A write replaces every value that it has seen, so no clock can lock one.
 
 use automerge::ReadDoc;
 
 use super::Scope;
-use crate::document::Document;
-use crate::document::index::{OpRef, ROOT};
+use crate::document::index::{Kind, OpRef, ROOT};
 use crate::document::read::{Crashed, Entry, Node, View};
-use crate::id::ChangeHash;
+use crate::document::tag::Mark;
+use crate::document::{Document, Stamp};
+use crate::id::{Actor, ChangeHash};
+use crate::planted::is_planted;
+
+/// The greater of two concurrent values is shown.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub(super) struct Precedence {
+    priority: u64,
+    stamp: Stamp,
+    /// `None` without a stamp.
+    actor: Option<Actor>,
+}
 
 impl Scope<'_> {
     /// The priority of an operation's change; 0 if it has none.
@@ -16,8 +30,24 @@ impl Scope<'_> {
         self.index.node(self.change(op)).priority.unwrap_or_default()
     }
 
+    /// It is equal for all values of a list element, which keep automerge's order.
+    pub(super) fn precedence(&self, value: OpRef) -> Precedence {
+        if !self.is_in_field(value) {
+            return Precedence::default();
+        }
+        let change = self.change(value);
+        let stamp = self.index.node(change).stamp.filter(|_| !is_planted("ignore-stamps"));
+        let actor = stamp.map(|_| self.index.actor_of(change));
+        Precedence { priority: self.priority(value), stamp: stamp.unwrap_or_default(), actor }
+    }
+
+    fn is_in_field(&self, op: OpRef) -> bool {
+        self.index.object(self.index.op(op).object).kind == Kind::Map
+    }
+
     /// Returns true if a value stays although the other side wrote an equal one and then replaced that. The contents of
-    /// a new list do not, because its copies read as one list with the edits of all.
+    /// a new list do not, because its copies read as one list with the edits of all. A stamp does not suffice for a value
+    /// that came with its document or map, or that an undo restored: equal defaults must yield to edits.
     pub(super) fn outlasts_copies(&self, value: OpRef) -> bool {
         let index = self.index;
         let parent = |op: &OpRef| {
@@ -26,7 +56,12 @@ impl Scope<'_> {
                 .map(|object| index.object(object).maker)
         };
         let path = std::iter::successors(Some(value), parent);
-        index.node(self.change(value)).priority.is_some()
+        let change = index.node(self.change(value));
+        let is_stamped_edit = change.stamp.is_some()
+            && self.is_in_field(value)
+            && !self.is_initial(value)
+            && change.mark != Some(Mark::Restore);
+        (change.priority.is_some() || is_stamped_edit)
             && path.take_while(|op| self.change(*op) == self.change(value)).all(|op| !index.op(op).insert)
     }
 }

@@ -119,7 +119,18 @@ impl Draft {
             }
             _ => {}
         }
-        // Automerge may skip a write of one counter over another, so the full document writes another value in between.
+        self.replace(map, key, member, wanted)
+    }
+
+    /// Replaces a field's value as a whole.
+    pub(super) fn replace(
+        &mut self,
+        map: &ObjectId,
+        key: &str,
+        member: &mut Member,
+        wanted: &Json,
+    ) -> Option<()> {
+        // Automerge may skip a write of a counter or an equal value, so the full document writes another in between.
         // The fast path must produce the same operations.
         if let Value::Scalar(old) = &member.value
             && let Some(intermediate_value) = intermediate_value(old, wanted)

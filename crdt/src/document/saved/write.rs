@@ -14,7 +14,9 @@ use crate::chunk::Serial;
 use crate::document::annotation::{PENDING_INTENT, carrier_message, with_intent};
 use crate::document::edit::{Script, Step, hashes};
 use crate::document::tag::{Intent, Mark};
-use crate::document::{Commit, Document, Edit, EditError, Json, LocalChange, Pointer, ReadError};
+use crate::document::{
+    Annotation, Commit, Document, Edit, EditError, Json, LocalChange, Pointer, ReadError, Stamp,
+};
 use crate::history::reissue_message;
 use crate::id::Actor;
 use crate::limits::CHANGE_MESSAGE_BYTES_MAX;
@@ -39,11 +41,13 @@ pub(crate) struct Rewrite {
     pub(crate) time_seconds: i64,
     /// The serial number of the next edit.
     pub(crate) serial: Option<Serial>,
+    /// The stamp for an edit that counts as a new write.
+    pub(crate) stamp: Option<Stamp>,
 }
 
 impl Rewrite {
     /// For a copy of a document that is never stored.
-    pub(crate) const TRIAL: Self = Self { actor: Actor([0; 16]), time_seconds: 0, serial: None };
+    pub(crate) const TRIAL: Self = Self { actor: Actor([0; 16]), time_seconds: 0, serial: None, stamp: None };
 }
 
 /// The reason why a saved edit was not written.
@@ -63,7 +67,7 @@ impl From<ReadError> for NotWritten {
 
 impl SavedEdit {
     /// The commit message: a line with the changes that the edit supersedes (`originals`), the user's message, and a
-    /// last line of metadata. If it is too long, it loses the user's message first, and then the rest of the annotation.
+    /// last line of metadata. If it is too long, it loses the user's message first, and then all but the stamp.
     fn message(&self, how: Rewrite) -> String {
         let names =
             (!self.originals.is_empty()).then(|| reissue_message(self.originals.iter().copied()) + "\n");
@@ -75,10 +79,9 @@ impl SavedEdit {
             .annotation
             .iter()
             .flat_map(|text| [text.as_str()].into_iter().chain(text.lines().next_back()));
-        annotations
-            .map(message)
-            .find(|text| text.len() <= CHANGE_MESSAGE_BYTES_MAX)
-            .unwrap_or_else(|| message(PENDING_INTENT))
+        annotations.map(message).find(|text| text.len() <= CHANGE_MESSAGE_BYTES_MAX).unwrap_or_else(|| {
+            message(&Annotation::default().with_stamp(self.annotation().stamp()).pending_message())
+        })
     }
 }
 

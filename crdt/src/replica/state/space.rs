@@ -18,6 +18,8 @@ use super::step::Step;
 use crate::charter::ephemeral::EphemeralSecrets;
 use crate::charter::{Charter, Genesis, Right, Role, Ticket};
 use crate::document::Rewrite;
+use crate::document::Stamp;
+use crate::feature::Release;
 use crate::gossip::Screener;
 use crate::history::{Items, Source, Summary};
 use crate::id::{Actor, AuthorKey, DocumentName, SpaceId, Topic};
@@ -387,7 +389,12 @@ impl Space {
     /// The settings with which an actor writes saved edits, without serial numbers.
     pub(crate) fn rewrite_as(&self, actor: Actor, now: Now) -> Rewrite {
         let time_seconds = now.wall.0.div_euclid(1_000);
-        Rewrite { actor, time_seconds, serial: None }
+        Rewrite { actor, time_seconds, serial: None, stamp: self.has_stamps().then(|| Stamp::at(now.wall)) }
+    }
+
+    /// Only for 0.8.0: it ignores stamps, so none are written while it may take part.
+    pub(crate) fn has_stamps(&self) -> bool {
+        self.charter.release_min() > Release::PREVIOUS
     }
 
     /// Compares the space's size with the quota `bytes_max`.

@@ -55,12 +55,14 @@ impl Core {
             } else {
                 0
             };
-            let shared = NonZeroU32::new(share)
-                .map(|share| options.annotated(options.annotation.with_share(Share(share))));
+            let has_stamps = self.spaces.get(&write.space).is_some_and(|space| space.has_stamps());
+            let stamp = priority::stamp(write, step.now.wall).filter(|_| has_stamps);
+            let annotation = options.annotation.clone().with_share(NonZeroU32::new(share).map(Share));
+            let options = &options.annotated(annotation.with_stamp(stamp));
             let outcome = part
                 .unpack()
                 .map_err(Failure::from)
-                .and_then(|whole| self.prepare(step, &whole, shared.as_ref().unwrap_or(options)))
+                .and_then(|whole| self.prepare(step, &whole, options))
                 .map_err(Failure::at(all.len()))
                 .inspect(|prepared| sum ^= prepared.shares())
                 .map(|prepared| all.push(prepared));

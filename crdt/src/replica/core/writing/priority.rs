@@ -1,8 +1,9 @@
-//! Gives `set --wins` and `set --always` their priority, which orders concurrent values.
+//! Gives `set --wins` and `set --always` their priority, and writes their stamp. Both order concurrent values.
 
 use std::borrow::Cow;
 
-use crate::document::{Annotation, Edit, EditError};
+use crate::document::{Annotation, Edit, EditError, Stamp};
+use crate::replica::interface::input::Write;
 use crate::replica::interface::output::Refusal;
 use crate::replica::interface::request::WriteOptions;
 use crate::time::WallTime;
@@ -13,6 +14,12 @@ pub(super) fn assign(options: &WriteOptions, now: WallTime) -> Cow<'_, WriteOpti
     } else {
         Cow::Borrowed(options)
     }
+}
+
+/// The stamp of a write. Every part of a transaction is made at one time.
+pub(super) fn stamp(write: &Write, now: WallTime) -> Option<Stamp> {
+    let stamp = if write.condition.absent { Stamp::if_absent_at(now) } else { Stamp::at(now) };
+    write.edit.sets_values().then_some(stamp)
 }
 
 /// The refusal for a set that must win and names a list position.

@@ -20,8 +20,11 @@ pub(super) fn write(
     writer.check_quota()?;
     let mut failure = None;
     let written = writer.write_saved(step, name, |document, how| {
-        let write = |edit| {
-            document.write_saved(edit, OnClash::Refuse, how).map_err(|error| failure = Some(error)).ok()
+        let write = |edit: &SavedEdit| {
+            document
+                .write_saved(&edit.restamped(how.stamp), OnClash::Refuse, how)
+                .map_err(|error| failure = Some(error))
+                .ok()
         };
         edits.iter().map_while(write).flatten().collect()
     })?;

@@ -208,7 +208,7 @@ impl<'a> Pass<'a> {
         // A *doubt* is a reason to require force whatever the present value is, such as a risk of counting twice.
         let outcome = if is_forced {
             let on_clash = if entry.empties_counter { OnClash::Refuse } else { OnClash::Overwrite };
-            self.document.write_saved(&edit, on_clash, self.how)
+            self.document.write_saved(&edit.restamped(self.how.stamp), on_clash, self.how)
         } else if is_omitted
             || entry.doubt().is_some()
             || self.held.blocks(&edit)
