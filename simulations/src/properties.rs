@@ -30,6 +30,7 @@ pub(crate) mod retention;
 pub mod selffork;
 pub(crate) mod separation;
 pub mod sessions;
+pub(crate) mod winners;
 
 /// Number and name of every property, in numeric order.
 pub const ALL: &[(u32, &str)] = &[

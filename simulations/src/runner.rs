@@ -40,6 +40,7 @@ mod strike;
 pub(crate) mod summarise;
 mod transfers;
 mod watch;
+mod winners;
 pub mod workload;
 mod writes;
 

@@ -9,7 +9,7 @@ use starling_crdt::id::ChangeHash;
 #[derive(Debug, PartialEq)]
 pub(crate) struct Contents {
     pub(crate) value: Option<Json>,
-    conflicts: Option<Vec<Conflict>>,
+    pub(crate) conflicts: Option<Vec<Conflict>>,
     heads: Vec<ChangeHash>,
 }
 

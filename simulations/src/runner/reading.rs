@@ -156,7 +156,12 @@ impl Run<'_> {
                 }
             };
             self.hidden(*node, subject, &here);
-            if read.insert(here.heads.clone()) || sample.contains(node) {
+            let is_new_state = read.insert(here.heads.clone());
+            if is_new_state && let Ok(Ok(conflicts)) = self.view_at(*node, &subject.name, Document::conflicts)
+            {
+                self.check_winners(*node, &subject.name, &conflicts);
+            }
+            if is_new_state || sample.contains(node) {
                 match self.json_at(*node, &subject.name) {
                     Ok(json) => here.json = Some(json),
                     Err(unread) => self.unread(*node, subject, unread, occasion),

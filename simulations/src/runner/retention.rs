@@ -30,6 +30,7 @@ use super::workload;
 use crate::oracle::archive::{Archive, Changes, Erasure};
 use crate::properties::exceptions::Exception;
 use crate::properties::retention::{NO_RESURRECTION, NOT_APPLICABLE};
+use crate::properties::winners::Rank;
 use crate::record::{FaultRecord, FaultSpan};
 use crate::scenario::events::Erase;
 use crate::scenario::layout::SHARED;
@@ -187,6 +188,21 @@ impl Run<'_> {
                 self.world.submit(node, request(self.spaces[space].id));
             }
         }
+    }
+
+    /// The client's write behind a change, which differs from it if the edit was overdue. `None` for a change that an
+    /// erasure wrote, or that `readmit --force` may have: those are new writes.
+    pub(super) fn first_written(&self, name: &DocumentName, change: ChangeHash) -> Option<ChangeHash> {
+        let archive = &self.retention.archives[self.retention.names.number(name.as_str())?];
+        let mut change = &archive.changes[archive.number(&change)?];
+        while let Some(original) = change.repeats.first() {
+            let may_be_forced = self.scenario.readmit.iter().any(|readmit| readmit.at.0 <= change.born);
+            if may_be_forced || change.is_rewrite || change.repeats.len() > 1 {
+                return None;
+            }
+            change = &archive.changes[*original];
+        }
+        Some(ChangeHash(change.hash))
     }
 
     fn name_of(&self, document: usize) -> DocumentName {
@@ -403,7 +419,9 @@ impl Run<'_> {
         };
         let condition = Condition { absent: !present, present, ..Condition::default() };
         let write = Write { space, document, edit, condition, request_id: None };
-        self.world.submit(node, LocalRequest::write(write))
+        let ticket = self.world.submit(node, LocalRequest::write(write))?;
+        self.time_write(node, ticket, if present { Rank::Ordinary } else { Rank::IfAbsent });
+        Some(ticket)
     }
 
     /// May cut the power of a node that has just committed part of a prune.

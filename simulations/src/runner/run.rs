@@ -22,6 +22,7 @@ use super::revocations::Revocation;
 use super::sample::Samples;
 use super::sides::ActivePartitions;
 use super::transfers::Transfers;
+use super::winners::Winners;
 use super::workload::{self, PlannedWrite};
 use super::writes::Clients;
 use super::{Stage, fleet, judge};
@@ -173,6 +174,7 @@ pub(super) struct Run<'a> {
     pub(super) exceptions: Exceptions,
     pub(super) clients: Clients,
     pub(super) races: Races,
+    pub(super) winners: Winners,
     pub(super) transfers: Transfers,
     pub(super) application: Application,
     /// Gossiped changes that their receivers did not hold afterwards.
@@ -254,6 +256,7 @@ impl<'a> Run<'a> {
             exceptions: stage.exceptions,
             clients: Clients::default(),
             races: Races::default(),
+            winners: Winners::default(),
             transfers: Transfers::default(),
             application: Application::new(scenario, &layout.spaces[SHARED].data, seed),
             receipts: Receipts::new(),

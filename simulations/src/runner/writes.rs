@@ -8,6 +8,7 @@ use super::reading::Written;
 use super::run::Run;
 use super::workload::{PlannedEdit, PlannedWrite};
 use crate::properties;
+use crate::properties::winners::Rank;
 use crate::record::Writes;
 use crate::world::queue::{SECOND, Time};
 
@@ -76,6 +77,10 @@ impl Run<'_> {
                 let at = self.world.now();
                 let asked = AskedWrite { planned, node, at, starts, answered: false, fair: !harmed };
                 self.clients.asked.insert(ticket, asked);
+                // The reply to a retry may name the change of the first attempt.
+                if matches!(write.what, PlannedEdit::Map(_)) && !write.repeats {
+                    self.time_write(node, ticket, Rank::Ordinary);
+                }
             }
             None => self.clients.counts.unanswered += 1,
         }
@@ -83,6 +88,7 @@ impl Run<'_> {
 
     pub(super) fn replied(&mut self, at: Time, node: usize, ticket: u64, reply: Result<Reply, Refusal>) {
         self.race_replied(ticket, &reply);
+        self.timed_write_replied(node, ticket, &reply);
         self.transfers.replied(node, ticket, &reply);
         self.own_write_replied(at, node, ticket, &reply);
         if let Some(document) = self.clients.untrusted.remove(&ticket)

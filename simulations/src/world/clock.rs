@@ -18,6 +18,7 @@ pub struct Clock {
     drift_ppm: i32,
     /// Offset of the wall clock from the monotonic clock, in milliseconds.
     wall_ahead_ms: i64,
+    steps: u64,
 }
 
 impl Clock {
@@ -50,6 +51,12 @@ impl Clock {
     /// Sets the wall clock forward, or back if negative.
     pub fn step(&mut self, ms: i64) {
         self.wall_ahead_ms = self.wall_ahead_ms.saturating_add(ms);
+        self.steps += 1;
+    }
+
+    /// The number of times that the wall clock has been set.
+    pub(crate) fn steps(&self) -> u64 {
+        self.steps
     }
 }
 

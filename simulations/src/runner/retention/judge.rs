@@ -188,7 +188,9 @@ impl Run<'_> {
         };
         self.count_check(1);
         self.judge(TWIN, node, document, failure);
-        read.ok().map(|(contents, _)| contents)
+        let (contents, _) = read.ok()?;
+        self.check_winners(node, &name, contents.conflicts.as_deref().unwrap_or_default());
+        Some(contents)
     }
 
     /// Checks an expiry that a keeper has just made.
