@@ -104,6 +104,7 @@ pub fn scenario(seed: u64) -> String {
     if draft.dice.percent(30) {
         draft.own_data();
     }
+    draft.skew_clocks(seed);
     let faults = Vec::from_iter(draft.faults.into_iter().map(|fault| fault.table));
     draft.file.insert("fault".into(), faults.into());
     draft.file.to_string()
@@ -208,6 +209,20 @@ impl Draft {
                 group.insert(self.dice.pick(&["nat", "nat", "leaf"]).into(), true.into());
             }
             self.push("group", group);
+        }
+    }
+
+    /// Sets some clocks wrong, by about a round trip, a partition or the whole run. It has its own dice, so that the
+    /// other choices of a seed do not depend on it.
+    fn skew_clocks(&mut self, seed: u64) {
+        let mut dice = Dice::new(!seed);
+        let skew_max = dice.pick(&[0, self.timeline.round_trip, 10_000, 120_000]);
+        for rank in 0..self.fleet.nodes.len() {
+            let offset = dice.within(-skew_max..=skew_max);
+            if offset != 0 {
+                let group = self.file["group"][rank].as_table_mut().expect("a table");
+                group.insert("clock".into(), Table::from_iter([("offset".to_owned(), span(offset))]).into());
+            }
         }
     }
 
