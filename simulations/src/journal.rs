@@ -66,8 +66,8 @@ pub(crate) struct Journal {
     entries: Absences,
     /// Hashes the final documents, unless random writes make them differ for every seed.
     outcome: Option<Sha256>,
-    /// The planned time of each change that was written with `wins`.
-    winning: BTreeMap<String, Time>,
+    /// For each change of the scenario's writes: whether it has `wins`, and its planned time.
+    precedences: BTreeMap<String, (bool, Time)>,
     /// The document that the fleet has although the workload never writes it.
     unused: Option<String>,
     /// A timeline has every node whose index is a multiple of this.
@@ -79,8 +79,6 @@ pub(crate) struct Journal {
     tables: Tallies,
     /// The number of final documents that changed. They are listed first.
     changed_listed: usize,
-    /// The heads of all of the scenario's writes.
-    own_heads: BTreeSet<String>,
     /// Reasons that make the run undecided.
     errors: BTreeSet<String>,
     data: Data,
@@ -148,10 +146,8 @@ impl Journal {
             if let Some((_, ttl)) = &write.operation.entry {
                 self.entries.expect(line.document.as_str(), at..at + ttl.as_micros() as Time);
             }
-            if write.operation.wins {
-                self.winning.extend(heads.iter().map(|head| (head.clone(), write.at)));
-            }
-            self.own_heads.extend(heads.iter().cloned());
+            self.precedences
+                .extend(heads.iter().map(|head| (head.clone(), (write.operation.wins, write.at))));
             self.written.entry(line.document.as_str().to_owned()).or_default().push((step, heads));
         }
     }
@@ -169,7 +165,7 @@ impl Journal {
     /// Adds a change to the document's writes, unless it is one of the scenario's.
     pub(crate) fn found_in_history(&mut self, document: &str, step: Step, hash: String) {
         let written = self.written.entry(document.to_owned()).or_default();
-        if !self.own_heads.contains(&hash) {
+        if !self.precedences.contains_key(&hash) {
             let index = written.partition_point(|(other, _)| other.at_us <= step.at_us);
             written.insert(index, (step, vec![hash]));
         }
@@ -285,10 +281,16 @@ impl Journal {
     }
 
     /// Records the changes behind the values of a final conflict, the shown one first. Leave out deletions.
-    pub(crate) fn rivals(&mut self, changes: impl Iterator<Item = String>) {
-        let mut priorities = changes.map(|change| self.winning.get(&change));
-        let shown = priorities.next();
-        self.data.has_arbitrary_winner |= priorities.any(|hidden| Some(hidden) == shown);
+    pub(crate) fn rivals(&mut self, document: &Value, pointer: &str, changes: impl Iterator<Item = String>) {
+        // Time does not order the elements of a list or the lines of a text.
+        let parent = pointer.rsplit_once('/').and_then(|(parent, _)| document.pointer(parent));
+        let is_sequence = |value: &Value| value.is_array() || value.get("$text").is_some();
+        let is_field =
+            parent.is_some_and(Value::is_object) && !document.pointer(pointer).is_some_and(is_sequence);
+        let mut precedences =
+            changes.map(|change| self.precedences.get(&change).filter(|(wins, _)| is_field || *wins));
+        let shown = precedences.next();
+        self.data.has_arbitrary_winner |= precedences.any(|hidden| Some(hidden) == shown);
     }
 
     /// Records a document of the final state. `omitted` is the number of hidden values that `conflicts` leaves out.

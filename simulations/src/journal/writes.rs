@@ -149,12 +149,7 @@ impl Tallies {
                     format!("[[write]] {table} fell behind, and was cut short: raise \"every\" or \"drain\""),
                 )
             } else if tally.counts.unchanged > 0 {
-                (
-                    !has_written,
-                    format!(
-                        "[[write]] {table} changed nothing: write another value, use a set with \"always\""
-                    ),
-                )
+                (!has_written, format!("[[write]] {table} changed nothing: write another value"))
             } else if let Some(refusal) = &tally.first_refusal {
                 (true, format!("every write of [[write]] {table} was refused: {refusal}; correct it"))
             } else if tally.counts.unmatched > 0 {

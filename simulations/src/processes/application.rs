@@ -136,7 +136,11 @@ impl Application {
             let omitted = conflicts.iter().map(|conflict| conflict.more).sum();
             for conflict in &conflicts {
                 let values = conflict.values.iter().filter(|one| one.value.is_some());
-                recorded.journal.rivals(values.filter_map(|one| one.change.clone()));
+                recorded.journal.rivals(
+                    value,
+                    &conflict.pointer,
+                    values.filter_map(|one| one.change.clone()),
+                );
             }
             let listed = conflicts.into_iter().map(|conflict| {
                 let values = conflict.values.into_iter().map(|one| Authored {

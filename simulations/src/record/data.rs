@@ -49,7 +49,7 @@ pub(crate) struct Data {
     /// A digest of the final names and values. Absent with a random workload.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) outcome: Option<String>,
-    /// True if `wins` did not decide a final conflict between two values.
+    /// True if neither `wins` nor time decided a final conflict between two values.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_arbitrary_winner: bool,
     pub(crate) assertions: Vec<Checked>,

@@ -177,10 +177,12 @@ impl Run<'_> {
         });
         let listed = listed.collect();
         let omitted = conflicts.iter().map(|conflict| conflict.omitted as u64).sum();
+        let value = json(&value);
         for conflict in &conflicts {
             let values = conflict.values.iter().filter(|one| one.value.is_some());
-            self.application.journal.rivals(values.map(|one| one.change.to_string()));
+            let changes = values.map(|one| one.change.to_string());
+            self.application.journal.rivals(&value, &conflict.pointer.to_string(), changes);
         }
-        self.application.journal.remains(name.as_str(), &json(&value), listed, omitted);
+        self.application.journal.remains(name.as_str(), &value, listed, omitted);
     }
 }

@@ -10,6 +10,7 @@ const SELL: &str =
     "[[write]]\non = 'b'\nat = '8s'\nop = { op = 'increment', doc = 'tea', pointer = '/n', by = -1 }\n";
 const OFF: &str =
     "[[write]]\non = 'b'\nat = '8s'\nop = { op = 'set', doc = 'tea', pointer = '/on', value = false }\n";
+const PUT: &str = "[[write]]\non = 'b'\nat = '8s'\nop = { op = 'put', doc = 'd', value = { n = 1 } }\n";
 const ON: &str =
     "[[write]]\non = 'a'\nat = '7s'\nop = { op = 'set', doc = 'tea', pointer = '/on', value = true }\n";
 
@@ -48,7 +49,7 @@ fn a_table_that_tests_nothing_is_undecided_or_warned_of_unless_it_is_optional() 
             "missed",
             0,
         ),
-        ([FLEET, STOCK, "", OFF, ""], "unchanged", 1),
+        ([FLEET, "data = [{ json = '{\"d\": {\"n\": 1}}' }]\n", "", PUT, ""], "unchanged", 1),
         ([FLEET, STOCK, "", SELL, "every = '1m'\nuntil = '1h'\n"], "made", 0),
     ] {
         let tables = run(&place, code, &parts.concat())["coverage"]["writes"].take();

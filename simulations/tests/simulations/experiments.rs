@@ -155,21 +155,21 @@ fn a_node_that_is_down_reads_no_old_values() {
 #[test]
 fn seeds_count_outcomes_and_only_an_arbitrary_winner_is_called_luck() {
     let place = Place::new("luck");
-    for (wins, outcomes) in
-        [(false, "2 distinct outcomes"), (true, "every run ended with the same documents")]
-    {
+    for (at, wins, is_arbitrary) in [("8s", false, true), ("7s", false, false), ("8s", true, false)] {
+        let outcomes =
+            if is_arbitrary { "2 distinct outcomes" } else { "every run ended with the same documents" };
         let op = "op = { op = 'set', doc = 'd', pointer = '/by', value = '{node}' }";
         let writes = format!(
-            "write = [{{ on = 'a', at = '7s', {op} }}, {{ on = 'b', at = '8s', wins = {wins}, {op} }}]"
+            "write = [{{ on = 'a', at = '{at}', {op} }}, {{ on = 'b', at = '8s', wins = {wins}, {op} }}]"
         );
         place.write("own.toml", &[FLEET, &writes].concat());
         assert_eq!(
             place.expect(0, &["run", "own.toml"]).out.contains("another seed may pick another"),
-            !wins
+            is_arbitrary
         );
         let printed = place.expect(0, &["run", "own.toml", "--seeds", "8"]).out;
         assert!(printed.contains(outcomes), "{printed}");
-        assert_eq!(printed.matches("such as seed").count(), if wins { 0 } else { 2 });
+        assert_eq!(printed.matches("such as seed").count(), if is_arbitrary { 2 } else { 0 });
     }
 }
 
