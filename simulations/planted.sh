@@ -15,7 +15,7 @@ all=(announce-before-persist write-on-after-failed-commit never-recover skip-sig
     reuse-incarnation forget-requests lose-last-record summary-without-own accept-foreign-actor
     drop-orphan-silently blame-the-relay forget-want-after-timeout apply-in-arrival-order
     keep-revoked-changes keep-gossip-key keep-first-branch forget-cut-edits expire-by-wall-clock
-    never-retry-seed talk-without-end ignore-merge-tags delete-by-clearing edit-any-record
+    never-retry-seed talk-without-end ignore-merge-tags ignore-stamps delete-by-clearing edit-any-record
     admit-pruned-changes admit-erased-changes drop-overdue-silently merge-rivals-silently expire-without-sync
     prune-past-later-changes prune-without-waiting readmit-twice lose-increments-in-base assumed-host-confirms
     snapshot-often list-often "")

@@ -216,3 +216,12 @@ fn a_write_table_that_has_no_effect_is_named() {
         json!([2])
     );
 }
+
+#[test]
+fn the_later_write_wins_in_every_seed_and_the_earlier_one_is_listed() {
+    let place = Place::new("later");
+    let run = run(&place, 0, include_str!("../../regressions/later-write-wins.toml"));
+    assert_eq!(run["data"]["conflicts_total"], 8);
+    let printed = place.expect(0, &["run", "own.toml", "--seeds", "100"]).out;
+    assert!(printed.contains("every run ended with the same documents"), "{printed}");
+}
