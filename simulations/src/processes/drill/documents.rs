@@ -50,6 +50,8 @@ struct Record {
     changes: BTreeMap<String, Range<usize>>,
     /// The host of each operation, unless it was forced.
     authors: BTreeMap<usize, usize>,
+    /// The operations that are known to have a stamp.
+    stamped: BTreeSet<usize>,
     /// The state of the judgement after a partition.
     heal: partition::Heal,
 }
@@ -132,6 +134,7 @@ impl Documents {
             self.release(step.space, &key.1);
         }
         let before = reading::changes(site, (step.on, step.space), &key.1).await?;
+        let has_stamps = reading::has_stamps(site, (step.on, step.space)).await;
         let first = self.records.entry(key.clone()).or_default().log.len();
         let kind = match step.kind {
             Kind::Undo => self.undo(site, agreement, step).await.map(|()| step.kind),
@@ -141,7 +144,11 @@ impl Documents {
             _ => self.edit(site, agreement, step, &listing).await,
         }?;
         let after = reading::changes(site, (step.on, step.space), &key.1).await?;
-        if self.records.entry(key).or_default().attribute(step.on, first, [before, after]) {
+        let record = self.records.entry(key).or_default();
+        if has_stamps {
+            record.stamped.extend(first..record.log.len());
+        }
+        if record.attribute(step.on, first, [before, after]) {
             agreement.count_action(kind);
         }
         self.check(site, agreement, (step.space, side), &format!("`{}`", word(kind))).await.map(drop)

@@ -18,11 +18,13 @@ mod overdue;
 #[cfg(test)]
 mod tests;
 mod undo;
+mod winners;
 
 use std::collections::BTreeSet;
 
 pub(super) use self::content::{Atom, Content, Place};
 pub(super) use self::merge::Evidence;
+pub(super) use self::winners::History;
 
 /// A value that one operation wrote.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,7 +72,7 @@ pub(super) enum Edit {
     Add(Place, Atom),
     /// Replaces each field with one atom, or removes it. A field that has this value already is left alone.
     Set(Vec<(Place, Option<Atom>)>),
-    /// Writes a field even if it has this value.
+    /// Writes a field even if it has this value, as `set --always` and a stamped `set` do.
     Always(Place, Atom),
     /// Removes a unique list element.
     Remove(Atom),

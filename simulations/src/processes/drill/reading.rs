@@ -9,6 +9,7 @@ use serde_json::Value;
 use starling_api::evidence::{QuarantineItem, QuarantineQuery};
 use starling_api::listing::ListingQuery;
 use starling_api::{Client, ClientError, Code, Heads};
+use starling_crdt::feature::Release;
 use tokio::time::sleep;
 
 use super::agreement::Agreement;
@@ -128,6 +129,12 @@ pub(super) async fn quarantined(client: &Client, space: &str) -> Result<Vec<Quar
             return Ok(items);
         }
     }
+}
+
+/// Returns true if the level of a space has risen on a host, so that its writes have stamps.
+pub(super) async fn has_stamps(site: &Site<'_>, (host, space): (usize, usize)) -> bool {
+    let space = site.fleet.client(host).space(&site.secrets.spaces[space].name).await;
+    space.ok().and_then(|space| space.level).is_some_and(|level| Release::of(&level) > Release::PREVIOUS)
 }
 
 /// The hashes of a document's latest changes.

@@ -22,7 +22,7 @@ use crate::processes::drill::Halt;
 use crate::processes::drill::agreement::Agreement;
 use crate::processes::drill::decisions::Settled;
 use crate::processes::drill::effects::Outcome;
-use crate::processes::drill::model::{Atom, Content, Edit, Evidence, Log, Place, Version};
+use crate::processes::drill::model::{Atom, Content, Edit, Evidence, History, Log, Place, Version};
 use crate::processes::drill::reading::{self, OVERDUE};
 use crate::processes::drill::site::Site;
 use crate::properties::Finding;
@@ -68,6 +68,7 @@ impl Record {
         &mut self,
         agreement: &Agreement,
         stage: Stage,
+        history: History,
         items: &[&QuarantineItem],
         evidence: &Evidence,
     ) -> Vec<(u32, String)> {
@@ -87,6 +88,11 @@ impl Record {
         } else if stage == Stage::Merged {
             faults = self.held_needlessly(agreement, items, &listed, &apart);
             self.count(agreement, [&main, &isolated], &listed, evidence);
+            if items.is_empty() {
+                let is_stamped = |number: usize| self.stamped.contains(&number);
+                let wrong = self.log.wrong_winner([&main, &isolated], history, is_stamped, evidence);
+                faults.extend(wrong.map(|words| (KEPT, words)));
+            }
         }
         if stage == Stage::Forced {
             let forced = &self.heal.listed - &listed;
@@ -267,6 +273,7 @@ impl Documents {
             Stage::Readmitted => "`readmit`",
             Stage::Forced => "`readmit --force`",
         };
+        let history = if self.incomplete.contains(&settled.space) { History::Pruned } else { History::Whole };
         for ((space, name), record) in self.records.iter_mut().filter(|(key, _)| key.0 == settled.space) {
             let evidence = reading::evidence(site, (host, *space), &settled.listing, name).await?;
             let items = Vec::from_iter(settled.items().filter(|item| item.doc == *name));
@@ -276,7 +283,7 @@ impl Documents {
                 site.remark(&format!("listed: {:.8} {}", item.writer.change, item.reason))?;
             }
             agreement.check(NO_RESURRECTION, None);
-            for (property, words) in record.judge(agreement, stage, &items, &evidence) {
+            for (property, words) in record.judge(agreement, stage, history, &items, &evidence) {
                 agreement.report(
                     Finding::at(property, host, format!("after {cause}, {name} {words}")).in_document(name),
                 );

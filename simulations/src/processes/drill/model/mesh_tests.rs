@@ -197,6 +197,8 @@ impl Trial<'_> {
     /// Runs up to `most` random commands on a node.
     fn commands(&mut self, node: usize, most: u64) -> Result<(), String> {
         for _ in 0..self.draws.between(0, most) {
+            // The model orders writes by their numbers, so no two may have the same time.
+            self.mesh.run(Duration::from_millis(1));
             match *self.draws.pick(&self.verbs).expect("a verb") {
                 Verb::Undo => self.undo(node)?,
                 verb => self.write(node, verb),
@@ -229,6 +231,7 @@ impl Trial<'_> {
         });
         let evidence = Evidence { conflicts: conflicts.collect(), shown };
         let [one, other] = &self.versions;
+        self.log.wrong_winner([one, other], History::Whole, |_| true, &evidence).map_or(Ok(()), Err)?;
         let (merged, faults) = self.log.merge([one, other], &BTreeSet::new(), &evidence);
         self.versions = [merged.clone(), merged];
         faults.into_iter().next().map_or(Ok(()), |(_, words)| Err(words))

@@ -13,7 +13,7 @@ use super::{Content, Effect, Log, Operation, Place, Version};
 
 impl Operation {
     /// Returns true if it may have changed every field.
-    fn is_whole(&self) -> bool {
+    pub(super) fn is_whole(&self) -> bool {
         matches!(self.effect, Effect::Delete | Effect::Observed) || self.has_created
     }
 

@@ -213,3 +213,27 @@ fn an_undo_with_an_open_result_still_has_limits() {
     assert_eq!([14, 9, 4].map(|count| is_wrong("value-00001", count)), [false, false, true]);
     assert!(is_wrong("", 9));
 }
+
+#[test]
+fn the_later_stamped_value_is_shown_and_the_earlier_one_outlasts_its_copy() {
+    let flag = |word: &str| set(Place::Flag, Atom::Word(word.into()));
+    let mut log = Log::default();
+    let start = after(&mut log, Version::default(), &[flag("on")]);
+    let earlier = after(&mut log, start.clone(), &[flag("off")]);
+    let later = after(&mut log, start, &[flag("off"), flag("on")]);
+    for (shown, listed, history, is_stamped, is_right) in [
+        ("on", &["on", "off"][..], History::Whole, true, true),
+        ("off", &["off", "on"][..], History::Whole, true, false),
+        ("off", &["off", "on"][..], History::Pruned, true, false),
+        ("off", &["off", "on"][..], History::Whole, false, true),
+        ("on", &[][..], History::Whole, true, false),
+        ("on", &[][..], History::Pruned, true, true),
+    ] {
+        let conflicts =
+            listed.iter().map(|word: &&str| ("/flag".to_owned(), Content::at("/flag", &json!(word))));
+        let evidence =
+            Evidence { shown: Some(Content::of(&json!({ "flag": shown }))), conflicts: conflicts.collect() };
+        let fault = log.wrong_winner([&later, &earlier], history, |_| is_stamped, &evidence);
+        assert_eq!(fault.is_none(), is_right, "{shown} with {listed:?}");
+    }
+}
