@@ -1,6 +1,7 @@
 //! Every combination of short edit sequences, on the sides of a partition. The model knows only each side's own values.
 //!
 //! - Each value that a side ends with is shown or listed, unless another side had received and replaced it.
+//! - Of the sides' scalars in a top-level field, the latest is shown.
 //! - Each removal is in effect or listed.
 //! - Nothing is shown that no side ends with, unless an edit has revived the document.
 //!
@@ -45,6 +46,15 @@ const PAGE: usize = 1_000;
 type Fact = (String, String);
 /// The writer of a fact, and the number of its command. Writers 3 and 4 made the start.
 type Write = (usize, usize);
+
+/// Orders writes by time: the start comes first, and then each side in turn.
+fn time_of((writer, number): Write) -> (bool, usize, usize) {
+    (writer < 3, writer, number)
+}
+
+fn is_scalar((_, value): &Fact) -> bool {
+    value != "{}" && value != "zero" && !value.starts_with("bit")
+}
 
 fn facts(at: &str, value: &Json) -> BTreeSet<Fact> {
     match value {
@@ -95,14 +105,16 @@ impl Side {
             _ if held("/x").iter().any(|fact| !fact.1.starts_with("bit")) => return None,
             _ => ("/x".to_owned(), &held("/x") | &facts("/x", &Json::Counter(1 << bit))),
         };
-        if wanted == held(&at) || (at == "/x/p" && !self.now.contains_key(&map_at("/x"))) {
+        // A set of a scalar is recorded even if the field shows it.
+        let is_recorded = text.starts_with("set") && wanted.iter().all(is_scalar);
+        if (wanted == held(&at) && !is_recorded) || (at == "/x/p" && !self.now.contains_key(&map_at("/x"))) {
             return None;
         }
         let mut next = self.clone();
         if text == "rm" {
             next.deleted = self.now.clone();
         }
-        next.now.retain(|fact, _| !is_within(&fact.0, &at) || wanted.contains(fact));
+        next.now.retain(|fact, _| !is_within(&fact.0, &at) || (wanted.contains(fact) && !is_recorded));
         for fact in wanted.iter().cloned().chain(wanted.first().map(|_| map_at(""))) {
             next.now.entry(fact).or_insert(write);
         }
@@ -216,8 +228,14 @@ impl Trial {
                         && other.seen.iter().any(|(_, write)| has_replaced(other, write))
                 };
                 let is_kept = shown.contains(fact) || versions.iter().any(|(_, facts)| facts.contains(fact));
-                if !is_kept && !others().any(|other| has_replaced(other, write) || edits_seed(other)) {
+                if others().any(|other| has_replaced(other, write) || edits_seed(other)) {
+                    continue;
+                }
+                if !is_kept {
                     return Some(format!("{fact:?} is lost"));
+                }
+                if let Some(earlier) = shown.iter().find(|rival| self.beats((fact, *write), rival)) {
+                    return Some(format!("{earlier:?} is shown, although {fact:?} is later"));
                 }
             }
             for pointer in &self.shared.pointers() - &side.pointers() {
@@ -237,6 +255,15 @@ impl Trial {
         };
         let unexplained = shown.iter().find(|fact| !self.sides.iter().any(|side| explains(side, fact)));
         unexplained.map(|fact| format!("nobody has {fact:?}"))
+    }
+
+    /// Returns true if two facts are different scalars in one top-level field, and every write of `rival` is earlier.
+    fn beats(&self, (fact, write): (&Fact, Write), rival: &Fact) -> bool {
+        let is_contest = fact != rival && fact.0 == rival.0 && is_scalar(fact) && is_scalar(rival);
+        let mut seen = self.sides.iter().flat_map(|side| &side.seen);
+        is_contest
+            && fact.0.rfind('/') == Some(0)
+            && seen.all(|(other, written)| other != rival || time_of(*written) < time_of(write))
     }
 
     fn describe(&self) -> String {
@@ -382,5 +409,17 @@ fn the_model_sees_a_deleted_value_and_a_hidden_write() {
     ] {
         let outcome = Outcome { value: Some(json(value)), conflicts: BTreeMap::new() };
         assert!(trial.breach(&outcome).is_some(), "{}", trial.describe());
+    }
+}
+
+#[test]
+fn the_model_wants_the_later_value_even_if_its_side_showed_it_already() {
+    let shared = Side::default().play(3, &[OLD]);
+    let sides = vec![shared.play(0, &["set /x 1"]), shared.play(1, &["set /x 0"])];
+    let trial = Trial { ahead: shared.received(), shared, sides };
+    for (values, is_right) in [(["0", "1"], true), (["1", "0"], false)] {
+        let value = Some(json(&format!(r#"{{"k":0,"x":{}}}"#, values[0])));
+        let conflicts = BTreeMap::from([("/x".to_owned(), values.map(|value| Some(json(value))).to_vec())]);
+        assert_eq!(trial.breach(&Outcome { value, conflicts }).is_none(), is_right, "{values:?}");
     }
 }
