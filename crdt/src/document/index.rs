@@ -128,10 +128,12 @@ struct OpRange {
 pub(super) struct ChangeNode {
     pub(super) hash: ChangeHash,
     pub(super) actor: ActorRef,
-    /// Says whether equal concurrent writes count once. Like the next five fields, it comes from the change's message.
+    /// Says whether equal concurrent writes count once. Like the next six fields, it comes from the change's message.
     pub(super) intent: Intent,
     /// True if the change rewrites whole lines of a text instead of words.
     pub(super) whole_lines: bool,
+    /// As [`Tag::guesses`].
+    pub(super) guesses: bool,
     pub(super) mark: Option<tag::Mark>,
     pub(super) priority: Option<u64>,
     pub(super) stamp: Option<Stamp>,
@@ -599,6 +601,7 @@ impl Index {
             hash: change.hash,
             intent: change.tag.intent,
             whole_lines: change.tag.whole_lines,
+            guesses: change.tag.guesses,
             mark: change.tag.mark,
             priority: change.tag.priority,
             stamp: change.tag.stamp,

@@ -22,6 +22,7 @@
 
 mod dead;
 mod disputes;
+mod guesses;
 mod layout;
 mod place;
 mod priorities;
@@ -41,6 +42,7 @@ use super::origin::EditId;
 use super::tag::{Intent, Mark, Settlement, ShortId};
 use crate::id::ChangeHash;
 pub(super) use disputes::{Dispute, Span};
+pub(super) use guesses::{Guess, Overlap};
 pub(super) use layout::{Element, FullLayout, Layout, Spot};
 
 /// Clocks cached during one read. When the cache is full it is emptied.

@@ -53,6 +53,11 @@ pub(super) fn name(value: &Json) -> Option<u64> {
     identities(value)[0]
 }
 
+/// Returns true for a record that no field names, so that its identity is a guess.
+pub(super) fn is_unnamed(value: &Json) -> bool {
+    matches!(value, Json::Map(_) | Json::List(_)) && name(value).is_none()
+}
+
 /// The outermost list around `pointer`, if a put that changes only the value there may replace a record on the way to it.
 #[must_use]
 pub fn list_around_unnamed_record(document: &Json, pointer: &Pointer) -> Option<Pointer> {

@@ -113,6 +113,8 @@ pub(super) struct KeptChange {
     pub(super) priority: Option<u64>,
     #[n(18)]
     pub(super) stamp: Option<Stamp>,
+    #[n(19)]
+    pub(super) guesses: Option<bool>,
 }
 
 #[derive(Debug, Clone, Encode, Decode)]

@@ -16,6 +16,7 @@ use crate::limits::CHANGE_MESSAGE_BYTES_MAX;
 use crate::planted::is_planted;
 
 const WHOLE_LINES: &str = "l";
+const GUESSES: &str = "g";
 
 /// Rule for merging a change's operations with equal concurrent ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, minicbor::Encode, minicbor::Decode)]
@@ -182,6 +183,8 @@ pub(super) struct Tag {
     pub(super) intent: Intent,
     /// True if the change rewrites whole lines of a text, so that rival lines are hidden (see `merge::disputes`).
     pub(super) whole_lines: bool,
+    /// True if a stamped change guessed the identity of unnamed list elements (see `merge::guesses`).
+    pub(super) guesses: bool,
     pub(super) mark: Option<Mark>,
     /// Written by the change's annotation, or by a `resolve` that keeps a winner. See `merge::priorities`.
     pub(super) priority: Option<u64>,
@@ -199,6 +202,7 @@ impl Tag {
             Some(intent) => Self {
                 intent,
                 whole_lines: words.clone().any(|word| word == WHOLE_LINES),
+                guesses: words.clone().any(|word| word == GUESSES),
                 mark: words.clone().find_map(|word| Mark::ALL.into_iter().find(|mark| mark.word() == word)),
                 priority: words.clone().find_map(annotation::parse_priority),
                 stamp: words.clone().find_map(Stamp::parse),
@@ -235,6 +239,7 @@ impl Tag {
         }
         let marks = self.whole_lines.then_some(WHOLE_LINES).into_iter().chain(self.mark.map(Mark::word));
         for word in marks
+            .chain(self.guesses.then_some(GUESSES))
             .map(|word| format!(" {word}"))
             .chain(self.priority.map(|priority| format!(" w{priority}")))
             .chain(self.settlements.iter().map(|settlement| format!(" {settlement}")))

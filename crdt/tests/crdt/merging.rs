@@ -6,6 +6,7 @@ mod command_pairs;
 mod corrections;
 mod delivery;
 mod fleet;
+mod guesses;
 mod line_pairs;
 mod lines;
 mod manual;

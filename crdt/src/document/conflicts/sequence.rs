@@ -59,6 +59,7 @@ impl Alternative {
 }
 
 /// The list or text whose alternatives are listed.
+#[derive(Clone, Copy)]
 struct Listing<'a> {
     node: &'a Node,
     shown: &'a Json,
@@ -113,7 +114,9 @@ impl<R: ReadDoc> View<'_, R> {
         let mut raced =
             ids.iter().filter_map(|id| scope.object(id)).flat_map(|list| scope.index.raced_values_in(list));
         let opposite = self.opposite_resolves(node, &makers)?;
+        let guesses = scope.guesses(&Vec::from_iter(ids.iter().filter_map(|id| scope.object(id))));
         if opposite.is_empty()
+            && guesses.is_empty()
             && !scope.may_have_copies(ids)
             && !raced.any(|value| self.has_open_edit(value, &is_open))
         {
@@ -123,6 +126,7 @@ impl<R: ReadDoc> View<'_, R> {
         let full_layout = self.full_layout(ids, true)?;
         if !lists_all
             && opposite.is_empty()
+            && guesses.is_empty()
             && !full_layout.disputes.iter().any(|dispute| is_open(&dispute.changes.concat()))
             && scope.latest(makers.iter().flat_map(|maker| scope.last_edits(*maker)).collect()).len() < 2
             && !self.has_lost_element(node, &full_layout)?
@@ -150,11 +154,15 @@ impl<R: ReadDoc> View<'_, R> {
             }));
         }
         candidates.extend(Alternative::versions(&opposite));
-        self.add_alternatives(
-            &mut findings,
-            candidates,
-            Listing { node, shown: &shown, is_partial: full_layout.is_partial, lists_all },
-        )?;
+        let listing = Listing { node, shown: &shown, is_partial: full_layout.is_partial, lists_all };
+        self.add_alternatives(&mut findings, candidates, listing)?;
+        if findings.alternatives.is_empty() && !guesses.is_empty() {
+            // The next write settles the guesses that are not listed, so that snapshots need not keep their versions.
+            findings.has_dormant = true;
+            if let Some(versions) = self.doubtful_guess(node, &guesses)? {
+                self.add_alternatives(&mut findings, Alternative::versions(&versions).collect(), listing)?;
+            }
+        }
         // A write needs this costly check only before it settles a dormant conflict.
         if findings.alternatives.is_empty() && (lists_all || findings.has_dormant) {
             for versions in

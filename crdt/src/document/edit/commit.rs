@@ -165,6 +165,7 @@ impl Document {
         if start.form == Form::Current {
             tag.choose_mark(commit.message);
         }
+        tag.guesses &= annotation.stamp().is_some();
         let message = tag.message(commit.message, edit);
         let commit = Commit { message: message.as_deref(), ..commit };
         let options = options(commit);

@@ -55,6 +55,8 @@ pub(super) struct Races {
     origins: BTreeMap<(EditId, ActorRef), ChangeRef>,
     /// The edit IDs that concurrent changes share.
     repeated: BTreeSet<EditId>,
+    /// True if any change guessed the identity of list elements.
+    has_guesses: bool,
 }
 
 /// Estimated bytes of one entry of these tables.
@@ -79,6 +81,7 @@ impl Index {
         let actor = node.actor;
         let first = node.first_op;
         let intent = node.intent;
+        self.races.has_guesses |= node.guesses;
         if node.deletion {
             self.races.deletions.insert(actor, change);
         }
@@ -127,6 +130,10 @@ impl Index {
             let marks = Vec::from_iter(seen.map(|op| (self.place(op), op, change)));
             self.races.marks.extend(marks);
         }
+    }
+
+    pub(in crate::document) fn has_guesses(&self) -> bool {
+        self.races.has_guesses
     }
 
     pub(in crate::document) fn has_marks(&self) -> bool {

@@ -197,6 +197,25 @@ impl Pair {
     }
 }
 
+#[test]
+fn a_snapshot_keeps_a_guess_until_it_is_resolved() {
+    let mut pairs = vec![Pair::default(); 3];
+    pairs[0].edit(0, &set("/l", r#"[{"n":1}]"#));
+    sync_all(&mut pairs);
+    for (node, list) in [r#"[{"n":1,"a":true}]"#, r#"[{"n":1,"b":true}]"#].into_iter().enumerate() {
+        pairs[node].edit_with_message(node, &set("/l", list), Some("~pending m1"));
+    }
+    sync_all(&mut pairs);
+    let pair = &mut pairs[0];
+    let resolve = Edit::Resolve { pointer: at("/l"), value: None };
+    for (edit, open) in [(set("/l/0/a", "1"), 1), (set("/l/0/b", "2"), 1), (resolve, 0), (set("/z", "1"), 0)]
+    {
+        pair.edit(0, &edit);
+        pair.trim(0);
+        assert_eq!(pair.trimmed.conflicts().expect("conflicts").len(), open, "{edit:?}");
+    }
+}
+
 /// Generates edits at the pointers that match a pattern. Fewer pointers give more races.
 fn edit(places: &'static str) -> impl Strategy<Value = Edit> {
     let place = move || places.prop_map(|text| at(&text));

@@ -37,6 +37,19 @@ struct Plan {
     overwrites: BTreeMap<usize, (usize, Json)>,
     removals: BTreeSet<usize>,
     insertions: BTreeMap<usize, Vec<Json>>,
+    /// True if the diff removes a scalar in one place and adds it in another.
+    moves_scalar: bool,
+}
+
+impl Plan {
+    /// Returns true if the plan depends on a guess about which unnamed element of `old` is which.
+    fn guesses(&self, old: &[Json], present: &[Json]) -> bool {
+        let may_move_record = self.removals.iter().any(|at| record::is_unnamed(&present[*at]))
+            && self.insertions.values().flatten().any(record::is_unnamed);
+        self.moves_scalar
+            || may_move_record
+            || self.edits.values().any(|(from, _)| record::is_unnamed(&old[*from]))
+    }
 }
 
 impl Writer<'_, '_> {
@@ -53,6 +66,7 @@ impl Writer<'_, '_> {
             Planner::new(&old, wanted, present.as_deref().unwrap_or(&old), &drift, self.replaced(current)?)
                 .plan();
         self.keep_conflicts(current, &old, &mut plan)?;
+        self.tag.guesses |= plan.guesses(&old, present.as_deref().unwrap_or(&old));
         let written =
             plan.insertions.values().flatten().chain(plan.overwrites.values().map(|(_, value)| value));
         self.charge_bytes(
@@ -122,6 +136,7 @@ impl Writer<'_, '_> {
             || (wanted.depth() > 0 && record::find(&self.items(lists)?, wanted) == Some(position));
         let slot = Slot::Element { lists: lists.to_vec(), position };
         if is_same {
+            self.tag.guesses |= old != *wanted && record::is_unnamed(&old);
             self.change(&slot, Some(current), Some(current), wanted)
         } else {
             self.replace(&slot, wanted)
@@ -192,6 +207,11 @@ impl<'a> Planner<'a> {
         let arriving = hunks.iter().flat_map(|hunk| hunk.new.clone());
         let mut moves: BTreeMap<usize, usize> =
             arriving.filter_map(|to| Some((to, leaving.remove(&new_keys[to])?))).collect();
+        // In a row of flags, only the position identifies an element.
+        self.plan.moves_scalar = moves
+            .values()
+            .map(|from| &self.old[*from])
+            .any(|old| !is_record(old) && !matches!(old, Json::Bool(_)));
         if is_tuple(&old_keys, &new_keys) {
             moves.clear();
         }

@@ -47,12 +47,13 @@ impl Pruner<'_> {
             .edits(maker)
             .filter_map(|edits| edits.get(edits.partition_point(|edit| index.covers(horizon, *edit))));
         // The oldest such versions are each actor's first compared operation, each actor's first edit outside the
-        // horizon, concurrent resolves and the latest edits.
+        // horizon, concurrent resolves, unsettled guesses and the latest edits.
         let versions = compared
             .into_iter()
             .map(|op| scope.change(op))
             .chain(edits.copied())
             .chain(scope.rival_resolves(&[maker]))
+            .chain(scope.guesses(&[object]).into_iter().flat_map(|guess| guess.changes))
             .chain(scope.latest(scope.last_edits(maker).collect()));
         versions.map(|change| Clock::clone(&scope.clock(change))).fold(horizon.clone(), Clock::meet)
     }
