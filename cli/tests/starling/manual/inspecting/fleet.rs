@@ -101,7 +101,7 @@ impl Fleet {
         shore.run(&["peers", "block", &key]).expect(0);
         until("the link is cut", TIMEOUT, || !is_connected(shore, "ship") && !is_connected(ship, "shore"));
         shore.run(&["set", "config/web", "/colour", "\"green\""]).expect(0);
-        // The colour is `ship`'s second change, so it wins the conflict regardless of actor order.
+        // `ship` writes later, so it wins the conflict.
         ship.run(&["set", "config/web", "/limits/cpu", "4"]).expect(0);
         ship.run(&["set", "config/web", "/colour", "\"red\""]).expect(0);
         self.runtime.block_on(async {

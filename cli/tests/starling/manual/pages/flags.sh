@@ -14,8 +14,6 @@ sh checkout-state.sh | grep -x off
 #: before conflicts
 cut_link east-1 west-1
 on west-1 set flags/checkout /percent 0
-# The side with more operations wins.
-starling set flags/checkout /percent 40
 starling set flags/checkout /percent 50
 heal_link east-1 west-1
 await 'starling conflicts | grep percent'

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Two nodes and one partition. east-1 wins the conflict because /owner is its second operation, and west-1's first.
+# Two nodes and one partition.
 fleet prod east-1 west-1
 #: before flags/checkout /percent 0
 cut_link east-1 west-1

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Two nodes and three partitions. east-1 wins the first conflict because /timeout is its second operation, and west-1's first.
+# Two nodes and three partitions.
 fleet prod east-1 west-1
 starling put config/web '{"log": "info", "replicas": 3, "timeout": 800}'
 starling put flags/checkout '{"enabled": false}'
