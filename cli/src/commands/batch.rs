@@ -70,10 +70,10 @@ pub(crate) struct BatchArgs {
     /// lines with their --request-id.
     #[arg(long, conflicts_with_all = ["always", "wins"])]
     atomic: bool,
-    /// Record each set line even if this node already has its value, as `set --always` does.
+    /// Also record set lines that repeat a list, text, counter or map, as `set --always` does.
     #[arg(long)]
     always: bool,
-    /// Make each set line beat concurrent ordinary writes, as `set --wins` does.
+    /// Make each set line beat concurrent ordinary writes, even later ones, as `set --wins` does.
     #[arg(long)]
     wins: bool,
     #[command(flatten)]

@@ -21,8 +21,9 @@ use crate::terminal::output::{Colour, Output, note};
 
 /// List values that have conflicting concurrent writes.
 ///
-/// Reads return the same winner on every node. This command shows all the values and their authors, including
-/// edits to something that another node removed. Keep or restore a value with `starling resolve`.
+/// Reads return the same winner on every node, normally the later write. This command shows all the values and their
+/// authors, including edits to something that another node removed. Keep or restore a value with
+/// `starling resolve`.
 ///
 /// On a terminal, a text shows only its disputed lines. `--output json` has the whole values. A hidden `(deleted)`
 /// means that a concurrent edit overrode a deletion.

@@ -11,6 +11,9 @@ use crate::terminal::output::Output;
 use crate::writing::write::Write;
 
 /// Replace one value in a document.
+///
+/// Of concurrent writes to a field, the later wins. A string, number, boolean or null is recorded even if the field
+/// already has it, so use `starling patch` in a loop or a watcher.
 #[derive(Debug, Args)]
 pub(crate) struct SetArgs {
     /// The document's name.
@@ -20,14 +23,13 @@ pub(crate) struct SetArgs {
     /// The value as JSON (a string needs its quotes), `@FILE`, or `-` for standard input.
     #[arg(value_name = "JSON|@FILE|-", allow_hyphen_values = true)]
     json: String,
-    /// Record the write even if this node already has the value, so that it conflicts with a concurrent write. A list
-    /// or text is replaced whole.
+    /// Also record a list, text, counter or map that this node already has. A list or text is replaced whole.
     ///
     /// A map is written field by field, and a counter is replaced. Fields and increments that are added concurrently
     /// stay, and concurrent edits of the old list or text become conflicts.
     #[arg(long)]
     always: bool,
-    /// Like --always, and beat concurrent ordinary writes. Between two such writes, the later wins.
+    /// Like --always, and beat concurrent ordinary writes, even later ones. Of two such writes, the later wins.
     ///
     /// The loser is listed as a conflict, and any write that has seen this one replaces it. It still loses if a map around
     /// it is removed or replaced.

@@ -63,7 +63,7 @@ pub(crate) struct WriteArgs {
     /// Write only if the document has these heads on this node (see `get --heads`).
     #[arg(long, value_name = "HEADS", conflicts_with = "if_absent")]
     pub(crate) if_heads: Option<HeadsArg>,
-    /// Write only if the document does not exist on this node.
+    /// Write only if the document does not exist on this node. The write loses to concurrent ordinary ones.
     #[arg(long)]
     pub(crate) if_absent: bool,
     /// Idempotency key: repeating a write with the same ID within 24 hours has no effect.

@@ -133,7 +133,7 @@ impl Write {
         {
             note(
                 "warning: nothing was written, because the write changes no value on this node; use `starling set --always` \
-                 to record a value anyway, or --wins if it must win",
+                 to record a value anyway",
             );
         } else if !written.changed {
             out.nothing_done(&format!("{doc}: unchanged; nothing was written"));

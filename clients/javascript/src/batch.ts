@@ -25,7 +25,7 @@ export type BatchLine<T = never> = { doc: string } & (
 export interface BatchOptions {
   /** A line for the history. */
   message?: string;
-  /** Record each `set` even if the node already has its value. */
+  /** Also record each `set` that repeats a list, text, counter or map. */
   always?: boolean;
   /** Like `always`, and each `set` beats concurrent ordinary writes. */
   wins?: boolean;

@@ -54,7 +54,7 @@ export interface CommitOptions {
 export interface WriteOptions extends CommitOptions {
   /** Write only if the document has these heads on this node. */
   ifHeads?: string[];
-  /** Write only if the document does not exist on this node. */
+  /** Write only if the document does not exist on this node. The write loses to concurrent ordinary ones. */
   ifAbsent?: boolean;
 }
 
@@ -149,9 +149,11 @@ export class SpaceClient {
   }
 
   /**
-   * Replaces one value. With `always`, the write is recorded even if the node already has that value.
+   * Replaces one value. Of concurrent writes to a field, the later wins.
    *
-   * With `wins`, it also beats concurrent ordinary writes, and of two such writes the later wins.
+   * A scalar is recorded even if the field already has it, so use `merge` in a loop or a watcher. With `always`, any value is.
+   *
+   * With `wins`, it also beats concurrent ordinary writes that are later.
    */
   async set<T>(
     name: string,

@@ -155,7 +155,7 @@ warnings! {
     CLOCK_UNSET "clock-unset"
         "This host's clock is set to a date before 2020.",
         "QUIC connections may fail, because peers' certificates are not valid yet. TCP still works. Changes get \
-         wrong timestamps, and invite expiry is unreliable.",
+         wrong timestamps and lose to concurrent ones, and invite expiry is unreliable.",
         "timedatectl set-ntp true";
     QUARANTINE "quarantine"
         "Some changes are quarantined.",
@@ -286,8 +286,8 @@ warnings! {
         "starling members --state away";
     CLOCK "clock"
         "A member's clock differs significantly from this node's.",
-        "Documents are safe, but expiring entries may be missing, timestamps are misleading and \
-         invites expire early or late.",
+        "The earlier of two concurrent writes may win, expiring entries may be missing, timestamps are \
+         misleading and invites expire early or late.",
         "starling members";
     NO_TOKEN_FILE "no-token-file"
         "The file of declared tokens does not exist.",

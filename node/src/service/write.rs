@@ -23,7 +23,7 @@ pub struct WriteOptions {
     pub confirm: Option<Confirm>,
     /// The message and unit of the change. The service adds the name of the caller's token.
     pub annotation: Annotation,
-    /// Records an [`Edit::Set`] even if it repeats this node's value, so that it conflicts with concurrent writes. Any
+    /// Records an [`Edit::Set`] even if it repeats a list, text, counter or map, and not only a scalar. Any
     /// other edit is refused.
     pub always: bool,
     /// Like `always`, and the write beats concurrent ordinary ones. Of two such writes, the later wins.

@@ -80,8 +80,9 @@ class CommitOptions(TypedDict, total=False):
 
 
 class WriteOptions(CommitOptions, total=False):
-    # Write only if the document has these heads, or does not exist, on this node.
+    # Write only if the document has these heads on this node.
     if_heads: Sequence[str]
+    # Write only if the document does not exist on this node. The write loses to concurrent ordinary ones.
     if_absent: bool
 
 
@@ -172,9 +173,10 @@ class Space:
         wins: bool = False,
         **options: "Unpack[WriteOptions]",
     ) -> Written:
-        """Replaces one value. With `always`, the write is recorded even if the node already has that value.
+        """Replaces one value. Of concurrent writes to a field, the later wins.
 
-        With `wins`, it also beats concurrent ordinary writes, and of two such writes the later wins.
+        A scalar is recorded even if the field already has it, so use `merge` in a loop or a watcher. With `always`,
+        any value is. With `wins`, it also beats concurrent ordinary writes that are later.
         """
         operation = {"op": "set", "pointer": pointer, "value": value}
         query = {"always": always, "wins": wins}

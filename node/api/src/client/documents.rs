@@ -47,7 +47,7 @@ pub struct WriteOptions {
     pub if_heads: Option<Heads>,
     /// Write only if this is the current entity tag.
     pub if_etag: Option<String>,
-    /// Only if the document does not exist.
+    /// Only if the document does not exist. The write loses to concurrent ordinary ones.
     pub if_absent: bool,
     /// Makes the write idempotent: the node remembers its response.
     pub request_id: Option<String>,
@@ -79,8 +79,8 @@ pub(super) fn flag(name: Option<&str>) -> (&str, Option<&str>) {
 }
 
 impl Client {
-    /// Makes the node record each `set` of this client, alone or in a batch, even if it repeats the node's value. It then
-    /// conflicts with concurrent writes.
+    /// Makes the node record each `set` of this client, alone or in a batch, even if it repeats a list, text, counter
+    /// or map. A `set` of a field to a scalar is recorded anyway.
     #[must_use]
     pub fn with_always_set(self) -> Self {
         Self { set_option: self.set_option.or(Some("always")), ..self }

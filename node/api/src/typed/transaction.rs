@@ -37,7 +37,7 @@ impl<'a> Transaction<'a> {
         self
     }
 
-    /// Creates a document. The transaction fails if the node already has it.
+    /// Creates a document. The transaction fails if the node already has it. Its values lose to concurrent edits.
     pub fn create<T: Serialize + ?Sized>(mut self, name: &str, value: &T) -> Self {
         self.lines.push(put_line(name, value).map(|line| Line { if_absent: true, ..line }));
         self

@@ -371,7 +371,10 @@ fn write_of(to: &mut Writer, id: &'static str, summary: &'static str) -> Operati
         .parameters(query)
         .parameters(vec![replay_only()])
         .header("If-Match", "Only if the entity tag on this node is one of these, or `*`: if it exists.")
-        .header("If-None-Match", "`*`: only if it does not exist on this node.")
+        .header(
+            "If-None-Match",
+            "`*`: only if it does not exist on this node. It loses to concurrent ordinary writes.",
+        )
         .header("Idempotency-Key", "Repeating a write with the same key within 24 hours changes nothing.")
         .answers(200, "Durable on this node.", written.clone())
         .answers(201, "Durable on this node; the document or counter was created.", written.clone())
@@ -383,14 +386,14 @@ fn write_of(to: &mut Writer, id: &'static str, summary: &'static str) -> Operati
 fn always() -> serde_json::Value {
     json!({
         "name": "always", "in": "query", "required": false, "schema": { "type": "boolean" },
-        "description": "Record a `set` even if it repeats this node's value, so that it conflicts with concurrent writes.",
+        "description": "Also record a `set` that repeats a list, text, counter or map. One of a field to a scalar needs no option.",
     })
 }
 
 fn wins() -> serde_json::Value {
     json!({
         "name": "wins", "in": "query", "required": false, "schema": { "type": "boolean" },
-        "description": "Like `always`, and the `set` beats concurrent ordinary writes. Of two such sets, the later wins.",
+        "description": "Like `always`, and the `set` beats concurrent ordinary writes, even later ones. Of two such sets, the later wins.",
     })
 }
 
