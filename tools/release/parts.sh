@@ -66,6 +66,9 @@ check_programs() {
     tools/release/library.sh "$cache/library" "$last_release"
     cargo build --locked
     checkout_last_release
+    # Only for 0.8.0: its tests expect that a repeated `set` records nothing.
+    sed -i '/set("d", "\/on", false)/s/assert(!/assert(/' "$cache/$last_release/clients/javascript/test/client.mjs"
+    sed -i '/set("d", "\/on", False)/s/assertFalse/assertTrue/' "$cache/$last_release/clients/python/tests/test_client.py"
     (cd "$cache/$last_release" && npm ci --no-audit --no-fund && clients/check.sh "$target/debug/starling")
 }
 

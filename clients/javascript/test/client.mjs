@@ -39,11 +39,13 @@ describe("the client", { concurrency: true, timeout: 300_000 }, () => {
     await assert.rejects(space.put("large", { ids: new Set([1]) }), TypeError);
   });
 
-  it("records a repeated set only with always", async (test) => {
+  it("records a repeated scalar, and a repeated list only with always", async (test) => {
     const { space } = await shop(test);
-    await space.put("d", { on: false });
-    assert(!(await space.set("d", "/on", false)).changed);
-    assert((await space.set("d", "/on", false, { always: true })).changed);
+    await space.put("d", { on: false, list: [1] });
+    assert((await space.set("d", "/on", false)).changed);
+    assert(!(await space.merge("d", { on: false })).changed);
+    assert(!(await space.set("d", "/list", [1])).changed);
+    assert((await space.set("d", "/list", [1], { always: true })).changed);
   });
 
   it("keeps later changes in a write from a base", async (test) => {

@@ -38,10 +38,12 @@ class Requests(NodeTest):
         self.assertIsNone(space.get(name))
         self.assertEqual(self.refused(Space(self.address, "other").get, name).code, "unknown-space")
 
-    def test_a_repeated_set_is_recorded_only_with_always(self):
-        self.space.put("d", {"on": False})
-        self.assertFalse(self.space.set("d", "/on", False).changed)
-        self.assertTrue(self.space.set("d", "/on", False, always=True).changed)
+    def test_a_repeated_scalar_is_recorded_and_a_repeated_list_only_with_always(self):
+        self.space.put("d", {"on": False, "list": [1]})
+        self.assertTrue(self.space.set("d", "/on", False).changed)
+        self.assertFalse(self.space.merge("d", {"on": False}).changed)
+        self.assertFalse(self.space.set("d", "/list", [1]).changed)
+        self.assertTrue(self.space.set("d", "/list", [1], always=True).changed)
 
     def test_a_write_from_a_base_keeps_later_changes(self):
         self.space.put("d", {"a": 0, "b": 0})

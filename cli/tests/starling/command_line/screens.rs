@@ -50,7 +50,7 @@ fn the_screens_of_a_healthy_a_partitioned_and_a_healed_fleet() {
     assert_screens(include_str!("screens/healthy.txt"), &data, &mut hashes);
 
     home.lab("cut east west", 0);
-    // The colour is west-0's second change, so it wins the conflict regardless of actor order.
+    // The west makes more changes, but the east writes the colour later, and so wins the conflict.
     home.lab("on west-0 set config/web /replicas 7", 0);
     home.lab(r#"on west-0 set config/web /colour "red""#, 0);
     until("the west is away", TIMEOUT, || count("away") == 2);
@@ -70,7 +70,7 @@ fn the_screens_of_a_healthy_a_partitioned_and_a_healed_fleet() {
     assert_screens(include_str!("screens/healed.txt"), &data, &mut hashes);
     let history = home.lab("on east-0 history config/web --graph", 0).stdout;
     let lost = history.split('*').filter(|change| change.contains("lost: "));
-    assert!(matches!(Vec::from_iter(lost)[..], [change] if change.contains("green")), "{history}");
+    assert!(matches!(Vec::from_iter(lost)[..], [change] if change.contains("\"red\"")), "{history}");
     assert!(history.matches("concurrent\n").count() == 3 && history.contains("├─╯"), "{history}");
     home.lab("on east-0 resolve config/web /colour", 0);
     let newest = home.lab("on east-0 history config/web --graph --limit 2", 0).stdout;

@@ -11,25 +11,38 @@ use crate::support::spaces::node_with_shop;
 use crate::support::{run_with_input, until, wait_for};
 
 #[test]
-fn a_repeated_set_is_recorded_only_with_always() {
-    let (home, node) = node_with_shop("a");
+fn a_repeated_set_of_a_scalar_is_recorded_once_for_each_request() {
+    let (_home, node) = node_with_shop("a");
     let run = |line: &str| node.run(&Vec::from_iter(line.split(' ')));
     run(r#"put d {"on":false}"#).expect(0);
+    for line in ["set d /on false -m why", "set d /on false --request-id a", "set d /on false --request-id a"]
+    {
+        assert!(!run(line).expect(0).stderr.contains("nothing was written"), "{line}");
+    }
+    assert_eq!(run(r#"patch d {"on":false}"#).expect(0).stderr, "d: unchanged; nothing was written\n");
+    assert_eq!(run("history d").expect(0).stdout.lines().count(), 3);
+}
+
+#[test]
+fn a_repeated_set_of_a_list_is_recorded_only_with_always() {
+    let (home, node) = node_with_shop("a");
+    let run = |line: &str| node.run(&Vec::from_iter(line.split(' ')));
+    run(r#"put d {"on":[1]}"#).expect(0);
     assert_eq!(
-        run("set d /on false --request-id first").expect(0).stderr,
+        run("set d /on [1] --request-id first").expect(0).stderr,
         "d: unchanged; nothing was written\n"
     );
-    for line in ["set d /on false -m why", "set d /on false --confirm all", r#"put d {"on":false} -m why"#] {
+    for line in ["set d /on [1] -m why", "set d /on [1] --confirm all", r#"put d {"on":[1]} -m why"#] {
         assert!(run(line).expect(0).stderr.contains("set --always"), "{line}");
     }
-    assert!(run("set d /on false --always --request-id first").stderr.contains("first"));
+    assert!(run("set d /on [1] --always --request-id first").stderr.contains("first"));
     assert_eq!(run("history d").expect(0).stdout.lines().count(), 1);
 
-    assert_eq!(run("set d /on false --always -m incident").expect(0).stderr, "");
+    assert_eq!(run("set d /on [1] --always -m incident").expect(0).stderr, "");
     let file = home.path().join("batch");
     let lines = [
-        r#"{"op":"set","doc":"d","pointer":"/on","value":false}"#,
-        r#"{"op":"put","doc":"d","value":{"on":false}}"#,
+        r#"{"op":"set","doc":"d","pointer":"/on","value":[1]}"#,
+        r#"{"op":"put","doc":"d","value":{"on":[1]}}"#,
     ];
     fs::write(&file, lines.join("\n")).expect("a file");
     node.run(&["batch", "--always", file.to_str().expect("UTF-8")]).expect(0);
