@@ -6,7 +6,6 @@ pub use crate::document::check::{Fields, RULES_DOCUMENT, Validator};
 pub use crate::document::edit::check_edit;
 pub use crate::document::json::count::count_values;
 pub use crate::document::memory::edit_bytes;
-pub use crate::document::record::list_around_unnamed_record;
 pub use crate::exchange::versions::DocumentSet;
 pub use crate::identity::tables::accepts_with_new_table;
 pub use crate::locks::{lock, unpoisoned};

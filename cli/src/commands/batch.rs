@@ -101,7 +101,6 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
     let mut session = Session::open_to_write(global, &args.message)?;
     if args.wins {
         session.client = session.client.with_winning_set();
-        tally.wins = Some(write::Wins::default());
     } else if args.always {
         session.client = session.client.with_always_set();
     }
@@ -136,8 +135,8 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
     if tally.has_written_rules {
         write::review_rules(&session, &space).await;
     }
-    if let Some(wins) = tally.wins.take().filter(|_| tally.written > 0) {
-        wins.review(&session, &space).await;
+    if args.wins && tally.written > 0 && !tally.has_set {
+        note("warning: --wins had no effect, because it applies only to lines with \"op\": \"set\"");
     }
     let printed = std::mem::take(&mut tally.printed);
     let own_writes = std::mem::take(&mut tally.own_writes);
@@ -280,11 +279,9 @@ impl Target<'_> {
         let (sent, mut unanswered) = mpsc::channel::<(String, BatchLine)>(LINES_UNANSWERED_MAX);
         let mut wrong = Vec::new();
         let mut large = None;
-        let mut wins = tally.wins.take();
         let send = async {
             let mut next = Some((first.origin, first.read.line));
             while let Some((origin, line)) = next.take() {
-                wins.iter_mut().for_each(|wins| wins.add_line(&line));
                 // Results arrive in the order of the lines, so the reader below pairs each with the next queued origin.
                 // A failed send means that the request has ended.
                 let is_sent = sender.send(&line).await.is_ok();
@@ -316,7 +313,10 @@ impl Target<'_> {
         let read = async {
             while let Some(result) = results.next().await? {
                 match unanswered.recv().await {
-                    Some((origin, line)) => tally.result(&origin, &self.checked(&line, result).await, out),
+                    Some((origin, line)) => {
+                        tally.has_set |= matches!(line, BatchLine::Set { .. });
+                        tally.result(&origin, &self.checked(&line, result).await, out);
+                    }
                     None => tally.result("?", &result, out),
                 }
             }
@@ -324,7 +324,6 @@ impl Target<'_> {
         };
         // If reading fails, nothing drains the in-flight queue, so sending must stop too.
         let outcome = tokio::try_join!(send, read);
-        tally.wins = wins;
         for (origin, why) in &wrong {
             tally.wrong(origin, why, out);
         }
@@ -361,7 +360,7 @@ impl Target<'_> {
                 }
             }
         }
-        tally.wins.iter_mut().for_each(|wins| batch.iter().for_each(|line| wins.add_line(line)));
+        tally.has_set |= batch.iter().any(|line| matches!(line, BatchLine::Set { .. }));
         let mut results = self.session.client.whole_batch(self.space, name.as_ref(), &batch).await?;
         for (origin, line) in origins.iter().zip(&batch) {
             let result = results.next().await?.ok_or_else(|| self.broke_off(origin))?;
@@ -398,7 +397,8 @@ const COMPLAINTS_MAX: usize = 50;
 #[derive(Default)]
 struct Tally {
     has_written_rules: bool,
-    wins: Option<write::Wins>,
+    /// True if a `set` line was sent.
+    has_set: bool,
     /// The writes that `--confirm` waits for.
     own_writes: write::OwnWrites,
     unit: Unit,

@@ -45,7 +45,6 @@ pub(crate) async fn run(global: &Global, args: SetArgs, out: &mut Output) -> Out
     let mut write = Write::open(global, &args.doc, args.write).await?;
     if args.wins {
         write.session.client = write.session.client.with_winning_set();
-        write.wins.get_or_insert_default().add(&args.doc, &args.pointer);
     } else if args.always {
         write.session.client = write.session.client.with_always_set();
     }

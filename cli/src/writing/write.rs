@@ -3,7 +3,6 @@
 mod confirm;
 pub(crate) mod delivery;
 mod own_writes;
-mod wins;
 
 use std::io;
 
@@ -26,7 +25,6 @@ pub(crate) use self::confirm::{
 };
 pub(crate) use self::delivery::Delivery;
 pub(crate) use self::own_writes::OwnWrites;
-pub(crate) use self::wins::Wins;
 
 /// Most conflicts that a message names.
 const POINTERS_MAX: usize = 5;
@@ -37,7 +35,6 @@ pub(crate) struct Write {
     pub(crate) space: String,
     pub(crate) doc: String,
     pub(crate) options: WriteOptions,
-    pub(crate) wins: Option<Wins>,
     args: WriteArgs,
 }
 
@@ -74,7 +71,7 @@ impl Write {
             confirm: args.confirm.count(),
             ..WriteOptions::default()
         };
-        Ok(Self { session, space, doc: doc.to_owned(), options, wins: None, args })
+        Ok(Self { session, space, doc: doc.to_owned(), options, args })
     }
 
     /// Applies one operation, and ends the write.
@@ -122,10 +119,7 @@ impl Write {
 
     /// Prints the new heads, with a status on a terminal. Fails if the requested confirmation was not reached.
     pub(crate) async fn end(self, kind: Kind, mut response: WriteResponse, out: &mut Output) -> Outcome {
-        let Self { session, space, doc, args, wins, .. } = self;
-        if let Some(wins) = wins {
-            wins.review(&session, &space).await;
-        }
+        let Self { session, space, doc, args, .. } = self;
         let written = &mut response.written;
         if !written.changed
             && kind != Kind::Deletion

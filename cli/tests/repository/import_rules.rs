@@ -176,7 +176,6 @@ const CLI_ON_DOCUMENT_RULES: &[&str] = &[
     "cli/src/fleet/targets.rs",
     "cli/src/import/",
     "cli/src/stopped",
-    "cli/src/writing/write/wins.rs",
 ];
 
 const CONFINED: [Confined; 9] = [

@@ -203,6 +203,12 @@ pub enum EditError {
     /// A list has no such position.
     #[error("the list has no position {0}; use a smaller one, or `-` to append")]
     NoPosition(Pointer),
+    /// A set that must win is inside a record of this list that has no ID, or changes that ID.
+    #[error(
+        "a write inside this record of {0} cannot win, so nothing was written: apart from the written field, the record \
+         has no ID of its own, and a concurrent put would replace it"
+    )]
+    WinInUnnamedRecord(Pointer),
     /// The value to increment is not a counter.
     #[error("{0} is not a counter; create one with {{\"$counter\": 0}}")]
     NotACounter(Pointer),
@@ -273,6 +279,7 @@ impl EditError {
             Self::MissingParent(_) => "missing-parent",
             Self::NotAContainer(_) => "not-a-container",
             Self::NoPosition(_) => "no-position",
+            Self::WinInUnnamedRecord(_) => "win-in-unnamed-record",
             Self::NotACounter(_) => "not-a-counter",
             Self::NotFound(_) => "not-found",
             Self::NotAText(_) => "not-a-text",

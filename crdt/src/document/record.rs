@@ -59,8 +59,7 @@ pub(super) fn is_unnamed(value: &Json) -> bool {
 }
 
 /// The outermost list around `pointer`, if a put that changes only the value there may replace a record on the way to it.
-#[must_use]
-pub fn list_around_unnamed_record(document: &Json, pointer: &Pointer) -> Option<Pointer> {
+pub(super) fn list_around_unnamed_record(document: &Json, pointer: &Pointer) -> Option<Pointer> {
     let mut value = document;
     let mut at = Pointer::root();
     let mut outermost = None;

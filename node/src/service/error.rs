@@ -100,7 +100,7 @@ impl From<Refusal> for ServiceError {
                 Code::BadRequest,
                 "a write to a list position cannot win, so nothing was written",
             )
-            .with_hint("set the whole list, or a field of one of its records"),
+            .with_hint("set the whole list, or a field of a record that has an ID"),
             Refusal::NothingToReplay => Problem::new(
                 Code::PreconditionFailed,
                 "the request has replay_only, and this node has applied no write with its Idempotency-Key",
@@ -202,6 +202,11 @@ fn edit(error: &EditError) -> Problem {
         EditError::MissingParent(_) | EditError::NotFound(_) => Code::UnknownPointer,
         EditError::NoPosition(_) | EditError::TextTooShort { .. } | EditError::IntoItself(_) => {
             Code::BadPointer
+        }
+        EditError::WinInUnnamedRecord(list) => {
+            return Problem::new(Code::BadRequest, error.to_string()).with_hint(format!(
+                "give the record a unique \"id\" with an ordinary write, or set the whole list {list}"
+            ));
         }
         EditError::TestFailed(_) => Code::PatchTestFailed,
         EditError::NotAContainer(_)

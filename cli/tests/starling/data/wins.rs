@@ -139,7 +139,7 @@ fn a_write_can_win_beside_a_member_that_never_started() {
 #[test]
 fn only_a_set_of_a_field_can_win() {
     let (_home, node) = node_with_shop("east");
-    run(&node, r#"put d {"list":[{"on":true}]}"#).expect(0);
+    run(&node, r#"put d {"list":[{"id":1,"on":true}]}"#).expect(0);
     for line in ["set d /list/0 1 --wins", "set d /list/- 1 --wins"] {
         assert!(run(&node, line).expect(2).stderr.contains("list position"), "{line}");
     }
@@ -147,4 +147,19 @@ fn only_a_set_of_a_field_can_win() {
     assert_eq!(items(&node, &["history", "d"]).len(), 1);
     run(&node, "set d /list/0/on false --wins").expect(0);
     run(&node, "set d /list [] --wins").expect(0);
+}
+
+#[test]
+fn every_client_is_refused_a_win_inside_a_record_without_an_id() {
+    let (_home, node) = node_with_shop("east");
+    run(&node, r#"put d {"list":[{"on":true}]}"#).expect(0);
+    let refused = run(&node, "set d /list/0/on false --wins").expect(2).stderr;
+    assert!(refused.contains("/list") && refused.contains("\"id\""), "{refused}");
+    assert_eq!(post(&node, &json!({"op": "set", "pointer": "/list/0/on", "value": false})), 400);
+    let line = json!({"op": "set", "doc": "d", "pointer": "/list/0/on", "value": false});
+    run_with_input(node.command(&["batch", "--wins", "-"]), &format!("{line}\n")).expect(2);
+    assert_eq!(items(&node, &["history", "d"]).len(), 1);
+
+    run(&node, "set d /list/0/id 1").expect(0);
+    run(&node, "set d /list/0/on false --wins").expect(0);
 }

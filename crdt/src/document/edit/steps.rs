@@ -9,6 +9,7 @@ use super::{Edit, EditError, patch, resolve};
 use crate::document::json::Json;
 use crate::document::pointer::{Pointer, list_position};
 use crate::document::read::Node;
+use crate::document::record::list_around_unnamed_record;
 use crate::document::tag::Intent;
 use crate::document::write::{Slot, Writer};
 
@@ -20,13 +21,15 @@ pub(super) fn write(writer: &mut Writer<'_, '_>, edit: &Edit) -> Result<bool, Ed
             Ok(false)
         }
         Edit::Put { .. } => Err(EditError::RootNotObject),
-        Edit::Set { pointer, value } => ending_wins(writer, pointer, |writer| {
-            if writer.records_repeat && repeat(writer, pointer, value)? {
-                Ok(())
-            } else {
-                set(writer, pointer, value)
+        Edit::Set { pointer, value } => {
+            if writer.wins {
+                check_record_ids(writer, pointer)?;
             }
-        }),
+            if writer.records_repeat && repeat(writer, pointer, value)? {
+                return Ok(false);
+            }
+            ending_wins(writer, pointer, |writer| set(writer, pointer, value))
+        }
         Edit::Unset { pointer } => unset(writer, pointer).map(|()| false),
         Edit::Insert { pointer, value } => insert(writer, pointer, value).map(|()| false),
         Edit::Splice { pointer, at, delete, insert } => {
@@ -57,6 +60,28 @@ fn repeat(writer: &mut Writer<'_, '_>, pointer: &Pointer, value: &Json) -> Resul
     writer.keep_priority(&shown);
     writer.replace(&Slot::Member { maps, key: key.to_owned() }, value)?;
     Ok(true)
+}
+
+/// Refuses a field below a list record without an ID. A concurrent put replaces such a record, so no value in it can win.
+fn check_record_ids(writer: &Writer<'_, '_>, pointer: &Pointer) -> Result<(), EditError> {
+    let view = writer.view();
+    let Some((parent, _)) = pointer.split_last() else { return Ok(()) };
+    let mut node = view.root().node;
+    let mut outermost = None;
+    for (depth, step) in parent.steps().iter().enumerate() {
+        let Some(entry) = view.child(&node, step)? else { return Ok(()) };
+        if outermost.is_none() && matches!(node, Node::List(_)) {
+            outermost = Some((depth, node));
+        }
+        node = entry.node;
+    }
+    // `set` has its own errors for a parent that is missing or is no map.
+    let (Some((depth, list)), Node::Map(_)) = (outermost, node) else { return Ok(()) };
+    let (above, below) = pointer.steps().split_at(depth);
+    if list_around_unnamed_record(&view.json(&list)?, &Pointer::from_iter(below.iter().cloned())).is_some() {
+        return Err(EditError::WinInUnnamedRecord(Pointer::from_iter(above.iter().cloned())));
+    }
+    Ok(())
 }
 
 /// Makes a declarative write. If it changes a list that `set --wins` wrote, that is then replaced by an ordinary one.

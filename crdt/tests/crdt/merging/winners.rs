@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use starling_crdt::charter::Role;
-use starling_crdt::document::Json;
+use starling_crdt::document::{EditError, Json};
 use starling_crdt::replica::{LocalRequest, Nodes, Refusal, Reply};
 use starling_crdt::view::ChangeFilter;
 use starling_testkit::mesh::Mesh;
@@ -144,6 +144,22 @@ fn a_write_cannot_win_at_a_list_position() {
     }
     fleet.wait(1);
     assert_eq!(fleet.shown("d"), r#"{"l":[1]}"#);
+}
+
+#[test]
+fn a_write_cannot_win_inside_a_record_without_an_id() {
+    let mut fleet = Fleet::new(2);
+    fleet.run(0, "d", r#"put {"m":{"0":{"a":1},"l":[{"id":1,"a":1,"k":[{"a":1}]},{"a":1}]}}"#);
+    let before = fleet.shown("d");
+    let unnamed = Some(Refusal::Edit(EditError::WinInUnnamedRecord("/m/l".parse().unwrap())));
+    for at in ["/m/l/1/a", "/m/l/1/new", "/m/l/0/k/0/a", "/m/l/0/id"] {
+        assert_eq!(refusal(&mut fleet, 0, &format!("set {at} 2 --wins")), unnamed, "{at}");
+    }
+    assert_eq!(refusal(&mut fleet, 0, "set /m/l/1 2 --wins"), Some(Refusal::WinInList));
+    assert_eq!(fleet.shown("d"), before);
+    for text in ["set /m/0/a 2 --wins", "set /m/l/0/a 2 --wins", "set /m/l/1/a 2", "set /m/l [] --wins"] {
+        assert_eq!(refusal(&mut fleet, 0, text), None, "{text}");
+    }
 }
 
 #[test]
