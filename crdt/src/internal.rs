@@ -128,6 +128,15 @@ pub fn may_have_had_other_value(
     Ok(crate::view::corrections::may_have_differed(reader.store(), reader.space(space)?.index, &record)?)
 }
 
+/// Returns true if another release has written to the store, and this one has not yet reported every document whose
+/// value it may have corrected.
+///
+/// # Errors
+/// [`ReadFault`](crate::view::ReadFault).
+pub fn has_unreported_corrections(reader: &crate::view::Reader) -> Result<bool, crate::view::ReadFault> {
+    Ok(crate::view::corrections::unexamined(reader.store())? > 0)
+}
+
 /// Builds a document from a snapshot of its changes, as a node does for a long history.
 #[must_use]
 pub fn through_snapshot(changes: &[&[u8]]) -> Option<crate::document::Document> {

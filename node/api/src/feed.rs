@@ -15,6 +15,9 @@ use crate::{
 /// Response header of a watch with the key of the node. It tells a failover from a restore.
 pub const NODE_HEADER: &str = "starling-node";
 
+/// Response header of a watch, sent after an upgrade until the node has reported the values that it may have corrected.
+pub const CORRECTING_HEADER: &str = "starling-correcting";
+
 /// Name of the event that opens a stream with markers.
 pub const POSITION_EVENT: &str = "position";
 

@@ -17,8 +17,8 @@ use starling_api::{
     Code,
     document::POSITION_HEADER,
     feed::{
-        Change, FeedQuery, HOLDING_EVENT, NODE_HEADER, POSITION_EVENT, PRESENT_EVENT, STATE_EVENT,
-        SYNCED_EVENT, Update, WAITING_EVENT,
+        CORRECTING_HEADER, Change, FeedQuery, HOLDING_EVENT, NODE_HEADER, POSITION_EVENT, PRESENT_EVENT,
+        STATE_EVENT, SYNCED_EVENT, Update, WAITING_EVENT,
     },
 };
 use starling_crdt::id::Position;
@@ -55,6 +55,7 @@ pub(super) async fn watch(
         (HeaderName::from_static(NODE_HEADER), header_value(&feed.node.to_string())?),
         UNBUFFERED,
     ];
+    let correcting = feed.is_correcting.then_some([(CORRECTING_HEADER, "true")]);
     let start = if markers { marker(POSITION_EVENT, &began, false) } else { beginning(&began) };
     let mut is_partial = false;
     let events = feed.updates.filter_map(move |Step { update, id, text }| {
@@ -87,7 +88,7 @@ pub(super) async fn watch(
     });
     let events = stream::iter([(start, None)]).chain(chunks(events));
     let body = with_comments(events, feed.began, move |sent| feed.progress.beyond(sent));
-    Ok((headers, Body::from_stream(body)).into_response())
+    Ok((headers, correcting, Body::from_stream(body)).into_response())
 }
 
 /// Joins the encoded events that are ready. A chunk has the last of their positions.

@@ -93,6 +93,8 @@ pub struct Watch {
     incomplete: Option<BTreeMap<SpaceId, Incomplete>>,
     /// True while the events so far are no state, so that their position must not be announced.
     is_holding: bool,
+    /// True if the node still had corrected values to report when the watch was opened.
+    is_correcting: bool,
     _slot: Permits,
     _counted: WatcherGuard,
 }
@@ -120,6 +122,8 @@ impl Service {
         let slot = node.take(Resource::Watches)?;
         // Subscribe before reading the position, so that no change falls between the two.
         let live = node.handle.changes_under(spaces.single(), &prefix);
+        // Read this before the position too. If it is false, the position then includes every correction.
+        let is_correcting = starling_crdt::internal::has_unreported_corrections(node.reader())?;
         let now = read::position(node.reader())?;
         // The timeline maps commit numbers to positions, and tells this store's positions from those of another.
         let timeline = Timeline::load(node.store())?;
@@ -160,6 +164,7 @@ impl Service {
             has_states: false,
             incomplete: None,
             is_holding: false,
+            is_correcting,
             _slot: slot,
             _counted: node.host.metrics.watcher(),
         })

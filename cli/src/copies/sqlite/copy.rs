@@ -119,7 +119,14 @@ impl<'a> Copy<'a> {
             query,
             other_store: OtherStore::StartOver,
         };
-        let follower = subscribe(feed).await?;
+        let mut follower = subscribe(feed).await?;
+        // A single run would end before those reports. The current state already has the corrected values.
+        if once && follower.may_miss_corrections() {
+            self.begin().await?;
+            self.database.begin_load()?;
+            self.commit()?;
+            follower = subscribe(follower.without_position()).await?;
+        }
         if self.database.position()?.is_none() || follower.has_started_over() {
             self.failover = Failover::new(self.database.node()?, self.selection.filter.clone(), note);
             self.begin_state(follower.node())?;

@@ -5,9 +5,15 @@ use std::path::Path;
 
 use rusqlite::Connection;
 use serde_json::json;
+use starling_crdt::codec;
+use starling_crdt::store::tables::{META_KEY, MetaRecord, record};
+use starling_crdt::store::{Store, Table, WriteBatch};
+use starling_store::{RedbStore, StoreOptions};
 
+use crate::support::asking::until_equal;
+use crate::support::directories::stop;
 use crate::support::running::{Running, TIMEOUT};
-use crate::support::spaces::node_with_shop;
+use crate::support::spaces::{member_of, node_with_shop};
 use crate::support::{Node, run, until};
 
 /// The first cell of a query's answer, as text. `None` if the query fails.
@@ -123,4 +129,50 @@ fn the_users_triggers_keep_their_conflict_clauses_and_a_removed_file_ends_the_sy
         fs::remove_file(&file).expect("a file");
         assert!(running.join().expect("no panic").expect(1).stderr.contains("was removed"));
     });
+}
+
+/// Rewrites a stopped node's meta record, as a release with other merge rules does with each commit.
+fn run_older_release(directory: &Path) {
+    let mut store =
+        RedbStore::open(&directory.join("store.redb"), StoreOptions::existing()).expect("a store");
+    let row = store.reader().value(Table::Meta, META_KEY).expect("it reads").expect("a row");
+    let meta: MetaRecord = record(&row, "meta").expect("a record");
+    let mut batch = WriteBatch::default();
+    batch.put(Table::Meta, META_KEY.to_vec(), codec::encode(&meta));
+    store.commit(&batch).expect("it commits");
+}
+
+#[test]
+fn a_single_sync_directly_after_an_upgrade_has_the_corrected_values() {
+    let (_home, node) = node_with_shop("one");
+    let (_other_home, other) = member_of(&node, "two");
+    let first = node.run(&["put", "d", r#"{"n":1}"#]).expect(0).stdout;
+    node.run(&["put", "d", r#"{"n":2}"#]).expect(0);
+    until_equal(&[&node, &other], &["d"], TIMEOUT);
+    other.run(&["put", "d", r#"{"n":3}"#, "--base", first.trim()]).expect(0);
+    until_equal(&[&node, &other], &["d"], TIMEOUT);
+    let shown = node.run(&["get", "d"]).expect(0).json();
+
+    let work = tempfile::tempdir().expect("a directory");
+    let database = work.path().join("s.db");
+    let files = work.path().join("files");
+    let to_database = ["sync", "", "--once", "--sqlite", "--to", database.to_str().expect("UTF-8")];
+    let to_files = ["sync", "", "--once", "--to", files.to_str().expect("UTF-8")];
+    node.run(&to_database).expect(0);
+    node.run(&to_files).expect(0);
+    // The copies get the value that the older release showed at the same heads.
+    Connection::open(&database)
+        .and_then(|connection| connection.execute_batch(r#"update docs set value = '{"n":0}'"#))
+        .expect("an update");
+    fs::write(files.join("d.json"), r#"{"n":0}"#).expect("a file");
+    assert!(!node.run(&to_database).expect(0).stderr.contains("loaded"), "without an upgrade it resumes");
+
+    let directory = node.directory.clone();
+    stop(node);
+    run_older_release(&directory);
+    let node = Node::start(&directory, &["--name", "one"]);
+    node.run(&to_database).expect(0);
+    node.run(&to_files).expect(0);
+    assert_eq!(ask(&database, "select value from docs"), Some(shown.to_string()));
+    assert_eq!(fs::read_to_string(files.join("d.json")).expect("a file"), format!("{shown:#}\n"));
 }

@@ -1,7 +1,7 @@
 //! After an older release has run on a store, the documents whose value may differ are reported once.
 
 use starling_crdt::codec;
-use starling_crdt::internal::may_have_had_other_value;
+use starling_crdt::internal::{has_unreported_corrections, may_have_had_other_value};
 use starling_crdt::store::tables::{META_KEY, MetaRecord, record};
 use starling_crdt::store::{Table, WriteBatch};
 
@@ -72,7 +72,9 @@ fn each_run_of_an_older_release_is_followed_by_one_report() {
     for _ in 0..2 {
         run_older_release(&mut fleet);
         assert_eq!(uncacheable(&fleet), NAMES, "until they are examined");
+        assert!(has_unreported_corrections(&fleet.mesh.nodes[0].reader).unwrap());
         assert_eq!(reported_after_restart(&mut fleet), ["created", "winner"]);
+        assert!(!has_unreported_corrections(&fleet.mesh.nodes[0].reader).unwrap());
         assert_eq!(reported_after_restart(&mut fleet), [""; 0]);
         assert_eq!(uncacheable(&fleet), ["created", "winner"]);
     }

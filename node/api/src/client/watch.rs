@@ -16,8 +16,8 @@ use crate::{
     Position,
     document::{POSITION_HEADER, WatchEvent},
     feed::{
-        Change, FeedQuery, HOLDING_EVENT, NODE_HEADER, PRESENT_EVENT, STATE_EVENT, SYNCED_EVENT, Update,
-        WAITING_EVENT,
+        CORRECTING_HEADER, Change, FeedQuery, HOLDING_EVENT, NODE_HEADER, PRESENT_EVENT, STATE_EVENT,
+        SYNCED_EVENT, Update, WAITING_EVENT,
     },
     route,
 };
@@ -49,6 +49,7 @@ pub struct Watch<'client> {
     query: FeedQuery,
     position: Option<Position>,
     node: Option<String>,
+    is_correcting: bool,
     open: Option<Open>,
     reconnect_timeout: Duration,
     /// The pause after the next connection that ends at once. It grows while they do.
@@ -78,6 +79,7 @@ impl<'client> Watch<'client> {
             query,
             position: None,
             node: None,
+            is_correcting: false,
             open: None,
             reconnect_timeout: RESUME_TIME_MAX,
             unstable_pause: Duration::ZERO,
@@ -98,6 +100,11 @@ impl<'client> Watch<'client> {
     #[must_use]
     pub fn node(&self) -> Option<&str> {
         self.node.as_deref()
+    }
+
+    /// Returns true if the node that answered last sent [`CORRECTING_HEADER`].
+    pub(crate) const fn is_correcting(&self) -> bool {
+        self.is_correcting
     }
 
     /// Sets the reconnection timeout of [`Watch::next`]. With zero it tries once, which suits a caller that reports the
@@ -242,6 +249,7 @@ impl<'client> Watch<'client> {
         let response = self.client.open_watch(&path, last).await?;
         self.entries.reconnected();
         self.node = response.headers().get(NODE_HEADER).and_then(|key| Some(key.to_str().ok()?.to_owned()));
+        self.is_correcting = response.headers().contains_key(CORRECTING_HEADER);
         if self.position.is_none() {
             let began = response.headers().get(POSITION_HEADER).and_then(|value| value.to_str().ok());
             self.position = began.map(|text| Position(text.to_owned()));

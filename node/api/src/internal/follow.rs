@@ -153,6 +153,17 @@ impl<'client> Subscription<'client> {
         self.has_started_over
     }
 
+    /// Returns true if the watch has resumed on a node that may report corrected values only after `Synced`.
+    pub fn may_miss_corrections(&self) -> bool {
+        self.feed.query.since.is_some() && !self.has_started_over && self.watch.is_correcting()
+    }
+
+    /// Ends the watch, and returns a feed that starts with the current state.
+    pub fn without_position(mut self) -> Feed<'client> {
+        self.feed.query.since = None;
+        self.feed
+    }
+
     /// Ends the watch, and returns its feed for a consumer that holds the state at `position` from an earlier run.
     pub fn replacing(mut self, position: String) -> Feed<'client> {
         self.feed.query.replaces = Some(position);

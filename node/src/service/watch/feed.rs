@@ -67,6 +67,8 @@ pub(crate) struct TextFeed {
     pub(crate) progress: Progress,
     pub(crate) positions: Positions,
     pub(crate) node: starling_crdt::id::AuthorKey,
+    /// True if corrected values may follow the marker.
+    pub(crate) is_correcting: bool,
 }
 
 /// The progress of a feed past changes that it does not select.
@@ -147,6 +149,7 @@ impl Service {
         };
         let positions = Positions { state };
         let node = watch.node.key();
+        let is_correcting = watch.is_correcting;
         let source = Source {
             watch,
             states,
@@ -173,6 +176,7 @@ impl Service {
         let caller = self.clone();
         Ok(TextFeed {
             node,
+            is_correcting,
             began,
             progress,
             positions,
