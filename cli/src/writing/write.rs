@@ -200,7 +200,8 @@ fn print(doc: &str, kind: Kind, response: &WriteResponse, out: &mut Output) -> i
     } else {
         format!(", heads {}", out.heads(&written.heads))
     };
-    out.whole_line(&[(None, &format!("{doc}: {what}")), (Some(Colour::Dim), &heads)])?;
+    let value = written.value.map(|value| format!(", value {value}")).unwrap_or_default();
+    out.whole_line(&[(None, &format!("{doc}: {what}{value}")), (Some(Colour::Dim), &heads)])?;
     if let Some(base) = &response.base {
         out.line(&format!("base for the next put: {}", out.heads(base)))?;
     }

@@ -148,9 +148,9 @@ export class Lab {
 
   /** Writes on one node. `edit` is `{ op: "put", value }`, `{ op: "delete" }` or a node's operation. */
   async write(node: string, name: string, edit: { op: string; [field: string]: Json }): Promise<Written> {
-    type Response = Pick<Written, "heads" | "changed"> & { created?: true; conflict?: true };
-    const { heads, changed, created = false, conflict = false } = await this.#send<Response>(post("write", { ...edit, node, doc: name }));
-    return { heads, changed, created, conflict };
+    type Response = Pick<Written, "heads" | "changed" | "value"> & { created?: true; conflict?: true };
+    const { heads, changed, created = false, conflict = false, value } = await this.#send<Response>(post("write", { ...edit, node, doc: name }));
+    return { heads, changed, created, conflict, ...(value !== undefined && { value }) };
   }
 
   /** Reads a document on every node, and returns the copies by node name. */

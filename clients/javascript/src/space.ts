@@ -69,6 +69,8 @@ export interface Written {
   confirmed?: boolean;
   /** After a put with a base: the base for the same editor's next put. If it is absent, read the document again. */
   base?: string[];
+  /** After an increment: the counter's new value on this node. It is rounded beyond 2^53. */
+  value?: number;
 }
 
 interface WriteRequest extends Request {
@@ -164,7 +166,7 @@ export class SpaceClient {
     return this.#write({ ...this.#operation(name, { op: "set", pointer, value }), query: { always, wins } }, options);
   }
 
-  /** Adds to a counter, and creates it if it is absent. */
+  /** Adds to a counter, and creates it if it is absent. The result has its new `value` on this node. */
   async increment(name: string, pointer: string, by = 1, options: WriteOptions = {}): Promise<Written> {
     const increments = options.ifHeads || options.ifAbsent ? undefined : name;
     return this.#write({ ...this.#operation(name, { op: "increment", pointer, by }), increments }, options);
@@ -313,15 +315,15 @@ export class SpaceClient {
   }
 
   async #write(request: WriteRequest, { ifHeads, ifAbsent, ...options }: WriteOptions): Promise<Written> {
-    type Response = Pick<Written, "heads" | "changed" | "base"> & { created?: true; conflict?: true; confirmed?: { satisfied: boolean } };
+    type Response = Pick<Written, "heads" | "changed" | "base" | "value"> & { created?: true; conflict?: true; confirmed?: { satisfied: boolean } };
     const query = { ...request.query, if_heads: ifHeads?.join() };
     const headers = { ...request.headers, ...(ifAbsent && { "If-None-Match": "*" }) };
     const name = decodeURIComponent(request.path.slice(request.path.lastIndexOf("/") + 1));
     const complete = { ...request, query, headers, isUnrepeatable: Boolean(request.isUnrepeatable || ifHeads || ifAbsent) };
     const body = await this.#commit<Response>([name], complete, options, "WriteOptions");
-    const { heads, changed, created = false, conflict = false, confirmed, base } = body;
+    const { heads, changed, created = false, conflict = false, confirmed, base, value } = body;
     this.#ownWrites.record(name, heads);
-    return { heads, changed, created, conflict, confirmed: confirmed?.satisfied, ...(base && { base }) };
+    return { heads, changed, created, conflict, confirmed: confirmed?.satisfied, ...(base && { base }), ...(value !== undefined && { value }) };
   }
 
   async #commit<T>(names: string[], { revise, increments, ...request }: WriteRequest, options: CommitOptions, optionsName: string): Promise<T> {

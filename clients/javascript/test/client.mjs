@@ -24,6 +24,7 @@ describe("the client", { concurrency: true, timeout: 300_000 }, () => {
     await space.patch(name, [{ op: "add", path: "/tags/-", value: "eu" }]);
     assert.equal((await space.increment(name, "/n", 2, { confirm: 1, confirmMs: 10 })).confirmed, false);
     assert.deepEqual((await space.get(name)).value, { tags: ["eu"], n: { $counter: 2 } });
+    assert.equal((await space.increment(name, "/n", -2)).value, 0);
     assert.match(node.run("history", name), /tidy up/);
     for (const condition of [{ ifAbsent: true }, { ifHeads: first.heads }]) {
       await assert.rejects(space.put(name, {}, condition), { name: "Refused", code: "precondition-failed" });

@@ -30,6 +30,7 @@ class Requests(NodeTest):
         space.patch(name, [{"op": "add", "path": "/tags/-", "value": "eu"}])
         self.assertFalse(space.increment(name, "/n", 2, confirm=1, confirm_s=0.01).confirmed)
         self.assertEqual(space.get(name).value, {"id": 2**64 - 1, "tags": ["eu"], "n": {"$counter": 2}})
+        self.assertEqual([space.increment(name, "/n", -2, request_id="once").value for _ in range(2)], [0, 0])
         self.assertIn("tidy up", self.node.run("history", name))
         for condition in [{"if_absent": True}, {"if_heads": first.heads}]:
             self.assertEqual(self.refused(space.put, name, {}, **condition).code, "precondition-failed")

@@ -4,7 +4,7 @@ use super::peek::replay;
 use super::{BuiltView, Effort, Refreshed};
 use crate::document::check::Fields;
 use crate::document::{
-    Commit, Document, Edit, EditError, Edited, Extent, Json, LocalChange, PlainDocument, Poison,
+    Commit, Document, Edit, EditError, Edited, Extent, Json, LocalChange, PlainDocument, Pointer, Poison,
 };
 use crate::history::Source;
 use crate::id::{Actor, ChangeHash, DocumentName};
@@ -104,6 +104,22 @@ impl WriterView {
                 merged.apply(&changes).is_empty().then(|| merged.read_fields(fields).ok())?
             }
         }
+    }
+
+    /// The value of the counter at `pointer`, if there is one. It reads nothing else of the document.
+    pub(crate) fn counter(&self, pointer: &Pointer) -> Option<i64> {
+        let value = match self {
+            Self::Plain(plain) => {
+                let inside = |below: Fields, key: &String| Fields::Named([(key.clone(), below)].into());
+                let selected = plain.read_fields(&pointer.steps().iter().rev().fold(Fields::All, inside))?;
+                pointer.steps().iter().try_fold(selected, |value, key| match value {
+                    Json::Map(mut members) => members.remove(key),
+                    _ => None,
+                })?
+            }
+            Self::Built(view) => view.document().read(Some(pointer), None).ok()?,
+        };
+        if let Json::Counter(count) = value { Some(count) } else { None }
     }
 
     /// Like [`Self::edit`], but also returns `None` if [`Self::value`] could not give the result. The view must then be

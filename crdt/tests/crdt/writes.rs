@@ -631,6 +631,34 @@ fn increments_of_one_counter_that_wait_together_are_one_change_and_each_has_its_
 }
 
 #[test]
+fn each_increment_returns_the_value_after_it_and_a_retry_its_first_value() {
+    let mut mesh = Mesh::new(1, 1);
+    let space = mesh.create_space(0);
+    let up = |pointer: &str, by| local(increment(space, pointer, by));
+    let once = || local(Write { request_id: Some("once".into()), ..increment(space, "/n", 10) });
+    let (requests, expected): (Vec<_>, Vec<Option<i64>>) = [
+        (up("/n", 1), Some(1)),
+        (up("/n", 2), Some(3)),
+        (up("/n", 3), Some(6)),
+        (once(), Some(16)),
+        (up("/n", -20), Some(-4)),
+        (up("/n", 0), Some(-4)),
+        (once(), Some(16)),
+        (local(write(space, "doc", r#"{"l":[{"$counter":5}],"m":{"n":{"$counter":7}}}"#)), None),
+        (up("/m/n", 1), Some(8)),
+        (up("/l/0", 1), Some(6)),
+        (up("/l/-", 2), Some(2)),
+    ]
+    .into_iter()
+    .unzip();
+    let counters = mesh.batch(0, requests).into_iter().map(|reply| match reply {
+        Ok(Reply::Written(outcome)) => outcome.counter,
+        other => panic!("{other:?}"),
+    });
+    assert_eq!(Vec::from_iter(counters), expected);
+}
+
+#[test]
 fn an_increment_never_passes_another_write_to_its_document() {
     let mut mesh = Mesh::new(1, 1);
     let space = mesh.create_space(0);

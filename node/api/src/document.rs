@@ -165,6 +165,9 @@ pub struct Written {
     /// True if the write created the document, or the increment created the counter.
     #[serde(skip_serializing_if = "is_false", default)]
     pub created: bool,
+    /// After an increment: the counter's new value on this node. Increments that have not arrived yet are missing from it.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub value: Option<i64>,
     /// The confirmation, if requested. The status is then 202 unless `satisfied` is true.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub confirmed: Option<Confirmed>,

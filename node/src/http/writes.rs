@@ -188,14 +188,14 @@ async fn write(
         ..options
     };
     let unseen = may_include_unseen_changes(&edit, &options.condition);
-    let WriteOutcome { written, confirmed, base, is_replay } =
+    let WriteOutcome { written, confirmed, base, counter, is_replay } =
         service.write(&space, &name, edit, options).await?;
     let status = match &confirmed {
         Some(confirmed) if !confirmed.satisfied => StatusCode::ACCEPTED,
         _ if written.created => StatusCode::CREATED,
         _ => StatusCode::OK,
     };
-    let mut answer = WriteResponse::from(Written { confirmed, ..report::written(&written) });
+    let mut answer = WriteResponse::from(Written { value: counter, confirmed, ..report::written(&written) });
     answer.base = base.as_deref().map(report::heads);
     let mut headers = heads_headers(&written.heads);
     if unseen {

@@ -75,6 +75,7 @@ impl Service {
             position: report::position(read::position(node.reader())?),
             changed: before != after,
             created: before.is_none() && after.is_some(),
+            value: None,
             confirmed: None,
         })
     }

@@ -264,6 +264,7 @@ pub(crate) fn written(written: &starling_crdt::replica::Written) -> Written {
         position: position(written.position),
         changed: written.changed,
         created: written.created,
+        value: None,
         confirmed: None,
     }
 }

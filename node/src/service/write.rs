@@ -45,6 +45,8 @@ pub struct WriteOutcome {
     /// After a put with a base: the base for the same editor's next put, a version whose value is the body. If it is
     /// absent, read the document again first.
     pub base: Option<Vec<ChangeHash>>,
+    /// After an increment: the counter's new value on this node.
+    pub counter: Option<i64>,
     /// True if an earlier request with the same ID made the write.
     pub(crate) is_replay: bool,
 }
@@ -91,11 +93,12 @@ impl Service {
         let part = if node.handle.has_backlog() { Part::packed(write) } else { write.into() };
         let stored =
             node.write(id, WriteRequest::single(part, options)).await.map_err(|rejected| rejected.error)?;
-        let starling_crdt::replica::WriteOutcome { written, next_base: base, is_replay, .. } = stored;
+        let starling_crdt::replica::WriteOutcome { written, next_base: base, counter, is_replay, .. } =
+            stored;
         let confirmed = match confirm {
             Some(confirm) => Some(confirm::wait(node, id, vec![(document, &written)], confirm).await),
             None => None,
         };
-        Ok(WriteOutcome { written, confirmed, base, is_replay })
+        Ok(WriteOutcome { written, confirmed, base, counter, is_replay })
     }
 }

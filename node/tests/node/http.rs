@@ -293,6 +293,7 @@ async fn a_write_sent_twice_with_one_id_happens_once() {
     let first = node.client.operate("shop", "d", &add, &once).await.expect("written");
     let second = node.client.operate("shop", "d", &add, &once).await.expect("remembered");
     assert_eq!(first, second);
+    assert_eq!(first.value, Some(5));
     assert_eq!(node.client.document("shop", "d").await.expect("found").value, json!({"n": {"$counter": 5}}));
     let other = Operation::Increment { pointer: "/n".into(), by: 6 };
     let reused = node.client.operate("shop", "d", &other, &once).await;

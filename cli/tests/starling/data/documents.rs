@@ -69,6 +69,14 @@ fn single_values_are_set_and_counters_count() {
 }
 
 #[test]
+fn inc_has_the_new_value_in_json_and_only_the_heads_in_a_pipe() {
+    let (_directory, node) = node_with_space();
+    assert_eq!(node.run(&["inc", "a", "/n", "3"]).expect(0).line().len(), 64);
+    assert_eq!(node.run(&["--output", "json", "inc", "a", "/n", "-5"]).expect(0).json()["value"], -2);
+    assert!(node.run(&["--output", "json", "set", "a", "/m", "1"]).expect(0).json().get("value").is_none());
+}
+
+#[test]
 fn preconditions_and_request_ids_hold_at_this_node() {
     let (_directory, node) = node_with_space();
     let first = node.run(&["put", "a", "{\"n\":1}", "--if-absent", "--request-id", "r1"]).expect(0);

@@ -143,7 +143,7 @@ class Lab:
         """Writes on one node. `edit` is `{"op": "put", "value": ...}`, `{"op": "delete"}` or a node's operation."""
         answer = self._send(Request("POST", "/api/write", body={**edit, "node": node, "doc": name}))
         created, conflict = answer.get("created", False), answer.get("conflict", False)
-        return Written(answer["heads"], answer["changed"], created, conflict, confirmed=None)
+        return Written(answer["heads"], answer["changed"], created, conflict, confirmed=None, value=answer.get("value"))
 
     def read(self, name: str) -> dict[str, LabCopy]:
         """Reads a document on every node, and returns the copies by node name."""

@@ -65,6 +65,8 @@ class Written:
     confirmed: bool | None
     # After a put with a base: the base for the same editor's next put. If it is None, read the document again.
     base: list[str] | None = None
+    # After an increment: the counter's new value on this node.
+    value: int | None = None
 
 
 class CommitOptions(TypedDict, total=False):
@@ -183,7 +185,7 @@ class Space:
         return self._write(replace(self._operation(name, operation), query=query), options)
 
     def increment(self, name: str, pointer: str, by: int = 1, **options: "Unpack[WriteOptions]") -> Written:
-        """Adds to a counter, and creates it if it is absent."""
+        """Adds to a counter, and creates it if it is absent. The result has its new `value` on this node."""
         operation = {"op": "increment", "pointer": pointer, "by": by}
         return self._write(self._operation(name, operation), options)
 
@@ -356,6 +358,7 @@ class Space:
             answer.get("conflict", False),
             answer.get("confirmed", {}).get("satisfied"),
             answer.get("base"),
+            answer.get("value"),
         )
 
     def _commit(self, request: Request, options: CommitOptions) -> Any:

@@ -402,6 +402,8 @@ pub struct WriteOutcome {
     pub others: Vec<Written>,
     /// The version whose value is the body of a put, if the client asked for it as the base of its next put.
     pub next_base: Option<Vec<ChangeHash>>,
+    /// After a single increment: the counter's value on this node.
+    pub counter: Option<i64>,
     /// The unit under which the request was first written.
     pub unit: Option<String>,
     /// True if an earlier request with the same ID had this result.

@@ -175,6 +175,7 @@ impl SpaceClient {
     }
 
     /// Adds to the [`Counter`](crate::Counter) at a JSON Pointer such as `/visits`. An absent counter or document is created.
+    /// [`Written::value`] is its new value on this node.
     ///
     /// # Errors
     /// [`SpaceError::Client`].

@@ -64,16 +64,19 @@ impl Core {
         requests: &[(RequestTicket, i64)],
         sum: &WriteRequest,
     ) {
-        if let [(first, _), rest @ ..] = requests
+        if let [_, rest @ ..] = requests
             && !rest.is_empty()
-            && let Ok(outcome) = self.try_writes(step, &sum.writes, &sum.options)
+            && let Ok(mut outcome) = self.try_writes(step, &sum.writes, &sum.options)
         {
-            let mut later = outcome.clone();
-            later.written.created = false;
             step.count(Counted::Written, if outcome.written.changed { rest.len() as u64 } else { 0 });
-            step.reply(*first, Ok(Reply::Written(outcome)));
-            for (ticket, _) in rest {
-                step.reply(*ticket, Ok(Reply::Written(later.clone())));
+            let total = outcome.counter;
+            // Each reply has the value that it would have had without coalescing. `coalesce` has checked the sum.
+            let mut remaining: i64 = requests.iter().map(|(_, amount)| amount).sum();
+            for (ticket, amount) in requests {
+                remaining -= amount;
+                outcome.counter = total.and_then(|total| total.checked_sub(remaining));
+                step.reply(*ticket, Ok(Reply::Written(outcome.clone())));
+                outcome.written.created = false;
             }
             return;
         }
@@ -124,11 +127,21 @@ impl Core {
         let (written, next_base) = results.remove(0);
         let others = results.into_iter().map(|(written, _)| written).collect();
         let unit = options.annotation.unit().map(str::to_owned);
-        let outcome = WriteOutcome { written, next_base, others, unit, is_replay: false };
+        let counter = self.incremented_counter(parts, &written);
+        let outcome = WriteOutcome { written, next_base, counter, others, unit, is_replay: false };
         if let Some(id) = request {
             self.request_ids.remember(step, id, &outcome);
         }
         Ok(outcome)
+    }
+
+    /// The counter's new value, if the request is a single increment.
+    fn incremented_counter(&mut self, parts: &[Part], written: &Written) -> Option<i64> {
+        let [Part { outline: write, .. }] = parts else { return None };
+        let Edit::Increment { pointer, by } = &write.edit else { return None };
+        let view = self.loaded_view(write.space, &write.document).ok()?;
+        // A pointer that ends in `/-` appends a counter, and does not lead to it.
+        view.counter(pointer).or(written.created.then_some(*by))
     }
 
     /// Checks that the writes are for different documents of one space, and that this node may make them.

@@ -1,7 +1,7 @@
 //! The stored reply to a write with a request ID, which a retry of that write gets again.
 //!
 //! It has the fields of `Written`, and the *next base*, the version on which an editor bases its next put. That is
-//! under a key that older releases skip, as are the unit and the other results of a transaction.
+//! under a key that older releases skip, as are a counter's value, the unit and the other results of a transaction.
 
 use minicbor::{Decode, Encode};
 
@@ -28,6 +28,8 @@ struct StoredReply {
     others: Option<Vec<Written>>,
     #[n(6)]
     unit: Option<String>,
+    #[n(7)]
+    counter: Option<i64>,
 }
 
 pub(super) fn encode(outcome: &WriteOutcome) -> Vec<u8> {
@@ -40,11 +42,12 @@ pub(super) fn encode(outcome: &WriteOutcome) -> Vec<u8> {
         next_base: outcome.next_base.clone(),
         others: Some(outcome.others.clone()).filter(|others| !others.is_empty()),
         unit: outcome.unit.clone(),
+        counter: outcome.counter,
     })
 }
 
 pub(super) fn decode(bytes: &[u8]) -> Result<WriteOutcome, StoreError> {
-    let StoredReply { heads, position, changed, created, next_base, others, unit } =
+    let StoredReply { heads, position, changed, created, next_base, others, unit, counter } =
         record(bytes, "request reply")?;
     Ok(WriteOutcome {
         is_replay: true,
@@ -52,6 +55,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<WriteOutcome, StoreError> {
         next_base,
         others: others.unwrap_or_default(),
         unit,
+        counter,
     })
 }
 
@@ -68,6 +72,7 @@ mod tests {
         let mut outcome = decode(&codec::encode(&written)).expect("a released reply");
         assert_eq!(encode(&outcome), codec::encode(&written));
         outcome.next_base = Some(vec![ChangeHash([4; 32])]);
+        outcome.counter = Some(-7);
         outcome.others = vec![written.clone()];
         outcome.unit = Some("u0123456789ab".to_owned());
         assert_eq!(decode(&encode(&outcome)).as_ref(), Ok(&outcome));
