@@ -97,7 +97,9 @@ pub(crate) async fn run(global: &Global, args: ApplyArgs, out: &mut Output) -> O
     if args.bundle.is_some() {
         plan.describe_by_file(&directory, &agreement.documents).map_err(unwritten)?;
     }
-    let writes = Writes::check(&catch_up, plan.lines(&directory), args.atomic).await.map_err(unwritten)?;
+    let writes = Writes::check(&catch_up, plan.lines(&directory), &agreement.documents, args.atomic)
+        .await
+        .map_err(unwritten)?;
     if args.dry_run && !plan.is_empty() {
         plan.print(&directory, &agreement.documents, &Unit::default(), out)?;
         note_not_asked(&agreement);

@@ -20,7 +20,10 @@ pub trait Validator: Send + Sync + RefUnwindSafe {
     fn fields(&self, name: &DocumentName) -> Fields;
 
     /// Describes the condition that `value` fails, if there is one.
-    fn violation(&self, name: &DocumentName, value: &Json) -> Option<String>;
+    ///
+    /// `before` is the document that `value` replaces. A condition whose fields are the same in both is skipped: a
+    /// merge may have broken it, and that must not block writes to other fields.
+    fn violation(&self, name: &DocumentName, value: &Json, before: Option<&Json>) -> Option<String>;
 }
 
 /// A part of a map. Any other value is read whole.

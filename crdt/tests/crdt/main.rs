@@ -45,6 +45,7 @@ mod restarts;
 mod retention;
 mod revocation;
 mod rights;
+mod rules;
 mod scale;
 mod sites;
 mod stored_bytes;

@@ -57,7 +57,7 @@ impl Service {
         }
         if !ttl.is_zero()
             && let Some(rules) = node.validator(space, std::slice::from_ref(&name)).await?
-            && let Some(violation) = rules.violation(&name, value)
+            && let Some(violation) = rules.violation(&name, value, None)
         {
             return Err(starling_api::filter::rules::refusal(violation).into());
         }

@@ -50,12 +50,12 @@ impl Validator for SpaceRules {
         }
     }
 
-    fn violation(&self, name: &DocumentName, value: &Json) -> Option<String> {
+    fn violation(&self, name: &DocumentName, value: &Json, before: Option<&Json>) -> Option<String> {
         let text = value.to_text();
         if name.as_str() == RULES_DOCUMENT {
             return Rules::parse(&text).fault();
         }
-        self.rules().violation_of_text(name.as_str(), &text)
+        self.rules().violation_of_text(name.as_str(), &text, before.map(Json::to_text).as_deref())
     }
 }
 

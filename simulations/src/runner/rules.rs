@@ -20,12 +20,12 @@ impl Validator for SpaceRules {
         if name.as_str() == RULES_DOCUMENT { Fields::All } else { Fields::at(self.0.paths(name.as_str())) }
     }
 
-    fn violation(&self, name: &DocumentName, value: &Json) -> Option<String> {
+    fn violation(&self, name: &DocumentName, value: &Json, before: Option<&Json>) -> Option<String> {
         let text = value.to_text();
         if name.as_str() == RULES_DOCUMENT {
             return Rules::parse(&text).fault();
         }
-        self.0.violation_of_text(name.as_str(), &text)
+        self.0.violation_of_text(name.as_str(), &text, before.map(Json::to_text).as_deref())
     }
 }
 

@@ -13,7 +13,7 @@ use crate::terminal::failure::Failure;
 use crate::terminal::output::note;
 use crate::writing::batches::wrote_nothing;
 use crate::writing::batches::{BATCH_RECORDS_MAX, describe_problem, send_lines};
-use crate::writing::catch_up::CatchUp;
+use crate::writing::catch_up::{CatchUp, Documents};
 
 /// Bytes of values after which a batch ends. Its lines are parsed at once.
 const BATCH_BYTES_MAX: usize = 512 * 1024;
@@ -53,13 +53,15 @@ impl<'a> Writes<'a> {
     pub(super) async fn check(
         source: &CatchUp<'_>,
         lines: Vec<Line<'a>>,
+        current: &Documents,
         must_be_atomic: bool,
     ) -> Result<Self, Failure> {
         let mut writes = Self { lines, must_be_atomic, is_atomic: true };
         if writes.lines.is_empty() {
             return Ok(writes);
         }
-        writes.check_rules(&Rules::new(source.client.rules(source.space, source.prefix).await?.rules))?;
+        let rules = Rules::new(source.client.rules(source.space, source.prefix).await?.rules);
+        writes.check_rules(&rules, current)?;
         if writes.lines.len() > WRITES_MAX
             || r#"{"writes":[}"#.len() + writes.lines.iter().map(Line::bytes).sum::<usize>() > BYTES_MAX
         {
@@ -68,12 +70,15 @@ impl<'a> Writes<'a> {
         Ok(writes)
     }
 
-    fn check_rules(&self, rules: &Rules) -> Result<(), Failure> {
+    fn check_rules(&self, rules: &Rules, current: &Documents) -> Result<(), Failure> {
         let mut violations = self
             .lines
             .iter()
             .filter_map(|line| match line {
-                Line::Put { doc, value } if rules.covers(doc) => rules.violation(doc, &value.value()),
+                Line::Put { doc, value } if rules.covers(doc) => {
+                    let before = current.get(*doc).and_then(|(_, value)| value.as_ref()).map(Packed::value);
+                    rules.violation_of_write(doc, &value.value(), before.as_ref())
+                }
                 _ => None,
             })
             .take(NAMED_MAX);

@@ -47,15 +47,15 @@ pub(super) async fn print(
             tally.fault(&Fault { origin, why: format!("{name}: {why}") }, out);
             continue;
         }
+        let current = current(&session.client, &space, &name).await?;
         let violation = if name == RULES_DOCUMENT {
             let new = Rules::new(body.as_object().cloned().unwrap_or_default());
             new.warnings().into_iter().for_each(|why| tally.warn(&Fault { origin: origin.clone(), why }));
             new.fault()
         } else {
-            stored.violation(&name, &body)
+            stored.violation_of_write(&name, &body, current.as_ref())
         };
 
-        let current = current(&session.client, &space, &name).await?;
         let diff = diff::document(&name, current.as_ref(), &body)
             .map_err(|why| Failure::failed(format!("cannot compare {name}")).because(why))?;
         if let Some(why) = violation.filter(|_| diff.effect != Effect::Unchanged) {

@@ -67,7 +67,7 @@ fn rules_judge_the_result_of_each_kind_of_write() {
         "put s/entry {} --ttl 1h",
         "set s/a /n null",
         "insert s/a /tags/- 1",
-        "set s/old /other 1",
+        "set s/old /n null",
     ] {
         assert!(run(line, 2).stderr.contains("the rule for"), "{line}");
     }
@@ -120,7 +120,7 @@ fn large_values_keep_their_types_and_tell_requests_apart() {
 fn a_line_that_only_tests_needs_no_permission_and_meets_no_rule() {
     let (home, office) = node_with_shop("office");
     office.run(&["put", "price", r#"{"n": 1}"#]).expect(0);
-    office.run(&["put", ".starling-rules", r#"{"price": "@.currency"}"#]).expect(0);
+    office.run(&["put", ".starling-rules", r#"{"price": "@.n > 5"}"#]).expect(0);
     let shop = Node::start(&home.path().join("shop"), &[]);
     shop.run(&[
         "join",

@@ -45,7 +45,7 @@ op = [{ op = "put", doc = "once", value = { by = "{node}" }, if_absent = true },
 on = "shop"
 at = "1s"
 optional = true
-op = { op = "set", doc = "stock/old", pointer = "/sale", value = false }
+op = { op = "set", doc = "stock/old", pointer = "/n", value = -2 }
 
 [[write]]
 on = "shop"

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
+use super::operand::Operand;
 use super::{Evaluator, Filter};
 use crate::transaction::RuleList;
 use crate::{Code, Problem};
@@ -52,11 +53,12 @@ impl Rules {
         }
     }
 
-    /// Like [`Self::violation`], for a value's text. A value that cannot be read passes no rule.
+    /// Like [`Self::violation_of_write`], for the values' texts. A value that cannot be read passes no rule.
     #[must_use]
-    pub fn violation_of_text(&self, name: &str, text: &str) -> Option<String> {
+    pub fn violation_of_text(&self, name: &str, text: &str, before: Option<&str>) -> Option<String> {
+        let before: Option<Value> = before.and_then(|text| crate::internal::json::parse(text).ok());
         match crate::internal::json::parse(text) {
-            Ok(value) => self.violation(name, &value),
+            Ok(value) => self.violation_of_write(name, &value, before.as_ref()),
             Err(error) => Some(format!("the value cannot be checked against the rules: {error}")),
         }
     }
@@ -106,8 +108,17 @@ impl Rules {
     /// Describes the first rule that a document fails. The text omits the value, which may be a secret.
     #[must_use]
     pub fn violation(&self, name: &str, value: &Value) -> Option<String> {
+        self.violation_of_write(name, value, None)
+    }
+
+    /// Like [`Self::violation`], for a write that replaces `before`. It skips the rules whose fields stay the same.
+    #[must_use]
+    pub fn violation_of_write(&self, name: &str, value: &Value, before: Option<&Value>) -> Option<String> {
         let deadline = Instant::now() + CHECK_TIME_MAX;
         self.0.iter().filter(|rule| name.starts_with(&rule.prefix)).find_map(|rule| {
+            if before.is_some_and(|before| rule.reads_the_same(before, value)) {
+                return None;
+            }
             let why =
                 match rule.filter.as_ref().map(|filter| Evaluator::until(deadline).test(&filter.test, value))
                 {
@@ -125,6 +136,23 @@ impl Rule {
     fn title(&self) -> String {
         format!("{RULE_PREFIX}{}", Value::from(self.prefix.as_str()))
     }
+
+    /// Returns true if the rule's fields are equal in both documents. A rule that is invalid or names no field says
+    /// nothing about fields, so it applies to every write.
+    fn reads_the_same(&self, one: &Value, other: &Value) -> bool {
+        let Ok(filter) = &self.filter else { return false };
+        let queries = filter.test.queries();
+        !queries.is_empty()
+            && queries.iter().map(|query| query.path()).all(|path| field(one, &path) == field(other, &path))
+    }
+}
+
+/// The value that a query finds at a path of field names.
+fn field<'a>(document: &'a Value, path: &[&str]) -> Option<&'a Value> {
+    path.iter().try_fold(document, |node, name| match Operand::of(node) {
+        Operand::Map(fields) => fields.get(*name),
+        _ => None,
+    })
 }
 
 /// The prefix of the rule that a violation names. Only that text passes through the replica, and reaches the result of
@@ -147,6 +175,32 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_write_meets_only_the_rules_whose_fields_it_changes() {
+        let before = json!({"on": true, "n": {"$counter": -1}, "w": {"eu": 0, "note": 1}});
+        for (filter, pointer, new, is_refused) in [
+            ("@.n >= 0", "/on", json!(false), false),
+            ("@.n >= 0", "/on", json!(7), true),
+            ("@.n >= 0", "/n", json!({"$counter": -2}), true),
+            ("@.n >= 0", "/n", json!({"$counter": 0}), false),
+            ("@.absent", "/on", json!(false), false),
+            ("@.w.eu > 0", "/w/note", json!(0), false),
+            ("@.w.eu > 0", "/w", json!({}), true),
+            ("@.w[?@ > 5]", "/on", json!(false), false),
+            ("@.w[?@ > 5]", "/w/note", json!(0), true),
+            ("@..absent", "/on", json!(false), true),
+            ("1 == 2", "/on", json!(false), true),
+            ("@.n >", "/on", json!(false), true),
+        ] {
+            let fields = [("", filter), ("d", "@.on == true || @.on == false")];
+            let rules = Rules::new(fields.map(|(prefix, filter)| (prefix.to_owned(), json!(filter))));
+            let mut value = before.clone();
+            *value.pointer_mut(pointer).expect("the field exists") = new;
+            let violation = rules.violation_of_write("d", &value, Some(&before));
+            assert_eq!(violation.is_some(), is_refused, "{filter}: {value}");
+        }
+    }
 
     #[test]
     fn every_matching_prefix_applies_and_an_invalid_rule_refuses_only_its_own() {

@@ -7,6 +7,8 @@ use rand_chacha::rand_core::Rng as _;
 use super::priority;
 use super::transaction::{Failure, Prepared, Validation, only_tests};
 use crate::chunk::Share;
+use crate::document::Json;
+use crate::document::check::Fields;
 use crate::id::{DocumentName, SpaceId};
 use crate::replica::core::Core;
 use crate::replica::documents::loads::WriteError;
@@ -38,13 +40,11 @@ impl Core {
     ) -> Result<Vec<Prepared>, Failure> {
         let mut all: Vec<Prepared> = Vec::new();
         let writes = parts.iter().map(|part| &part.outline);
-        let exists = |core: &mut Self, write: &Write| {
-            core.loaded_history(write.space, &write.document)
-                .is_ok_and(|it| !it.view_heads().is_empty() && !it.deleted())
-        };
         // The part whose share brings the sum to zero.
-        let mut last =
-            writes.clone().rposition(|write| !only_tests(write) || !exists(self, write)).unwrap_or(0);
+        let mut last = writes
+            .clone()
+            .rposition(|write| !only_tests(write) || !self.is_existing(write).unwrap_or(false))
+            .unwrap_or(0);
         let mut sum = 0;
         while let Some(part) = parts.get(all.len()) {
             let write = &part.outline;
@@ -112,14 +112,21 @@ impl Core {
         }
         let mut validation = Validation::of(write, options);
         if let Some(early) = &validation
-            && early.known_result().is_some()
+            && let Some(result) = early.known_result()
         {
-            early.check(early.known_result())?;
+            // Most puts pass every rule, and then the document need not be read.
+            if early.check(Some(result), None).is_err() {
+                let before = self.current_fields(step, write, &early.fields())?;
+                early.check(Some(result), before.as_ref())?;
+            }
             validation = None;
         }
-        let history = self.loaded_history(write.space, &write.document)?;
-        let existed = !history.view_heads().is_empty() && !history.deleted();
         let fields = validation.as_ref().map(Validation::fields);
+        let before = match &fields {
+            Some(fields) => self.current_fields(step, write, fields)?,
+            None => None,
+        };
+        let existed = self.is_existing(write)?;
         let restoring = options.restoring_edit().map(|edit| Write { edit, ..write.clone() });
         let made = self.edit(step, restoring.as_ref().unwrap_or(write), options, fields.as_ref())?.map_err(
             |error| {
@@ -146,9 +153,35 @@ impl Core {
         if let Some((validation, fields)) = validation.zip(fields) {
             let result =
                 self.loaded_view(write.space, &write.document)?.value(prepared.concurrent(), &fields);
-            validation.check(result.as_ref()).inspect_err(|_| self.discard(step, write, &prepared))?;
+            validation
+                .check(result.as_ref(), before.as_ref())
+                .inspect_err(|_| self.discard(step, write, &prepared))?;
         }
         Ok(prepared)
+    }
+
+    /// Returns true if the loaded document of a write has changes and is not deleted.
+    fn is_existing(&mut self, write: &Write) -> Result<bool, Refusal> {
+        let history = self.loaded_history(write.space, &write.document)?;
+        Ok(!history.view_heads().is_empty() && !history.deleted())
+    }
+
+    /// Reads fields of the loaded document of a write; `None` if it does not exist.
+    fn current_fields(
+        &mut self,
+        step: &mut Step<'_>,
+        write: &Write,
+        fields: &Fields,
+    ) -> Result<Option<Json>, WriteError> {
+        if !self.is_existing(write)? {
+            return Ok(None);
+        }
+        if let Some(value) = self.loaded_view(write.space, &write.document)?.value(&[], fields) {
+            return Ok(Some(value));
+        }
+        // The fast path does not track every list and text.
+        self.build(step, write.space, &write.document, None)?;
+        Ok(self.loaded_view(write.space, &write.document)?.value(&[], fields))
     }
 
     /// Takes back the last prepared write: frees its serial number, and drops the view that contains it.

@@ -81,11 +81,14 @@ impl<'a> Validation<'a> {
         if let Edit::Put { value, base: None } = &self.1.edit { Some(value) } else { None }
     }
 
-    /// Checks the result. A put whose merge cannot be previewed is judged by its body.
-    pub(super) fn check(&self, result: Option<&Json>) -> Result<(), Failure> {
+    /// Checks the result against the rules whose fields differ from `before`, or against all if that is `None`.
+    ///
+    /// A put whose merge cannot be previewed is judged by its body, which must pass every rule.
+    pub(super) fn check(&self, result: Option<&Json>, before: Option<&Json>) -> Result<(), Failure> {
         let Self(validator, write) = self;
         let body = if let Edit::Put { value, .. } = &write.edit { Some(value) } else { None };
-        let violation = validator.violation(&write.document, result.or(body).ok_or(Refusal::Internal)?);
+        let value = result.or(body).ok_or(Refusal::Internal)?;
+        let violation = validator.violation(&write.document, value, result.and(before));
         violation.map_or(Ok(()), |rule| Err(Refusal::FailsRule(rule).into()))
     }
 }
