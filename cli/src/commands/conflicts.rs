@@ -9,7 +9,7 @@ use clap::Args;
 use serde::Serialize;
 use starling_api::ExitCode as Exit;
 use starling_api::document::{Conflict, ListQuery};
-use starling_api::past::{ConflictsQuery, DocumentConflict};
+use starling_api::past::{BrokenRule, ConflictsQuery, DocumentConflict};
 
 use crate::remote::connect::Session;
 use crate::terminal::args::Global;
@@ -27,6 +27,8 @@ use crate::terminal::output::{Colour, Output, note};
 ///
 /// On a terminal, a text shows only its disputed lines. `--output json` has the whole values. A hidden `(deleted)`
 /// means that a concurrent edit overrode a deletion.
+///
+/// Documents that break a validation rule are named on standard error. They do not fail `--fail-if-any`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ConflictsArgs {
     /// Only documents whose name starts with this.
@@ -59,6 +61,11 @@ pub(crate) async fn run(global: &Global, args: ConflictsArgs, out: &mut Output) 
             let changes = item.conflict.values.iter().filter_map(|value| value.change.as_ref());
             let wins = changes.filter(|change| page.wins.contains(*change)).collect();
             print(&Line { item, wins }, out)?;
+        }
+        // Programs read each line of the output as a conflict, so these go to standard error.
+        for BrokenRule { doc, rule } in &page.broken_rules {
+            out.flush()?;
+            out.summary(&format!("{doc:?} breaks the rule for {rule:?}"));
         }
         page.items.into_iter().for_each(|item| next_steps::select(&mut first, item));
         query.after = page.next;

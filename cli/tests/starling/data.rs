@@ -1,6 +1,7 @@
 //! Reading, writing and moving documents.
 
 mod apply;
+mod broken_rules;
 mod bundles;
 mod documents;
 mod edits;

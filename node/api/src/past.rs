@@ -338,6 +338,20 @@ pub struct ConflictsPage {
     /// The listed changes that were written with `wins`, hex.
     #[serde(skip_serializing_if = "BTreeSet::is_empty", default)]
     pub wins: BTreeSet<String>,
+    /// The page's documents that break a validation rule, sorted by name. They are found in the background, so the list
+    /// lags behind changes.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub broken_rules: Vec<BrokenRule>,
+}
+
+/// A document that breaks a validation rule, because of a merge or because it is older than the rule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct BrokenRule {
+    /// The document.
+    pub doc: String,
+    /// The prefix of the first rule that it breaks.
+    pub rule: String,
 }
 
 const fn is_false(value: &bool) -> bool {

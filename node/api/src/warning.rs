@@ -315,6 +315,11 @@ warnings! {
         "A document has used half of a size limit.",
         "At the limit it refuses writes. Split it, or copy its value to a new name.",
         "starling get DOC";
+    BROKEN_RULE "broken-rule"
+        "Some documents break a validation rule.",
+        "Readers get a value that the rule forbids, after a merge or because the rule is newer. A write to the rule's \
+         fields must make the document valid. Other writes are accepted.",
+        "starling conflicts";
     CONFLICTS "conflicts"
         "Some documents have open conflicts.",
         "All nodes show the same value, but a concurrent write is hidden. A writer can keep or restore it with \

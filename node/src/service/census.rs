@@ -1,4 +1,5 @@
-//! Counts the documents with open conflicts in the background, for `status` and the metrics.
+//! Counts the documents with open conflicts in the background, for `status` and the metrics. The same passes
+//! advance the scan for documents that break a rule.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -8,6 +9,7 @@ use starling_crdt::id::SpaceId;
 use starling_crdt::internal::lock;
 
 use super::backend::Backend;
+use super::rules::RuleScan;
 use crate::inspect::Census;
 
 /// Shortest pause between two passes.
@@ -34,6 +36,7 @@ impl ConflictCounts {
 /// Recounts the conflicts of every space periodically. Never returns.
 pub(super) async fn run(node: &Backend) {
     let mut censuses = BTreeMap::<SpaceId, Census>::new();
+    let mut scans = BTreeMap::<SpaceId, RuleScan>::new();
     let mut pause = PERIOD;
     let mut counted_at = None;
     loop {
@@ -48,7 +51,13 @@ pub(super) async fn run(node: &Backend) {
         };
         let mut before = std::mem::take(&mut censuses);
         let mut worked = Duration::ZERO;
+        scans.retain(|space, _| spaces.contains_key(space));
+        node.rules.broken.retain(|space| spaces.contains_key(space));
         for &space in spaces.keys() {
+            let scan = scans.entry(space).or_default();
+            if !(scan.is_complete() && is_unchanged(space)) {
+                worked += scan.advance(node, space, PASS_TIME_MAX).await;
+            }
             let mut census = before.remove(&space).unwrap_or_default();
             if census.is_complete() && is_unchanged(space) {
                 censuses.insert(space, census);

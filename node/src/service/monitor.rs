@@ -24,7 +24,7 @@ use super::{
 };
 use crate::config::memory_budget;
 use crate::process::shutdown::Shutdown;
-use crate::service::warnings::{NodeSnapshot, RecoverySnapshot, SpaceSnapshot};
+use crate::service::warnings::{NAMES_MAX, NodeSnapshot, RecoverySnapshot, SpaceSnapshot};
 use crate::storage::scrub;
 use starling_crdt::internal::lock;
 
@@ -100,6 +100,7 @@ async fn space_snapshot(node: &Backend, report: SpaceReport) -> Result<SpaceSnap
     Ok(SpaceSnapshot {
         members,
         invalid_patterns: node.invalid_patterns(report.id).await,
+        breaking_rules: node.rules.broken.summary(report.id, NAMES_MAX),
         is_counting_conflicts: node.conflicts.is_partial(report.id),
         conflicted: node.conflicts.of(report.id),
         report,

@@ -64,7 +64,7 @@ impl Service {
         node.inspect(target, names, move |inspector| inspector.conflicts(&name)).await
     }
 
-    /// One page of the conflicts in the documents that the caller may read.
+    /// One page of the conflicts in the documents that the caller may read, and of those that break a rule.
     pub async fn space_conflicts(
         &self,
         space: &str,
@@ -73,7 +73,11 @@ impl Service {
         let (node, space, prefix) = self.authorize_listing(space, query.prefix.as_deref())?;
         let query = ConflictsQuery { prefix: Some(prefix), ..query };
         let names = member_names(node, space).await?;
-        node.inspect((space, None), names, move |inspector| inspector.space_conflicts(&query)).await
+        let asked = query.clone();
+        let mut page =
+            node.inspect((space, None), names, move |inspector| inspector.space_conflicts(&asked)).await?;
+        page.broken_rules = node.rules.broken.page(space, &query, page.next.as_deref());
+        Ok(page)
     }
 
     /// One page of quarantined changes.

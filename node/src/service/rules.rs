@@ -1,5 +1,7 @@
 //! Reads the validation rules of each space, with the node's own access, and keeps them parsed.
 
+mod scan;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -11,6 +13,8 @@ use starling_crdt::id::{ChangeHash, DocumentName, SpaceId};
 use starling_crdt::internal::{Fields, RULES_DOCUMENT, Validator, lock};
 use starling_crdt::view::ReadFault;
 
+use self::scan::BrokenRules;
+pub(super) use self::scan::RuleScan;
 use super::backend::Backend;
 use super::{Service, ServiceError, read};
 
@@ -19,6 +23,7 @@ pub(super) struct RuleCache {
     spaces: Mutex<BTreeMap<SpaceId, Arc<SpaceRules>>>,
     /// Shared by the spaces without rules, because increments are coalesced only under the same validator.
     empty: Arc<SpaceRules>,
+    pub(super) broken: BrokenRules,
 }
 
 /// One version of a space's rules.
@@ -62,7 +67,7 @@ impl Validator for SpaceRules {
 impl Backend {
     /// The rules in the latest commit.
     pub(super) async fn rules(&self, space: SpaceId) -> Result<Arc<SpaceRules>, ServiceError> {
-        let RuleCache { spaces, empty } = &self.rules;
+        let RuleCache { spaces, empty, .. } = &self.rules;
         let name = read::document_name(RULES_DOCUMENT)?;
         let heads = match self.reader().document(space, &name) {
             Ok(record) if !record.deleted => record.heads,

@@ -9,6 +9,7 @@ mod keepers;
 mod network;
 pub(crate) mod recovery;
 mod releases;
+mod rules;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,9 +20,9 @@ use starling_api::{
     status::{SyncProgress, Warning},
     warning::{
         self, BAD_BOOTSTRAP, BEHIND, BUSY, CLOCK_UNSET, CONFLICTS, DIVERGED, DOCUMENT_FILLING,
-        DOCUMENTS_MEMORY, ERASE_PENDING, FORK, INVALID_PATTERN, LARGE_DOCUMENT, LOW_MEMORY, LOW_ROOM,
-        NO_ROOM, NOT_JOINED, QUARANTINE, SAME_IDENTITY, SLOW_PEER, SLOW_WATCH, SPACE_FILLING, SPACE_FULL,
-        STORE_FAULT, TURNED_AWAY, UNSAFE_NAME,
+        DOCUMENTS_MEMORY, ERASE_PENDING, FORK, LARGE_DOCUMENT, LOW_MEMORY, LOW_ROOM, NO_ROOM, NOT_JOINED,
+        QUARANTINE, SAME_IDENTITY, SLOW_PEER, SLOW_WATCH, SPACE_FILLING, SPACE_FULL, STORE_FAULT,
+        TURNED_AWAY, UNSAFE_NAME,
     },
 };
 use starling_crdt::{
@@ -67,7 +68,7 @@ const DOCUMENT_FILLING_PERCENT: u64 = 50;
 const WARNINGS_OF_KIND_MAX: usize = 5;
 
 /// Maximum number of names in one warning.
-const NAMES_MAX: usize = 3;
+pub(super) const NAMES_MAX: usize = 3;
 
 /// The state of one space, its members and its quarantine.
 pub(crate) struct SpaceSnapshot {
@@ -79,6 +80,8 @@ pub(crate) struct SpaceSnapshot {
     /// Documents with a dot segment in their name, and their last authors.
     pub(crate) unsafe_names: Vec<(DocumentName, AuthorKey)>,
     pub(crate) invalid_patterns: Vec<String>,
+    /// The number of documents that break a rule, and the first few names.
+    pub(crate) breaking_rules: (usize, Vec<String>),
     /// Documents with open conflicts.
     pub(crate) conflicted: usize,
     pub(crate) is_counting_conflicts: bool,
@@ -209,12 +212,7 @@ impl NodeSnapshot {
         warnings.extend(quarantine(space));
         warnings.extend(self.unsafe_names(space));
         warnings.extend(behind(space));
-        warnings.extend(
-            space
-                .invalid_patterns
-                .iter()
-                .map(|text| INVALID_PATTERN.warn(format!("in {:?}, {text}", space.report.name))),
-        );
+        warnings.extend(rules::warnings(space));
         warnings.extend(large(space));
         warnings.extend(conflicts(space));
         warnings.extend(filling_documents(space));

@@ -83,6 +83,7 @@ fn troubled_spaces() -> Vec<SpaceSnapshot> {
         space.quarantine = KeptOutCounts { quarantined: 2, diverged: 1, forks: 1 };
         space.large.insert(document.clone(), DOCUMENT_OBJECTS_ADVISED + 1);
         space.invalid_patterns.push("a pattern".to_owned());
+        space.breaking_rules = (1, vec![AWKWARD.to_owned()]);
         space.unsafe_names.push((document.clone(), SHIP));
         space.lags.insert(SHIP, FALLING_BEHIND_AFTER);
         let RecoverySnapshot { report, retention, awaits_sync, .. } = &mut space.recovery;

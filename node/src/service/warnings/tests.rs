@@ -63,6 +63,7 @@ pub(crate) fn space(members: Vec<MemberReport>) -> SpaceSnapshot {
         quarantine: KeptOutCounts::default(),
         large: BTreeMap::new(),
         invalid_patterns: Vec::new(),
+        breaking_rules: (0, Vec::new()),
         is_counting_conflicts: false,
         unsafe_names: Vec::new(),
         conflicted: 0,
