@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! > spring prices
-//! ~set m1767225600000 u5f0c9a1b22d7 ttill-4 s/cents z0a1b2c3d4e5f:3-5
+//! ~set c1767225600000 u5f0c9a1b22d7 ttill-4 s/cents z0a1b2c3d4e5f:3-5
 //! ```
 //!
 //! The user's message is a line that starts with `> `. The rest are words of the merge tag (see `tag`), which older
@@ -13,7 +13,7 @@
 //! empty change directly before it, with the word `rm`. See `docs/internals/decisions/0076-undo.md`.
 //!
 //! The *merge tag* is the message's last line. Its first word, such as `~set`, is the *intent*, which says how the
-//! change merges with equal concurrent ones. Here `m` starts the stamp, `u` the unit, `t` the token, `s` the skipped
+//! change merges with equal concurrent ones. Here `c` starts the stamp, `u` the unit, `t` the token, `s` the skipped
 //! pointer and `z` a range of undone changes. A *serial number* counts an actor's writes across documents, for the ledger.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -29,7 +29,7 @@ impl Stamp {
 
     /// Reads a word of the merge tag.
     pub(super) fn parse(word: &str) -> Option<Self> {
-        word.strip_prefix('m')?.parse().ok().map(Self)
+        word.strip_prefix('c')?.parse().ok().map(Self)
     }
 
     /// Finds the stamp in a change's message.
@@ -42,7 +42,7 @@ impl Stamp {
 /// Formats the stamp as a word of the merge tag.
 impl fmt::Display for Stamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "m{}", self.0)
+        write!(f, "c{}", self.0)
     }
 }
 
@@ -75,11 +75,11 @@ mod tests {
 
     #[test]
     fn the_stored_spelling_is_fixed() {
-        for (stamp, word) in [(Stamp::at(WallTime(12)), "m12"), (Stamp::if_absent_at(WallTime(12)), "m-12")] {
+        for (stamp, word) in [(Stamp::at(WallTime(12)), "c12"), (Stamp::if_absent_at(WallTime(12)), "c-12")] {
             assert_eq!(stamp.to_string(), word);
-            assert_eq!(Stamp::of(Some(&format!("> m1\n~set m m2x {word}"))), Some(stamp));
+            assert_eq!(Stamp::of(Some(&format!("> c1\n~set c c2x {word}"))), Some(stamp));
         }
-        assert_eq!(Stamp::of(Some("note m1")), None);
+        assert_eq!(Stamp::of(Some("note c1")), None);
     }
 
     #[test]

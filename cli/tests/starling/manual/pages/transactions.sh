@@ -3,7 +3,7 @@
 fleet shop east-1 west-1
 block 'cat sale.ndjson' | grep '^{' >sale.ndjson
 
-#: before ls stock/
+#: before conflicts stock/
 sale='{"op": "increment", "doc": "stock/tea", "pointer": "/n", "by": -5}'
 starling wait --nodes 2 --timeout 80s
 stop west-1
@@ -13,3 +13,4 @@ start west-1
 on west-1 batch <<<"$sale"
 start east-1 --join "$(address west-1)"
 await "starling get stock/tea /n | grep -e -1"
+await "starling conflicts stock/ 2>&1 | grep breaks"
