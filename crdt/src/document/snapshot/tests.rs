@@ -203,7 +203,7 @@ fn a_snapshot_keeps_a_guess_until_it_is_resolved() {
     pairs[0].edit(0, &set("/l", r#"[{"n":1}]"#));
     sync_all(&mut pairs);
     for (node, list) in [r#"[{"n":1,"a":true}]"#, r#"[{"n":1,"b":true}]"#].into_iter().enumerate() {
-        pairs[node].edit_with_message(node, &set("/l", list), Some("~pending m1"));
+        pairs[node].edit_with_message(node, &set("/l", list), Some("~pending c1"));
     }
     sync_all(&mut pairs);
     let pair = &mut pairs[0];

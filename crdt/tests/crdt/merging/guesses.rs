@@ -22,7 +22,7 @@ const CERTAIN: &str = r#"
 [{"n":1}] | set /l/0/a true | set /l/0/b true
 [{"id":1},{"n":2}] | set /l [{"a":true,"id":1},{"n":2,"on":true}] | set /l [{"b":true,"id":1},{"n":2}]"#;
 
-const STAMPED: Option<&str> = Some("~pending m1");
+const STAMPED: Option<&str> = Some("~pending c1");
 
 fn rows(table: &str) -> impl Iterator<Item = Vec<&str>> {
     table.lines().skip(1).map(|row| row.split(" | ").collect())
