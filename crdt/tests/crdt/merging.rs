@@ -18,6 +18,7 @@ mod returning;
 mod saves;
 mod sequences;
 mod stale;
+mod stamps;
 mod tokens;
 mod undo;
 mod winners;
