@@ -133,7 +133,7 @@ impl Run<'_> {
         let Edit::Put { value, .. } = &operation.entry.as_ref().map(|_| &operation.lines[0])?.edit else {
             return None;
         };
-        self.validator(*node, operation.documents())?.violation(operation.document(), value)
+        self.validator(*node, operation.documents())?.violation(operation.document(), value, None)
     }
 
     fn submit_own(&mut self, OwnWrite { node, operation, .. }: &OwnWrite) -> Option<u64> {
