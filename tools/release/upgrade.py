@@ -274,11 +274,11 @@ def check_content(readers: list[Host], writers: list[Host]) -> None:
     print(f"ok: {3 * len(log)} acknowledged writes are on every host", flush=True)
 
 
-def check_old_commands(host: Host) -> None:
+def check_old_commands(host: Host, member: str) -> None:
     for command in OLD_COMMANDS:
         host.run("--output=json", *command.split())
     # The CLI signs this itself, so it must be able to read the whole membership log.
-    host.run("--output=json", "grant", "leaf-1", "--role=admin", f"--admin-key={host.directory}/identity.pem")
+    host.run("--output=json", "grant", member, "--role=admin", f"--admin-key={host.directory}/identity.pem")
     print(f"ok: {len(OLD_COMMANDS)} commands of the old CLI work on a new node", flush=True)
 
 
@@ -301,7 +301,7 @@ def main(old: Release, new: Release) -> None:
             check_old_release_refuses_store(leaves[0], signal.SIGTERM)
             check_late_host(late, hub, new)
             check_content([*fleet, late], fleet)
-            check_old_commands(hub)
+            check_old_commands(hub, leaves[0].query("id")["key"])
         except Exception:
             for log in sorted(root.glob("*.log")):
                 print(f"--- {log.name}", *log.read_text().splitlines()[-20:], sep="\n", file=sys.stderr)
