@@ -58,6 +58,7 @@ check_upgrade() {
     build_last_release
     python3 tools/release/upgrade.py "$cache/$last_release.starling" "$target/debug/starling"
     python3 tools/release/baselines.py "$cache/$last_release.starling" "$target/debug/starling"
+    python3 tools/release/stamps.py "$cache/$last_release.starling" "$target/debug/starling"
 }
 
 # Programs written for the last release work unchanged: its Rust examples build against this checkout, and its Python and
