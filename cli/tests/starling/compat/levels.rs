@@ -24,7 +24,20 @@ fn a_store_and_a_backup_with_a_raised_level_open() {
         assert_eq!(ask(&node, "get config"), json!({"n": 1}));
         assert!(node.run(&["status"]).stdout.contains("level 0.9.0"));
         assert!(node.run(&["charter"]).expect(0).stdout.contains("raised the level to 0.9.0"));
+        for doc in ["pruned", "whole"] {
+            assert_stamps_and_guesses_hold(&node, doc);
+        }
         node.run(&["verify"]).expect(0);
+    }
+}
+
+/// A write replaces the stored value with one that is built from the history.
+fn assert_stamps_and_guesses_hold(node: &Node, doc: &str) {
+    all(node, &[&format!("set {doc} /other 1")]);
+    assert_eq!(ask(node, &format!("get {doc}")), json!({"l": [{"to": ["db"]}], "n": 0, "other": 1}));
+    let conflicts = node.run(&["conflicts", doc]).expect(0).stdout;
+    for hidden in ["/n\thidden\t2\thub", "/l/0\thidden\t{\"public\":true,\"to\":[\"web\"]}\ttill"] {
+        assert!(conflicts.contains(hidden), "{conflicts}");
     }
 }
 
