@@ -8,6 +8,9 @@ use super::annotation::is_always;
 use super::{Edit, Json};
 use crate::time::WallTime;
 
+/// About 30,000 years after 1970.
+const TIME_MAX_MS: i64 = 1_000_000_000_000_000;
+
 /// The author's wall clock at a write, in milliseconds. Of concurrent values, that with the greater stamp is shown.
 ///
 /// A change without a stamp ranks as zero. A write that applies only if its document is absent has the negated time, so
@@ -25,6 +28,12 @@ impl Stamp {
     /// The stamp of a write that applies only if its document is absent.
     pub fn if_absent_at(time: WallTime) -> Self {
         Self(-time.0.max(1))
+    }
+
+    /// The stamp of such a write in a transaction that also sets values unconditionally. It ranks below all others too,
+    /// but the latest of its kind ranks first, so that one transaction wins all its parts.
+    pub fn if_absent_beside_others_at(time: WallTime) -> Self {
+        Self((time.0.max(1) - TIME_MAX_MS).min(-1))
     }
 
     /// Reads a word of the merge tag.
@@ -83,8 +92,11 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_before_1970_keeps_the_rank_of_its_write() {
+    fn a_wrong_clock_keeps_the_rank_of_its_write() {
         assert!(Stamp::at(WallTime(i64::MIN)) > Stamp::default());
-        assert!(Stamp::if_absent_at(WallTime(i64::MIN)) < Stamp::default());
+        for time in [i64::MIN, i64::MAX].map(WallTime) {
+            assert!(Stamp::if_absent_at(time) < Stamp::default());
+            assert!(Stamp::if_absent_beside_others_at(time) < Stamp::default());
+        }
     }
 }

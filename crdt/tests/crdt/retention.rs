@@ -356,6 +356,7 @@ fn nodes_agree_and_lose_nothing_if_two_reuse_a_name_across_a_prune() {
         isolate(&mut mesh, 1);
         wait(&mut mesh, 3);
         mesh.put(installed, space, "doc", r#"{"fresh":1}"#);
+        wait(&mut mesh, 1);
         mesh.put(1, space, "doc", r#"{"fresh":2,"revived":1}"#);
         wait(&mut mesh, 1);
         if restarts {
@@ -364,15 +365,20 @@ fn nodes_agree_and_lose_nothing_if_two_reuse_a_name_across_a_prune() {
         mesh.heal();
         mesh.connect_all();
         wait(&mut mesh, 3);
-        mesh.assert_shown(&[0, 1, 2], space, "doc", Some(r#"{"fresh":1,"revived":1}"#));
-        assert_eq!(
-            [0, 1, 2].map(|node| mesh.quarantined(node, space, "doc").len()),
-            [0, 1, 0],
-            "case {case}"
-        );
-        assert!(matches!(incidents(&mut mesh, 0, space)[..], [IncidentKind::Overdue(..)]), "case {case}");
-        mesh.readmit_forced(1, space, "doc");
-        wait(&mut mesh, 1);
+        let waiting = [0, 1, 2].map(|node| mesh.quarantined(node, space, "doc").len());
+        if has_base {
+            // The put is written again as a concurrent creation.
+            let listed = mesh.nodes[0]
+                .reader
+                .view(space, &"doc".parse().unwrap(), |view, _| view.document().conflicts());
+            assert_eq!((waiting, listed.unwrap().0.unwrap().len()), ([0; 3], 1), "case {case}");
+        } else {
+            mesh.assert_shown(&[0, 1, 2], space, "doc", Some(r#"{"fresh":1}"#));
+            assert_eq!(waiting, [0, 1, 0], "case {case}");
+            assert!(matches!(incidents(&mut mesh, 0, space)[..], [IncidentKind::Overdue(..)]), "case {case}");
+            mesh.readmit_forced(1, space, "doc");
+            wait(&mut mesh, 1);
+        }
         mesh.assert_shown(&[0, 1, 2], space, "doc", Some(r#"{"fresh":2,"revived":1}"#));
         wait(&mut mesh, 4 * PERIOD);
         assert_settled(&mut mesh, &[0, 1, 2], space);

@@ -24,9 +24,10 @@ fn assert_screens(snapshot: &str, data: &Path, hashes: &mut Hashes) {
         let words = Vec::from_iter(command.split(' ').skip(1).map(|word| hashes.translated(word)));
         let printed =
             on_terminal(&Vec::from_iter(words.iter().map(String::as_str)), COLUMNS, data, data).stdout;
-        let printed = printed.replace(concat!("Starling ", env!("CARGO_PKG_VERSION")), "Starling VERSION");
+        let is_too_wide = printed.lines().any(|line| line.chars().count() > COLUMNS.into());
+        let printed = printed.replace(env!("CARGO_PKG_VERSION"), "VERSION");
         let compared = hashes.compare(&output, &printed);
-        if compared.is_err() || printed.lines().any(|line| line.chars().count() > COLUMNS.into()) {
+        if compared.is_err() || is_too_wide {
             differences += &format!("$ {command}\n{printed}: {compared:?}\n\n");
         }
     }

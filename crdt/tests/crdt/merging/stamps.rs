@@ -7,8 +7,8 @@ use starling_crdt::replica::{Condition, Write, WriteOptions, WriteRequest};
 use starling_crdt::view::ChangeFilter;
 
 use super::fleet::Fleet;
-use super::json;
 use super::undo::{assert_survives_prune, counters};
+use super::{Node, heal, json};
 
 /// The first value of `/v`, the commands of one side, the later ones of the other, the merged value and the conflicts.
 const RACES: &str = r#"
@@ -36,14 +36,17 @@ fn run_all(fleet: &mut Fleet, node: usize, name: &str, commands: &str) {
     }
 }
 
+fn put(fleet: &Fleet, name: &str, value: &str, condition: Condition) -> Write {
+    let edit = Edit::Put { value: json(value), base: None };
+    Write { space: fleet.space, document: name.parse().unwrap(), edit, condition, request_id: None }
+}
+
+fn absent() -> Condition {
+    Condition { absent: true, ..Condition::default() }
+}
+
 fn put_if_absent(fleet: &mut Fleet, node: usize, value: &str) {
-    let write = Write {
-        space: fleet.space,
-        document: "d".parse().unwrap(),
-        edit: Edit::Put { value: json(value), base: None },
-        condition: Condition { absent: true, ..Condition::default() },
-        request_id: None,
-    };
+    let write = put(fleet, "d", value, absent());
     fleet.mesh.request(node, WriteRequest::single(write, WriteOptions::default()).into()).unwrap();
     fleet.wait(1);
 }
@@ -99,6 +102,51 @@ fn defaults_yield_to_an_earlier_write_and_to_earlier_defaults() {
     put_if_absent(&mut fleet, 2, r#"{"a":2,"b":2,"c":2}"#);
     fleet.heal();
     assert_eq!(fleet.shown("d"), r#"{"a":0,"b":1,"c":2}"#);
+}
+
+#[test]
+fn a_transaction_with_a_default_wins_whole_and_its_default_yields_to_an_edit() {
+    let mut fleet = Fleet::new(3);
+    fleet.split();
+    run_all(&mut fleet, 2, "order", r#"put {"note":2}"#);
+    for node in [0, 1] {
+        let value = format!(r#"{{"by":{node},"note":{node}}}"#);
+        let writes =
+            [put(&fleet, "order", &value, absent()), put(&fleet, "seat", &value, Condition::default())];
+        fleet
+            .mesh
+            .request(
+                node,
+                WriteRequest::transaction(writes.map(Into::into).into(), WriteOptions::default()).into(),
+            )
+            .unwrap();
+        fleet.wait(1);
+    }
+    fleet.heal();
+    assert_eq!(fleet.shown("order"), r#"{"by":1,"note":2}"#);
+    assert_eq!(fleet.shown("seat"), r#"{"by":1,"note":1}"#);
+}
+
+#[test]
+fn only_a_stamped_value_outlasts_an_equal_one_that_was_removed() {
+    let mut fleet = Fleet::new(2);
+    run_all(&mut fleet, 0, "d", "put {}");
+    fleet.split();
+    run_all(&mut fleet, 0, "d", "set /a 1; rm /a");
+    run_all(&mut fleet, 1, "d", "set /a 1");
+    fleet.heal();
+    assert_eq!(fleet.shown("d"), r#"{"a":1}"#);
+    assert_eq!(fleet.listed("d"), [""; 0]);
+
+    let mut unstamped = [1, 2].map(Node::new);
+    unstamped[0].run("put {}");
+    heal(&mut unstamped);
+    for (node, text) in [(0, "set /a 1"), (0, "rm /a"), (1, "set /a 1")] {
+        unstamped[node].run(text);
+    }
+    heal(&mut unstamped);
+    assert_eq!(unstamped[0].value(), json("{}"));
+    assert_eq!(unstamped[0].document.conflicts().unwrap().len(), 1);
 }
 
 #[test]

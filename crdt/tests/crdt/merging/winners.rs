@@ -150,6 +150,7 @@ fn a_write_cannot_win_at_a_list_position() {
 fn a_write_cannot_win_inside_a_record_without_an_id() {
     let mut fleet = Fleet::new(2);
     fleet.run(0, "d", r#"put {"m":{"0":{"a":1},"l":[{"id":1,"a":1,"k":[{"a":1}]},{"a":1}]}}"#);
+    fleet.wait(1);
     let before = fleet.shown("d");
     let unnamed = Some(Refusal::Edit(EditError::WinInUnnamedRecord("/m/l".parse().unwrap())));
     for at in ["/m/l/1/a", "/m/l/1/new", "/m/l/0/k/0/a", "/m/l/0/id"] {

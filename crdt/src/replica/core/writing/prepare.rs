@@ -45,6 +45,7 @@ impl Core {
             .clone()
             .rposition(|write| !only_tests(write) || !self.is_existing(write).unwrap_or(false))
             .unwrap_or(0);
+        let stamp_of = priority::stamper(writes.clone(), step.now.wall);
         let mut sum = 0;
         while let Some(part) = parts.get(all.len()) {
             let write = &part.outline;
@@ -56,7 +57,7 @@ impl Core {
                 0
             };
             let has_stamps = self.spaces.get(&write.space).is_some_and(|space| space.has_stamps());
-            let stamp = priority::stamp(write, step.now.wall).filter(|_| has_stamps);
+            let stamp = stamp_of(write).filter(|_| has_stamps);
             let annotation = options.annotation.clone().with_share(NonZeroU32::new(share).map(Share));
             let options = &options.annotated(annotation.with_stamp(stamp));
             let outcome = part

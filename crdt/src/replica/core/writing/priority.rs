@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use super::transaction::only_tests;
 use crate::document::{Annotation, Edit, EditError, Stamp};
 use crate::replica::interface::input::Write;
 use crate::replica::interface::output::Refusal;
@@ -16,10 +17,16 @@ pub(super) fn assign(options: &WriteOptions, now: WallTime) -> Cow<'_, WriteOpti
     }
 }
 
-/// The stamp of a write. Every part of a transaction is made at one time.
-pub(super) fn stamp(write: &Write, now: WallTime) -> Option<Stamp> {
-    let stamp = if write.condition.absent { Stamp::if_absent_at(now) } else { Stamp::at(now) };
-    write.edit.sets_values().then_some(stamp)
+/// Returns the function that gives each part of a transaction its stamp. All parts are made at one time.
+pub(super) fn stamper<'a>(
+    mut parts: impl Iterator<Item = &'a Write>,
+    now: WallTime,
+) -> impl Fn(&Write) -> Option<Stamp> {
+    let is_mixed = parts.any(|part| !part.condition.absent && part.edit.sets_values() && !only_tests(part));
+    let if_absent = if is_mixed { Stamp::if_absent_beside_others_at(now) } else { Stamp::if_absent_at(now) };
+    move |write| {
+        write.edit.sets_values().then(|| if write.condition.absent { if_absent } else { Stamp::at(now) })
+    }
 }
 
 /// The refusal for a set that must win and names a list position.
