@@ -16,9 +16,6 @@ use crate::monitoring::metrics::{Metrics, Traffic};
 use crate::network;
 use crate::network::{DialFailure, Discovery, Event, FailedDial, Link};
 
-/// The released log target, which filters depend on.
-const TARGET: &str = "starling_node::driver::effects";
-
 /// Feeds network events to the replica.
 pub(crate) struct Intake {
     pub(crate) shared: Shared,
@@ -77,7 +74,7 @@ impl Intake {
             Event::PeerUp { peer, address, inbound } => {
                 self.peer_count += 1;
                 self.metrics.peers_connected(self.peer_count);
-                tracing::info!(target: TARGET, event = "peer_up", %peer, address, inbound, "connected");
+                tracing::info!(event = "peer_up", %peer, address, inbound, "connected");
                 let address = Address::new(address.clone()).ok()?;
                 Some(Input::PeerUp { peer: *peer, address, inbound: *inbound })
             }
@@ -85,7 +82,7 @@ impl Intake {
             Event::PeerDown { peer } => {
                 self.peer_count = self.peer_count.saturating_sub(1);
                 self.metrics.peers_connected(self.peer_count);
-                tracing::info!(target: TARGET, event = "peer_down", %peer, "disconnected");
+                tracing::info!(event = "peer_down", %peer, "disconnected");
                 Some(Input::PeerDown { peer: *peer })
             }
             Event::Response { peer, id, result: Err(failure) } => {
@@ -111,7 +108,6 @@ impl Intake {
             }
             Event::Listening { address } if is_relayed(address) => {
                 tracing::info!(
-                    target: TARGET,
                     event = "relayed",
                     address,
                     "this node is behind NAT and reachable through a relay"
@@ -124,17 +120,17 @@ impl Intake {
                 Some(self.announced())
             }
             Event::Listening { address } => {
-                tracing::info!(target: TARGET, event = "listening", address, "listening");
+                tracing::info!(event = "listening", address, "listening");
                 self.shared.state().listening.push(address.clone());
                 Some(self.announced())
             }
             Event::ListenEnded { address } => {
-                tracing::warn!(target: TARGET, event = "listen_ended", address, "no longer listening");
+                tracing::warn!(event = "listen_ended", address, "no longer listening");
                 self.shared.state().listening.retain(|held| held != address);
                 Some(self.announced())
             }
             Event::ListenFailed { address, reason } => {
-                tracing::warn!(target: TARGET, event = "listen_failed", address, reason, "cannot listen on address");
+                tracing::warn!(event = "listen_failed", address, reason, "cannot listen on address");
                 None
             }
             Event::Offence { peer, offence } => match offence {
@@ -145,7 +141,7 @@ impl Intake {
                 }),
                 // Not a violation: the peer is not a Starling node, and is already disconnected.
                 network::Offence::ForeignProtocol { protocol } => {
-                    tracing::debug!(target: TARGET, event = "foreign_protocol", %peer, protocol, "not a Starling node");
+                    tracing::debug!(event = "foreign_protocol", %peer, protocol, "not a Starling node");
                     None
                 }
             },
@@ -160,7 +156,7 @@ impl Intake {
                 None
             }
             Event::SlowPeer { peer, messages } => {
-                tracing::debug!(target: TARGET, event = "slow_peer", %peer, messages, "gossip to a slow peer was dropped");
+                tracing::debug!(event = "slow_peer", %peer, messages, "gossip to a slow peer was dropped");
                 self.metrics.slow_peer(*peer);
                 self.inbox.push_unchecked(starling_crdt::replica::Input::GossipDropped(*peer));
                 None
@@ -177,7 +173,7 @@ impl Intake {
         reason: &DialFailure,
     ) -> Option<Input> {
         let target = self.shared.state().take_dial(peer, addresses)?;
-        tracing::debug!(target: TARGET, event = "dial_failed", peer = peer.map(tracing::field::display), ?addresses, %reason, "dial failed");
+        tracing::debug!(event = "dial_failed", peer = peer.map(tracing::field::display), ?addresses, %reason, "dial failed");
         if let DialFailure::WrongPeer { found: Some(peer) } = *reason {
             // The host was replaced or rotated its key, and may be unable to dial this node.
             let addresses = core_addresses(addresses);

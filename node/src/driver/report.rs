@@ -4,24 +4,21 @@ use starling_crdt::replica::{Counted, Note, Output};
 
 use crate::monitoring::metrics::Metrics;
 
-/// Log filters refer to this released target, so it does not follow the module's name.
-const TARGET: &str = "starling_node::driver::tell";
-
 /// Logs and counts an informational effect. Ignores all other effects.
 pub(super) fn report(metrics: &Metrics, effect: &Output) {
     match effect {
         Output::Offence { peer, offence, code } => {
             metrics.offence(offence.code());
-            tracing::warn!(target: TARGET, event = "offence", %peer, offence = offence.code(), code, "peer violated the protocol");
+            tracing::warn!(event = "offence", %peer, offence = offence.code(), code, "peer violated the protocol");
         }
         Output::MemberChanged { space, change } => {
             let member = change.author;
             let state = change.to.name();
             let reason = change.reason.code();
             if change.is_doubt() {
-                tracing::debug!(target: TARGET, event = "member_doubt", %space, %member, state, reason, "member is {state}");
+                tracing::debug!(event = "member_doubt", %space, %member, state, reason, "member is {state}");
             } else {
-                tracing::info!(target: TARGET, event = "member", %space, %member, state, reason, "member is {state}");
+                tracing::info!(event = "member", %space, %member, state, reason, "member is {state}");
             }
         }
         Output::Count { what, by } => count(metrics, *what, *by),
@@ -41,11 +38,11 @@ fn count(metrics: &Metrics, what: Counted, by: u64) {
         Counted::Admitted => metrics.deltas_admitted(by),
         Counted::Refused(code) => {
             (0..by).for_each(|_| metrics.delta_refused(code));
-            tracing::debug!(target: TARGET, event = "refused", code, count = by, "rejected data from peer");
+            tracing::debug!(event = "refused", code, count = by, "rejected data from peer");
         }
         Counted::Orphaned => {
             metrics.orphans(by);
-            tracing::debug!(target: TARGET, event = "orphaned", count = by, "delta is waiting for its dependencies");
+            tracing::debug!(event = "orphaned", count = by, "delta is waiting for its dependencies");
         }
         Counted::OrphansDropped => metrics.orphans_dropped(by),
         Counted::Forks => metrics.forks(by),
@@ -58,30 +55,30 @@ fn count(metrics: &Metrics, what: Counted, by: u64) {
 
 fn log(note: &Note) {
     match note {
-        Note::Joined { space } => tracing::info!(target: TARGET, event = "joined", %space, "joined space"),
+        Note::Joined { space } => tracing::info!(event = "joined", %space, "joined space"),
         Note::JoinRefused { space, peer, reason } => {
-            tracing::warn!(target: TARGET, event = "join_refused", %space, %peer, reason, "a member refused the join");
+            tracing::warn!(event = "join_refused", %space, %peer, reason, "a member refused the join");
         }
         Note::Fork { space, document, author, seq } => {
-            tracing::error!(target: TARGET, event = "fork", %space, %document, %author, seq, "fork detected: an author signed two changes with the same sequence number");
+            tracing::error!(event = "fork", %space, %document, %author, seq, "fork detected: an author signed two changes with the same sequence number");
         }
         Note::Quarantined { space, document, change, reason } => {
-            tracing::warn!(target: TARGET, event = "quarantined", %space, %document, %change, reason, "change quarantined");
+            tracing::warn!(event = "quarantined", %space, %document, %change, reason, "change quarantined");
         }
         Note::ExchangeRefused { peer, reason } => {
-            tracing::warn!(target: TARGET, event = "exchange_refused", %peer, reason, "peer refused a sync request");
+            tracing::warn!(event = "exchange_refused", %peer, reason, "peer refused a sync request");
         }
         Note::PeerRefused { space, peer, version, needed } => {
-            tracing::warn!(target: TARGET, event = "peer_refused", %space, %peer, %version, %needed, "a peer runs too old a release; upgrade it, and its unsent writes will arrive");
+            tracing::warn!(event = "peer_refused", %space, %peer, %version, %needed, "a peer runs too old a release; upgrade it, and its unsent writes will arrive");
         }
         Note::LevelRaised { space, release } => {
-            tracing::info!(target: TARGET, event = "level_raised", %space, %release, "the space's level has risen; earlier releases can no longer open this store");
+            tracing::info!(event = "level_raised", %space, %release, "the space's level has risen; earlier releases can no longer open this store");
         }
         Note::VoidStatement { space, reason } => {
-            tracing::warn!(target: TARGET, event = "void_statement", %space, reason = reason.code(), "membership statement has no effect");
+            tracing::warn!(event = "void_statement", %space, reason = reason.code(), "membership statement has no effect");
         }
         Note::StoreFault { error } => {
-            tracing::error!(target: TARGET, event = "store_fault", %error, "store operation failed; request rejected");
+            tracing::error!(event = "store_fault", %error, "store operation failed; request rejected");
         }
     }
 }

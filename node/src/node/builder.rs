@@ -37,9 +37,6 @@ use crate::storage::sync_record::SyncRecord;
 use crate::storage::{identity, store_lock};
 use crate::{driver, network};
 
-/// The released log target, which filters depend on.
-const TARGET: &str = "starling_node::node";
-
 /// Starts a node inside another program. Created by [`Node::builder`].
 #[must_use]
 pub struct NodeBuilder {
@@ -320,7 +317,6 @@ fn open_sync_record(
         SyncRecord::open(&config.data_dir, reader).map_err(|error| StoreError::Io(error.to_string()))?;
     if let spaces @ 1.. = record.lost() {
         tracing::warn!(
-            target: TARGET,
             event = "store_lost",
             spaces,
             "this directory's earlier store was lost, so its spaces count as restored"

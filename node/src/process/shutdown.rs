@@ -12,9 +12,6 @@ use tokio::{
     task::JoinHandle,
 };
 
-/// The released log target, which filters depend on.
-const TARGET: &str = "starling_node::shutdown";
-
 /// How long a process may take to print its last output after its node has stopped.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -72,12 +69,12 @@ impl ShutdownTrigger {
                     _ = terminate.recv() => break "SIGTERM",
                     _ = interrupt.recv() => break "SIGINT",
                     Some(()) = hangup.recv() => {
-                        tracing::info!(target: TARGET, event = "signal_ignored", "SIGHUP reloads only TLS certificates and bootstrap directories; restart to apply new settings");
+                        tracing::info!(event = "signal_ignored", "SIGHUP reloads only TLS certificates and bootstrap directories; restart to apply new settings");
                     }
                     () = self.0.closed() => return,
                 }
             };
-            tracing::info!(target: TARGET, event = "signal", signal = name, "stopping");
+            tracing::info!(event = "signal", signal = name, "stopping");
             self.request();
             tokio::spawn(async move {
                 tokio::select! {

@@ -13,9 +13,6 @@ use tokio::time::{Instant, sleep};
 
 use super::Owner;
 
-/// The released log target, which filters depend on.
-const TARGET: &str = "starling_node::systemd";
-
 /// Startup time that a waiting node requests from systemd. It equals the shipped unit's timeout.
 const START_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
@@ -76,7 +73,7 @@ impl Watchdog {
                 notify("WATCHDOG=1\n");
                 silent_since = Some(Instant::now());
             } else if let Some(since) = silent_since.take_if(|since| since.elapsed() >= self.timeout / 2) {
-                tracing::error!(target: TARGET,
+                tracing::error!(
                     event = "replica_stalled",
                     stalled_s = since.elapsed().as_secs(),
                     watchdog_s = self.timeout.as_secs(),
@@ -97,7 +94,7 @@ fn notify_if_owned(owner: Owner, message: &str) {
 fn notify(message: &str) {
     let Some(socket) = env::var_os("NOTIFY_SOCKET") else { return };
     if let Err(error) = send(&socket, message) {
-        tracing::warn!(target: TARGET, event = "notify_failed", %error, "cannot notify the service manager");
+        tracing::warn!(event = "notify_failed", %error, "cannot notify the service manager");
     }
 }
 

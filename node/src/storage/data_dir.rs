@@ -7,9 +7,6 @@ use std::{
     path::Path,
 };
 
-/// The released log target, which filters depend on.
-const TARGET: &str = "starling_node::data_dir";
-
 /// The store's file in the data directory.
 pub const STORE_FILE: &str = "store.redb";
 /// The unit of `st_blocks`, independent of the file system's block size.
@@ -97,7 +94,7 @@ pub(crate) fn undo_fs_group(directory: &Path) {
         if entry.metadata().is_ok_and(|file| is_widened_by_fs_group(directory, &file))
             && fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).is_ok()
         {
-            tracing::info!(target: TARGET, event = "file_mode_restored", path = %path.display(), "removed group access");
+            tracing::info!(event = "file_mode_restored", path = %path.display(), "removed group access");
         }
     }
 }

@@ -15,9 +15,6 @@ use crate::process::Owner;
 use crate::process::systemd::{notify_wait_ended, notify_waiting};
 use crate::storage::data_dir::STORE_FILE;
 
-/// The released log target, which filters depend on.
-const TARGET: &str = "starling_node::erasure";
-
 /// Returns true if the store's file still holds erased data.
 pub(crate) fn is_pending(store: &dyn StoreRead) -> Result<bool, StoreError> {
     Ok(store.value(Table::Meta, REWRITE_KEY)?.is_some())
@@ -46,14 +43,12 @@ pub(crate) fn finish_at_start(store: &mut RedbStore, directory: &Path, owner: Ow
     let began = Instant::now();
     notify_waiting(owner, "removing erased data from the store file");
     match finish(store) {
-        Ok(_) => tracing::info!(target: TARGET,
-            event = "store_rewritten",
+        Ok(_) => tracing::info!(event = "store_rewritten",
             took_ms = began.elapsed().as_millis(),
             other_copies = ?other_copies(directory),
             "removed erased data from the store file"
         ),
-        Err(error) => tracing::warn!(target: TARGET,
-            event = "store_rewrite_failed",
+        Err(error) => tracing::warn!(event = "store_rewrite_failed",
             %error,
             "erased data is still in the store file; the next start tries again"
         ),

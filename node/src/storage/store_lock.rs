@@ -22,9 +22,6 @@ use crate::process::shutdown::Shutdown;
 use crate::process::systemd::{notify_wait_ended, notify_waiting};
 use crate::storage::data_dir::STORE_FILE;
 
-/// The released log target, which filters depend on.
-const TARGET: &str = "starling_node::store_lock";
-
 /// Time that another node gets to release the store, in case it is just stopping.
 const OTHER_NODE_WAIT_MAX: Duration = Duration::from_secs(2);
 const RETRY: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(500));
@@ -95,8 +92,7 @@ async fn socket_answers(config: &Config) -> bool {
 }
 
 fn report_waiting(directory: &Path, waited: Duration, owner: Owner) {
-    tracing::warn!(target: TARGET,
-        event = "store_in_use",
+    tracing::warn!(event = "store_in_use",
         path = %directory.join(STORE_FILE).display(),
         waited_s = waited.as_secs(),
         "waiting for a command that has the store open, such as `backup` or `verify`; the node starts when it ends"

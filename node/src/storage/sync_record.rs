@@ -34,9 +34,6 @@ use starling_crdt::{
 use crate::bootstrap::Bootstrap;
 use crate::storage::store_summary::{last_commit, space_names};
 
-/// The released log target, which filters depend on.
-const TARGET: &str = "starling_node::sync_record";
-
 /// The file's name in the data directory. An empty file marks a restored store.
 pub const SYNC_FILE: &str = "sync.json";
 
@@ -339,7 +336,7 @@ impl SyncRecord {
         secrets.retain(|(path, secret)| {
             let Some(space) = left.get(&secret.ticket().genesis.space_id().to_string()) else { return true };
             let file = path.display();
-            tracing::info!(target: TARGET, event = "bootstrap_skipped", space, %file, "this node has left the secret's space");
+            tracing::info!(event = "bootstrap_skipped", space, %file, "this node has left the secret's space");
             named.insert(space.clone());
             false
         });
