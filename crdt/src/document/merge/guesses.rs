@@ -17,7 +17,7 @@ pub(in crate::document) struct Guess {
     pub(in crate::document) overlap: Overlap,
 }
 
-/// What both changes of a guess wrote.
+/// The elements that both changes of a guess wrote.
 #[derive(Clone, Copy)]
 pub(in crate::document) enum Overlap {
     /// The first moved a scalar, and the second replaced or removed one.

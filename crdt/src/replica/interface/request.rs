@@ -163,7 +163,7 @@ pub enum LocalRequest {
     Wait {
         /// The space.
         space: SpaceId,
-        /// What they must confirm.
+        /// The data that they must confirm.
         wait: WaitRequest,
     },
     /// List the items that differ between this node and a member.
@@ -193,7 +193,7 @@ pub enum LocalRequest {
     Check {
         /// The space.
         space: SpaceId,
-        /// What the action needs.
+        /// The conditions of the action.
         check: CheckRequest,
     },
     /// Dial this address and keep it as a seed.
