@@ -31,6 +31,7 @@ use std::thread::{self, JoinHandle};
 
 use mimalloc::MiMalloc;
 use starling_api::ExitCode as Exit;
+use yasna as _;
 
 use crate::terminal::{output, suggest};
 
