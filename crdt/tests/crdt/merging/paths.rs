@@ -113,8 +113,7 @@ fn every_row_holds_with_one_side_overdue_or_its_edit_stays_listed() {
             (!listed.is_empty() && row.conflicts.is_empty()).then(|| format!("{:?} {listed:?}", row.sides)),
         );
     }
-    // A field that was added and removed again leaves no trace in a base, so the overdue edit counts as the later one.
-    assert_eq!(mismatches, [r#"{"a":1}: {} set /a 1, rm /a | set /a 1 gives {"a":1} and []"#]);
+    assert_eq!(mismatches, [""; 0]);
     assert!(
         needless.len() <= 26,
         "more rows without a conflict now wait for a person:\n{}",
