@@ -152,10 +152,13 @@ fn an_automerge_export_names_the_documents_that_other_programs_show_differently(
         ("alike", ["80", "81", "90"].map(Value::from)),
         ("mixed", ["80", "81", "90"].map(|port| json!({"$text": port}))),
     ] {
-        let [base, one, other] = ports.map(|port| {
+        let [base, one, mut other] = ports.map(|port| {
             value["port"] = port;
-            value.to_string()
+            value.clone()
         });
+        // Automerge prefers the value that follows more operations, so with this field it too picks the later put's.
+        other["added"] = json!(true);
+        let [base, one, other] = [base, one, other].map(|value| value.to_string());
         node.run(&["put", name, &base]).expect(0);
         let heads = node.run(&["get", name, "--heads"]).expect(0);
         node.run(&["put", name, &one]).expect(0);
