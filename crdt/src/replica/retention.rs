@@ -46,7 +46,7 @@ use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
 
-pub(super) use self::admission::{note_reissues, prepare_write, without_pruned};
+pub(super) use self::admission::{drop_replaced_dormant, note_reissues, prepare_write, without_pruned};
 pub(super) use self::apply::withdraw_dormant;
 pub(super) use self::cancelled::drop_cancelled_rewrites;
 pub(super) use self::context::Context;

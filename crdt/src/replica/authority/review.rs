@@ -28,7 +28,7 @@ use crate::id::{ChangeHash, DocumentName, StatementId};
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::output::{Counted, Note, Refusal, store_error};
 use crate::replica::maintenance::background::run_page;
-use crate::replica::retention::drop_cancelled_rewrites;
+use crate::replica::retention::{drop_cancelled_rewrites, drop_replaced_dormant};
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::store::tables::{FORKED, QuarantineRecord, REISSUED, REVOKED};
@@ -173,6 +173,7 @@ pub(crate) fn review(
     }
     let (space, history) = writer.space_and_history(document)?;
     space.record_findings(&step.transaction, document, history, &excluded)?;
+    drop_replaced_dormant(writer, step, document)?;
     drop_cancelled_rewrites(writer, step, document)
 }
 

@@ -240,6 +240,27 @@ pub(crate) fn prepare_write(
     drop_dormant(writer, step, name)
 }
 
+/// Drops a dormant history beside which a hidden creation has become visible. Members that received the creation later
+/// have dropped theirs, and all must judge it alike.
+pub(crate) fn drop_replaced_dormant(
+    writer: &mut impl DocumentWriter,
+    step: &mut Step<'_>,
+    name: &DocumentName,
+) -> Result<(), Refusal> {
+    let space = writer.space();
+    let index = space.index;
+    if space.retention.state.dormant.is_none() {
+        return Ok(());
+    }
+    let Some(dormant) = DormantRecord::of(&step.transaction, index, name)? else { return Ok(()) };
+    writer.flush(step, name)?;
+    let shown = Source { store: &step.transaction, space: index, name }.shown_frontier()?;
+    if shown.keys().all(|actor| dormant.tips.contains_key(actor)) {
+        return Ok(());
+    }
+    drop_dormant(writer, step, name)
+}
+
 fn drop_dormant(
     writer: &mut impl DocumentWriter,
     step: &mut Step<'_>,
