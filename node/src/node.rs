@@ -26,7 +26,7 @@ use crate::storage::store_lock::DirectoryLock;
 
 pub use crate::storage::data_dir::{STORE_FILE, bytes_on_disk};
 pub use builder::NodeBuilder;
-pub use error::{NodeDied, StartError};
+pub use error::{StartError, StopError};
 
 /// Timeout for the replica thread to exit. With one second for the network, shutdown stays within five.
 const REPLICA_STOP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -147,8 +147,8 @@ impl Node {
     /// plus the [`drain_timeout`](crate::config::Config::drain_timeout).
     ///
     /// # Errors
-    /// [`NodeDied`] if a component failed. A service manager should restart the node.
-    pub async fn run(self, mut shutdown: Shutdown) -> Result<(), NodeDied> {
+    /// See [`StopError`].
+    pub async fn run(self, mut shutdown: Shutdown) -> Result<(), StopError> {
         let metrics = self.handle.metrics().clone();
         let service = self.service.clone();
         let mut serving = tokio::spawn(self.http.run(self.service, metrics, shutdown.clone()));
@@ -169,7 +169,7 @@ impl Node {
             }
             self.inbox.0.fail_waiting();
             self.network.shutdown().await;
-            return Err(NodeDied);
+            return Err(StopError::Died);
         }
         tracing::info!(event = "stopping", "stopping");
         if !self.drain_timeout.is_zero() {
@@ -184,7 +184,7 @@ impl Node {
         if !served {
             tracing::error!(event = "http_failed", "the API server stopped after an internal error");
         }
-        drain::drain(&self.handle, drain_deadline, &mut shutdown).await;
+        let drained = drain::drain(&self.handle, drain_deadline, &mut shutdown).await;
         drain::log_overdue(self.handle.reader());
         // The record names the last commit, so it is written while the replica still has the store open.
         let saving = async { tokio::join!(service.save_sync_record(), service.save_entries()) };
@@ -194,19 +194,19 @@ impl Node {
             Ok(Ok(Ok(()))) => Ok(()),
             Ok(_) => {
                 tracing::error!(event = "replica_failed", "the replica stopped after an internal error");
-                Err(NodeDied)
+                Err(StopError::Died)
             }
             Err(_) => {
                 tracing::error!(
                     event = "replica_stuck",
                     "the replica did not stop in time; the disk may be stalled"
                 );
-                Err(NodeDied)
+                Err(StopError::Died)
             }
         };
         self.network.shutdown().await;
         tracing::info!(event = "stopped", "stopped");
-        if served { ended } else { Err(NodeDied) }
+        if served { ended.and(drained) } else { Err(StopError::Died) }
     }
 }
 

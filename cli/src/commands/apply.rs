@@ -62,8 +62,8 @@ pub(crate) struct ApplyArgs {
     /// Print the differences, write nothing, and exit with 8 if there are any.
     #[arg(long)]
     dry_run: bool,
-    /// Accept answers from N other members, or from `all` that are not away. By default every member must answer.
-    #[arg(long, value_name = "N|all")]
+    /// Accept answers from N other members, or from the `reachable` ones. By default `all` must answer.
+    #[arg(long, value_name = "N|all|reachable")]
     confirm: Option<Nodes>,
     /// Accept the answer of one member whose name matches, such as 'west-*'. Repeat it to need one of each.
     #[arg(long, value_name = "NAME")]

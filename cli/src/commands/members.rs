@@ -24,7 +24,7 @@ States, as seen from this node:
   self     this node
   alive    connected, or its heartbeats are arriving
   suspect  may be down: a heartbeat is overdue or a connection was lost
-  away     considered down; `--confirm all` does not wait for it
+  away     considered down; `--confirm reachable` does not wait for it
   left     shut down cleanly, left the space, or is an ephemeral host that is gone
   unknown  not seen yet, or not followed by this leaf
 

@@ -12,7 +12,7 @@ use clap::Args;
 use starling_api::{Client, ExitCode as Exit, NodeAddress};
 use starling_node::config::Explained;
 use starling_node::identity::IdentityError;
-use starling_node::node::{NodeBuilder, NodeDied, StartError};
+use starling_node::node::{NodeBuilder, StartError, StopError};
 use starling_node::shutdown::{self, ShutdownTrigger};
 use starling_node::telemetry::{self, LogLevel};
 use starling_store::OpenError;
@@ -88,7 +88,7 @@ async fn serve(
     // Use a separate task, because printing blocks this one if the output is not being read.
     let running = tokio::spawn(async move {
         let ended = node.run(shutdown).await;
-        shutdown::exit_soon(ended.map_or(Exit::Failed, |()| Exit::Done).number().into());
+        shutdown::exit_soon(ended.map_or_else(StopError::exit_code, |()| Exit::Done).number().into());
         ended
     });
     let banner = async {
@@ -98,11 +98,17 @@ async fn serve(
         std::future::pending::<()>().await;
     };
     let ended = tokio::select! {
-        ended = running => ended.unwrap_or(Err(NodeDied)),
+        ended = running => ended.unwrap_or(Err(StopError::Died)),
         () = banner => Ok(()),
     };
     drop(trigger);
-    ended.map(|()| Exit::Done).map_err(|died| Failure::failed("the node stopped").caused_by(&died))
+    ended.map(|()| Exit::Done).map_err(|error| {
+        let failure = match error {
+            StopError::Died => Failure::failed("the node stopped"),
+            StopError::OnlyCopy => Failure::new(error.exit_code(), "unconfirmed", "the node stopped"),
+        };
+        failure.caused_by(&error)
+    })
 }
 
 /// Requests a shutdown when standard input closes, from a detached thread.

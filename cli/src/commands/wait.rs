@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, builder::ArgPredicate};
 use futures::{StreamExt as _, stream};
 use starling_api::ExitCode as Exit;
-use starling_api::member::{Holder, Nodes, Wait, Waited};
+use starling_api::member::{Holder, Member, Nodes, Wait, Waited};
 
 use crate::remote::across;
 use crate::remote::connect::Session;
@@ -36,16 +36,16 @@ pub(crate) struct WaitArgs {
     /// Document to wait for (default: the whole space).
     doc: Option<String>,
     /// Number of nodes, including this one (`--confirm N` on a write counts only other nodes). `all` means
-    /// every member that is not away and has not left, and at least one other if the space has any.
+    /// every member, even if it is absent. `reachable` skips absent members, but needs one other if the space has any.
     #[arg(
         long,
-        value_name = "N|all",
-        default_value = "all",
+        value_name = "N|all|reachable",
+        default_value = "reachable",
         default_value_if("members", ArgPredicate::IsPresent, "1")
     )]
     nodes: Nodes,
-    /// Wait for every member whose name matches, such as 'north-*', even if it is absent. It replaces the default of
-    /// --nodes. Written-off members are skipped. Repeatable.
+    /// Wait for every member whose name matches, such as 'north-*', even if it is absent. This node must also have
+    /// what each of them had. It replaces the default of --nodes. Written-off members are skipped. Repeatable.
     #[arg(long, value_name = "PATTERN")]
     members: Vec<String>,
     /// How long to wait.
@@ -60,8 +60,8 @@ pub(crate) async fn run(global: &Global, args: WaitArgs, out: &mut Output) -> Ou
         warn_of_too_few(&session, &space, args.nodes).await;
         let answer = wait(&session, &space, &args, args.timeout).await?;
         return match report(&answer, &args, out) {
-            Err(failure) if args.doc.is_none() && answer.problem.is_none() => {
-                Err(with_own_lag(failure, &session, &space).await)
+            Err(failure) if answer.problem.is_none() => {
+                Err(with_causes(failure, &session, &space, &args, &answer).await)
             }
             outcome => outcome,
         };
@@ -122,18 +122,43 @@ fn report(waited: &Waited, args: &WaitArgs, out: &mut Output) -> Outcome {
     Err(unconfirmed(what, &waited.missing, &waited.not_waited_for))
 }
 
-/// A member is also missing if this node has not fetched its changes, which needs another remedy.
-async fn with_own_lag(failure: Failure, session: &Session, space: &str) -> Failure {
-    let members = session.client.expected_members(space).await.unwrap_or_default().items.into_iter();
-    let ahead = Vec::from_iter(
-        members.filter(|member| member.ahead).map(|member| Holder { key: member.key, name: member.name }),
-    );
-    if ahead.is_empty() {
-        return failure;
+/// Adds the reasons, other than lacking this node's changes, for which a member can be missing.
+async fn with_causes(
+    mut failure: Failure,
+    session: &Session,
+    space: &str,
+    args: &WaitArgs,
+    answer: &Waited,
+) -> Failure {
+    let members = session.client.expected_members(space).await.unwrap_or_default().items;
+    let explain = |is_cause: &dyn Fn(&Member) -> bool, why: &str, next: &str| {
+        let found = members.iter().filter(|member| is_cause(member));
+        let found = Vec::from_iter(found.map(|it| Holder { key: it.key.clone(), name: it.name.clone() }));
+        (!found.is_empty()).then(|| (format!("{why} {}", few_names(&found)), next.to_owned()))
+    };
+    let is_unproven =
+        |member: &Member| !args.members.is_empty() && answer.missing.iter().any(|it| it.key == member.key);
+    let causes = [
+        explain(
+            &|member| args.doc.is_none() && member.ahead,
+            "this node has not fetched all changes of",
+            "wait longer; `starling status` shows if this node's disk or quota is full",
+        ),
+        explain(
+            &|member| is_unproven(member) && member.version.as_ref().is_some_and(|it| it.starts_with("0.8.")),
+            "release 0.8.0 cannot prove what it has during writes or under retention, and runs on",
+            "upgrade those members",
+        ),
+        explain(
+            &|member| is_unproven(member) && member.overdue.is_some(),
+            "overdue edits are held by",
+            "run `starling quarantine` there, and apply or discard them with `starling readmit`",
+        ),
+    ];
+    for (why, next) in causes.into_iter().flatten() {
+        failure = failure.because(why).next(next);
     }
     failure
-        .because(format!("this node has not fetched all changes of {}", few_names(&ahead)))
-        .next("wait longer; `starling status` shows if this node's disk or quota is full")
 }
 
 /// Splits a timeout into equal requests, and returns their count and length in milliseconds. Each request queries the

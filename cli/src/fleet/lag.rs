@@ -2,7 +2,9 @@
 //! replace it.
 
 use starling_api::document::ListQuery;
-use starling_api::member::{Holder, IN_FLIGHT_MAX_MS, Member, MemberState, Nodes, Wait};
+use starling_api::member::{
+    FullWait, Holder, IN_FLIGHT_MAX_MS, Member, MemberState, Nodes, WAIT_DOCUMENTS_MAX, Wait, WaitQuery,
+};
 use starling_api::{Client, ClientError};
 
 /// Most live members that a summary compares with.
@@ -70,9 +72,10 @@ pub(crate) async fn ask(
     let count = alive(members).count() as u32;
     let base_ms = TIMEOUT_MS + MEMBER_TIME_MS * u64::from(count);
     let timeout_ms = round_trip.saturating_mul(ROUND_TRIPS).saturating_add(base_ms).min(TIMEOUT_MAX_MS);
-    let nodes = Nodes::AtLeast(count + 1);
+    let mut request = FullWait::from(Wait { doc, nodes: Nodes::AtLeast(1), timeout_ms });
+    request.from = alive(members).map(|member| member.key.clone()).take(WAIT_DOCUMENTS_MAX).collect();
     client
-        .wait(space, &Wait { doc, nodes, timeout_ms })
+        .wait_for(space, &request, &WaitQuery::default())
         .await
         .map(|waited| waited.holders)
         .unwrap_or_default()

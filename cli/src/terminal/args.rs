@@ -87,16 +87,16 @@ pub(crate) struct MessageArg {
 #[derive(Debug, Clone, Default, Args)]
 #[command(group = ArgGroup::new("confirmation").multiple(true))]
 pub(crate) struct ConfirmArgs {
-    /// Wait until N other nodes have the write (this node is not counted), or `all` members that are not away
-    /// and have not left. Exits with 6 on timeout; the write is still durable on this node.
-    #[arg(long, value_name = "N|all", group = "confirmation")]
+    /// Wait until N other nodes have the write (this node and short-lived hosts are not counted), `all` members, or
+    /// the `reachable` ones. Exits with 6 on timeout; the write is still durable on this node.
+    #[arg(long, value_name = "N|all|reachable", group = "confirmation")]
     pub(crate) confirm: Option<Nodes>,
     /// Wait until another member whose name matches has the write, such as 'west-*'. Repeat it to wait for one of each.
     ///
     /// Its timeout starts after any `--confirm` has been met.
     #[arg(long, value_name = "NAME", group = "confirmation")]
     pub(crate) confirm_from: Vec<String>,
-    /// Confirmation timeout (default 5s, maximum 10m).
+    /// Confirmation timeout (default 5s, or 20s for `all` and `reachable`; maximum 10m).
     #[arg(long, value_name = "TIME", requires = "confirmation", value_parser = confirm_time)]
     pub(crate) timeout: Option<Duration>,
 }

@@ -190,7 +190,9 @@ impl CatchUp<'_> {
     }
 
     fn waits(&self, time: Duration) -> Vec<FullWait> {
-        let nodes = if self.quorum.is_given() { self.quorum.nodes_with_own() } else { Nodes::All };
+        // The wait must not last for an absent member. `Agreement::has_quorum` decides whether one is needed.
+        let is_everyone = !self.quorum.is_given() || self.quorum.confirm == Some(Nodes::All);
+        let nodes = if is_everyone { Nodes::Reachable } else { self.quorum.nodes_with_own() };
         let request = |names: Option<&[&str]>| {
             let mut compared = DocumentSet::default();
             compared.names = names.map(|names| names.iter().map(|name| (*name).to_owned()).collect());

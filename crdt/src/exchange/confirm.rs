@@ -11,7 +11,7 @@ use super::DocumentHeads;
 use super::versions::Versions;
 use crate::bounded::decode_list;
 use crate::codec::{self, Signable};
-use crate::id::{AuthorKey, SpaceId, StatementId};
+use crate::id::{AuthorKey, DocumentName, SpaceId, StatementId};
 use crate::identity::{Identity, Signature, verify};
 use crate::presence::{BeaconError, Progress, ShortKey};
 
@@ -20,13 +20,15 @@ pub(crate) const REQUEST_DOCUMENTS_MAX: usize = 64;
 /// Maximum size of an acknowledgement's body, with a margin for fields of newer versions.
 pub(crate) const ACK_BYTES_MAX: usize = 1_024;
 
+/// The author's heartbeat counter and a serial number. The pair increases with every request, also across restarts.
+pub(crate) type RequestNumber = (u64, u64);
+
 /// A request for members to confirm that they have stored some changes durably.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct ConfirmRequest {
-    /// The author's heartbeat counter and a serial number. The pair increases with every request, also across restarts.
     #[n(0)]
-    pub(crate) number: (u64, u64),
+    pub(crate) number: RequestNumber,
     /// The members that should respond.
     #[n(1)]
     pub(crate) targets: Vec<ShortKey>,
@@ -44,6 +46,32 @@ pub struct ConfirmRequest {
     /// The versions that the author compares, if any.
     #[n(6)]
     pub(crate) versions: Option<Box<Versions>>,
+    /// Present if the author waits for the members' data. The request then has `items` and a question too.
+    #[n(7)]
+    pub(crate) fetch: Option<Box<Fetch>>,
+}
+
+/// Asks a member for a [`Handover`] to its next hop towards the author.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub(crate) struct Fetch {
+    /// Absent for the whole space.
+    #[n(0)]
+    pub(crate) document: Option<DocumentName>,
+    /// The earliest request whose handover counts.
+    #[n(1)]
+    pub(crate) since: RequestNumber,
+    /// The members that must make a new handover, even if they have made one since then.
+    #[n(2)]
+    pub(crate) again: Vec<ShortKey>,
+}
+
+/// States that a neighbour has durably stored everything that a member had when a request arrived.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
+pub(crate) struct Handover {
+    #[n(0)]
+    pub(crate) request: RequestNumber,
+    #[n(1)]
+    pub(crate) to: AuthorKey,
 }
 
 /// Asks whether a member has everything that the author had when a wait began. The member cannot compare with the
@@ -109,6 +137,12 @@ pub struct Ack {
     /// With an answer in a space with retention, the baseline that it has installed, or zeros. Absent before 0.8.
     #[n(7)]
     pub(crate) baseline: Option<super::retention::BaselineId>,
+    /// With a [`Fetch`], whether it holds an overdue edit of what that covers.
+    #[n(8)]
+    pub(crate) has_overdue: Option<bool>,
+    /// With a [`Fetch`], its last handover.
+    #[n(9)]
+    pub(crate) handover: Option<Handover>,
 }
 
 impl Ack {
@@ -122,6 +156,8 @@ impl Ack {
             is_equal: None,
             invalid_prune: None,
             baseline: None,
+            has_overdue: None,
+            handover: None,
         }
     }
 }
@@ -229,6 +265,7 @@ mod tests {
             everyone: None,
             question: None,
             versions: None,
+            fetch: None,
         };
         assert_eq!(
             codec::encode(&request),
@@ -254,6 +291,15 @@ mod tests {
         let invalid_prune = Some(InvalidPrune { height: 2, digest: [5; 32] });
         let added = [&[5, 0xf5, 6, 0x82, 2, 0x58, 32][..], &[5; 32]].concat();
         assert!(codec::encode(&Ack { is_equal: Some(true), invalid_prune, ..ack.clone() }).ends_with(&added));
+
+        let fetch = Fetch { document: None, since: (1, 2), again: vec![to.into()] };
+        let added = [&[7, 0x83, 0xf6, 0x82, 1, 2, 0x81, 0x1b][..], &[9; 8]].concat();
+        assert!(
+            codec::encode(&ConfirmRequest { fetch: Some(fetch.into()), ..request.clone() }).ends_with(&added)
+        );
+        let handover = Some(Handover { request: (1, 2), to });
+        let added = [&[8, 0xf4, 9, 0x82, 0x82, 1, 2, 0x58, 32][..], &[9; 32]].concat();
+        assert!(codec::encode(&Ack { has_overdue: Some(false), handover, ..ack.clone() }).ends_with(&added));
 
         let question = Question { id: 3, sources: vec![to.into()], tips: vec![StatementId([7; 32])] };
         let added = [&[5, 0x83, 3, 0x81, 0x1b][..], &[9; 8], &[0x81, 0x58, 32], &[7; 32]].concat();

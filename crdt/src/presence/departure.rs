@@ -59,6 +59,15 @@ impl Presence {
         !self.expected.contains(&member) && self.members.contains_key(&member)
     }
 
+    /// The members that are expected to have the data: those that are not written off or gone, and have not left the space.
+    pub(crate) fn remaining(&self) -> impl Iterator<Item = AuthorKey> {
+        let remains = |member, seen: &Sighting| {
+            matches!(seen.state, State::Alive | State::Suspect)
+                || (!seen.has_left_space() && self.write_off(member).is_none())
+        };
+        self.members().filter(move |(member, seen)| remains(*member, seen)).map(|(member, _)| member)
+    }
+
     pub(crate) fn has_gone_members(&self) -> bool {
         self.expected.len() < self.members.len()
     }

@@ -170,6 +170,11 @@ impl Freshness {
         self.is_current() || (!self.is_awaited() && !self.seeds.has_other) || is_closed(charter, own)
     }
 
+    /// Returns true if the charter is known to name every member. A restored one may lack some.
+    pub(crate) fn knows_members(&self, charter: &Charter, own: AuthorKey) -> bool {
+        !self.is_awaited() && self.expects_no_members(charter, own)
+    }
+
     pub(crate) fn needs_answers(&self) -> bool {
         !self.is_current() || self.guard.is_checking()
     }
@@ -460,6 +465,9 @@ pub(super) fn tick(
         let pending = retention.pending_erasures().collect();
         freshness.sums.on_erasures(step, pending, |erasure| lists_unknown_change(charter, items, erasure));
         let is_away = |key| presence.member(key).is_some_and(|member| member.state != State::Alive);
+        if presence.remaining().next().is_none() && freshness.knows_members(charter, own) {
+            freshness.sums.accept_all(step);
+        }
         freshness.sums.tick(step, |key| is_away(key) && presence.write_off(key).is_none());
         freshness
             .sums

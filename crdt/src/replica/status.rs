@@ -230,6 +230,7 @@ impl Reporter<'_> {
                 .or_else(|| self.name_of(member.key))
                 .or_else(|| Some(member.name.as_ref()?.as_str().to_owned())),
             this_node: member.key == self.own,
+            is_ephemeral: sighting.is_some_and(Sighting::is_ephemeral),
             state: standing.map(|(state, ..)| state),
             since: standing.map(|(.., since)| since),
             reason: standing.map(|(_, reason, _)| reason).filter(|_| !is_written_off),

@@ -66,7 +66,7 @@ impl Fleet {
     }
 
     fn start_wait(&mut self, node: usize, own_writes: Option<OwnWrites>, timeout: Duration) -> u64 {
-        let request = WaitRequest::new(Subject::Space(own_writes), Nodes::All, timeout);
+        let request = WaitRequest::new(Subject::Space(own_writes), Nodes::Reachable, timeout);
         self.mesh.start_request(node, LocalRequest::Wait { space: self.space, wait: request })
     }
 
@@ -75,6 +75,14 @@ impl Fleet {
             0,
             LocalRequest::Wait { space: self.space, wait: WaitRequest::new(subject, nodes, 3 * SECOND) },
         )
+    }
+
+    /// Starts node 0's wait for one member, in both directions.
+    fn start_fetch(&mut self, subject: Subject, member: usize, timeout: Duration) -> u64 {
+        let groups = vec![[self.mesh.nodes[member].key].into()];
+        let wait =
+            WaitRequest { groups, fetches: true, ..WaitRequest::new(subject, Nodes::Count(0), timeout) };
+        self.mesh.start_request(0, LocalRequest::Wait { space: self.space, wait })
     }
 
     fn confirm(&mut self, subject: Subject, nodes: Nodes) -> (bool, Vec<usize>) {
@@ -260,7 +268,7 @@ fn nodes_that_leave_together_confirm_nothing_and_keep_taking_writes() {
     fleet.writers = vec![0, 1];
     fleet.start_leaving(0);
     fleet.start_leaving(1);
-    let request = WaitRequest::new(Subject::of("first".parse().ok(), None), Nodes::All, SECOND);
+    let request = WaitRequest::new(Subject::of("first".parse().ok(), None), Nodes::Reachable, SECOND);
     let ticket = fleet.mesh.start_request(0, LocalRequest::Wait { space: fleet.space, wait: request });
     assert_eq!(fleet.finish(0, ticket), (false, vec![]));
     for node in 0..2 {
@@ -335,7 +343,7 @@ fn only_members_with_every_document_count_and_other_data_does_not() {
     for mut fleet in [Fleet::full(3), Fleet::chain(3)] {
         fleet.writers = vec![1];
         let names = fleet.put_many(150);
-        assert_eq!(fleet.confirm(all_of(&names), Nodes::All), (true, vec![1, 2]));
+        assert_eq!(fleet.confirm(all_of(&names), Nodes::Reachable), (true, vec![1, 2]));
         fleet.fill(2);
         fleet.mesh.put(0, fleet.space, names[149].as_str(), r#"{"n":1}"#);
         assert_eq!(fleet.confirm(all_of(&names), Nodes::Count(2)), (false, vec![1]));
@@ -359,7 +367,7 @@ fn a_distant_member_with_further_changes_does_not_show_the_same_versions() {
     fleet.run(3 * SECOND);
     let distant_agrees = |fleet: &mut Fleet| {
         [DocumentSet::Named(names.clone()), DocumentSet::Under("many/".to_owned())]
-            .map(|compared| fleet.confirm(Subject::Versions(compared), Nodes::All).1.contains(&2))
+            .map(|compared| fleet.confirm(Subject::Versions(compared), Nodes::Reachable).1.contains(&2))
     };
     assert_eq!(distant_agrees(&mut fleet), [true, true]);
     fleet.fill(0);
@@ -367,7 +375,7 @@ fn a_distant_member_with_further_changes_does_not_show_the_same_versions() {
     assert_eq!(distant_agrees(&mut fleet), [true, false]);
     fleet.mesh.put(2, fleet.space, names[149].as_str(), r#"{"n":1}"#);
     assert_eq!(distant_agrees(&mut fleet), [false, false]);
-    assert_eq!(fleet.confirm(all_of(&names), Nodes::All), (true, vec![1, 2]));
+    assert_eq!(fleet.confirm(all_of(&names), Nodes::Reachable), (true, vec![1, 2]));
 }
 
 #[test]
@@ -377,8 +385,8 @@ fn more_waits_than_a_link_can_check_finish_and_leave_room_for_syncs() {
     fleet.mesh.distance = 100_000;
     let mut tickets = Vec::new();
     for _ in 0..150 {
-        tickets.extend([(); 3].map(|()| fleet.start(Subject::Space(None), Nodes::All)));
-        tickets.push(fleet.start(all_of(&["first".parse().unwrap()]), Nodes::All));
+        tickets.extend([(); 3].map(|()| fleet.start(Subject::Space(None), Nodes::Reachable)));
+        tickets.push(fleet.start(all_of(&["first".parse().unwrap()]), Nodes::Reachable));
         fleet.run(WRITE_INTERVAL);
     }
     assert_eq!(tickets.into_iter().filter(|ticket| !fleet.finish(0, *ticket).0).count(), 0);
@@ -387,8 +395,8 @@ fn more_waits_than_a_link_can_check_finish_and_leave_room_for_syncs() {
     fleet.mesh.run(SECOND);
     let sent = fleet.mesh.nodes[0].exchanged.requests_sent;
     for _ in 0..50 {
-        fleet.start(Subject::Space(None), Nodes::All);
-        fleet.start(all_of(&["first".parse().unwrap()]), Nodes::All);
+        fleet.start(Subject::Space(None), Nodes::Reachable);
+        fleet.start(all_of(&["first".parse().unwrap()]), Nodes::Reachable);
         fleet.mesh.run(Duration::from_millis(3));
     }
     assert!(fleet.mesh.nodes[0].exchanged.requests_sent - sent < REQUESTS_IN_FLIGHT_PER_PEER_MAX);
@@ -402,8 +410,51 @@ fn large_waits_keep_finishing_under_a_lasting_overload() {
     fleet.mesh.distance = 200_000;
     let tickets = [(); 80].map(|()| {
         fleet.run(3 * WRITE_INTERVAL);
-        fleet.start(all_of(&names), Nodes::All)
+        fleet.start(all_of(&names), Nodes::Reachable)
     });
     let confirmed = tickets[50..70].iter().filter(|ticket| fleet.finish(0, **ticket).0).count();
     assert!((5..20).contains(&confirmed), "{confirmed}");
+}
+
+#[test]
+fn all_needs_every_member_that_is_not_written_off() {
+    let mut fleet = Fleet::full(4);
+    fleet.mesh.partition(&[3], &[0, 1, 2]);
+    fleet.mesh.run(60 * SECOND);
+    assert_eq!(fleet.confirm(Subject::Space(None), Nodes::Reachable), (true, vec![1, 2]));
+    let ticket = fleet.start(Subject::Space(None), Nodes::All);
+    let Ok(Reply::Waited(waited)) = fleet.reply(0, ticket) else { panic!("refused") };
+    assert!(!waited.satisfied);
+    assert_eq!(waited.missing, [fleet.mesh.nodes[3].key]);
+    fleet.mesh.administer(0, fleet.space, |admin| admin.write_off(&waited.missing, false)).unwrap();
+    assert_eq!(fleet.confirm(Subject::Space(None), Nodes::All), (true, vec![1, 2]));
+}
+
+#[test]
+fn a_wait_in_both_directions_fetches_from_distant_members_while_all_write() {
+    for document in [None, Some("first")] {
+        let mut fleet = Fleet::chain(4);
+        fleet.writers = vec![0, 1, 2, 3];
+        fleet.run(SECOND);
+        fleet.mesh.gossip_loss = 100;
+        fleet.mesh.put(3, fleet.space, "first", r#"{"far":true}"#);
+        fleet.mesh.gossip_loss = 0;
+        let subject = Subject::of(document.map(|name| name.parse().unwrap()), None);
+        let ticket = fleet.start_fetch(subject, 3, 10 * SECOND);
+        assert!(fleet.finish(0, ticket).0, "{document:?}");
+        fleet.mesh.assert_shown(&[0], fleet.space, "first", Some(r#"{"far":true}"#));
+    }
+}
+
+#[test]
+fn a_member_whose_changes_cannot_arrive_fails_only_a_wait_that_covers_them() {
+    let mut fleet = Fleet::chain(4);
+    fleet.writers.clear();
+    fleet.fill(1);
+    fleet.mesh.put(3, fleet.space, "far", "{}");
+    let ticket = fleet.start_fetch(Subject::Space(None), 3, 5 * SECOND);
+    assert!(!fleet.finish(0, ticket).0);
+    assert!(!fleet.has(0, "far"));
+    let ticket = fleet.start_fetch(Subject::of("first".parse().ok(), None), 3, 5 * SECOND);
+    assert!(fleet.finish(0, ticket).0);
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use starling_crdt::charter::{Charter, JoinRequest, Label, Role, Ticket};
 use starling_crdt::id::SpaceId;
 use starling_crdt::identity::Identity;
-use starling_crdt::internal::{charter_for_secret, mark_ephemeral};
-use starling_crdt::replica::{LocalRequest, Nodes, Reply};
+use starling_crdt::internal::{Subject, WaitRequest, charter_for_secret, mark_ephemeral};
+use starling_crdt::replica::{LocalRequest, Nodes, Refusal, Reply};
 use starling_crdt::time::WallTime;
 use starling_testkit::mesh::Mesh;
 
@@ -111,7 +111,7 @@ fn drained_hosts_are_gone_at_once_and_confirm_nothing() {
     assert_eq!(fleet.drain([1, 2]), [true; 2]);
     assert_eq!(fleet.counted_by(0), [0]);
     fleet.mesh.assert_shown(&[0], space, "last", Some("{}"));
-    let wait = LocalRequest::wait(space, None, Nodes::All, Duration::ZERO);
+    let wait = LocalRequest::wait(space, None, Nodes::Reachable, Duration::ZERO);
     assert!(matches!(fleet.mesh.request(0, wait), Ok(Reply::Waited(waited)) if !waited.satisfied));
     fleet.mesh.set_retention(space, [5, 90 * 86_400], &[0]);
     fleet.mesh.partition(&[0], &[1, 2]);
@@ -169,6 +169,49 @@ fn a_host_that_is_cut_off_with_nothing_to_deliver_stops_at_once() {
 }
 
 #[test]
+fn a_host_is_no_copy_unless_a_wait_is_for_everyone_or_names_it() {
+    let Fleet { mut mesh, space, .. } = Fleet::new();
+    mesh.put(0, space, "sale", "{}");
+    let named = vec![[mesh.nodes[1].key].into()];
+    for (nodes, groups, expected) in [
+        (Nodes::Count(1), vec![], false),
+        (Nodes::Count(1), named.clone(), true),
+        (Nodes::Count(2), named, false),
+        (Nodes::Reachable, vec![], true),
+        (Nodes::All, vec![], true),
+    ] {
+        let wait = WaitRequest { groups, ..WaitRequest::new(Subject::Space(None), nodes, SETTLE) };
+        let reply = mesh.request_later(0, LocalRequest::Wait { space, wait }, 2 * SETTLE);
+        assert!(matches!(reply, Ok(Reply::Waited(waited)) if waited.satisfied == expected), "{nodes:?}");
+    }
+    let left = mesh.request_later(0, LocalRequest::LeaveSpace { space, confirm: Some(SETTLE) }, 2 * SETTLE);
+    assert!(matches!(left, Err(Refusal::HeldNowhereElse)), "{left:?}");
+}
+
+#[test]
+fn a_host_reports_a_write_that_only_short_lived_hosts_have() {
+    for (writer, expected) in [(0, Refusal::HeldNowhereElse), (1, Refusal::OnlyCopyIsEphemeral)] {
+        for stopping in [1, 2] {
+            let Fleet { mut mesh, space, .. } = Fleet::new();
+            mesh.connect(1, 2);
+            mesh.run(SETTLE);
+            if writer == 0 {
+                mesh.put(0, space, "last", "{}");
+                mesh.run(Duration::from_millis(100));
+            }
+            mesh.partition(&[0], &[1, 2]);
+            if writer == 1 {
+                mesh.put(1, space, "last", "{}");
+            }
+            mesh.run(SETTLE);
+            let reply =
+                mesh.request_later(stopping, LocalRequest::Drain { space, timeout: SETTLE }, 2 * SETTLE);
+            assert_eq!(reply.err().as_ref(), Some(&expected), "{writer} wrote, {stopping} stops");
+        }
+    }
+}
+
+#[test]
 fn many_joins_leave_few_tips_and_a_small_secret_with_every_removal() {
     let Fleet { mut mesh, space, ticket } = Fleet::new();
     let before = mesh.charter(0, space);
@@ -217,7 +260,7 @@ fn a_leaf_learns_of_a_drain_at_once_or_in_its_next_wait() {
         if is_offline {
             fleet.mesh.cut.remove(&(0, 3));
             fleet.mesh.connect(0, 3);
-            let wait = LocalRequest::wait(fleet.space, None, Nodes::All, SETTLE);
+            let wait = LocalRequest::wait(fleet.space, None, Nodes::Reachable, SETTLE);
             fleet.mesh.request_later(3, wait, SETTLE).unwrap();
             fleet.mesh.run(Duration::from_secs(1));
         }

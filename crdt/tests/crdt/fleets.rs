@@ -50,7 +50,7 @@ fn assert_all_alive(mesh: &mut Mesh, space: SpaceId) {
 }
 
 fn wait(space: SpaceId, name: &str, timeout: Duration) -> LocalRequest {
-    LocalRequest::wait(space, Some(name.parse().unwrap()), Nodes::All, timeout)
+    LocalRequest::wait(space, Some(name.parse().unwrap()), Nodes::Reachable, timeout)
 }
 
 fn confirmed_write(mesh: &mut Mesh, index: usize, space: SpaceId, timeout: Duration) -> Waited {

@@ -26,7 +26,7 @@ fn fleet() -> (Mesh, SpaceId) {
 fn ask(mesh: &mut Mesh, node: usize, space: SpaceId, how: Option<Option<&str>>) {
     let Some(name) = how else { return };
     let document = name.map(|name| name.parse().unwrap());
-    let request = LocalRequest::wait(space, document, Nodes::All, Duration::from_secs(20));
+    let request = LocalRequest::wait(space, document, Nodes::Reachable, Duration::from_secs(20));
     mesh.send(node, Input::Local { ticket: RequestTicket(u64::MAX), request });
 }
 

@@ -100,22 +100,22 @@ fn a_leaf_learns_each_version_also_of_upgrades_that_it_missed() {
 fn confirmations_of_all_follow_the_hub_s_view_of_who_is_up() {
     let (mut mesh, space) = star(5);
     mesh.run(3_600 * SECOND);
-    assert_eq!(confirm(&mut mesh, LEAF, space, Nodes::All).holders.len(), 4);
+    assert_eq!(confirm(&mut mesh, LEAF, space, Nodes::Reachable).holders.len(), 4);
     mesh.partition(&[HUB], &[4]);
     mesh.run(10 * SECOND);
-    let waited = confirm(&mut mesh, LEAF, space, Nodes::All);
+    let waited = confirm(&mut mesh, LEAF, space, Nodes::Reachable);
     assert_eq!((waited.holders.len(), waited.not_waited_for), (3, vec![mesh.nodes[4].key]));
     mesh.cut.remove(&(HUB, 4));
     mesh.connect(HUB, 4);
     mesh.run(3_600 * SECOND);
     assert_eq!(confirm(&mut mesh, LEAF, space, Nodes::Count(4)).holders.len(), 4);
-    assert!(confirm(&mut mesh, 2, space, Nodes::All).holders.contains(&mesh.nodes[LEAF].key));
+    assert!(confirm(&mut mesh, 2, space, Nodes::Reachable).holders.contains(&mesh.nodes[LEAF].key));
 }
 
 #[test]
 fn a_confirmation_by_the_hub_calls_no_other_member_away() {
     let (mut mesh, space) = star(4);
-    confirm(&mut mesh, LEAF, space, Nodes::All);
+    confirm(&mut mesh, LEAF, space, Nodes::Reachable);
     mesh.run(300 * SECOND);
     assert_eq!(confirm(&mut mesh, LEAF, space, Nodes::Count(1)).not_waited_for, []);
 }
@@ -128,7 +128,7 @@ fn either_hub_may_fall_silent_while_a_leaf_waits_for_other_leaves() {
         mesh.nodes[LEAF].replica.set_metered();
         let space = mesh.shared_space();
         mesh.connect_all();
-        confirm(&mut mesh, LEAF, space, Nodes::All);
+        confirm(&mut mesh, LEAF, space, Nodes::Reachable);
         mesh.run(300 * SECOND);
         mesh.deaf.insert(silent);
         assert!(confirm(&mut mesh, LEAF, space, Nodes::Count(2)).holders.contains(&mesh.nodes[3].key));
@@ -213,7 +213,7 @@ fn a_leaf_waits_for_a_member_that_its_hub_only_suspects() {
     let (mut mesh, space) = star(3);
     mesh.run(600 * SECOND);
     mesh.partition(&[HUB], &[2]);
-    let wait = LocalRequest::wait(space, None, Nodes::All, SECOND);
+    let wait = LocalRequest::wait(space, None, Nodes::Reachable, SECOND);
     let Ok(Reply::Waited(waited)) = mesh.request_later(LEAF, wait, 2 * SECOND) else { panic!("refused") };
     assert_eq!((waited.satisfied, waited.missing), (false, vec![mesh.nodes[2].key]));
 }

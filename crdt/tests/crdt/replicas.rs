@@ -81,7 +81,7 @@ fn a_wait_ends_when_all_hold_it() {
     let space = mesh.shared_space();
     mesh.put(0, space, "doc", r#"{"a": 1}"#);
     mesh.run(seconds(2));
-    let wait = LocalRequest::wait(space, Some("doc".parse().unwrap()), Nodes::All, seconds(5));
+    let wait = LocalRequest::wait(space, Some("doc".parse().unwrap()), Nodes::Reachable, seconds(5));
     let reply = mesh.request_later(0, wait, seconds(1));
     assert!(format!("{reply:?}").contains("satisfied: true"), "{reply:?}");
 }

@@ -199,6 +199,30 @@ fn the_mark_ends_once_the_rest_is_known_to_be_lost() {
 }
 
 #[test]
+fn the_mark_ends_once_no_member_is_left_that_could_have_the_rest() {
+    for is_revoked in [false, true] {
+        let (mut mesh, space) = fleet();
+        mesh.grant(WRITER, space, READER, starling_crdt::charter::Role::Admin);
+        mesh.put(WRITER, space, "stock", START);
+        wait(&mut mesh, 15);
+        deliver_a_part(&mut mesh, space, &[("orders/1", "put"), ("stock", "increment")]);
+        // The writer made this node an admin, so it can only be written off.
+        for lost in [WRITER, 2] {
+            wait(&mut mesh, 3_600);
+            assert!(is_partial(&mesh, space), "node {lost} could have the rest");
+            let key = mesh.nodes[lost].key;
+            if is_revoked && lost != WRITER {
+                mesh.revoke(READER, space, lost).unwrap();
+            } else {
+                mesh.administer(READER, space, |admin| admin.write_off(&[key], false)).unwrap();
+            }
+        }
+        wait(&mut mesh, 1);
+        assert!(!is_partial(&mesh, space), "revoked: {is_revoked}");
+    }
+}
+
+#[test]
 fn a_node_that_has_missed_a_prune_or_an_erasure_marks_nothing() {
     for (is_erased, is_joiner) in [(false, false), (false, true), (true, false), (true, true)] {
         let mut mesh = Mesh::new(3, 1);

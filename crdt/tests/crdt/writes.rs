@@ -592,9 +592,9 @@ fn a_wait_names_who_lacks_it_and_who_was_not_waited_for() {
     let reply = mesh.request_later(0, wait(space, Nodes::Count(3), seconds(5)), seconds(6));
     let Ok(Reply::Waited(waited)) = reply else { panic!("{reply:?}") };
     assert!(!waited.satisfied && waited.holders.len() == 2, "{waited:?}");
-    // Once the fourth node is away, `Nodes::All` no longer waits for it.
+    // Once the fourth node is away, `Nodes::Reachable` no longer waits for it.
     mesh.run(seconds(600));
-    let reply = mesh.request_later(0, wait(space, Nodes::All, seconds(5)), seconds(6));
+    let reply = mesh.request_later(0, wait(space, Nodes::Reachable, seconds(5)), seconds(6));
     let Ok(Reply::Waited(waited)) = reply else { panic!("{reply:?}") };
     assert!(waited.satisfied, "{waited:?}");
     assert_eq!(waited.not_waited_for, vec![mesh.nodes[3].key]);
@@ -602,12 +602,12 @@ fn a_wait_names_who_lacks_it_and_who_was_not_waited_for() {
     mesh.partition(&[0], &[1, 2, 3]);
     mesh.put(0, space, "doc", "{\"alone\":true}");
     mesh.run(seconds(600));
-    let reply = mesh.request_later(0, wait(space, Nodes::All, seconds(5)), seconds(6));
+    let reply = mesh.request_later(0, wait(space, Nodes::Reachable, seconds(5)), seconds(6));
     let Ok(Reply::Waited(waited)) = reply else { panic!("{reply:?}") };
     assert!(!waited.satisfied && waited.holders.is_empty(), "{waited:?}");
     assert_eq!((waited.missing.len(), waited.not_waited_for.len()), (0, 3));
     let document = Some("none".parse().unwrap());
-    let unknown = LocalRequest::wait(space, document, Nodes::All, seconds(1));
+    let unknown = LocalRequest::wait(space, document, Nodes::Reachable, seconds(1));
     assert!(matches!(mesh.request(0, unknown), Err(Refusal::UnknownDocument(_))));
 }
 

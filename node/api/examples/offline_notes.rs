@@ -33,7 +33,7 @@ pub async fn held_by(
     timeout: Duration,
 ) -> Result<Waited, ClientError> {
     let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-    client.wait(space, &Wait { doc: Some(name.to_owned()), nodes: Nodes::All, timeout_ms }).await
+    client.wait(space, &Wait { doc: Some(name.to_owned()), nodes: Nodes::Reachable, timeout_ms }).await
 }
 
 /// Reads all notes, oldest first by their authors' clocks.

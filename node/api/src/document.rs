@@ -131,7 +131,7 @@ pub struct WriteQuery {
     /// Write only if these (comma separated) are the heads of this node's view.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub if_heads: Option<String>,
-    /// Respond only when this many other nodes have the write. `all` means every member that is neither away nor left.
+    /// Respond only when this many other nodes have the write. It also takes `all` and `reachable`.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub confirm: Option<String>,
     /// Timeout for the confirmation: `5s` by default, at most `10m`. Only with `confirm`.

@@ -119,6 +119,9 @@ pub struct Member {
     /// The number of its overdue edits by its last report, if it has any. They may exist nowhere else.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overdue: Option<u64>,
+    /// True if it is another node and a short-lived host, which does not count towards a number of confirmations.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub ephemeral: bool,
     /// True if it has left the space, or is an ephemeral host that is gone.
     #[serde(default, skip_serializing_if = "is_false")]
     pub gone: bool,
@@ -190,19 +193,42 @@ pub struct MemberList {
     pub has: Option<String>,
 }
 
-/// A required number of nodes: a count, or `all`.
+/// A required number of nodes: a count, `all` or `reachable`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Nodes {
-    /// Every member that is currently neither away nor left; at least one if there are other members.
+    /// Every member that is not written off or gone, and has not left the space.
     All,
-    /// At least this many nodes. A wait counts this node; the confirmation of a write counts only others.
+    /// Every member that is currently neither away nor left; at least one if there are other members.
+    Reachable,
+    /// At least this many nodes. A wait counts this node; the confirmation of a write counts only others. Short-lived
+    /// hosts count only if the wait names them.
     AtLeast(u32),
+}
+
+impl Nodes {
+    /// The default timeout of a write that these nodes must confirm. Hundreds of leaves need more than a few seconds.
+    #[must_use]
+    pub const fn default_timeout(self) -> Duration {
+        Duration::from_secs(match self {
+            Self::All | Self::Reachable => 20,
+            Self::AtLeast(_) => 5,
+        })
+    }
+
+    /// Converts a number of other nodes to the number for a wait, which counts the node itself.
+    #[must_use]
+    pub const fn with_own(self) -> Self {
+        match self {
+            Self::All | Self::Reachable => self,
+            Self::AtLeast(others) => Self::AtLeast(others.saturating_add(1)),
+        }
+    }
 }
 
 impl Serialize for Nodes {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
-            Self::All => serializer.serialize_str("all"),
+            Self::All | Self::Reachable => serializer.collect_str(self),
             Self::AtLeast(count) => serializer.serialize_u32(*count),
         }
     }
@@ -219,14 +245,15 @@ impl<'de> Deserialize<'de> for Nodes {
         match Wire::deserialize(deserializer) {
             Ok(Wire::Count(count)) => Ok(Self::AtLeast(count)),
             Ok(Wire::Word(word)) if word == "all" => Ok(Self::All),
-            _ => Err(serde::de::Error::custom("nodes must be a count or \"all\"")),
+            Ok(Wire::Word(word)) if word == "reachable" => Ok(Self::Reachable),
+            _ => Err(serde::de::Error::custom("nodes must be a count, \"all\" or \"reachable\"")),
         }
     }
 }
 
 /// An error from parsing a number of nodes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is neither a count nor \"all\"")]
+#[error("{0:?} is not a count, \"all\" or \"reachable\"")]
 pub struct NodesError(String);
 
 impl std::str::FromStr for Nodes {
@@ -235,6 +262,7 @@ impl std::str::FromStr for Nodes {
     fn from_str(text: &str) -> Result<Self, NodesError> {
         match text {
             "all" => Ok(Self::All),
+            "reachable" => Ok(Self::Reachable),
             count => count.parse().map(Self::AtLeast).map_err(|_| NodesError(text.to_owned())),
         }
     }
@@ -244,6 +272,7 @@ impl std::fmt::Display for Nodes {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::All => f.write_str("all"),
+            Self::Reachable => f.write_str("reachable"),
             Self::AtLeast(count) => write!(f, "{count}"),
         }
     }
@@ -287,13 +316,17 @@ pub struct FullWait {
     /// key stands for that member.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub from: Vec<String>,
+    /// If true, a member counts only once this node also has what that member had when it answered, of `doc` or of the
+    /// whole space, and only if it held no overdue edit there.
+    #[serde(skip_serializing_if = "is_false", default)]
+    pub fetch: bool,
     /// Timeout. The node caps it at ten minutes.
     pub timeout_ms: u64,
 }
 
 impl From<Wait> for FullWait {
     fn from(Wait { doc, nodes, timeout_ms }: Wait) -> Self {
-        Self { doc, docs: None, equal: None, nodes, from: Vec::new(), timeout_ms }
+        Self { doc, docs: None, equal: None, nodes, from: Vec::new(), fetch: false, timeout_ms }
     }
 }
 

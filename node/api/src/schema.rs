@@ -31,10 +31,10 @@ impl JsonSchema for Nodes {
 
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
         json_schema!({
-            "description": "How many nodes: a number, or all that are neither away nor left.",
+            "description": "How many nodes: a number, all members, or the reachable ones.",
             "oneOf": [
                 { "type": "integer", "minimum": 0, "maximum": u32::MAX },
-                { "type": "string", "enum": ["all"] },
+                { "type": "string", "enum": ["all", "reachable"] },
             ],
         })
     }

@@ -15,7 +15,7 @@ use starling_store::OpenError;
 #[global_allocator]
 static GLOBAL: MiMalloc = MiMalloc;
 
-/// Exit code for a usage or configuration error. Any other failure exits with 1.
+/// Exit code for a usage or configuration error. Most other failures exit with 1.
 const USAGE: u8 = 2;
 const FAILED: u8 = 1;
 
@@ -80,7 +80,7 @@ fn run(config: &Config, builder: NodeBuilder) -> ExitCode {
         match started.inspect(|_| starling_node::notify_started()) {
             Ok(node) => match node.with_log_level(level).with_watchdog().run(shutdown).await {
                 Ok(()) => ExitCode::SUCCESS,
-                Err(died) => fail(&died, FAILED),
+                Err(error) => fail(&error, error.exit_code().number()),
             },
             Err(StartError::Store(OpenError::AlreadyOpen { .. })) if shutdown.is_requested() => {
                 ExitCode::SUCCESS

@@ -5,7 +5,7 @@ use std::time::Duration;
 use starling_api::ClientError;
 
 use crate::config::{ConfigError, ConfigFault};
-use crate::node::{NodeDied, StartError};
+use crate::node::{StartError, StopError};
 
 /// An error from an [`Embedded`](super::Embedded) node.
 #[derive(Debug, thiserror::Error)]
@@ -44,7 +44,7 @@ pub enum EmbeddedError {
         /// The timeout.
         timeout: Duration,
     },
-    /// The node stopped after an internal error.
+    /// The node did not shut down cleanly.
     #[error(transparent)]
-    Died(#[from] NodeDied),
+    Stop(#[from] StopError),
 }

@@ -14,7 +14,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::settings::Settings;
 use super::{EmbeddedError, ports};
-use crate::node::{Node, NodeDied, StartError};
+use crate::node::{Node, StartError, StopError};
 use crate::process::runtime::{BUILDING_STACK_BYTES, runtime};
 use crate::process::shutdown::{self, ShutdownTrigger};
 
@@ -57,7 +57,7 @@ impl NodeThread {
         })?;
         match started.await {
             Ok((socket, copies)) => Ok((Self { trigger, ended, copies, handle: Some(handle) }, socket)),
-            Err(_) => Err(ended.await.ok().and_then(Result::err).unwrap_or(NodeDied.into())),
+            Err(_) => Err(ended.await.ok().and_then(Result::err).unwrap_or(StopError::Died.into())),
         }
     }
 
@@ -70,7 +70,7 @@ impl NodeThread {
     pub(super) async fn stop(mut self) -> Result<(), EmbeddedError> {
         self.handle = None;
         self.trigger.request();
-        (&mut self.ended).await.map_err(|_| NodeDied)?
+        (&mut self.ended).await.map_err(|_| StopError::Died)?
     }
 }
 
@@ -114,8 +114,8 @@ mod tests {
     async fn every_thread_of_the_node_has_a_stack_for_long_histories() {
         let (_handle, ended) = spawn(async || {
             use_deep_stack();
-            tokio::spawn(async { use_deep_stack() }).await.map_err(|_| NodeDied)?;
-            Ok(tokio::task::spawn_blocking(use_deep_stack).await.map_err(|_| NodeDied)?)
+            tokio::spawn(async { use_deep_stack() }).await.map_err(|_| StopError::Died)?;
+            Ok(tokio::task::spawn_blocking(use_deep_stack).await.map_err(|_| StopError::Died)?)
         })
         .expect("a thread");
         assert!(matches!(ended.await, Ok(Ok(()))));

@@ -20,7 +20,7 @@ use crate::service::{Confirm, Service, ServiceError, WriteOptions, refused};
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct TransactionQuery {
-    /// Wait until this many other members, or `all`, have every write.
+    /// Wait until this many other members, `all` or the `reachable` ones have every write.
     confirm: Option<String>,
     /// The timeout of `confirm`, such as `5s`.
     timeout: Option<String>,

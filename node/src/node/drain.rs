@@ -1,13 +1,16 @@
 //! Drains a stopping node: waits until a member that stays confirms its writes, because its disk may not outlive it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
+use starling_crdt::id::SpaceId;
 use starling_crdt::limits::WAITERS_MAX;
-use starling_crdt::replica::LocalRequest;
-use tokio::time::{Instant, sleep_until};
+use starling_crdt::replica::{LocalRequest, Refusal};
+use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::driver::handle::NodeHandle;
+use super::StopError;
+use crate::driver::handle::{AskError, NodeHandle};
 use crate::process::shutdown::Shutdown;
 use crate::service::read::space_names;
 
@@ -15,34 +18,41 @@ use crate::service::read::space_names;
 const REPLY_TIME: Duration = Duration::from_millis(250);
 
 /// Waits until each space is confirmed, the deadline passes or a second signal arrives. Logs the spaces that remain.
-pub(crate) async fn drain(node: &NodeHandle, deadline: Instant, shutdown: &mut Shutdown) {
-    let mut remaining = space_names(node.reader()).unwrap_or_default();
-    let waits = stream::iter(Vec::from_iter(remaining.keys().copied())).map(|space| async move {
-        (
-            space,
-            node.request(LocalRequest::Drain {
-                space,
-                timeout: deadline.saturating_duration_since(Instant::now()),
-            })
-            .await,
-        )
+pub(super) async fn drain(
+    node: &NodeHandle,
+    deadline: Instant,
+    shutdown: &mut Shutdown,
+) -> Result<(), StopError> {
+    let spaces = space_names(node.reader()).unwrap_or_default();
+    let mut remaining = BTreeMap::from_iter(spaces.into_keys().map(|space| (space, None)));
+    tokio::select! {
+        () = ask(node, &mut remaining, deadline) => {}
+        () = sleep_until(deadline) => {}
+        () = shutdown.repeated() => {}
+    }
+    // A wait that was cut short has not said what is at stake.
+    timeout(REPLY_TIME, ask(node, &mut remaining, Instant::now())).await.ok();
+    for space in remaining.keys() {
+        tracing::warn!(event = "drain_unconfirmed", %space, "no member that stays has confirmed this node's data; keep its disk");
+    }
+    let is_lost = |error: &AskError| matches!(error, AskError::Refused(Refusal::OnlyCopyIsEphemeral));
+    if remaining.values().flatten().any(is_lost) { Err(StopError::OnlyCopy) } else { Ok(()) }
+}
+
+/// Drains the spaces that have no reply yet. It removes those that are confirmed, and records the error of the others.
+async fn ask(node: &NodeHandle, remaining: &mut BTreeMap<SpaceId, Option<AskError>>, deadline: Instant) {
+    let open = remaining.iter().filter(|(_, error)| error.is_none()).map(|(space, _)| *space);
+    let waits = stream::iter(Vec::from_iter(open)).map(|space| async move {
+        let timeout = deadline.saturating_duration_since(Instant::now());
+        (space, node.request(LocalRequest::Drain { space, timeout }).await)
     });
     // Requests that are still ending may hold some of the places.
     let mut waits = waits.buffer_unordered(WAITERS_MAX / 2);
-    let all = async {
-        while let Some((space, outcome)) = waits.next().await {
-            if outcome.is_ok() {
-                remaining.remove(&space);
-            }
-        }
-    };
-    tokio::select! {
-        () = all => {}
-        () = sleep_until(deadline.max(Instant::now() + REPLY_TIME)) => {}
-        () = shutdown.repeated() => {}
-    }
-    for space in remaining.keys() {
-        tracing::warn!(event = "drain_unconfirmed", %space, "no member that stays has confirmed this node's data; keep its disk");
+    while let Some((space, outcome)) = waits.next().await {
+        match outcome {
+            Ok(_) => remaining.remove(&space),
+            Err(error) => remaining.insert(space, Some(error)),
+        };
     }
 }
 

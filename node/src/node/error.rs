@@ -61,7 +61,27 @@ pub enum StartError {
     Join(#[from] AskError),
 }
 
-/// The node stopped unexpectedly or failed to shut down cleanly. The log has the cause.
+/// The node did not shut down cleanly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the node stopped after an internal error; acknowledged writes are durable; see the log")]
-pub struct NodeDied;
+pub enum StopError {
+    /// A component failed. The log has the cause. A service manager should restart the node.
+    #[error("the node stopped after an internal error; acknowledged writes are durable; see the log")]
+    Died,
+    /// A short-lived host may have the only copy of a write.
+    #[error(
+        "this short-lived host may have the only copy of a write, because no permanent member confirmed it; \
+         keep its data directory, and start it again within reach of one"
+    )]
+    OnlyCopy,
+}
+
+impl StopError {
+    /// The exit code of the process.
+    #[must_use]
+    pub const fn exit_code(self) -> starling_api::ExitCode {
+        match self {
+            Self::Died => starling_api::ExitCode::Failed,
+            Self::OnlyCopy => starling_api::ExitCode::Unconfirmed,
+        }
+    }
+}

@@ -26,7 +26,7 @@ async fn queued_requests_finish_after_the_network_fails() {
     };
     let waiting: Vec<_> = (0..50).map(|number| node.handle().submit(space(number)).expect("room")).collect();
     let (_trigger, shutdown) = shutdown::channel();
-    assert_eq!(node.run(shutdown).await, Err(NodeDied));
+    assert_eq!(node.run(shutdown).await, Err(StopError::Died));
     for reply in waiting {
         assert!(reply.await.expect("a reply").is_ok());
     }

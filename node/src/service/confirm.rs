@@ -25,7 +25,7 @@ use super::{
     Service, ServiceError,
     access::{Part, Target},
     backend::Backend,
-    limits::{CONFIRM_TIME_DEFAULT, WAIT_TIME_MAX},
+    limits::WAIT_TIME_MAX,
     read, refused, report,
 };
 
@@ -61,8 +61,9 @@ impl Confirm {
                 Some(_) => Err(refused(Code::BadRequest, "timeout requires confirm")),
             };
         };
-        let nodes = nodes.parse().map_err(|error| refused(Code::BadRequest, format!("confirm: {error}")))?;
-        Ok(Some(Confirm { nodes, timeout: timeout.unwrap_or(CONFIRM_TIME_DEFAULT) }))
+        let nodes: Nodes =
+            nodes.parse().map_err(|error| refused(Code::BadRequest, format!("confirm: {error}")))?;
+        Ok(Some(Confirm { nodes, timeout: timeout.unwrap_or(nodes.default_timeout()) }))
     }
 }
 
@@ -82,6 +83,10 @@ impl Service {
         let groups = matching_members(node, id, &request.from).await?;
         // The request counts this node, and the replica counts only the others.
         let nodes = others(request.nodes, 1);
+        let fetches = request.fetch;
+        if fetches && (request.docs.is_some() || request.equal.is_some()) {
+            return Err(refused(Code::BadRequest, "fetch applies to doc or to the whole space"));
+        }
         let mut has_heads = true;
         for version in required_versions(request, &query, own_writes)? {
             has_heads = has_heads && self.await_heads(space, &version, deadline).await?;
@@ -91,6 +96,7 @@ impl Service {
             subject,
             nodes,
             groups,
+            fetches,
             timeout: deadline.saturating_duration_since(Instant::now()),
         };
         let mut answer = if has_heads { ask(node, id, wait).await? } else { without_heads() };
@@ -247,6 +253,7 @@ fn own_writes(node: &Backend, query: &WaitQuery) -> Result<Option<OwnWrites>, Se
 fn others(nodes: Nodes, own: usize) -> replica::Nodes {
     match nodes {
         Nodes::All => replica::Nodes::All,
+        Nodes::Reachable => replica::Nodes::Reachable,
         Nodes::AtLeast(count) => {
             replica::Nodes::Count(usize::try_from(count).unwrap_or(usize::MAX).saturating_sub(own))
         }
@@ -310,6 +317,7 @@ mod tests {
         let confirm = |nodes, seconds| Ok(Some(Confirm { nodes, timeout: Duration::from_secs(seconds) }));
         assert_eq!(read(None, None), Ok(None));
         assert_eq!(read(Some("2"), None), confirm(Nodes::AtLeast(2), 5));
+        assert_eq!(read(Some("reachable"), None), confirm(Nodes::Reachable, 20));
         assert_eq!(read(Some("all"), Some("90s")), confirm(Nodes::All, 90));
         assert_eq!(read(Some("all"), Some("10m")), confirm(Nodes::All, WAIT_TIME_MAX.as_secs()));
         for (nodes, timeout) in [

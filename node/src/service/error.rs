@@ -126,6 +126,7 @@ impl From<Refusal> for ServiceError {
             Refusal::HeldNowhereElse => new(Code::OnlyCopy).with_hint(
                 "wait for another member to catch up (`starling wait`), or, if its data may be lost, leave with --force",
             ),
+            Refusal::OnlyCopyIsEphemeral => new(Code::OnlyCopy),
             Refusal::UnknownDocument(_) => new(Code::UnknownDocument),
             Refusal::Edit(error) => edit(&error),
             Refusal::RequestIdReused(_) => {

@@ -24,9 +24,6 @@ pub(crate) const PAGE_ITEMS_MAX: usize = 1_000;
 /// Maximum time for which a request can wait for other nodes.
 pub(crate) const WAIT_TIME_MAX: Duration = starling_api::member::WAIT_TIME_MAX;
 
-/// Default timeout for the confirmation of a write by other nodes.
-pub(crate) const CONFIRM_TIME_DEFAULT: Duration = Duration::from_secs(5);
-
 /// Maximum number of nodes in one comparison request.
 pub(crate) const COMPARED_NODES_MAX: usize = 32;
 

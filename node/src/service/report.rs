@@ -117,6 +117,7 @@ pub(super) fn member(report: &MemberReport) -> Member {
         },
         reason: report.reason.map(|reason| reason.code().to_owned()),
         connected: report.connected,
+        ephemeral: report.is_ephemeral,
         round_trip_ms: report.round_trip.map(millis),
         since_ms: report.since.map(millis),
         version: heartbeat.map(|heartbeat| heartbeat.version.clone()),

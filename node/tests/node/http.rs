@@ -13,7 +13,7 @@ use starling_api::{
 };
 use starling_node::{
     config::{Config, ConfigOverrides},
-    node::{Node, NodeDied},
+    node::{Node, StopError},
     shutdown::{self, ShutdownTrigger},
 };
 use tokio::{
@@ -39,7 +39,7 @@ struct Running {
     /// Its address on TCP, where it has one.
     http: Option<SocketAddr>,
     trigger: ShutdownTrigger,
-    serving: JoinHandle<Result<(), NodeDied>>,
+    serving: JoinHandle<Result<(), StopError>>,
 }
 
 async fn start_in(directory: tempfile::TempDir) -> Running {

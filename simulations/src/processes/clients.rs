@@ -74,6 +74,6 @@ pub(super) async fn probe(client: &Client) -> Result<Report, ClientError> {
 
 /// The wait that confirms a write. Unlike `--confirm`, a wait counts its own node.
 pub(super) fn confirmation(document: &str, Confirm { nodes, timeout }: Confirm) -> Wait {
-    let nodes = if let Nodes::AtLeast(others) = nodes { Nodes::AtLeast(others + 1) } else { nodes };
+    let nodes = nodes.with_own();
     Wait { doc: Some(document.to_owned()), nodes, timeout_ms: timeout.as_millis() as u64 }
 }

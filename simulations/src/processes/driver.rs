@@ -291,7 +291,7 @@ impl<'a, 'sandbox> Driver<'a, 'sandbox> {
     fn confirm(&mut self, node: usize, write: u64, document: &str) {
         let Some(confirm) = self.scenario.workload.confirmation(write) else { return };
         let asked = match confirm.nodes {
-            Nodes::All => self.fleet.size() - 1,
+            Nodes::All | Nodes::Reachable => self.fleet.size() - 1,
             Nodes::AtLeast(count) => count as usize,
         };
         let mut wait = clients::confirmation(document, confirm);

@@ -185,7 +185,7 @@ impl Run<'_> {
             Awaited::Policy(former) => {
                 let wait = WaitRequest::new(
                     Subject::Statements(former.clone()),
-                    Nodes::All,
+                    Nodes::Reachable,
                     Duration::from_micros(ASK_TIME),
                 );
                 Some((

@@ -74,6 +74,7 @@ impl Run<'_> {
         let space = self.layout.space_of(document.as_str());
         let (nodes, asked) = match confirm.nodes {
             Nodes::All => (replica::Nodes::All, self.layout.spaces[space].members.len() - 1),
+            Nodes::Reachable => (replica::Nodes::Reachable, self.layout.spaces[space].members.len() - 1),
             Nodes::AtLeast(count) => (replica::Nodes::Count(count as usize), count as usize),
         };
         let wait = LocalRequest::wait(

@@ -240,6 +240,7 @@ impl Run<'_> {
         let confirm = operation.confirm?;
         let nodes = match confirm.nodes {
             Nodes::All => replica::Nodes::All,
+            Nodes::Reachable => replica::Nodes::Reachable,
             Nodes::AtLeast(count) => replica::Nodes::Count(count as usize),
         };
         if confirm_from.is_none() && !operation.is_transaction {

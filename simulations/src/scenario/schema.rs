@@ -38,7 +38,7 @@ fn of(shape: &Shape) -> Value {
         Shape::Size => quantity("B|KiB|MiB|GiB"),
         Shape::Bandwidth => quantity("bit|kbit|Mbit|Gbit"),
         Shape::Until => json!({ "anyOf": [{ "const": "healed" }, of(&Shape::Span)] }),
-        Shape::CountOrAll => json!({ "anyOf": [{ "const": "all" }, of(&NODES)] }),
+        Shape::CountOrAll => json!({ "anyOf": [{ "const": "all" }, of(&NODES), { "const": "reachable" }] }),
         Shape::Choice(words) => json!({ "enum": words }),
         Shape::List(inner) => json!({ "type": "array", "items": of(inner) }),
         Shape::Selector => json!({ "anyOf": [

@@ -26,7 +26,7 @@ pub(crate) enum Shape {
     Bandwidth,
     /// A span of time or `"healed"`.
     Until,
-    /// A number of nodes or `"all"`.
+    /// A number of nodes, `"all"` or `"reachable"`.
     CountOrAll,
     /// A node selector.
     Selector,
@@ -107,7 +107,7 @@ pub(crate) fn check(node: &Node, shape: &Shape, found: &mut Vec<Complaint>) {
             complain(format!("{text:?} is not a valid value{}", suggestion(text, words.iter().copied())));
         }
         (Shape::Choice(_), Value::Text(_)) => {}
-        (Shape::CountOrAll, Value::Text(text)) if text == "all" => {}
+        (Shape::CountOrAll, Value::Text(text)) if text == "all" || text == "reachable" => {}
         (Shape::CountOrAll, Value::Whole(_)) => check(node, &super::format::NODES, found),
         (Shape::Until, Value::Text(text)) if text == "healed" => {}
         (quantity, Value::Text(text)) if quantity.reads(text).is_some() => {
@@ -247,7 +247,7 @@ impl Shape {
             Self::Text => "text in quotes".into(),
             Self::Whole(min, max) => format!("a whole number from {min} to {max}"),
             Self::Number(min, max) => format!("a number from {min} to {max}"),
-            Self::CountOrAll => "a number of nodes, or \"all\"".into(),
+            Self::CountOrAll => "a number of nodes, \"all\" or \"reachable\"".into(),
             Self::Json => "a table, JSON in quotes, or a list of those".into(),
             Self::Flag => "true or false".into(),
             Self::Span => "a duration in quotes, such as \"90s\"".into(),

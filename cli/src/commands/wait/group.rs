@@ -1,4 +1,4 @@
-//! `wait --members`: waits for every member of a group.
+//! `wait --members`: waits until every member of a group has this node's changes, and this node has theirs.
 //!
 //! Confirmations add up across requests, so the members need not be up at the same time. They are counted by key,
 //! because names repeat.
@@ -59,6 +59,7 @@ pub(super) async fn wait(
         let mut request = FullWait::from(Wait { doc: args.doc.clone(), nodes: args.nodes, timeout_ms });
         let missing = members.iter().filter(|it| !is_written_off(it) && !holders.contains(&it.key));
         request.from = missing.map(|it| it.key.clone()).take(WAIT_DOCUMENTS_MAX).collect();
+        request.fetch = true;
         let answer = session.client.wait_for(space, &request, &query).await;
         let before = members.len();
         members = matching(session, space, &args.members).await?;
@@ -79,7 +80,7 @@ pub(super) async fn wait(
         let known = holders.len();
         holders.extend(answer.holders.iter().filter(|_| counts).map(|holder| holder.key.clone()));
         let has_nodes = match args.nodes {
-            Nodes::All => counts && answer.satisfied,
+            Nodes::All | Nodes::Reachable => counts && answer.satisfied,
             Nodes::AtLeast(count) => holders.len() >= count as usize,
         };
         answer = Waited {

@@ -75,9 +75,16 @@ impl Agreement {
         let (absent, present): (Vec<_>, Vec<_>) =
             self.members.iter().partition(|member| missing.iter().any(|other| other.key == member.key));
         let is_away = |member: &&Member| self.is_away(member);
+        let counts = |member: &&&Member| {
+            !member.ephemeral
+                || quorum.confirm_from.iter().any(|pattern| fleet::matches(pattern, &member.name))
+        };
         let has_count = match quorum.confirm {
-            Some(Nodes::AtLeast(count)) => present.len() >= count as usize,
-            Some(Nodes::All) => absent.is_empty() || (!present.is_empty() && absent.iter().all(is_away)),
+            Some(Nodes::AtLeast(count)) => present.iter().filter(counts).count() >= count as usize,
+            Some(Nodes::All) => absent.is_empty(),
+            Some(Nodes::Reachable) => {
+                absent.is_empty() || (!present.is_empty() && absent.iter().all(is_away))
+            }
             None => absent.is_empty() || !quorum.confirm_from.is_empty(),
         };
         let is_matched =

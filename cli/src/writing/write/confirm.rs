@@ -17,8 +17,6 @@ use crate::terminal::failure::Failure;
 use crate::terminal::format::counted;
 use crate::terminal::output::note;
 
-/// Default of `--timeout`.
-const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 /// Most members that a message on a terminal names.
 const NAMES_MAX: usize = 8;
 
@@ -42,15 +40,17 @@ impl ConfirmArgs {
     }
 
     pub(crate) fn time_max(&self) -> Duration {
-        self.timeout.unwrap_or(TIMEOUT_DEFAULT)
+        self.timeout.unwrap_or(self.others().default_timeout())
+    }
+
+    /// The required number of other nodes.
+    pub(super) fn others(&self) -> Nodes {
+        self.confirm.unwrap_or(Nodes::AtLeast(1))
     }
 
     /// The required number of nodes in a wait, which counts the node itself.
     pub(crate) fn nodes_with_own(&self) -> Nodes {
-        match self.confirm.unwrap_or(Nodes::AtLeast(1)) {
-            Nodes::All => Nodes::All,
-            Nodes::AtLeast(others) => Nodes::AtLeast(others.saturating_add(1)),
-        }
+        self.others().with_own()
     }
 
     /// The first pattern of `--confirm-from` that matches none of the holders.
@@ -126,7 +126,9 @@ pub(crate) fn undelivered(what: &str, problem: &Problem) -> Failure {
 
 fn too_few(confirmed: &Confirmed) -> Failure {
     let asked = match confirmed.asked {
-        Nodes::All => (confirmed.count + confirmed.missing.len() as u64).max(1).to_string(),
+        Nodes::All | Nodes::Reachable => {
+            (confirmed.count + confirmed.missing.len() as u64).max(1).to_string()
+        }
         Nodes::AtLeast(count) => count.to_string(),
     };
     let what = format!("written locally, but confirmed by {} of {asked} other nodes", confirmed.count);
@@ -169,7 +171,7 @@ pub(crate) fn unconfirmed(what: String, missing: &[Holder], not_waited_for: &[Ho
     if missing.is_empty() && not_waited_for.is_empty() {
         return failure
             .because(
-                "there are no more members to wait for; `starling status` shows if a seed has not answered",
+                "there are no more permanent members to wait for; `starling status` shows if a seed has not answered",
             )
             .next(FEWER_HINT);
     }

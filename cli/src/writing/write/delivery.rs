@@ -106,9 +106,9 @@ impl Holders {
         }
         self.has_all |= waited.satisfied;
         let holders = Vec::from_iter(self.others.iter().cloned());
-        let asked = args.confirm.unwrap_or(Nodes::AtLeast(1));
+        let asked = args.others();
         let has_count = match asked {
-            Nodes::All => self.has_all,
+            Nodes::All | Nodes::Reachable => self.has_all,
             Nodes::AtLeast(count) => holders.len() >= count as usize,
         };
         let [mut missing, mut not_waited_for] = [waited.missing, waited.not_waited_for];

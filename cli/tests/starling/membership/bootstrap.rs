@@ -219,3 +219,22 @@ fn a_drained_ephemeral_host_is_gone_until_it_gets_a_grant() {
     as_admin(&["grant", listed()["key"].as_str().expect("a key"), "--role", "admin"]);
     assert_ne!(listed()["gone"], true);
 }
+
+#[test]
+fn an_ephemeral_host_is_no_copy_and_exits_with_6_if_it_has_the_only_one() {
+    let home = Home::new();
+    let hub = home.start("hub", "bootstrap");
+    let [key, secret] = ["admin.pem", "workers"].map(|name| home.path(name));
+    hub.run(&["space", "bootstrap", "--ephemeral", "--allow-stale", "--out", &secret, "--admin-key", &key])
+        .expect(0);
+    let mut worker = home.start("worker", "workers");
+    connect(&worker, &hub);
+    replicates(&worker, &hub, "first");
+    hub.run(&["put", "price", "{}", "--confirm-from", "worker", "--timeout", "60s"]).expect(0);
+    hub.run(&["put", "price", "{}", "--confirm", "1", "--timeout", "1s"]).expect(6);
+    hub.kill();
+    worker.run(&["put", "last", "{}"]).expect(0);
+    kill_process(Pid::from_child(worker.process()), Signal::TERM).expect("a signal");
+    let status = crate::support::wait_for(worker.process(), TIMEOUT).expect("it stops");
+    assert_eq!(status.code(), Some(6), "{}", worker.log());
+}

@@ -62,7 +62,7 @@ fn the_hub_tells_who_has_a_document_and_waits_for_every_member_of_a_group() {
     hub.run(&["members", "--has-prefix", "tarifs/"]).expect(3);
 
     // A live host with the name of an absent one does not stand in for it.
-    let _twin = leaf(&home.path().join("twin"), "north-2", &hub);
+    let twin = leaf(&home.path().join("twin"), "north-2", &hub);
     let rows = group("1s").expect(6).stdout;
     assert!(
         [&before, &after]
@@ -70,10 +70,15 @@ fn the_hub_tells_who_has_a_document_and_waits_for_every_member_of_a_group() {
             .all(|key| rows.lines().any(|row| row.starts_with("missing") && row.ends_with(*key)))
     );
     hub.run(&["wait", "--members", "nroth-*"]).expect(3);
+    let confirm =
+        |nodes, timeout| twin.run(&["put", "switch", "{}", "--confirm", nodes, "--timeout", timeout]);
+    confirm("reachable", "60s").expect(0);
+    assert!(confirm("all", "2s").expect(6).stderr.contains("north-3"));
     for key in [&before, &after] {
         hub.run(&["dismiss", "members-away", "--member", key]).expect(0);
     }
     assert!(group("60s").expect(0).stderr.contains("written off, not waited for: north-2, north-3"));
+    confirm("all", "60s").expect(0);
     hub.run(&["wait", "--members", "north-3"]).expect(3);
 }
 

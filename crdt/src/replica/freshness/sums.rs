@@ -2,9 +2,9 @@
 //! [shares](crate::chunk::Share).
 //!
 //! A part may never arrive: it was pruned, erased or lost with a disk. The sum that remains is then *accepted*, and counts
-//! like zero. That happens at once while the node catches up with a prune or an erasure that it has missed. Otherwise the
-//! sum must be the same before and after a complete sync with the writer. If the writer is no neighbour, it must be the
-//! same at two checks, with the writer in reach and a complete sync between them.
+//! like zero. That happens at once while the node catches up with a prune or an erasure that it has missed, or if no
+//! other member remains. Otherwise the sum must be the same before and after a complete sync with the writer. If the
+//! writer is no neighbour, it must be the same at two checks, with the writer in reach and a complete sync between them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -168,14 +168,18 @@ impl Sums {
         self.save(step, actor, None);
     }
 
+    pub(super) fn accept_all(&mut self, step: &mut Step<'_>) {
+        for actor in Vec::from_iter(self.incomplete.actors.keys().copied()) {
+            self.accept(step, actor);
+        }
+    }
+
     /// Accepts all sums until the next complete sync, because history that this node lacked is gone.
     pub(crate) fn forget(&mut self, step: &mut Step<'_>) {
         self.missed_at = Some(step.now.monotonic);
         if !self.incomplete.is_forgetting {
             self.update(step, |incomplete| incomplete.is_forgetting = true);
-            Vec::from_iter(self.incomplete.actors.keys().copied())
-                .into_iter()
-                .for_each(|actor| self.accept(step, actor));
+            self.accept_all(step);
         }
     }
 

@@ -565,6 +565,9 @@ pub enum Refusal {
     /// No other node is known to hold all of this node's changes in the space.
     #[error("no other node confirmed that it has all of this space's changes")]
     HeldNowhereElse,
+    /// An ephemeral host stops with a write that no permanent member has confirmed.
+    #[error("no permanent member confirmed this ephemeral host's writes")]
+    OnlyCopyIsEphemeral,
     /// A wait met an overdue edit that needs a person's decision.
     #[error("this node may not deliver overdue edits that are held for a decision")]
     OverdueHeld,

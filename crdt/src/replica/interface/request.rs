@@ -430,9 +430,11 @@ impl WriteOptions {
 /// The number of other nodes to wait for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Nodes {
-    /// A fixed number.
+    /// A fixed number. An ephemeral host counts only if it is in one of the wait's groups.
     Count(usize),
     /// Every member that is neither away nor left, and at least one if the space has other members.
+    Reachable,
+    /// Every member that is not written off or gone, and has not left the space.
     All,
 }
 
@@ -445,6 +447,9 @@ pub struct WaitRequest {
     pub nodes: Nodes,
     /// One member of each of these groups must be among them.
     pub groups: Vec<BTreeSet<AuthorKey>>,
+    /// True if a member counts only once this node also has what that member had, and it held no overdue edit. That
+    /// covers the subject's document if it has exactly one, and otherwise the space.
+    pub fetches: bool,
     /// The time after which it fails.
     pub timeout: Duration,
 }
@@ -453,7 +458,7 @@ impl WaitRequest {
     /// A wait for any members.
     #[must_use]
     pub fn new(subject: Subject, nodes: Nodes, timeout: Duration) -> Self {
-        Self { subject, nodes, groups: Vec::new(), timeout }
+        Self { subject, nodes, groups: Vec::new(), fetches: false, timeout }
     }
 }
 

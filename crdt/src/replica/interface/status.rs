@@ -92,6 +92,8 @@ pub struct MemberReport {
     pub name: Option<String>,
     /// True if the member is this node.
     pub this_node: bool,
+    /// True if the member is another node, and a short-lived host.
+    pub is_ephemeral: bool,
     /// Alive, suspect, away or left. `None` if the member has never been seen.
     pub state: Option<State>,
     /// Time spent in that state.

@@ -74,6 +74,7 @@ mod tests {
                 everyone: None,
                 question: None,
                 versions: None,
+                fetch: None,
             };
             routes.learn(Moment(0), AuthorKey([via; 32]), &Signed::sign(&author, SpaceId([1; 32]), request))
         };

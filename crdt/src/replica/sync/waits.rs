@@ -6,6 +6,7 @@
 //! | Documents | [`batches`] | [`polls`] |
 //! | The same versions, and no other changes | [`polls`] | [`polls`] |
 //! | The whole space | [`inclusion`] | [`polls`], which they answer in [`questions`] |
+//! | The reverse: this node has what they had | [`carriers`] | [`carriers`], which they answer in [`handovers`] |
 //!
 //! The same wait precedes leaving a space, and a stop, where it is called a *drain*. Such a node confirms nothing, so
 //! nodes that go at the same time cannot rely on each other's copies. Before a prune, a keeper uses it to compare
@@ -14,11 +15,14 @@
 //! No wait succeeds while its [`scope`] has an *overdue* edit, one that pruning or erasure took out of its document.
 
 mod batches;
+mod carriers;
 mod difference;
 mod evidence;
 mod goal;
+mod handovers;
 mod inclusion;
 mod liveness;
+mod only_copy;
 mod parts;
 mod polls;
 mod questions;
@@ -33,6 +37,7 @@ use rand_chacha::rand_core::Rng;
 
 pub(crate) use self::batches::Batch;
 use self::evidence::Evidence;
+use self::handovers::Handovers;
 pub(crate) use self::inclusion::Context;
 use self::inclusion::{Inclusion, Target};
 use self::polls::Polls;
@@ -76,6 +81,7 @@ pub(crate) struct Waits {
     waiters: Vec<Waiter>,
     polls: Polls,
     questions: Questions,
+    handovers: Handovers,
     /// The use of [`CHECKS`] for each connected peer.
     rates: BTreeMap<AuthorKey, Bucket>,
     /// True once this node has begun to stop.
@@ -192,6 +198,7 @@ impl Waits {
             .flat_map(Waiter::evidence_mut)
             .for_each(|evidence| evidence.on_peer_down(peer));
         self.questions.on_peer_down(peer);
+        self.handovers.on_peer_down(peer);
         self.rates.remove(&peer);
     }
 
@@ -199,14 +206,19 @@ impl Waits {
     pub(crate) fn commit_failed(&mut self) {
         self.waiters.iter_mut().for_each(Waiter::commit_failed);
         self.questions = Questions::default();
+        self.handovers = Handovers::default();
     }
 
     pub(crate) fn questions(&mut self) -> &mut Questions {
         &mut self.questions
     }
 
+    pub(crate) fn handovers(&mut self) -> &mut Handovers {
+        &mut self.handovers
+    }
+
     fn is_idle(&self) -> bool {
-        self.waiters.is_empty() && self.questions.is_empty()
+        self.waiters.is_empty() && self.questions.is_empty() && self.handovers.is_empty()
     }
 
     /// Returns the earliest time at which a request is due or a wait times out.
@@ -221,8 +233,9 @@ impl Waits {
         }
         let checks = self.waiters.iter().flat_map(Waiter::evidence).flat_map(Evidence::checks);
         let slots = Slots::new(peers);
-        let checks = checks.chain(self.questions.checks()).filter_map(|check| check_due(check, slots));
+        let checks = checks.chain(self.questions.checks()).chain(self.handovers.checks());
         checks
+            .filter_map(|check| check_due(check, slots))
             .chain(self.waiters.iter().map(Waiter::wakeup))
             .chain(batches::next_requests(&self.waiters, peers).map(|(_, due)| due))
             .chain(self.polls.next(&self.waiters, peers).map(|(at, _)| at))
@@ -267,6 +280,11 @@ impl Waits {
     /// Restarts the waits for the documents in which this step has saved or ended overdue edits.
     pub(crate) fn follow_overdue(&mut self, step: &mut Step<'_>, spaces: &Spaces, documents: &mut Documents) {
         let events = std::mem::take(&mut step.overdue);
+        for (index, documents) in &events {
+            for space in spaces.values().filter(|space| space.index == *index) {
+                documents.keys().for_each(|name| self.handovers.on_overdue(space.id, name));
+            }
+        }
         self.waiters.retain_mut(|waiter| {
             let Some((space, ticket)) = spaces.get(&waiter.space()).zip(waiter.ticket()) else { return true };
             let followed = waiter.follow_overdue(step, space, documents, &events);
@@ -323,6 +341,7 @@ impl Waits {
             }
         }
         self.questions.tick(now, sessions.spaces());
+        self.handovers.tick(now, sessions.spaces(), |peer| sessions.peers().contains_key(&peer));
         self.send_checks(step, sessions);
     }
 
@@ -330,7 +349,8 @@ impl Waits {
         let now = step.now.monotonic;
         let own = self.waiters.iter_mut().flat_map(Waiter::evidence_mut).flat_map(Evidence::checks_mut);
         let slots = Slots::new(sessions.peers());
-        let mut due = Vec::from_iter(own.chain(self.questions.checks_mut()));
+        let mut due =
+            Vec::from_iter(own.chain(self.questions.checks_mut()).chain(self.handovers.checks_mut()));
         due.retain(|check| check_due(check, slots).is_some_and(|due| due <= now));
         due.sort_by_key(|check| check.rank());
         for check in due.into_iter().take(CHECKS_PER_STEP_MAX) {
@@ -368,10 +388,8 @@ impl Waits {
     ) {
         let mut parts = self.waiters.iter_mut().flat_map(Waiter::evidence_mut);
         let own = parts.find_map(|part| part.on_check_response(peer, request));
-        let Some(check) = own.or_else(|| self.questions.checks_mut().find(|check| check.awaits(request)))
-        else {
-            return;
-        };
+        let mut served = self.questions.checks_mut().chain(self.handovers.checks_mut());
+        let Some(check) = own.or_else(move || served.find(|check| check.awaits(request))) else { return };
         check.on_response(context, answer);
         if let Some(included) = check.result() {
             let parts = self.waiters.iter_mut().flat_map(Waiter::evidence_mut);

@@ -56,6 +56,35 @@ fn a_wait_ends_only_when_the_peer_shows_the_automatic_edit() {
     }
 }
 
+/// Runs the keeper's wait for node 1 in both directions, up to the step that answers it.
+fn fetch(fleet: &mut Fleet, document: Option<&str>) -> bool {
+    let subject = Subject::of(document.map(|name| name.parse().unwrap()), None);
+    let wait = WaitRequest { fetches: true, ..WaitRequest::new(subject, Nodes::All, TIMEOUT) };
+    let ticket = fleet.mesh.start_request(0, LocalRequest::Wait { space: fleet.space, wait });
+    loop {
+        match fleet.mesh.nodes[0].replies.remove(&ticket) {
+            None => fleet.mesh.run_to_next_step(),
+            Some(reply) => return matches!(reply, Ok(Reply::Waited(waited)) if waited.satisfied),
+        }
+    }
+}
+
+#[test]
+fn a_wait_in_both_directions_covers_the_overdue_edits_of_the_member() {
+    for document in [None, Some("doc")] {
+        let mut fleet = returning(["inc /n 3", "inc /n 1"]);
+        fleet.reconnect();
+        assert!(fetch(&mut fleet, document));
+        assert_eq!(field(&fleet, "doc", "/n"), counters("#14"));
+
+        let mut fleet = returning(["set /a 3", "set /a 2"]);
+        fleet.mesh.put(0, fleet.space, "other", "{}");
+        fleet.reconnect();
+        assert!(!fetch(&mut fleet, document), "the edit is held");
+        assert!(fetch(&mut fleet, Some("other")));
+    }
+}
+
 #[test]
 fn a_held_edit_fails_waits_and_leaving_until_it_is_decided() {
     // After the deletion, the space has no document left.

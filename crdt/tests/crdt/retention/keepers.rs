@@ -212,7 +212,10 @@ fn replacing_a_keeper_does_not_offer_its_refused_prune_for_acceptance() {
     let keeper = Subject::Statements([mesh.nodes[1].key].into());
     mesh.start_request(
         0,
-        LocalRequest::Wait { space, wait: WaitRequest::new(keeper, Nodes::All, Duration::from_secs(5)) },
+        LocalRequest::Wait {
+            space,
+            wait: WaitRequest::new(keeper, Nodes::Reachable, Duration::from_secs(5)),
+        },
     );
     wait(&mut mesh, 3);
     assert!(mesh.retention(1, space).invalid_prune.is_some());
@@ -533,7 +536,7 @@ fn an_admin_learns_the_last_prune_of_a_near_or_distant_former_keeper() {
         wait(&mut mesh, 5);
         let keeper = mesh.nodes[2].key;
         let request =
-            WaitRequest::new(Subject::Statements([keeper].into()), Nodes::All, Duration::from_secs(5));
+            WaitRequest::new(Subject::Statements([keeper].into()), Nodes::Reachable, Duration::from_secs(5));
         mesh.start_request(0, LocalRequest::Wait { space, wait: request });
         wait(&mut mesh, 1);
         let prune = mesh.retention(2, space).invalid_prune.unwrap();

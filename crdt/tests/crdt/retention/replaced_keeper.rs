@@ -63,7 +63,7 @@ fn the_new_keepers_leave_time_to_accept_the_last_prune() {
         mesh.set_retention(space, [PERIOD, GRACE], &[0]);
         mesh.heal();
         let keeper = Subject::Statements([mesh.nodes[1].key].into());
-        let request = WaitRequest::new(keeper, Nodes::All, Duration::from_secs(10));
+        let request = WaitRequest::new(keeper, Nodes::Reachable, Duration::from_secs(10));
         mesh.start_request(0, LocalRequest::Wait { space, wait: request });
         wait(&mut mesh, 20);
         let [(_, prune)] = mesh.retention(0, space).unaccepted_prunes[..] else {

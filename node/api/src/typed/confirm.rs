@@ -72,10 +72,5 @@ async fn one_document(
 }
 
 fn request(doc: Option<String>, others: Nodes, timeout: Duration) -> Wait {
-    // A wait counts the node itself.
-    let nodes = match others {
-        Nodes::All => Nodes::All,
-        Nodes::AtLeast(others) => Nodes::AtLeast(others.saturating_add(1)),
-    };
-    Wait { doc, nodes, timeout_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX) }
+    Wait { doc, nodes: others.with_own(), timeout_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX) }
 }

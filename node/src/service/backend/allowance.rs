@@ -255,8 +255,9 @@ mod tests {
     async fn waits_above_the_allowance_stay_out_of_the_replica_and_all_end_on_revocation() {
         let node = with_token(&local(), "till");
         let timeout = Duration::from_secs(600);
-        let wait =
-            |_| unconstrained(node.wait(SPACE, WaitRequest::new(Subject::Space(None), Nodes::All, timeout)));
+        let wait = |_| {
+            unconstrained(node.wait(SPACE, WaitRequest::new(Subject::Space(None), Nodes::Reachable, timeout)))
+        };
         let mut waits: Vec<_> = (0..WAITERS_MAX).map(wait).map(Box::pin).collect();
         assert!(waits.iter_mut().all(|wait| wait.now_or_never().is_none()));
         assert_eq!(node.inbox_depth(), Resource::Waits.limits().one_token);

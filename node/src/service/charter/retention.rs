@@ -181,7 +181,7 @@ async fn unasked_members(node: &Backend, space: SpaceId, syncs: bool) -> Result<
     let others = members.iter().filter(|it| !it.this_node && !charter.is_offline_key(it.member.key));
     let mut unasked = Vec::from_iter(others.filter(|it| !(syncs && it.connected)));
     if !unasked.is_empty() && members.iter().any(|it| it.connected && !it.this_node) {
-        let wait = WaitRequest::new(Subject::Space(None), Nodes::All, ERASE_ASK_TIME);
+        let wait = WaitRequest::new(Subject::Space(None), Nodes::Reachable, ERASE_ASK_TIME);
         // The wait fails while this node has overdue edits.
         let waited = node.wait(space, wait).await;
         unasked.retain(|it| {

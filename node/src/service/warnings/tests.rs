@@ -8,6 +8,7 @@ use super::*;
 
 pub(crate) fn member(number: u8, name: &str) -> MemberReport {
     MemberReport {
+        is_ephemeral: false,
         member: Member {
             key: AuthorKey([number; 32]),
             name: None,

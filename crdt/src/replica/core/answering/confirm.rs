@@ -90,6 +90,14 @@ impl Core {
         let answer = is_staying
             .then(|| self.waits.questions().answer(now, space, self.anti_entropy.peers(), request))
             .flatten();
+        let own = self.identity.key();
+        let handover = is_staying
+            .then(|| self.waits.handovers().answer(step, space, own, self.arrival, request))
+            .flatten();
+        let has_overdue = request
+            .fetch
+            .as_ref()
+            .map(|fetch| space.retention.overdue_edits(fetch.document.as_ref()).next().is_some());
         let mut is_equal = None;
         if let Some(asked) = request.versions.as_ref().filter(|_| is_staying) {
             let may_read =
@@ -102,14 +110,21 @@ impl Core {
             )?;
             is_equal = own.map(|own| own == asked.digest);
         }
-        let invalid_prune = space.retention.own_invalid_prune(&space.charter, self.identity.key());
+        let invalid_prune = space.retention.own_invalid_prune(&space.charter, own);
         // Unequal items are normal while members write. A question's check starts a sync if it needs one.
         if is_equal == Some(false) || held.iter().skip(usize::from(answer.is_some())).any(|holds| !holds) {
             self.sessions().sync_soon(now, via);
         }
         self.send_ack(
             id,
-            Ack { answer, is_equal, invalid_prune, ..Ack::new(to, request.digest(), held, progress) },
+            Ack {
+                answer,
+                is_equal,
+                invalid_prune,
+                has_overdue,
+                handover,
+                ..Ack::new(to, request.digest(), held, progress)
+            },
         );
         Ok(())
     }

@@ -11,7 +11,7 @@ use super::inclusion::{Inclusion, Target};
 use super::parts::Part;
 use super::questions::NEIGHBOURS_MAX;
 use super::{GOSSIP_TIME, REQUEST_TIMEOUT};
-use crate::exchange::confirm::{Ack, Question, Signed};
+use crate::exchange::confirm::{Ack, Fetch, Question, RequestNumber, Signed};
 use crate::id::AuthorKey;
 use crate::presence::{ShortKey, Sighting, State};
 use crate::replica::state::space::Space;
@@ -95,8 +95,9 @@ impl Evidence {
         &self.part
     }
 
-    fn compares_versions(&self) -> bool {
-        matches!(self.part, Part::Versions(_))
+    /// Returns true if a confirmation shows that the member has this node's changes. Neighbours then need no poll.
+    fn is_delivery(&self) -> bool {
+        matches!(self.part, Part::Heads(_) | Part::Space(_))
     }
 
     pub(super) fn was_asked(&self) -> bool {
@@ -138,6 +139,9 @@ impl Evidence {
             } else if !self.holds(member) && !self.unable.contains(&member) {
                 self.missing.insert(member);
             }
+        }
+        if let Part::Fetched(carriers) = &mut self.part {
+            carriers.update(space, |member| space.presence.member(member).is_some_and(is_present));
         }
         let Some(direction) = self.part.direction() else { return };
         // A neighbour that is stopping confirms nothing, but can be the source of a member behind it.
@@ -215,17 +219,21 @@ impl Evidence {
         self.unable.append(&mut self.missing);
     }
 
-    /// The missing members that only a poll reaches.
+    /// The members that only a poll reaches.
     pub(super) fn polled(&self, peers: &Connected) -> impl Iterator<Item = AuthorKey> {
-        self.missing.iter().copied().filter(|member| self.compares_versions() || !peers.contains_key(member))
+        let polled = self.missing.iter().filter(|member| !self.is_delivery() || !peers.contains_key(member));
+        polled.map(|member| match &self.part {
+            Part::Fetched(carriers) => carriers.of(*member),
+            _ => *member,
+        })
     }
 
     pub(super) fn poll_due(&self, reach: Reach, peers: &Connected) -> Option<Moment> {
         self.polled(peers).next().filter(|_| !peers.is_empty())?;
         let delay = match (reach, &self.part) {
+            (Reach::Fleet, _) | (_, Part::Fetched(_)) => Duration::ZERO,
             (Reach::Neighbours, Part::Space(_)) if self.has_responses() => PROMPT_AFTER,
             (Reach::Neighbours, _) => POLL_REPEAT.0,
-            (Reach::Fleet, _) => Duration::ZERO,
         };
         Some(self.poll_at.unwrap_or(self.target.at + delay))
     }
@@ -265,6 +273,26 @@ impl Evidence {
         sources.truncate(SOURCES_MAX);
         let tips = self.target.tips.iter().copied().take(if sources.is_empty() { 0 } else { TIPS_MAX });
         Question { id: self.id, sources, tips: tips.collect() }
+    }
+
+    /// Builds the request for the members' data, if this part waits for that.
+    pub(super) fn ask_carriers(&mut self, number: RequestNumber) -> Option<Fetch> {
+        let Part::Fetched(carriers) = &mut self.part else { return None };
+        Some(carriers.ask(number, &self.missing))
+    }
+
+    /// Applies a carrier's acknowledgement of the request `number`.
+    pub(super) fn on_carrier(
+        &mut self,
+        now: Moment,
+        space: &Space,
+        number: RequestNumber,
+        ack: &Signed<Ack>,
+    ) {
+        let Part::Fetched(carriers) = &mut self.part else { return };
+        self.responded.entry(ack.author()).or_default();
+        self.holders
+            .extend(carriers.on_ack(space, number, ack, &self.missing).into_iter().map(|it| (it, now)));
     }
 
     fn named_sources(&self) -> BTreeSet<ShortKey> {
@@ -310,7 +338,7 @@ impl Evidence {
 
     /// Records that the missing members do not keep up, if they had time to show it.
     pub(super) fn on_timeout(&self, now: Moment, space: &mut Space) {
-        if now.since(self.target.at) >= PROMPT_AFTER && !self.compares_versions() {
+        if now.since(self.target.at) >= PROMPT_AFTER && self.is_delivery() {
             for member in &self.missing {
                 space.presence.update_lag(*member, |lag| {
                     lag.on_unconfirmed(self.target.at);
@@ -323,7 +351,7 @@ impl Evidence {
     }
 }
 
-/// Returns true if a wait for all members includes this one.
+/// Returns true if a member is reachable, so that a wait asks it.
 pub(super) fn is_present(seen: &Sighting) -> bool {
     matches!(seen.state, State::Alive | State::Suspect)
 }

@@ -75,6 +75,14 @@ impl Goal {
         }
     }
 
+    /// The document, if the goal has exactly one.
+    pub(super) fn document(&self) -> Option<&DocumentName> {
+        match self {
+            Self::Documents(versions) if versions.len() == 1 => versions.keys().next(),
+            _ => None,
+        }
+    }
+
     pub(super) fn asks(&self, member: AuthorKey) -> bool {
         !matches!(self, Self::Statements(asked) if !asked.contains(&member))
     }

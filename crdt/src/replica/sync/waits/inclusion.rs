@@ -38,6 +38,8 @@ const ANY_DOCUMENT: &str = "starling-confirm";
 #[derive(Clone)]
 pub(super) struct Target {
     pub(super) space: SpaceId,
+    /// The only document whose items are compared, if not all are.
+    pub(super) document: Option<DocumentName>,
     pub(super) at: Moment,
     /// The arrival number of the last stored delta.
     pub(super) arrival: u64,
@@ -52,6 +54,7 @@ impl Target {
     pub(super) fn new(at: Moment, space: &Space, arrival: u64, commit: u64) -> Self {
         Self {
             space: space.id,
+            document: None,
             at,
             arrival,
             commit,
@@ -190,8 +193,8 @@ impl Inclusion {
 
     /// Ends the check if another has confirmed a later state.
     pub(super) fn adopt(&mut self, other: &Included) {
-        let is_alike = (other.peer, other.target.space, other.direction)
-            == (self.peer, self.target.space, self.direction);
+        let is_alike = (other.peer, other.target.space, &other.target.document, other.direction)
+            == (self.peer, self.target.space, &self.target.document, self.direction);
         if is_alike && other.target.at >= self.target.at && other.target.covers(&self.target) {
             self.stage = Stage::Done;
             self.is_delivered = true;
@@ -233,7 +236,8 @@ impl Inclusion {
                 });
             }
             Stage::Reconcile(started) => started.get_or_insert_with(|| {
-                Reconciliation::new(items, items.summed_salt().unwrap_or(salt)).into()
+                let range = self.target.document.as_ref().map(ItemKey::range_of);
+                Reconciliation::within(items, items.summed_salt().unwrap_or(salt), range, usize::MAX).into()
             }),
             Stage::Recheck(page, started) => started
                 .get_or_insert_with(|| Reconciliation::of_items(items, salt, page.iter().copied()).into()),
@@ -342,7 +346,7 @@ impl Inclusion {
         if !found.is_done() && !self.difference.is_sample() {
             return Stage::Reconcile(Some(found));
         }
-        context.record_lag(self.peer, self.lag);
+        self.record_lag(context);
         self.difference.drop_fetched(context.space);
         if self.difference.is_sample() || (self.difference.is_delivered() && !self.difference.is_empty()) {
             self.pause(context);
@@ -359,7 +363,7 @@ impl Inclusion {
     ) -> Stage {
         // A page may lack the oldest change, so it can only raise the figure.
         self.lag = self.lag.max(context.lag(sent_at, found));
-        context.record_lag(self.peer, self.lag);
+        self.record_lag(context);
         if self.difference.narrow(&context.step.transaction, context.space, page, found) {
             return self.after_items(context.space, LACKED_MAX);
         }
@@ -393,6 +397,8 @@ impl Inclusion {
             return Stage::Done;
         } else if !stays {
             return self.start_again(context);
+        } else if self.target.document.is_some() {
+            return Stage::Done;
         }
         space.presence.update_lag(self.peer, |lag| {
             lag.on_confirmed(now, self.target.at);
@@ -410,6 +416,13 @@ impl Inclusion {
             space.note_fingerprint(now, self.peer, items);
         }
         Stage::Done
+    }
+
+    fn record_lag(&self, context: &mut Context<'_>) {
+        if self.target.document.is_none() {
+            let now = context.step.now.monotonic;
+            context.space.presence.update_lag(self.peer, |lag| lag.measure(now, self.lag));
+        }
     }
 
     fn start_again(&mut self, context: &mut Context<'_>) -> Stage {
@@ -432,9 +445,5 @@ impl Inclusion {
 impl Context<'_> {
     fn lag(&self, at: Moment, found: &Reconciliation) -> Duration {
         self.anti_entropy.arrivals().lag(at, &self.step.transaction, self.space, &found.offers)
-    }
-
-    fn record_lag(&mut self, peer: AuthorKey, figure: Duration) {
-        self.space.presence.update_lag(peer, |lag| lag.measure(self.step.now.monotonic, figure));
     }
 }

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use minicbor::Encode;
 
+use super::carriers::Carriers;
 use super::difference::Direction;
 use crate::codec;
 use crate::exchange::DocumentHeads;
@@ -20,6 +21,8 @@ pub(super) enum Part {
     Versions(DocumentSet),
     /// An inclusion check ends.
     Space(Direction),
+    /// This node has what the member had.
+    Fetched(Carriers),
 }
 
 impl Part {
@@ -39,14 +42,14 @@ impl Part {
     pub(super) fn heads(&self) -> &[DocumentHeads] {
         match self {
             Self::Heads(documents) => documents,
-            Self::Versions(_) | Self::Space(_) => &[],
+            Self::Versions(_) | Self::Space(_) | Self::Fetched(_) => &[],
         }
     }
 
     pub(super) fn direction(&self) -> Option<Direction> {
         match self {
             Self::Space(direction) => Some(*direction),
-            Self::Heads(_) | Self::Versions(_) => None,
+            Self::Heads(_) | Self::Versions(_) | Self::Fetched(_) => None,
         }
     }
 }

@@ -11,7 +11,7 @@ use super::evidence::Evidence;
 use super::inclusion::Target;
 use super::parts::{DOCUMENTS_BYTES_MAX, Part, append, are_held, encoded_len};
 use super::waiter::Waiter;
-use crate::exchange::confirm::{Ack, ConfirmRequest, Signed};
+use crate::exchange::confirm::{Ack, ConfirmRequest, Question, RequestNumber, Signed};
 use crate::exchange::versions::{DocumentSet, Versions};
 use crate::gossip::Frame;
 use crate::gossip::router::Routing;
@@ -42,9 +42,11 @@ pub(super) struct Polls {
 #[derive(Default)]
 struct Poll {
     digest: [u8; 32],
+    number: RequestNumber,
     /// Each with the positions of its flags.
     documents: Vec<(u64, Range<usize>)>,
     versions: Option<u64>,
+    fetch: Option<u64>,
     whole_space: Vec<u64>,
     /// The state that its question is about.
     asked: Option<Target>,
@@ -71,12 +73,13 @@ impl Polls {
         let now = step.now.monotonic;
         self.next_at = now + SPACING;
         self.serial += 1;
-        let mut poll = Poll::default();
+        let mut poll = Poll { number: (space.presence.own_counter(), self.serial), ..Poll::default() };
         let mut documents = Vec::new();
         let mut whole_space: Vec<&mut Evidence> = Vec::new();
         let mut targets = BTreeSet::new();
         let mut prompted = BTreeSet::new();
         let mut versions = None;
+        let mut fetch = None;
         let mut room = DOCUMENTS_BYTES_MAX;
         let due = due_parts(now, waiters, |waiter, part| poll_due(waiter, part, peers));
         for evidence in due.into_iter().filter(|evidence| evidence.target().space == space.id) {
@@ -88,6 +91,11 @@ impl Polls {
             let is_listed = evidence.part().direction().is_none() && bytes <= DOCUMENTS_BYTES_MAX;
             match evidence.part() {
                 _ if !is_listed => poll.whole_space.push(evidence.id()),
+                Part::Fetched(_) if fetch.is_some() => continue,
+                Part::Fetched(_) => {
+                    fetch = evidence.ask_carriers(poll.number).map(Box::new);
+                    poll.fetch = Some(evidence.id());
+                }
                 _ if bytes > room => break,
                 Part::Versions(_) if versions.is_some() => continue,
                 Part::Versions(compared) => {
@@ -117,14 +125,19 @@ impl Polls {
         if asks_everyone {
             targets.clear();
         }
+        // The answer to a question has the fingerprint of the member's statements, which a fetch needs too.
+        let question = asking
+            .map(|evidence| evidence.ask(now, space))
+            .or_else(|| poll.fetch.map(|id| Question { id, sources: Vec::new(), tips: Vec::new() }));
         let request = ConfirmRequest {
             everyone: asks_everyone.then_some(true),
-            number: (space.presence.own_counter(), self.serial),
+            number: poll.number,
             targets: targets.into_iter().map(Into::into).collect(),
             documents,
-            items: asking.is_some().then(|| space.items.fingerprint()),
-            question: asking.map(|evidence| evidence.ask(now, space).into()),
+            items: question.is_some().then(|| space.items.fingerprint()),
+            question: question.map(Box::new),
             versions,
+            fetch,
         };
         let request = Signed::sign(identity, space.id, request);
         self.open.push_front(Poll { digest: request.digest(), ..poll });
@@ -149,6 +162,8 @@ impl Polls {
                 evidence.on_document(now, ack.author(), are_held(&ack.held, positions));
             } else if poll.versions == Some(evidence.id()) {
                 evidence.on_versions(now, ack.author(), ack.is_equal);
+            } else if poll.fetch == Some(evidence.id()) {
+                evidence.on_carrier(now, space, poll.number, ack);
             } else if let Some(asked) =
                 poll.asked.as_ref().filter(|_| poll.whole_space.contains(&evidence.id()))
             {

@@ -17,9 +17,9 @@ use crate::replica::sync::sessions::Connected;
 use crate::time::Moment;
 
 /// Most open questions. A further one is taken when it is repeated and there is room.
-const OPEN_MAX: usize = 1_024;
+pub(super) const OPEN_MAX: usize = 1_024;
 /// Time for which a question stays open after its last request. Its author repeats it at least every two seconds.
-const OPEN_TIME: Duration = Duration::from_secs(5);
+pub(super) const OPEN_TIME: Duration = Duration::from_secs(5);
 /// Most neighbours that an answer names.
 pub(super) const NEIGHBOURS_MAX: usize = 4;
 

@@ -6,11 +6,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::carriers::Carriers;
 use super::difference::Direction;
 use super::evidence::{Evidence, Reach, is_present};
 use super::goal::Goal;
 use super::inclusion::Target;
 use super::liveness::Liveness;
+use super::only_copy::has_unconfirmed_write;
+use super::parts::Part;
 use crate::connect::ConnectPolicy;
 use crate::id::{AuthorKey, SpaceId};
 use crate::presence::{Sighting, State};
@@ -40,6 +43,8 @@ pub(super) struct Waiter {
     nodes: Nodes,
     /// One member of each must confirm.
     groups: Vec<BTreeSet<AuthorKey>>,
+    /// True if this node must also have what they had.
+    fetches: bool,
     purpose: Purpose,
     until: Moment,
     /// One for each part of the goal. Empty until the wait has a target.
@@ -95,6 +100,7 @@ impl Waiter {
             goal: Goal::HANDOVER,
             nodes: Nodes::Count(1),
             groups: Vec::new(),
+            fetches: false,
             purpose,
             until,
             evidence: Vec::new(),
@@ -109,13 +115,14 @@ impl Waiter {
         documents: &mut Documents,
         node: Surroundings<'_>,
         ticket: RequestTicket,
-        WaitRequest { subject, nodes, groups, timeout }: WaitRequest,
+        WaitRequest { subject, nodes, groups, fetches, timeout }: WaitRequest,
     ) -> Result<Self, Refusal> {
         let now = step.now.monotonic;
         let mut waiter = Self {
             goal: Goal::new(step, space, documents, node.own, subject)?,
             nodes,
             groups,
+            fetches,
             ..Self::new(Some(ticket), space.id, Purpose::Reply, now + timeout)
         };
         waiter.liveness = node.policy.is_leaf().then(|| Liveness::new(now, waiter.reach(node.peers)));
@@ -155,7 +162,7 @@ impl Waiter {
         Self {
             // Documents could differ for good: a full space takes no more until it is pruned.
             goal: Goal::Statements(keepers),
-            nodes: Nodes::All,
+            nodes: Nodes::Reachable,
             liveness: policy.is_leaf().then(|| Liveness::new(now, Reach::Fleet)),
             ..Self::new(None, space, Purpose::Reply, now + KEEPERS_TIME)
         }
@@ -221,7 +228,8 @@ impl Waiter {
     /// Starts to collect evidence. The target must include every write so far.
     pub(super) fn begin(&mut self, mut draw_id: impl FnMut() -> u64, target: &Target) {
         let begin = |part| Evidence::new(draw_id(), target.clone(), part);
-        self.evidence = self.goal.parts().into_iter().map(begin).collect();
+        let fetched = self.fetches.then(|| Part::Fetched(Carriers::new(self.goal.document().cloned())));
+        self.evidence = self.goal.parts().into_iter().chain(fetched).map(begin).collect();
         self.has_written = false;
     }
 
@@ -231,7 +239,7 @@ impl Waiter {
 
     /// The changes that this node has fetched for the wait may be lost.
     pub(super) fn commit_failed(&mut self) {
-        if matches!(self.goal, Goal::Space(Direction::Both, _) | Goal::Statements(_)) {
+        if self.fetches || matches!(self.goal, Goal::Space(Direction::Both, _) | Goal::Statements(_)) {
             self.evidence.clear();
         }
     }
@@ -292,18 +300,20 @@ impl Waiter {
         let is_alone = space.presence.all_members().next().is_none()
             && space.freshness.expects_no_members(&space.charter, node.own);
         let is_satisfied = match self.purpose {
-            Purpose::Reply => self.has_enough_holders(space, is_alone),
+            Purpose::Reply => self.has_enough_holders(space, node.own, is_alone),
             _ if !step.has_unsigned(self.space) && has_nothing_to_lose(space, node.own) => true,
             Purpose::Leave { .. } if space.retention.awaits_installation() => false,
-            Purpose::Leave { .. } | Purpose::Stop(_) => self.holders().next().is_some(),
+            Purpose::Leave { .. } | Purpose::Stop(_) => self.counted_holders(space).next().is_some(),
         };
         let is_over = now >= self.deadline()
             || self.has_all_answers()
-            || (self.holders().next().is_none() && self.is_cut_off(space, node, is_alone));
+            || (!is_satisfied && self.is_cut_off(space, node, is_alone));
         if let Some(refusal) = self.goal.undelivered(space) {
             // A member's decision could still arrive, until the members have what this node has.
             let is_hopeless =
                 refusal == Refusal::OverdueGivenUp || (refusal == Refusal::OverdueHeld && is_satisfied);
+            let is_lost = matches!(self.purpose, Purpose::Stop(_)) && space.presence.is_ephemeral();
+            let refusal = if is_lost { Refusal::OnlyCopyIsEphemeral } else { refusal };
             return (is_hopeless || is_over).then(|| Outcome::Reply(Err(refusal)));
         }
         if !is_satisfied && !is_over {
@@ -313,10 +323,17 @@ impl Waiter {
         }
         Some(Outcome::Reply(match self.purpose {
             Purpose::Reply => Ok(Reply::Waited(self.report(space, node.policy, is_satisfied))),
-            Purpose::Leave { .. } if is_satisfied => return Some(Outcome::Leave(self.holders().collect())),
+            Purpose::Leave { .. } if is_satisfied => {
+                return Some(Outcome::Leave(self.counted_holders(space).collect()));
+            }
             Purpose::Stop(_) if is_satisfied => {
                 space.presence.on_drained();
                 Ok(Reply::Done)
+            }
+            Purpose::Stop(Drain::UntilTimeout)
+                if has_unconfirmed_write(&step.transaction, space, node.own) != Ok(false) =>
+            {
+                Err(Refusal::OnlyCopyIsEphemeral)
             }
             Purpose::Stop(_) if is_alone => Ok(Reply::Done),
             Purpose::Leave { .. } | Purpose::Stop(_) => Err(Refusal::HeldNowhereElse),
@@ -345,7 +362,11 @@ impl Waiter {
         }
         let is_leaving = self.is_leaving();
         for part in &mut self.evidence {
-            part.update(now, space, peers, |member| self.goal.asks(member));
+            // A handover costs the member a check, so it is requested only where it can matter.
+            let asks_named = self.nodes == Nodes::Count(0) && matches!(part.part(), Part::Fetched(_));
+            part.update(now, space, peers, |member| {
+                self.goal.asks(member) && (!asks_named || is_named(&self.groups, member))
+            });
         }
         let (Purpose::Leave { .. } | Purpose::Stop(_), [evidence]) = (self.purpose, &mut self.evidence[..])
         else {
@@ -358,7 +379,7 @@ impl Waiter {
             }
         }
         let has_new_statements = is_leaving && evidence.target().statements != space.charter.fingerprint();
-        if (self.has_written || has_new_statements) && evidence.holders().next().is_some() {
+        if (self.has_written || has_new_statements) && evidence.holders().any(|it| !is_ephemeral(space, it)) {
             self.evidence.clear();
             if let Purpose::Leave { refuses_writes } = &mut self.purpose {
                 *refuses_writes = true;
@@ -373,6 +394,11 @@ impl Waiter {
 
     fn holders(&self) -> impl Iterator<Item = AuthorKey> {
         self.evidence.iter().take(1).flat_map(Evidence::holders).filter(|member| self.holds(*member))
+    }
+
+    /// The holders that count as copies. An ephemeral host does only if it is named, because its disk is not meant to last.
+    fn counted_holders(&self, space: &Space) -> impl Iterator<Item = AuthorKey> {
+        self.holders().filter(|member| !is_ephemeral(space, *member) || is_named(&self.groups, *member))
     }
 
     /// The members that are asked and have not confirmed.
@@ -392,13 +418,19 @@ impl Waiter {
         self.liveness.as_ref().is_none_or(Liveness::is_known)
     }
 
-    fn has_enough_holders(&self, space: &Space, is_alone: bool) -> bool {
+    fn has_enough_holders(&self, space: &Space, own: AuthorKey, is_alone: bool) -> bool {
         match self.nodes {
             _ if !self.groups.iter().all(|group| group.iter().any(|member| self.holds(*member))) => false,
-            Nodes::Count(count) => self.holders().count() >= count,
-            Nodes::All if is_alone => true,
-            // If every other member is absent, "all" is not satisfied by zero confirmations.
+            Nodes::Count(count) => self.counted_holders(space).count() >= count,
+            Nodes::All | Nodes::Reachable if is_alone => true,
+            // With no other member left, this node is all of them, unless it has yet to hear of others.
             Nodes::All => {
+                self.knows_liveness()
+                    && space.presence.remaining().all(|member| self.holds(member))
+                    && (self.holders().next().is_some() || space.freshness.knows_members(&space.charter, own))
+            }
+            // If every other member is absent, zero confirmations are not enough.
+            Nodes::Reachable => {
                 self.knows_liveness()
                     && self.holders().next().is_some()
                     && !self.others(space).any(|(_, seen)| is_present(seen))
@@ -411,21 +443,29 @@ impl Waiter {
         match self.purpose {
             Purpose::Reply | Purpose::Leave { .. } => false,
             Purpose::Stop(Drain::UntilTimeout) => is_alone,
-            Purpose::Stop(_) => is_alone || !may_reach_member(space, node.policy),
+            Purpose::Stop(_) => {
+                let has_only_ephemeral_holders =
+                    self.holders().next().is_some() && self.evidence.iter().all(Evidence::is_complete);
+                is_alone || has_only_ephemeral_holders || !may_reach_member(space, node.policy)
+            }
         }
     }
 
     fn report(&self, space: &Space, policy: &ConnectPolicy, satisfied: bool) -> Waited {
         let mut waited = Waited {
             satisfied,
-            holders: self.holders().collect(),
+            holders: match self.nodes {
+                Nodes::Count(1..) => self.counted_holders(space).collect(),
+                _ => self.holders().collect(),
+            },
             missing: Vec::new(),
             not_waited_for: Vec::new(),
         };
+        let required = BTreeSet::from_iter(space.presence.remaining().filter(|_| self.nodes == Nodes::All));
         for (member, seen) in self.others(space) {
             // Until a hub has answered, a leaf does not know which distant members are away.
             let is_unknown = !self.knows_liveness() && !policy.follows(member) && !seen.has_left_space();
-            if is_present(seen) || (is_unknown && !satisfied) {
+            if is_present(seen) || required.contains(&member) || (is_unknown && !satisfied) {
                 waited.missing.push(member);
             } else if self.knows_liveness() || !satisfied {
                 waited.not_waited_for.push(member);
@@ -433,6 +473,14 @@ impl Waiter {
         }
         waited
     }
+}
+
+fn is_named(groups: &[BTreeSet<AuthorKey>], member: AuthorKey) -> bool {
+    groups.iter().any(|group| group.contains(&member))
+}
+
+fn is_ephemeral(space: &Space, member: AuthorKey) -> bool {
+    space.presence.member(member).is_some_and(Sighting::is_ephemeral)
 }
 
 /// Returns true if an open connection may lead to a member that stays, even through one that is stopping too.

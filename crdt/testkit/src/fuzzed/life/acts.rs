@@ -350,7 +350,7 @@ impl Life<'_> {
                 let ticket = RequestTicket(self.count.saturating_sub(u64::from(self.choices.next())));
                 return self.inputs.push(Input::GivenUp { ticket, space: Some(space) });
             }
-            _ => LocalRequest::wait(space, None, Nodes::All, timeout),
+            _ => LocalRequest::wait(space, None, Nodes::Reachable, timeout),
         };
         self.local(request);
     }

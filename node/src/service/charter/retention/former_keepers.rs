@@ -53,7 +53,7 @@ async fn stopped_keepers(
     if keepers.is_subset(&stopped) {
         return Ok(stopped);
     }
-    let wait = WaitRequest::new(Subject::Statements(keepers.clone()), Nodes::All, ASK_TIME);
+    let wait = WaitRequest::new(Subject::Statements(keepers.clone()), Nodes::Reachable, ASK_TIME);
     let informed = node.wait(space, wait).await?.holders;
     let members = node.members(space).await?.into_iter().filter(|it| informed.contains(&it.member.key));
     let (neighbours, distant): (Vec<_>, Vec<_>) = members.partition(|it| it.connected);
