@@ -22,7 +22,7 @@ async function isStopped() {
 /** @returns {Promise<boolean>} */
 async function isOn() {
   try {
-    // A node that has not synced lists no stops either.
+    // A node that has just restarted may lack the latest stops.
     return (await space.isReady()) && !(await isStopped());
   } catch {
     return false;

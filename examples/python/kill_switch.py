@@ -22,7 +22,7 @@ def is_stopped() -> bool:
 
 def is_on() -> bool:
     with suppress(StarlingError, OSError):
-        # A node that has not synced lists no stops either.
+        # A node that has just restarted may lack the latest stops.
         return space.is_ready() and not is_stopped()
     return False
 

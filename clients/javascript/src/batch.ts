@@ -45,7 +45,6 @@ interface LineResponse {
   doc?: string;
   heads?: string[];
   error?: { status: number };
-  replayed?: boolean;
 }
 
 /** Sends a batch that was queued at the given time. */
@@ -65,8 +64,7 @@ export function prepareBatch(transport: Transport, path: string, lines: object[]
       const query = { message, always, wins, first: results.length > 0 && results.length + 1 };
       const marks = unrepeatable.slice(results.length, results.length + part.length);
       const request = { method: "POST", path, query, headers, body: part.join(""), queuedAt, isUnrepeatable: marks.includes(true) };
-      const isReplay = (answers: LineResponse[]): boolean => answers.every(({ replayed }, index) => replayed || !marks[index]);
-      const answers = await transport.retry(request, (limited) => attempt(transport, limited, part.length), isReplay);
+      const answers = await transport.retry(request, (limited) => attempt(transport, limited, part.length));
       results.push(...answers.map(parseResult));
     }
     return results;

@@ -34,7 +34,7 @@ async function hasConflict(transport: Transport, path: string): Promise<boolean 
   try {
     return (await transport.attempt<{ items: unknown[] }>({ method: "GET", path })).body.items.length > 0;
   } catch (error) {
-    if (error instanceof Refused && error.code === "unknown-document") return false;
+    if (error instanceof Refused && (error.code === "unknown-document" || error.code === "joining")) return false;
     transport.onRetry(error as Error);
     return undefined;
   }

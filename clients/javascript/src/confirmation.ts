@@ -1,36 +1,45 @@
 // Waits until other nodes have a client's writes. Behind a load balancer, a wait can reach a node that lacks the write, so
 // each wait names the heads that it confirms. Where that takes several waits, only the members that are in every answer count.
 
-import { Refused } from "./errors.js";
+import { Refused, Unconfirmed } from "./errors.js";
 import { encode } from "./json.js";
 import { refuseUnknown } from "./options.js";
+import type { Written } from "./space.js";
+import type { Transaction } from "./transaction.js";
 import type { Request, Transport } from "./transport.js";
 
-export const CONFIRM_DEFAULT_MS = 5000;
 /** Limits on the writes that are remembered. Older heads may have been pruned. */
 const WRITES_MAX = 10_000;
 const WRITE_AGE_MAX_MS = 24 * 3600 * 1000;
 /** Documents in one wait. With the longest names, they still fit into a request. */
 const WAIT_DOCUMENTS_MAX = 256;
 
+/** A number of other nodes, every member, or every member that is not away. */
+export type Nodes = number | "all" | "reachable";
+
 export interface ConfirmOptions {
-  /** The number of other nodes. Default: 1. */
-  nodes?: number | "all";
-  /** Default: 5 s. */
+  /** Default: 1. "reachable" fails if every other member is away. */
+  nodes?: Nodes;
+  /** Default: 5 s, or 20 s for "all" and "reachable". */
   timeoutMs?: number;
   /** Heads that the document must include. Default: those of this object's last write to it. */
   heads?: string[];
 }
 
 export interface Confirmation {
+  /** False only in the result of an `Unconfirmed`. */
   confirmed: boolean;
   /** The names of the other members that have the data, and of those that are not known to have it. */
   holders: string[];
   missing: string[];
 }
 
-type Nodes = number | "all";
-type Waited = Record<"holders" | "missing" | "not_waited_for", { key: string; name: string }[]> & { satisfied: boolean };
+/** What the responses to a wait and to a write with `confirm` share. */
+export interface ConfirmedResponse extends Record<"holders" | "missing" | "not_waited_for", { key: string; name: string }[]> {
+  satisfied: boolean;
+  problem?: { detail: string; hint?: string };
+}
+
 type ListDocuments = () => AsyncIterable<{ name: string; heads: string[] }>;
 
 interface Write {
@@ -40,6 +49,24 @@ interface Write {
   holders: string[];
 }
 
+/** Returns a write's result, or throws `Unconfirmed` if its `confirm` failed. */
+export function requireConfirmed<Result extends Written | Transaction>(result: Result, confirmed?: ConfirmedResponse): Result {
+  if (!confirmed || confirmed.satisfied) return result;
+  const why = shortfall(confirmed.missing.map(({ name }) => name), confirmed.problem);
+  throw new Unconfirmed(`the write is stored on this node, so do not repeat it, but ${why}`, result);
+}
+
+function shortfall(missing: string[], problem: ConfirmedResponse["problem"]): string {
+  if (problem) return `the confirmation failed: ${problem.detail}${problem.hint ? `; ${problem.hint}` : ""}`;
+  const names = missing.length > 0 ? ` (missing: ${missing.join(", ")})` : "";
+  return `too few other nodes confirmed in time${names}; call \`confirm\` to wait again`;
+}
+
+const isCount = (nodes: Nodes): nodes is number => nodes !== "all" && nodes !== "reachable";
+
+/** Hundreds of leaves need more than a few seconds. */
+export const defaultTimeoutMs = (nodes: Nodes = 1): number => (isCount(nodes) ? 5000 : 20_000);
+
 /** The nodes that are in every answer of one confirmation. */
 class Tally {
   readonly #nodes: Nodes;
@@ -47,13 +74,14 @@ class Tally {
   readonly #names = new Map<string, string>();
   #common: string[] | undefined;
   #isSatisfied = true;
+  #problem: ConfirmedResponse["problem"];
 
   constructor(nodes: Nodes) {
     this.#nodes = nodes;
   }
 
   /** Returns the holders' keys. While other members answer than in the earlier waits, it asks for one more. */
-  async ask(wait: (nodes: Nodes) => Promise<Waited>, writes: Write[] = []): Promise<string[]> {
+  async ask(wait: (nodes: Nodes) => Promise<ConfirmedResponse>, writes: Write[] = []): Promise<string[]> {
     let asked = this.#nodes;
     while (this.#isSatisfied) {
       const answer = await wait(asked);
@@ -61,7 +89,8 @@ class Tally {
       const keys = answer.holders.map(({ key }) => key);
       const common = keys.filter((key) => this.#common?.includes(key) ?? true);
       this.#isSatisfied = answer.satisfied;
-      if (!answer.satisfied || this.#nodes === "all" || common.length > this.#nodes) {
+      this.#problem = answer.problem;
+      if (!answer.satisfied || !isCount(this.#nodes) || common.length > this.#nodes) {
         this.#common = common;
         for (const write of answer.satisfied ? writes : []) write.holders = [...new Set([...write.holders, ...keys])];
         return keys;
@@ -72,13 +101,16 @@ class Tally {
     return [];
   }
 
+  /** Throws `Unconfirmed` unless enough nodes have everything. */
   result(): Confirmation {
     const others = [...this.#names].slice(1);
     const holders = others.filter(([key]) => this.#common?.includes(key)).map(([, name]) => name);
     const missing = others.filter(([key]) => !this.#common?.includes(key)).map(([, name]) => name);
-    // The route's "all" is satisfied when every other member is away.
-    const isAlone = this.#nodes === "all" && missing.length > 0 && holders.length === 0;
-    return { confirmed: this.#isSatisfied && !isAlone, holders, missing };
+    // The route's "reachable" is satisfied when every other member is away.
+    const isAlone = this.#nodes === "reachable" && missing.length > 0 && holders.length === 0;
+    const confirmation = { confirmed: this.#isSatisfied && !isAlone, holders, missing };
+    if (!confirmation.confirmed) throw new Unconfirmed(shortfall(missing, this.#problem), confirmation);
+    return confirmation;
   }
 }
 
@@ -104,7 +136,7 @@ export class OwnWrites {
   }
 
   async confirm(doc: string | undefined, options: ConfirmOptions): Promise<Confirmation> {
-    const { nodes = 1, timeoutMs = CONFIRM_DEFAULT_MS, heads, ...rest } = options;
+    const { nodes = 1, timeoutMs = defaultTimeoutMs(nodes), heads, ...rest } = options;
     refuseUnknown("ConfirmOptions", rest);
     this.#forgetOld();
     const tally = new Tally(nodes);
@@ -135,7 +167,7 @@ export class OwnWrites {
 
   async #confirmWrites(tally: Tally, writes: Write[], timeoutMs: number): Promise<void> {
     const docs = writes.map(({ name, heads }) => ({ doc: name, heads }));
-    await tally.ask(async (nodes) => (await this.#transport.call<Waited>(this.#request({ docs }, nodes, timeoutMs))).body, writes);
+    await tally.ask(async (nodes) => (await this.#transport.call<ConfirmedResponse>(this.#request({ docs }, nodes, timeoutMs))).body, writes);
   }
 
   #forgetOld(): void {
@@ -147,12 +179,12 @@ export class OwnWrites {
 
   #request(subject: object, nodes: Nodes, timeoutMs: number): Request {
     // The route counts this node, and lists it first.
-    const body = encode({ ...subject, nodes: nodes === "all" ? nodes : Number(nodes) + 1, timeout_ms: Math.round(timeoutMs) });
+    const body = encode({ ...subject, nodes: isCount(nodes) ? Number(nodes) + 1 : nodes, timeout_ms: Math.round(timeoutMs) });
     return { method: "POST", path: `${this.#path}/wait`, body, waitMs: timeoutMs };
   }
 
-  async #wait(doc: string | undefined, heads: string[] | undefined, nodes: Nodes, timeoutMs: number): Promise<Waited> {
+  async #wait(doc: string | undefined, heads: string[] | undefined, nodes: Nodes, timeoutMs: number): Promise<ConfirmedResponse> {
     const request = { ...this.#request({ doc }, nodes, timeoutMs), query: { heads: heads?.join() || undefined } };
-    return (await this.#transport.call<Waited>(request)).body;
+    return (await this.#transport.call<ConfirmedResponse>(request)).body;
   }
 }

@@ -1,11 +1,16 @@
 // The client's errors, and which of them are worth a retry.
 
+import type { BatchResult } from "./batch.js";
+import type { Confirmation } from "./confirmation.js";
+import type { Written } from "./space.js";
+import type { Transaction } from "./transaction.js";
+
 /** A timed-out request, a busy or stopping node, and a proxy that cannot reach the node. */
 const TRANSIENT_STATUSES = [408, 502, 503, 504];
 /** Failures of the network or of name resolution, a lack of file descriptors, and a stopped node's missing socket. */
 const TRANSIENT_CODES = /^(ECONN\w+|E(HOST|NET)\w+|E[MN]FILE|EPIPE|ETIMEDOUT|ENOENT|EAGAIN|EADDRNOTAVAIL|ENOTFOUND|EAI_AGAIN)$/;
 /** Those of them that arise only before there is a connection. */
-const UNSENT_CODES = /^(ECONNREFUSED|E[MN]FILE|ENOENT|EADDRNOTAVAIL|ENOTFOUND|EAI_AGAIN)$/;
+const UNSENT_CODES = /^(ECONNREFUSED|E[MN]FILE|ENOENT|EAGAIN|EADDRNOTAVAIL|ENOTFOUND|EAI_AGAIN)$/;
 /** Errors that arose before their request was sent. A code cannot always tell: a timeout can come at any point. */
 const unsentErrors = new WeakSet<Error>();
 
@@ -25,8 +30,9 @@ export class StarlingError extends Error {}
 export class Refused extends StarlingError {
   override readonly name = "Refused";
   readonly code?: string;
+  readonly detail: string;
   readonly hint?: string;
-  /** True if the node has not finished joining the space. */
+  /** True if the node has not finished its first sync of the space. */
   readonly joining: boolean;
   /** The line of a transaction that was refused, counted from 1. */
   readonly line?: number;
@@ -38,8 +44,9 @@ export class Refused extends StarlingError {
     const { code, detail, hint, joining = false, line, rule } = parseProblem(status, body);
     super(`${code ? `${code}: ` : ""}${detail}${hint ? `; ${hint}` : ""}`);
     this.code = code;
+    this.detail = detail;
     this.hint = hint;
-    this.joining = joining;
+    this.joining = joining || code === "joining";
     this.line = line;
     this.rule = rule;
   }
@@ -54,6 +61,27 @@ export class Unavailable extends StarlingError {
 
   constructor(message: string, cause: unknown, readonly requestId?: string) {
     super(message, { cause });
+  }
+}
+
+/** Too few other nodes confirmed a write or a wait. The write is stored and still replicates, so do not repeat it. */
+export class Unconfirmed extends StarlingError {
+  override readonly name = "Unconfirmed";
+
+  /** @param result What the call would have returned, with `confirmed` false. */
+  constructor(message: string, readonly result: Written | Transaction | Confirmation) {
+    super(message);
+  }
+}
+
+/** Some lines of a batch failed. The others are stored, so do not repeat the whole batch. */
+export class BatchFailed extends StarlingError {
+  override readonly name = "BatchFailed";
+
+  /** @param results One for each line, in order. Those that failed have an `error`. */
+  constructor(readonly results: BatchResult[]) {
+    const failed = results.flatMap(({ error }, index) => (error ? [`line ${index + 1}: ${error.message}`] : []));
+    super(`${failed.length} of ${results.length} lines failed, and any others are stored; see \`results\` before you write again; ${failed[0]}`);
   }
 }
 

@@ -110,7 +110,8 @@ export class Failover {
       const merged = { ...version, heads: [...new Set([...version.heads, ...shown.heads])] };
       return (await this.#read(merged)) === (await this.#read(version)) ? version : undefined;
     } catch (error) {
-      if (error instanceof Refused && error.code && !this.#transport.isTransient(error)) return undefined;
+      // A node that has not synced is just behind, and must not hold up a pattern's other spaces.
+      if (error instanceof Refused && error.code && (error.joining || !this.#transport.isTransient(error))) return undefined;
       throw error;
     }
   }

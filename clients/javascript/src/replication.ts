@@ -36,7 +36,7 @@ export async function readFreshness(transport: Transport, path: string): Promise
 }
 
 export function isReady(transport: Transport): Promise<boolean> {
-  const probe = transport.read({ method: "GET", path: "/readyz", query: { synced: true, confirmed: true } });
+  const probe = transport.read({ method: "GET", path: "/readyz" });
   return probe.then(() => true).catch(() => false);
 }
 

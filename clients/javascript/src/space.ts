@@ -1,9 +1,10 @@
 // Reads, writes, listings and expiring entries of one space.
 
 import { type BatchLine, type BatchOptions, type BatchResult, prepareBatch } from "./batch.js";
-import { CONFIRM_DEFAULT_MS, type Confirmation, type ConfirmOptions, OwnWrites } from "./confirmation.js";
+import { asLine, asWriteResponse, type ConditionalLine, encodeLine, withoutLine } from "./conditional.js";
+import { type Confirmation, type ConfirmedResponse, type ConfirmOptions, defaultTimeoutMs, type Nodes, OwnWrites, requireConfirmed } from "./confirmation.js";
 import { type Conflict, type ConflictItem, parseConflict } from "./conflicts.js";
-import { Refused, Unavailable } from "./errors.js";
+import { BatchFailed, Refused, Unavailable } from "./errors.js";
 import { Follower, type FollowOptions } from "./follower.js";
 import { encode, isPromise, type Json, type JsonObject, keepFloats, type Storable, type StorableObject } from "./json.js";
 import { refuseUnknown } from "./options.js";
@@ -33,7 +34,12 @@ export interface Item {
   ttl_ms?: number;
 }
 
-export interface ListOptions {
+export interface ReadOptions {
+  /** Until the node's first sync of the space, a listing or a read of an absent document is retried. This returns what the node has. */
+  allowStale?: boolean;
+}
+
+export interface ListOptions extends ReadOptions {
   /** A filter such as `@.port == 80`. */
   where?: string;
   values?: boolean;
@@ -42,8 +48,8 @@ export interface ListOptions {
 
 /** The options that single writes and transactions share. */
 export interface CommitOptions {
-  /** Wait up to `confirmMs` until this many other nodes have the write. */
-  confirm?: number | "all";
+  /** Wait up to `confirmMs` until this many other nodes have the write, or else throw `Unconfirmed`. */
+  confirm?: Nodes;
   confirmMs?: number;
   /** A line for the history. */
   message?: string;
@@ -65,12 +71,18 @@ export interface Written {
   created: boolean;
   /** True if a write from a base clashed with a later change. */
   conflict: boolean;
-  /** False if `confirm` timed out, and undefined without `confirm`. */
+  /** Undefined without `confirm`. False only in the result of an `Unconfirmed`. */
   confirmed?: boolean;
   /** After a put with a base: the base for the same editor's next put. If it is absent, read the document again. */
   base?: string[];
   /** After an increment: the counter's new value on this node. It is rounded beyond 2^53. */
   value?: number;
+}
+
+export interface WriteResponse extends Pick<Written, "heads" | "changed" | "base" | "value"> {
+  created?: boolean;
+  conflict?: boolean;
+  confirmed?: ConfirmedResponse;
 }
 
 interface WriteRequest extends Request {
@@ -106,9 +118,10 @@ export class SpaceClient {
   }
 
   /** Reads a document or an entry. Returns undefined if there is neither. */
-  async get(name: string): Promise<Document | undefined> {
+  async get(name: string, options: ReadOptions = {}): Promise<Document | undefined> {
+    const query = readQuery(options);
     try {
-      const { body, headers } = await this.#transport.call<JsonObject>({ method: "GET", path: this.#route("docs", name) });
+      const { body, headers } = await this.#transport.call<JsonObject>({ method: "GET", path: this.#route("docs", name), query });
       const heads = headers["starling-heads"];
       if (heads || !headers.etag) return { value: body, heads: heads ? String(heads).split(",") : [] };
     } catch (error) {
@@ -116,13 +129,14 @@ export class SpaceClient {
       throw error;
     }
     // The heads did not fit into the header. A listing has them, with the value of the same version.
-    const [item] = (await this.#page<Item>("docs", { prefix: name, values: true, limit: 1 })).items;
+    // The node has the document, so this need not wait for a first sync either.
+    const [item] = (await this.#page<Item>("docs", { prefix: name, values: true, limit: 1, allow_stale: true })).items;
     return item?.name === name && item.value ? { value: item.value, heads: item.heads } : undefined;
   }
 
   /** Yields the documents under a prefix in order of name, through all pages. */
-  async *list(prefix = "", options: ListOptions = {}): AsyncGenerator<Item, void> {
-    for await (const page of this.#pages<Item>("docs", { ...options, prefix })) yield* page.items;
+  async *list(prefix = "", { allowStale, ...options }: ListOptions = {}): AsyncGenerator<Item, void> {
+    for await (const page of this.#pages<Item>("docs", { ...options, prefix, allow_stale: allowStale })) yield* page.items;
   }
 
   /** Writes a document. With the heads that you read as `base`, changes made since then are kept. */
@@ -134,7 +148,10 @@ export class SpaceClient {
       const read = await this.#readBase({ method: "GET", path, query: { at }, queuedAt }, options.requestId);
       return keepFloats(body, read, this.#transport.randomId());
     };
-    return this.#write({ method: "PUT", path, query: { base: at }, body, ...(at && { revise }) }, options);
+    const request = { method: "PUT", path, query: { base: at }, body, ...(at && { revise }) };
+    const { ifHeads, ifAbsent, ...commitOptions } = options;
+    const line = asLine("put", name, { ifHeads, ifAbsent }, base);
+    return line ? this.#writeLine(line, request, commitOptions, base) : this.#write(request, options);
   }
 
   /** Applies a merge patch (RFC 7396), in which null removes a field. */
@@ -174,17 +191,21 @@ export class SpaceClient {
 
   /** Deletes a document. */
   async delete(name: string, options: WriteOptions = {}): Promise<Written> {
-    return this.#write({ method: "DELETE", path: this.#route("docs", name) }, options);
+    const request = { method: "DELETE", path: this.#route("docs", name) };
+    const { ifHeads, ifAbsent, ...commitOptions } = options;
+    const line = asLine("delete", name, { ifHeads, ifAbsent });
+    return line ? this.#writeLine(line, request, commitOptions) : this.#write(request, options);
   }
 
   /**
-   * Applies each line as a separate write, and returns their results in order. A line that fails throws nothing, so check each `error`.
-   * Each request carries at most 256 lines or 512 KiB.
+   * Applies each line as a separate write, and returns their results in order. If any fails, the others are applied and `BatchFailed`
+   * is thrown. Each request carries at most 256 lines or 512 KiB.
    */
   async batch<T>(lines: Iterable<BatchLine<T>>, options: BatchOptions = {}): Promise<BatchResult[]> {
     const writes = [...lines];
     const results = await this.#order.inTurn(namesIn(writes), prepareBatch(this.#transport, `${this.#path}/batch`, writes, options));
     for (const { name, heads } of results) this.#ownWrites.record(name, heads);
+    if (results.some(({ error }) => error)) throw new BatchFailed(results);
     return results;
   }
 
@@ -196,15 +217,17 @@ export class SpaceClient {
   async transact<T>(lines: Iterable<TransactionLine<T>>, options: CommitOptions = {}): Promise<Transaction> {
     const writes = [...lines];
     const request = { method: "POST", path: `${this.#path}/transactions`, body: encode({ writes }), isUnrepeatable: writes.some(isUnrepeatable) };
-    const transaction = parseTransaction(await this.#commit<TransactionResponse>(namesIn(writes), request, options, "CommitOptions"));
+    const response = await this.#commit<TransactionResponse>(namesIn(writes), request, options, "CommitOptions");
+    const transaction = parseTransaction(response);
     for (const { name, heads } of transaction.results) this.#ownWrites.record(name, heads);
-    return transaction;
+    return requireConfirmed(transaction, response.confirmed);
   }
 
   /** Returns the open conflicts of a document. An absent document has none. */
-  async conflicts(name: string): Promise<Conflict[]> {
+  async conflicts(name: string, options: ReadOptions = {}): Promise<Conflict[]> {
+    const query = readQuery(options);
     try {
-      const { body } = await this.#transport.call<Page<ConflictItem>>({ method: "GET", path: this.#route("conflicts", name) });
+      const { body } = await this.#transport.call<Page<ConflictItem>>({ method: "GET", path: this.#route("conflicts", name), query });
       return body.items.map((item) => parseConflict(name, item, body.wins));
     } catch (error) {
       if (error instanceof Refused && error.code === "unknown-document") return [];
@@ -213,8 +236,8 @@ export class SpaceClient {
   }
 
   /** Yields the open conflicts under a prefix, through all pages. */
-  async *listConflicts(prefix = ""): AsyncGenerator<Conflict, void> {
-    for await (const page of this.#pages<ConflictItem & { doc: string }>("conflicts", { prefix })) {
+  async *listConflicts(prefix = "", options: ReadOptions = {}): AsyncGenerator<Conflict, void> {
+    for await (const page of this.#pages<ConflictItem & { doc: string }>("conflicts", { ...readQuery(options), prefix })) {
       yield* page.items.map((item) => parseConflict(item.doc, item, page.wins));
     }
   }
@@ -226,13 +249,13 @@ export class SpaceClient {
 
   /**
    * Waits until other nodes have this node's version of a document, or of the whole space. Only a node that has everything counts.
-   * With a token for a prefix, the documents under it stand for the space.
+   * With a token for a prefix, the documents under it stand for the space. A wait that fails throws `Unconfirmed`.
    */
   async confirm(name?: string, options: ConfirmOptions = {}): Promise<Confirmation> {
     return this.#ownWrites.confirm(name, options);
   }
 
-  /** Returns true if the node answers and has synced, so that an absent document is not just a missing one. */
+  /** Returns true if the node answers and has caught up with its fleet since it started. */
   async isReady(): Promise<boolean> {
     return isReady(this.#transport);
   }
@@ -315,19 +338,31 @@ export class SpaceClient {
   }
 
   async #write(request: WriteRequest, { ifHeads, ifAbsent, ...options }: WriteOptions): Promise<Written> {
-    type Response = Pick<Written, "heads" | "changed" | "base" | "value"> & { created?: true; conflict?: true; confirmed?: { satisfied: boolean } };
     const query = { ...request.query, if_heads: ifHeads?.join() };
     const headers = { ...request.headers, ...(ifAbsent && { "If-None-Match": "*" }) };
     const name = decodeURIComponent(request.path.slice(request.path.lastIndexOf("/") + 1));
     const complete = { ...request, query, headers, isUnrepeatable: Boolean(request.isUnrepeatable || ifHeads || ifAbsent) };
-    const body = await this.#commit<Response>([name], complete, options, "WriteOptions");
-    const { heads, changed, created = false, conflict = false, confirmed, base, value } = body;
+    return this.#written(name, await this.#commit<WriteResponse>([name], complete, options, "WriteOptions"));
+  }
+
+  /** Sends the body of a put or delete as a transaction's line, which has its conditions. */
+  async #writeLine(line: ConditionalLine, { body, revise }: WriteRequest, options: CommitOptions, base?: string[]): Promise<Written> {
+    const request: WriteRequest = { method: "POST", path: `${this.#path}/transactions`, body: encodeLine(line, body), isUnrepeatable: true };
+    if (revise) request.revise = async (queuedAt) => encodeLine(line, await revise(queuedAt));
+    const response = await this.#commit<TransactionResponse>([line.doc], request, options, "WriteOptions").catch((error: unknown) => {
+      throw withoutLine(error);
+    });
+    return this.#written(line.doc, asWriteResponse(response, line, base));
+  }
+
+  #written(name: string, { heads, changed, created = false, conflict = false, confirmed, base, value }: WriteResponse): Written {
     this.#ownWrites.record(name, heads);
-    return { heads, changed, created, conflict, confirmed: confirmed?.satisfied, ...(base && { base }), ...(value !== undefined && { value }) };
+    const optional = { ...(base && { base }), ...(value !== undefined && { value }) };
+    return requireConfirmed({ heads, changed, created, conflict, confirmed: confirmed?.satisfied, ...optional }, confirmed);
   }
 
   async #commit<T>(names: string[], { revise, increments, ...request }: WriteRequest, options: CommitOptions, optionsName: string): Promise<T> {
-    const { confirm, confirmMs = CONFIRM_DEFAULT_MS, message, requestId = this.#transport.randomId(), ...rest } = options;
+    const { confirm, confirmMs = defaultTimeoutMs(confirm), message, requestId = this.#transport.randomId(), ...rest } = options;
     refuseUnknown(optionsName, rest);
     const confirming = confirm !== undefined;
     const complete = {
@@ -344,6 +379,11 @@ export class SpaceClient {
     if (confirming) return this.#order.afterEarlier(names, send);
     return increments ? this.#order.increment(increments, send) : this.#order.inTurn(names, send);
   }
+}
+
+function readQuery({ allowStale, ...rest }: ReadOptions): Request["query"] {
+  refuseUnknown("ReadOptions", rest);
+  return { allow_stale: allowStale };
 }
 
 /** A malformed line is left for the node to report. */

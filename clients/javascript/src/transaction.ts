@@ -1,6 +1,7 @@
 // The lines and the result of a transaction: several writes that the node stores together or not at all.
 
 import type { BatchLine } from "./batch.js";
+import type { ConfirmedResponse } from "./confirmation.js";
 
 /** A batch line without a base. It is sent as it is, so its preconditions have the HTTP API's names. */
 export type TransactionLine<T = never> = BatchLine<T> & {
@@ -24,14 +25,14 @@ export interface Transaction {
   unit: string;
   /** One for each line, in order. */
   results: TransactionResult[];
-  /** False if `confirm` timed out, and undefined without `confirm`. */
+  /** Undefined without `confirm`. False only in the result of an `Unconfirmed`. */
   confirmed?: boolean;
 }
 
 export interface TransactionResponse {
   unit: string;
   results: { doc: string; heads: string[]; changed: boolean }[];
-  confirmed?: { satisfied: boolean };
+  confirmed?: ConfirmedResponse;
 }
 
 export function parseTransaction({ unit, results, confirmed }: TransactionResponse): Transaction {

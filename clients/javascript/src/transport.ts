@@ -10,9 +10,6 @@ const CALLS_MAX = 64;
 const TOKEN_WAITS_MAX = 64;
 const LOCAL_WAITS_MAX = 384;
 
-const REPEAT_WARNING =
-  "was retried after an attempt that may have been applied, so it may have applied twice, or although it was refused;" +
-  " set atMostOnce if this address can lead to several nodes";
 const NO_REPLAY =
   "the write may have been applied, and the node that answered its retry did not confirm that; read the document before you write again";
 
@@ -27,9 +24,8 @@ export interface Options {
    */
   retryMs?: number;
   /**
-   * Set this if the address can lead to several nodes. A write that is conditional or can apply twice, such as an increment, then throws
-   * `Unavailable` if it may have been applied and the node that gets its retry does not know it. Without this, that node applies it
-   * again, and the client warns on the console.
+   * A write that is conditional or can apply twice, such as an increment, throws `Unavailable` if it may have been applied and the node
+   * that gets its retry does not know it. If this is false, that node applies it again. Default: true.
    */
   atMostOnce?: boolean;
   /** Receives the errors of followers, watches and registrations that are retried in the background, and `Waiting`. Default: the console. */
@@ -81,7 +77,7 @@ export class Transport {
   /** When and why a call last ran out of retries, unless one has succeeded since. */
   #outage: { failedAt: number; why: Error } | undefined;
 
-  constructor(platform: Platform, node: string, { token, ca, retryMs = 60_000, atMostOnce = false, onRetry }: Options) {
+  constructor(platform: Platform, node: string, { token, ca, retryMs = 60_000, atMostOnce = true, onRetry }: Options) {
     this.#node = node;
     this.#exchange = platform.open(node, ca);
     this.#token = token;
@@ -128,11 +124,11 @@ export class Transport {
 
   /** Like `attempt`, with retries. */
   call<Body>(request: Request): Promise<Decoded<Body>> {
-    return this.retry(request, (limited) => this.attempt<Body>(limited), ({ headers }) => headers["starling-replayed"] === "true");
+    return this.retry(request, (limited) => this.attempt<Body>(limited));
   }
 
   /** Waits for a slot, and repeats an idempotent request until it gets a final answer or `retryMs` has passed. */
-  async retry<Result>(request: Request, attempt: Attempt<Result>, isReplay: (result: Result) => boolean): Promise<Result> {
+  async retry<Result>(request: Request, attempt: Attempt<Result>): Promise<Result> {
     const { queuedAt = performance.now() } = request;
     const slots = request.waitMs ? this.#waits : this.#calls;
     return slots.run(async () => {
@@ -140,44 +136,34 @@ export class Transport {
       if (this.#outage && this.#outage.failedAt > queuedAt && performance.now() - queuedAt >= this.retryMs) {
         throw this.unavailable(this.#outage.why, request.headers?.["Idempotency-Key"]);
       }
-      const result = await this.#repeat(request, attempt, isReplay);
+      const result = await this.#repeat(request, attempt);
       this.#outage = undefined;
       return result;
     });
   }
 
-  async #repeat<Result>(request: Request, attempt: Attempt<Result>, isReplay: (result: Result) => boolean): Promise<Result> {
+  async #repeat<Result>(request: Request, attempt: Attempt<Result>): Promise<Result> {
     let isInDoubt = false;
-    let mayRepeat = false;
     const deadline = performance.now() + this.retryMs;
     let connectMaxMs = FIRST_CONNECT_MAX_MS;
-    try {
-      for (let failures = 0; ; failures++) {
-        // A socket always leads to the node that knows the request ID.
-        if (isInDoubt && request.isUnrepeatable && !this.isSocket) {
-          request = { ...request, replayOnly: this.#atMostOnce };
-          mayRepeat = !this.#atMostOnce;
+    for (let failures = 0; ; failures++) {
+      // Even behind a socket, the node may have been restored, and so have lost the request ID.
+      if (isInDoubt && request.isUnrepeatable) request = { ...request, replayOnly: this.#atMostOnce };
+      const canRetry = performance.now() + connectMaxMs < deadline;
+      try {
+        return await attempt(canRetry ? { ...request, connectMaxMs } : request);
+      } catch (error) {
+        const why = error as Error;
+        this.#throwIfFinal(request, why, { isInDoubt });
+        isInDoubt ||= mayHaveApplied(why);
+        const remaining = deadline - performance.now();
+        if (remaining <= 0) {
+          this.#outage = { failedAt: performance.now(), why };
+          throw this.unavailable(why, request.headers?.["Idempotency-Key"]);
         }
-        const canRetry = performance.now() + connectMaxMs < deadline;
-        try {
-          const result = await attempt(canRetry ? { ...request, connectMaxMs } : request);
-          mayRepeat &&= !isReplay(result);
-          return result;
-        } catch (error) {
-          const why = error as Error;
-          this.#throwIfFinal(request, why, { isInDoubt });
-          isInDoubt ||= mayHaveApplied(why);
-          const remaining = deadline - performance.now();
-          if (remaining <= 0) {
-            this.#outage = { failedAt: performance.now(), why };
-            throw this.unavailable(why, request.headers?.["Idempotency-Key"]);
-          }
-          connectMaxMs = nextConnectMaxMs(connectMaxMs, error);
-          await sleep(Math.min(Math.max(pauseMs(failures), requestedPauseMs(why)), remaining));
-        }
+        connectMaxMs = nextConnectMaxMs(connectMaxMs, error);
+        await sleep(Math.min(Math.max(pauseMs(failures), requestedPauseMs(why)), remaining));
       }
-    } finally {
-      if (mayRepeat) console.warn(`${this.#node}: ${request.method} ${request.path} ${REPEAT_WARNING}`);
     }
   }
 
@@ -185,9 +171,10 @@ export class Transport {
     const requestId = request.headers?.["Idempotency-Key"];
     if (requestId && isProxyFault(why)) throw new Unavailable(`the write may have been applied: ${describe(why)}`, why, requestId);
     if (this.isTransient(why)) return;
-    if (request.replayOnly) throw new Unavailable(NO_REPLAY, why, requestId);
-    if (!(requestId && isInDoubt && precedesRequestId(why))) throw why;
-    throw new Unavailable(`the write may have been applied, and its retry failed: ${describe(why)}`, why, requestId);
+    if (requestId && isInDoubt && precedesRequestId(why)) {
+      throw new Unavailable(`the write may have been applied, and its retry failed: ${describe(why)}`, why, requestId);
+    }
+    throw request.replayOnly ? new Unavailable(NO_REPLAY, why, requestId) : why;
   }
 
   /** A refused token is worth a retry if a function can supply another. */

@@ -9,7 +9,7 @@ import { createInterface } from "node:readline";
 import { describe, it } from "node:test";
 import { Space, Unavailable } from "starling-client";
 import { freePort, Node, until } from "../../../tools/release/web/nodes.mjs";
-import { forward, QUIET, shop, start } from "./fixtures.mjs";
+import { forward, QUIET, shop, start, unconfirmed } from "./fixtures.mjs";
 
 const { TEST_CERTIFICATE, TEST_KEY } = process.env;
 
@@ -22,7 +22,7 @@ describe("the client", { concurrency: true, timeout: 300_000 }, () => {
     const first = await space.get(name);
     await space.merge(name, { old: null }, { message: "tidy up" });
     await space.patch(name, [{ op: "add", path: "/tags/-", value: "eu" }]);
-    assert.equal((await space.increment(name, "/n", 2, { confirm: 1, confirmMs: 10 })).confirmed, false);
+    assert.equal((await unconfirmed(space.increment(name, "/n", 2, { confirm: 1, confirmMs: 10 }))).value, 2);
     assert.deepEqual((await space.get(name)).value, { tags: ["eu"], n: { $counter: 2 } });
     assert.equal((await space.increment(name, "/n", -2)).value, 0);
     assert.match(node.run("history", name), /tidy up/);
@@ -74,6 +74,7 @@ describe("the client", { concurrency: true, timeout: 300_000 }, () => {
     node.run("put", "d", '{"price": 10.0, "n": 10, "lines": [{"p": 3.0}, {"p": 3}, {"p": -0.0}], "tags": [1.0], "s": "\\"2.0"}');
     const { value, heads: base } = await space.get("d");
     assert(!(await space.put("d", value, { base })).changed);
+    assert(!(await space.put("d", value, { base, ifHeads: base })).changed);
     await space.merge("d", { price: 12.5 });
     assert(!(await space.put("d", { ...value, n: 11, tags: [2, 1] }, { base })).conflict);
     assert.equal((await space.get("d")).value.price, 12.5);
@@ -135,6 +136,26 @@ describe("the client", { concurrency: true, timeout: 300_000 }, () => {
     assert.deepEqual((await new Space(address, "shop").get("d")).value, { n: 1 });
   });
 
+  it("reports an absence before a first sync only to a read that allows stale data", async (test) => {
+    const node = http.createServer(({ url }, response) => {
+      const answer = (status, body) => response.writeHead(status).end(JSON.stringify(body));
+      if (!url.includes("allow_stale=true")) return answer(503, { code: "joining", detail: "the space has not synced" });
+      return url.includes("/absent?") ? answer(404, { code: "unknown-document", detail: "no such document" }) : answer(200, { items: [] });
+    });
+    await once(node.listen(0, "127.0.0.1"), "listening");
+    test.after(() => node.close());
+    const space = new Space(`http://127.0.0.1:${node.address().port}`, "shop", { retryMs: 0 });
+    for (const [read, expected] of [
+      [(options) => space.get("absent", options), undefined],
+      [(options) => space.conflicts("absent", options), []],
+      [(options) => Array.fromAsync(space.list("", options)), []],
+      [(options) => Array.fromAsync(space.listConflicts("", options)), []],
+    ]) {
+      await assert.rejects(read(), (error) => error instanceof Unavailable && error.cause.joining);
+      assert.deepEqual(await read({ allowStale: true }), expected);
+    }
+  });
+
   it("needs the certificate and a valid token for TLS", async (test) => {
     const port = await freePort();
     const { node } = await shop(test, `--http=127.0.0.1:${port}`, `--tls-cert=${TEST_CERTIFICATE}`, `--tls-key=${TEST_KEY}`);
@@ -161,13 +182,14 @@ describe("the client", { concurrency: true, timeout: 300_000 }, () => {
     const flag = `--bootstrap=${secret.directory}/bootstrap`;
     const [hub, address] = await start(test, flag);
     const space = new Space(address, "fleet", QUIET);
+    hub.run("dismiss", "not-synced");
     await space.put("s/kept", {});
     const follower = await space.follow("s/");
     test.after(() => follower.close());
     await hub.kill();
     rmSync(hub.directory, { recursive: true });
     await hub.start(flag);
-    const empty = await space.follow("s/");
+    const empty = await space.follow("s/", { local: true });
     test.after(() => empty.close());
     await space.put("s/new", {});
     await until("a follower without data follows", () => empty.snapshot().has("s/new"));

@@ -6,7 +6,7 @@ import http from "node:http";
 import { json } from "node:stream/consumers";
 import { describe, it } from "node:test";
 import { Space } from "starling-client";
-import { remoteShop, start } from "./fixtures.mjs";
+import { remoteShop, start, unconfirmed } from "./fixtures.mjs";
 
 const SALE = [{ op: "put", doc: "sales/order", value: { sku: "tea" } }, { op: "delete", doc: "sales/0" }];
 /** One document more than a wait takes. */
@@ -38,8 +38,30 @@ describe("confirmations", { concurrency: true, timeout: 300_000 }, () => {
     ]) {
       const space = new Space(await startMockNode(test, holders), "shop");
       await space.transact(IMPORT);
-      assert.deepEqual(await space.confirm(), expected, holders.join());
+      const wait = space.confirm(undefined, { nodes: 1 });
+      assert.deepEqual(await (expected.confirmed ? wait : unconfirmed(wait)), expected, holders.join());
     }
+  });
+
+  it("without a count are for the reachable members, and need one of them", async (test) => {
+    const [a, b, c] = [..."abc"].map((key) => ({ key, name: key }));
+    const answer = { satisfied: true, holders: [a, b], missing: [], not_waited_for: [c] };
+    const asked = [];
+    const server = http.createServer(async (request, response) => {
+      asked.push((await json(request)).nodes);
+      response.end(JSON.stringify(answer));
+    });
+    await once(server.listen(0, "127.0.0.1"), "listening");
+    test.after(() => server.close());
+    const space = new Space(`http://127.0.0.1:${server.address().port}`, "shop");
+    assert.deepEqual(await space.confirm(undefined, { nodes: "reachable" }), { confirmed: true, holders: ["b"], missing: ["c"] });
+    Object.assign(answer, { holders: [a], not_waited_for: [b, c] });
+    assert.deepEqual(await unconfirmed(space.confirm(undefined, { nodes: "reachable" })), { confirmed: false, holders: [], missing: ["b", "c"] });
+    // For "all", the node leaves out only members that will not return.
+    assert((await space.confirm(undefined, { nodes: "all" })).confirmed);
+    Object.assign(answer, { satisfied: false, problem: { detail: "an edit is overdue", hint: "readmit it" } });
+    await assert.rejects(space.confirm(undefined, { nodes: "all" }), { name: "Unconfirmed", message: /an edit is overdue; readmit it/ });
+    assert.deepEqual(asked, ["reachable", "reachable", "all", "all"]);
   });
 
   it("cover the documents of a prefix token", async (test) => {
@@ -47,12 +69,13 @@ describe("confirmations", { concurrency: true, timeout: 300_000 }, () => {
     const [two] = await start(test);
     two.run("join", node.run("invite"));
     const till = new Space(url, "shop", { token: node.run("token", "create", "till", "--role=writer", "--prefix=sales/") });
-    await assert.rejects(till.confirm(), { code: "not-allowed" });
+    await assert.rejects(till.confirm(undefined, { nodes: 1 }), { code: "not-allowed" });
     await till.batch(Array.from({ length: 260 }, (_, n) => ({ op: "put", doc: `sales/${n}`, value: {} })));
     assert.equal((await till.transact(SALE, { confirm: 1, confirmMs: 60_000 })).confirmed, true);
-    assert.deepEqual(await till.confirm(undefined, { timeoutMs: 60_000 }), { confirmed: true, holders: [two.name], missing: [] });
+    assert.deepEqual(await till.confirm(undefined, { nodes: 1, timeoutMs: 60_000 }), { confirmed: true, holders: [two.name], missing: [] });
     await two.kill();
     await space.put("sales/other", {});
-    assert.deepEqual(await till.confirm(undefined, { timeoutMs: 10 }), { confirmed: false, holders: [], missing: [two.name] });
+    const result = await unconfirmed(till.confirm(undefined, { nodes: 1, timeoutMs: 10 }));
+    assert.deepEqual(result, { confirmed: false, holders: [], missing: [two.name] });
   });
 });

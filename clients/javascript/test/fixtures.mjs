@@ -1,9 +1,10 @@
 // A node with the space `shop` for each test, and a proxy that fails on request.
 
+import assert from "node:assert/strict";
 import { once } from "node:events";
 import http from "node:http";
 import { pipeline } from "node:stream";
-import { Space } from "starling-client";
+import { Space, Unconfirmed } from "starling-client";
 import { freePort, Node } from "../../../tools/release/web/nodes.mjs";
 
 export const QUIET = { onRetry() {} };
@@ -31,6 +32,14 @@ export async function follow(test, space, options) {
   const follower = await space.follow("", options);
   test.after(() => follower.close());
   return follower;
+}
+
+/** Expects a call to throw `Unconfirmed`, and returns the result that the error carries. */
+export async function unconfirmed(call) {
+  const error = await call.then(() => assert.fail("the call was confirmed"), (error) => error);
+  if (!(error instanceof Unconfirmed)) throw error;
+  assert.equal(error.result.confirmed, false);
+  return error.result;
 }
 
 /** Passes a request on, and returns the answer. */

@@ -5,7 +5,7 @@ import { describe, it } from "node:test";
 import { Space, Unavailable, Waiting } from "starling-client";
 import { Space as FetchSpace } from "starling-client/browser";
 import { until } from "../../../tools/release/web/nodes.mjs";
-import { follow, QUIET, remoteShop, shop, start, startProxy } from "./fixtures.mjs";
+import { follow, QUIET, remoteShop, shop, start, startProxy, unconfirmed } from "./fixtures.mjs";
 
 const values = (follower) => Object.fromEntries(follower.snapshot());
 
@@ -31,12 +31,12 @@ describe("a follower", { concurrency: true, timeout: 300_000 }, () => {
     const expected = { changed: { n: 1 }, new: { n: 1 }, other: { n: 2 } };
     assert.deepEqual([values(follower), follower.isCurrent], [expected, false]);
     assert.deepEqual([await remote.isReady(), await space.isReady()], [true, false]);
-    for (const name of ["changed", undefined]) assert.equal((await remote.confirm(name, { nodes: 0, timeoutMs: 0 })).confirmed, false);
+    for (const name of ["changed", undefined]) await unconfirmed(remote.confirm(name, { nodes: 0, timeoutMs: 0 }));
     backup.run("peers", "unblock", key);
     await node.start();
     await until("it is current", () => follower.isCurrent);
     assert.deepEqual(values(follower), expected);
-    assert.equal((await remote.confirm("deleted", { timeoutMs: 60_000 })).confirmed, true);
+    assert.equal((await remote.confirm("deleted", { nodes: 1, timeoutMs: 60_000 })).confirmed, true);
   });
 
   for (const [platform, Client] of [["Node.js", Space], ["fetch", FetchSpace]]) {

@@ -22,6 +22,8 @@ const UNREPEATABLE = {
   append: (space, doc) => space.set(doc, "/list/-", 4),
   if_heads: (space, doc, ifHeads) => space.set(doc, "/flag", 1, { ifHeads }),
   if_absent: (space, doc) => space.put(doc, {}, { ifAbsent: true }),
+  "put if_heads": (space, doc, ifHeads) => space.put(doc, { flag: 1 }, { ifHeads }),
+  "delete if_heads": (space, doc, ifHeads) => space.delete(doc, { ifHeads }),
   "patch test": patch({ op: "test", path: "/flag", value: 0 }),
   "patch add": patch({ op: "add", path: "/list/0", value: 0 }),
   "patch remove": patch({ op: "remove", path: "/list/0" }),
@@ -43,8 +45,8 @@ const REPEATABLE = {
 /** The first node applies the write before these failures. */
 const APPLIED = ["lost", 502, 524];
 const CONNECTING = ["ETIMEDOUT", "EHOSTUNREACH"];
-const CASES = [...APPLIED, 429, "busy", ...CONNECTING, "token"].flatMap((failure) =>
-  ["same", "other"].flatMap((where) => [false, true].map((atMostOnce) => ({ failure, where, atMostOnce }))),
+const CASES = [...APPLIED, 429, "busy", "joining", ...CONNECTING, "token"].flatMap((failure) =>
+  ["same", "other"].flatMap((where) => [false, undefined].map((atMostOnce) => ({ failure, where, atMostOnce }))),
 );
 
 const value = async (space, doc) => (await space.get(doc))?.value;
@@ -53,13 +55,13 @@ const value = async (space, doc) => (await space.get(doc))?.value;
 async function balanced(test) {
   const shops = { same: await shop(test), other: await shop(test) };
   const plans = new Map();
-  const warn = test.mock.method(console, "warn", () => {});
   const server = http.createServer(async (request, response) => {
-    const { failures, where, retryAfter } = plans.get(request.headers.host.split(":")[0]);
+    const { failures, where, retryAfter, methods } = plans.get(request.headers.host.split(":")[0]);
+    methods.push(request.method);
     const failure = failures.shift();
     const problem = JSON.stringify({ code: failure, detail: failure });
     if (failure === 429) return response.writeHead(429, { "Retry-After": retryAfter }).end();
-    if (failure === "busy" || failure === "internal") return response.writeHead(failure === "busy" ? 503 : 500).end(problem);
+    if (["busy", "joining", "internal"].includes(failure)) return response.writeHead(failure === "internal" ? 500 : 503).end(problem);
     const answer = await forward(request, shops[failure ? "same" : where].node);
     if (!failure) return answer.pipe(response.writeHead(answer.statusCode, answer.headers));
     await once(answer.resume(), "end");
@@ -76,10 +78,10 @@ async function balanced(test) {
   /** Returns a client whose first attempts fail in these ways, and whose later ones reach the node `where`. */
   function connect(failures, { where = "same", retryAfter = "0", ...options } = {}) {
     const host = `client-${plans.size}.localhost`;
-    plans.set(host, { failures, where, retryAfter });
+    const methods = [];
+    plans.set(host, { failures, where, retryAfter, methods });
     const token = () => (failures[0] === "token" ? Promise.reject(new Error(failures.shift())) : "");
-    const hasWarned = () => warn.mock.calls.some(({ arguments: [text] }) => text.includes(host) && text.includes("atMostOnce"));
-    return { space: new Space(`http://${host}:${server.address().port}`, "shop", { token, ...options }), hasWarned };
+    return { space: new Space(`http://${host}:${server.address().port}`, "shop", { token, ...options }), methods };
   }
   return { same: shops.same.space, other: shops.other.space, connect };
 }
@@ -87,6 +89,7 @@ async function balanced(test) {
 describe("a retry", { timeout: 300_000 }, () => {
   it("is right for each write, after each failure, on each node", async (test) => {
     const { connect, ...spaces } = await balanced(test);
+    const warn = test.mock.method(console, "warn");
     for (const [kind, write] of Object.entries({ ...UNREPEATABLE, ...REPEATABLE })) {
       const seed = kind === "if_absent" ? undefined : SEED;
       const plant = async (where, doc) => seed && (await spaces[where].put(doc, seed)).heads;
@@ -98,25 +101,27 @@ describe("a retry", { timeout: 300_000 }, () => {
         const isApplied = APPLIED.includes(failure);
         const isUnknown = ["lost", 502].includes(failure) && where === "other" && kind in UNREPEATABLE;
         let expected = isUnknown && kind.includes("if_heads") ? 412 : "ok";
-        if (failure === 524 || (isUnknown && atMostOnce)) expected = "Unavailable";
-        const { space, hasWarned } = connect([failure], { where, atMostOnce });
+        if (failure === 524 || (isUnknown && atMostOnce !== false)) expected = "Unavailable";
+        const { space, methods } = connect([failure], { where, atMostOnce });
         const outcome = await write(space, doc, heads[isApplied ? "same" : where]).then(
           () => "ok",
           (error) => (error.requestId ? error.name : (error.status ?? error)),
         );
         assert.deepEqual(
-          { doc, outcome, hasWarned: hasWarned(), same: await value(spaces.same, doc), other: await value(spaces.other, doc) },
+          { doc, outcome, same: await value(spaces.same, doc), other: await value(spaces.other, doc) },
           {
             doc,
             outcome: expected,
-            hasWarned: isUnknown && !atMostOnce,
             same: isApplied || where === "same" ? appliedOnce : seed,
             other: where === "other" && expected === "ok" ? appliedOnce : seed,
           },
         );
+        // A proxy may repeat the other methods by itself.
+        if (kind in UNREPEATABLE) assert.match(methods.join(), /^((POST|PATCH),?)+$/, doc);
       };
       await Promise.all(CASES.map(check));
     }
+    assert.equal(warn.mock.callCount(), 0);
   });
 
   it("of one request of a batch spares the others", async (test) => {
@@ -124,23 +129,30 @@ describe("a retry", { timeout: 300_000 }, () => {
     const puts = Array(256).fill({ op: "put", doc: "d", value: {} });
     const increments = Array(257).fill({ ...INCREMENT, doc: "d" });
     for (const [lines, where] of [[[...puts, ...increments], "other"], [increments, "same"]]) {
-      const results = await connect(["lost"], { where, atMostOnce: true }).space.batch(lines);
+      const results = await connect(["lost"], { where }).space.batch(lines);
       assert.deepEqual(results.map(({ error }) => error), lines.map(() => undefined));
     }
     assert.deepEqual([await value(same, "d"), await value(other, "d")], Array(2).fill({ n: { $counter: 257 } }));
   });
 
-  it("over a socket is made in full and in silence", async (test) => {
-    const { address, space } = await shop(test);
-    const warn = test.mock.method(console, "warn");
-    const request = test.mock.method(http, "request");
-    for (const atMostOnce of [false, true]) {
-      request.mock.mockImplementationOnce(() => {
-        throw Object.assign(new Error("reset"), { code: "ECONNRESET" });
-      });
-      await new Space(address, "shop", { atMostOnce }).increment("d", "/n");
-    }
-    assert.deepEqual([request.mock.callCount(), warn.mock.callCount(), await value(space, "d")], [4, 0, { n: { $counter: 2 } }]);
+  it("over a socket is not repeated on a node that does not know it", async (test) => {
+    const shops = { same: await shop(test), other: await shop(test) };
+    const plan = [];
+    const server = http.createServer(async (request, response) => {
+      const answer = await forward(request, shops[plan.shift()].node);
+      if (plan.length === 0) return answer.pipe(response.writeHead(answer.statusCode, answer.headers));
+      await once(answer.resume(), "end");
+      return response.destroy();
+    });
+    const path = `${shops.same.node.directory}.sock`;
+    await once(server.listen(path), "listening");
+    test.after(() => server.close());
+    const space = new Space(`unix:${path}`, "shop");
+    plan.push("same", "same");
+    await space.increment("d", "/n");
+    plan.push("same", "other");
+    await assert.rejects(space.increment("d", "/n"), { name: "Unavailable" });
+    assert.deepEqual([await value(shops.same.space, "d"), await value(shops.other.space, "d")], [{ n: { $counter: 2 } }, undefined]);
   });
 
   it("of a read outlasts a proxy, but not an error of the node", async (test) => {

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import { Space } from "starling-client";
-import { QUIET, shop, start, startProxy } from "./fixtures.mjs";
+import { QUIET, shop, start, startProxy, unconfirmed } from "./fixtures.mjs";
 
 const SALE = [
   { op: "put", doc: "order", value: { sku: "tea" }, if_absent: true },
@@ -59,10 +59,11 @@ describe("transactions", { concurrency: true, timeout: 300_000 }, () => {
     const space = new Space(proxy.url, "shop", QUIET);
     assert.equal((await space.transact(SALE, { confirm: 1, confirmMs: 60_000 })).confirmed, true);
     await two.kill();
-    assert.equal((await space.transact(SALE.slice(1), { confirm: 1, confirmMs: 10 })).confirmed, false);
+    const sale = await unconfirmed(space.transact(SALE.slice(1), { confirm: 1, confirmMs: 10 }));
+    assert.deepEqual(sale.results, [{ name: "stock", heads: (await space.get("stock")).heads, changed: true }]);
     await node.kill();
     proxy.node = await two.start();
     assert.equal((await space.confirm("order", { nodes: 0, timeoutMs: 60_000 })).confirmed, true);
-    assert.equal((await space.confirm("stock", { nodes: 0, timeoutMs: 10 })).confirmed, false);
+    await unconfirmed(space.confirm("stock", { nodes: 0, timeoutMs: 10 }));
   });
 });

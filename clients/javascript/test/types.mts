@@ -14,6 +14,7 @@ export async function write(space: Space, service: Service, object: JsonObject, 
   await space.patch("d", [{ op: "add", path: "/a", value }, { op: "remove", path: "/b" }]);
   await space.batch([{ op: "put", doc: "d", value: service }, { op: "put", doc: "e", value: { a: 1 } }, { op: "delete", doc: "f" }]);
   await space.transact([{ op: "put", doc: "d", value: service, if_absent: true }, { op: "delete", doc: "f", if_heads: [] }], { confirm: 1 });
+  await space.delete("d", { confirm: "reachable" });
   // @ts-expect-error A transaction's line has no base.
   await space.transact([{ op: "put", doc: "d", value: service, base: [] }]);
   // @ts-expect-error A precondition belongs to a line.
@@ -25,6 +26,7 @@ export async function write(space: Space, service: Service, object: JsonObject, 
 }
 
 export async function read(space: Space, signal: AbortSignal): Promise<void> {
+  await space.get("d", { allowStale: true });
   for await (const event of space.watch("records/", { initial: true, signal })) {
     if (event.kind === "changed") await space.put(event.name, event.value, { ifHeads: event.heads });
     // @ts-expect-error A deletion has no value.

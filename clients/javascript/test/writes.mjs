@@ -4,9 +4,9 @@ import assert from "node:assert/strict";
 import { Blob } from "node:buffer";
 import { describe, it } from "node:test";
 import { runInNewContext } from "node:vm";
-import { Space } from "starling-client";
+import { BatchFailed, Space, Unconfirmed } from "starling-client";
 import { until } from "../../../tools/release/web/nodes.mjs";
-import { remoteShop, shop, start } from "./fixtures.mjs";
+import { remoteShop, shop, start, unconfirmed } from "./fixtures.mjs";
 
 describe("writes", { concurrency: true, timeout: 300_000 }, () => {
   it("report each line of a batch", async (test) => {
@@ -18,13 +18,42 @@ describe("writes", { concurrency: true, timeout: 300_000 }, () => {
       { op: "put", doc: "bad", value: 1 },
       { op: "delete", doc: "old" },
     ];
-    const results = await space.batch(lines, { message: "stock take" });
+    const failure = await space.batch(lines, { message: "stock take" }).catch((error) => error);
+    assert(failure instanceof BatchFailed);
+    assert.match(failure.message, /^1 of 4 lines failed.*line 3: root-not-object/);
+    const { results } = failure;
     const outcomes = results.map(({ name, error }) => `${name} ${error?.code ?? "ok"}`);
     assert.deepEqual(outcomes, ["d ok", "d ok", "bad root-not-object", "old ok"]);
     const found = (await Array.fromAsync(space.list("", { values: true }))).map(({ name, value, heads }) => [name, value, heads]);
     assert.deepEqual(found, [["d", { a: 1, n: { $counter: 2 } }, results[1].heads]]);
     assert.match(node.run("history", "d"), /stock take/);
     assert.deepEqual(await space.batch([]), []);
+  });
+
+  it("are stored although unconfirmed, and their error invites no repeat", async (test) => {
+    const { space } = await shop(test);
+    for (const [name, options] of Object.entries({ plain: {}, conditional: { ifAbsent: true } })) {
+      const error = await space.put(name, {}, { confirm: 1, confirmMs: 10, ...options }).catch((error) => error);
+      assert(error instanceof Unconfirmed);
+      assert.match(error.message, /^the write is stored.*do not repeat it/);
+      assert.deepEqual([error.result.heads, error.result.created], [(await space.get(name)).heads, true]);
+    }
+  });
+
+  it("answer a conditional put or delete like a plain one", async (test) => {
+    const { space } = await shop(test);
+    const heads = async () => (await space.get("d")).heads;
+    const first = await space.put("d", { n: 1 }, { ifHeads: [] });
+    assert.deepEqual(first, { heads: await heads(), changed: true, created: true, conflict: false, confirmed: undefined });
+    assert(!(await space.put("d", { n: 1 }, { ifHeads: first.heads })).changed);
+    const second = await space.put("d", { n: 2 }, { base: first.heads, ifHeads: first.heads });
+    assert.deepEqual([second.created, second.conflict, second.base], [false, false, await heads()]);
+    await space.put("d", { n: 1, m: 1 }, { base: first.heads, ifHeads: second.heads });
+    assert.deepEqual((await space.get("d")).value, { n: 2, m: 1 });
+    await assert.rejects(space.delete("d", { ifHeads: first.heads }), { code: "precondition-failed", line: undefined, message: /^(?!.*line)/ });
+    await assert.rejects(space.delete("d", { ifHeads: first.heads, confrim: 1 }), TypeError);
+    await assert.rejects(space.put("d", undefined, { ifHeads: await heads() }));
+    assert(!(await space.delete("d", { ifHeads: await heads() })).created);
   });
 
   it("count a batch of several requests once when it is repeated after a restart", async (test) => {
@@ -97,7 +126,7 @@ describe("writes", { concurrency: true, timeout: 300_000 }, () => {
     const [two, address] = await start(test);
     two.run("join", node.run("invite"));
     await space.increment("d", "/n");
-    assert.deepEqual(await space.confirm("d", { timeoutMs: 60_000 }), { confirmed: true, holders: [two.name], missing: [] });
+    assert.deepEqual(await space.confirm("d", { nodes: 1, timeoutMs: 60_000 }), { confirmed: true, holders: [two.name], missing: [] });
     const joined = new Space(address, "shop");
     await until("the copy is confirmed", async () => (await joined.freshness()).state === "confirmed");
     assert.equal(typeof (await joined.freshness()).ageMs, "number");
@@ -110,7 +139,7 @@ describe("writes", { concurrency: true, timeout: 300_000 }, () => {
     two.child.kill("SIGSTOP");
     await space.delete("d");
     for (const nodes of [1, "all"]) {
-      assert.deepEqual(await space.confirm(undefined, { nodes, timeoutMs: 10 }), { confirmed: false, holders: [], missing: [two.name] });
+      assert.deepEqual(await unconfirmed(space.confirm(undefined, { nodes, timeoutMs: 10 })), { confirmed: false, holders: [], missing: [two.name] });
     }
   });
 });

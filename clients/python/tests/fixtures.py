@@ -10,10 +10,11 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from socketserver import StreamRequestHandler, ThreadingTCPServer
 from threading import Thread
+from typing import Any
 
 from nodes import ANY_LOOPBACK_PORT, Node, free_loopback_port
 
-from starling_client import Refused, Space
+from starling_client import Refused, Space, Unconfirmed
 
 BINARY, CERTIFICATE, KEY = (os.environ[name] for name in ["TEST_BINARY", "TEST_CERTIFICATE", "TEST_KEY"])
 TIMEOUT = 60
@@ -39,6 +40,13 @@ class NodeTest(unittest.TestCase):
         with self.assertRaises(Refused) as caught:
             call(*args, **options)
         return caught.exception
+
+    def unconfirmed(self, call: Callable[..., object], *args: object, **options: object) -> Any:
+        """Returns the result that the error carries."""
+        with self.assertRaises(Unconfirmed) as caught:
+            call(*args, **options)
+        self.assertIs(caught.exception.result.confirmed, False)
+        return caught.exception.result
 
 
 class Proxy(ThreadingTCPServer):

@@ -28,7 +28,7 @@ class Requests(NodeTest):
         first = space.get(name)
         space.merge(name, {"old": None}, message="tidy up")
         space.patch(name, [{"op": "add", "path": "/tags/-", "value": "eu"}])
-        self.assertFalse(space.increment(name, "/n", 2, confirm=1, confirm_s=0.01).confirmed)
+        self.assertEqual(self.unconfirmed(space.increment, name, "/n", 2, confirm=1, confirm_s=0.01).value, 2)
         self.assertEqual(space.get(name).value, {"id": 2**64 - 1, "tags": ["eu"], "n": {"$counter": 2}})
         self.assertEqual([space.increment(name, "/n", -2, request_id="once").value for _ in range(2)], [0, 0])
         self.assertIn("tidy up", self.node.run("history", name))
@@ -164,12 +164,13 @@ class Following(NodeTest):
         self.node.run("space", "init", "fleet", "--out", str(self.home / "secret"))
         hub = self.start("hub", f"--bootstrap={self.home}/secret/bootstrap")
         space = Space(f"unix:{hub.directory}/api.sock", "fleet")
+        hub.run("dismiss", "not-synced")
         space.put("s/kept", {})
         with space.follow("s/") as follower:
             hub.stop()
             shutil.rmtree(hub.directory)
             hub.start()
-            with space.follow("s/") as new:
+            with space.follow("s/", local=True) as new:
                 space.put("s/new", {})
                 until("a follower without data follows", lambda: "s/new" in new.snapshot(), TIMEOUT)
             self.assertEqual((follower.snapshot().keys(), follower.is_current), ({"s/kept"}, False))

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shlex
 import sqlite3
 import subprocess
@@ -17,6 +18,8 @@ from nodes import until
 from starling_client import Space
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
+# A conditional deletion can be sent as a transaction.
+DELETION = re.compile(rb"DELETE |POST \S+/transactions")
 # Text that would break a command or a statement that included it.
 AWKWARD = """é '); drop table records; -- "$(exit 1)" `exit 1` %s \\n"""
 
@@ -36,7 +39,7 @@ class PythonCollector(NodeTest):
     def collect(self, on_delete: Callable[[], None] = lambda: None) -> subprocess.Popen[bytes]:
         """Starts a collector. `on_delete` runs before each of its deletions reaches the node."""
         proxy = Proxy(self.node, self.stack)
-        proxy.on_send = lambda data: on_delete() if data.startswith(b"DELETE ") else None
+        proxy.on_send = lambda data: on_delete() if DELETION.match(data) else None
         environment = {**os.environ, "PATH": f"{self.home}:{os.environ['PATH']}"}
         collector = subprocess.Popen(self.command(proxy.url), env=environment, stdout=subprocess.DEVNULL)
         self.stack.callback(collector.wait, TIMEOUT)

@@ -37,12 +37,12 @@ class Failover(NodeTest):
         expected = {"changed": {"n": 1}, "new": {"n": 1}, "other": {"n": 2}}
         self.assertEqual((self.follower.snapshot(), self.follower.is_current), (expected, False))
         for name in ["changed", "deleted", "new", None]:
-            self.assertFalse(self.remote.confirm(name, nodes=0, timeout_s=0).confirmed, name)
+            self.unconfirmed(self.remote.confirm, name, nodes=0, timeout_s=0)
         self.backup.run("peers", "unblock", "one")
         self.node.start()
         until("it is current", lambda: self.follower.is_current, TIMEOUT)
         self.assertEqual(self.follower.snapshot(), expected)
-        self.assertTrue(self.remote.confirm(timeout_s=TIMEOUT).confirmed)
+        self.assertTrue(self.remote.confirm(nodes=1, timeout_s=TIMEOUT).confirmed)
 
     def test_heads_that_never_arrive_are_given_up(self) -> None:
         with patch.multiple("starling_client.failover", HOLD_MAX_S=0, REVIEW_PERIOD_S=0), self.assertLogs():

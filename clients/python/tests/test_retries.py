@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable
 from contextlib import closing
 from email.utils import formatdate
+from functools import partial
 from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import product, repeat
@@ -40,6 +41,8 @@ UNREPEATABLE: dict[str, Write] = {
     "append": lambda space, doc, _: space.set(doc, "/list/-", 4),
     "if_heads": lambda space, doc, heads: space.set(doc, "/flag", 1, if_heads=heads),
     "if_absent": lambda space, doc, _: space.put(doc, {}, if_absent=True),
+    "put if_heads": lambda space, doc, heads: space.put(doc, {"flag": 1}, base=heads, if_heads=heads),
+    "delete if_heads": lambda space, doc, heads: space.delete(doc, if_heads=heads),
     "patch test": json_patch(op="test", path="/flag", value=0),
     "patch add": json_patch(op="add", path="/list/0", value=0),
     "patch remove": json_patch(op="remove", path="/list/0"),
@@ -71,6 +74,8 @@ class Balancer(ThreadingHTTPServer):
     then: Node
     failures: list[str]
     retry_after = "0"
+    # Of the last request.
+    method: str
 
 
 class Forward(BaseHTTPRequestHandler):
@@ -78,13 +83,14 @@ class Forward(BaseHTTPRequestHandler):
 
     def forward(self) -> None:
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        self.server.method = self.command
         node = self.server.first if self.server.failures else self.server.then
         failure = self.server.failures.pop(0) if self.server.failures else None
         if failure == "429":
             return self.answer(429, [("Retry-After", self.server.retry_after)])
-        if failure in ("busy", "internal"):
+        if failure in ("busy", "joining", "internal"):
             problem = json.dumps({"code": failure, "detail": failure}).encode()
-            return self.answer(503 if failure == "busy" else 500, [], problem)
+            return self.answer(500 if failure == "internal" else 503, [], problem)
         with closing(node.connect()) as connection:
             connection.request(self.command, self.path, body, dict(self.headers))
             response = connection.getresponse()
@@ -121,7 +127,7 @@ class Retries(NodeTest):
         self.stack.callback(self.balancer.shutdown)
         self.url = f"http://127.0.0.1:{self.balancer.server_port}"
         self.stack.enter_context(patch("starling_client.transport.pauses", lambda: repeat(0)))
-        self.warn = self.stack.enter_context(patch("starling_client.transport.log.warning"))
+        self.warn = self.stack.enter_context(patch("starling_client.follower.log.warning"))
 
     def plan(self, *failures: str, then: Node | None = None) -> None:
         self.balancer.first = self.node
@@ -133,7 +139,7 @@ class Retries(NodeTest):
         errors = [UNSENT[failure], DEFAULT] if UNSENT.get(failure) else None
         with patch("socket.create_connection", wraps=socket.create_connection, side_effect=errors):
             try:
-                write(Space(self.url, "shop", token=token, at_most_once=option), doc, heads)
+                write(Space(self.url, "shop", token=token, **({} if option else {"at_most_once": False})), doc, heads)
             except Unavailable as error:
                 self.assertTrue(error.request_id)
                 return "unavailable"
@@ -160,17 +166,19 @@ class Retries(NodeTest):
                         expected = "unavailable"
                     else:
                         expected = "412" if is_unknown and "if_heads" in kind else "ok"
-                    self.warn.reset_mock()
                     self.plan(*([] if failure in UNSENT else [failure]), then=self.other if where == "other" else None)
                     read = heads["same" if is_applied else where].get(doc, [])
                     self.assertEqual(self.outcome(write, doc, read, failure, option), expected)
-                    self.assertEqual("at_most_once" in str(self.warn.call_args), is_unknown and not option)
+                    self.warn.assert_not_called()
+                    if kind in UNREPEATABLE:
+                        # A proxy may repeat the other methods by itself.
+                        self.assertIn(self.balancer.method, ["POST", "PATCH"])
                     self.assertEqual(value(self.space, doc), once if is_applied or where == "same" else seed)
                     is_on_other = where == "other" and expected == "ok"
                     self.assertEqual(value(self.other_space, doc), once if is_on_other else seed)
 
     def test_the_doubt_about_one_request_of_a_batch_spares_the_others(self) -> None:
-        space = Space(self.url, "shop", at_most_once=True)
+        space = Space(self.url, "shop")
         puts = [{"op": "put", "doc": "d", "value": {}}] * 256
         increments = [{**INCREMENT, "doc": "d"}] * 257
         for lines, then in [(puts + increments, self.other), (increments, self.node)]:
@@ -178,15 +186,30 @@ class Retries(NodeTest):
             self.assertEqual([result.error for result in space.batch(lines)], [None] * len(lines))
         self.assertEqual([value(self.space, "d"), value(self.other_space, "d")], [{"n": {"$counter": 257}}] * 2)
 
-    def test_a_write_over_a_socket_is_retried_in_full_and_in_silence(self) -> None:
-        send = HTTPConnection.request
-        reset = Mock(side_effect=ConnectionResetError())
-        for option in [False, True]:
-            with patch("starling_client.transport.UnixConnection.request", autospec=True) as request:
-                request.side_effect = lambda *args: send(*args) if request.call_count > 1 else reset()
-                Space(self.address, "shop", at_most_once=option).increment("d", "/n")
-        self.assertEqual(value(self.space, "d"), {"n": {"$counter": 2}})
-        self.warn.assert_not_called()
+    def test_a_write_over_a_socket_is_not_repeated_on_a_node_that_does_not_know_it(self) -> None:
+        link = self.home / "api.sock"
+        space = Space(f"unix:{link}", "shop")
+        receive = HTTPConnection.getresponse
+
+        def lose_answer(then: Node, connection: HTTPConnection) -> None:
+            receive(connection).read()
+            link.unlink()
+            link.symlink_to(then.directory / "api.sock")
+            raise ConnectionResetError
+
+        def increment(then: Node) -> None:
+            steps = iter([partial(lose_answer, then), receive])
+            with patch.object(HTTPConnection, "getresponse", lambda connection: next(steps)(connection)):
+                space.increment("d", "/n")
+
+        link.symlink_to(self.node.directory / "api.sock")
+        increment(then=self.node)
+        self.assertRaises(Unavailable, increment, then=self.other)
+        self.assertEqual([value(self.space, "d"), value(self.other_space, "d")], [{"n": {"$counter": 2}}, None])
+
+    def test_a_first_sync_leaves_no_doubt_about_a_write(self) -> None:
+        self.plan("joining", then=self.other)
+        self.assertEqual(Space(self.url, "shop").increment("d", "/n").value, 1)
 
     def test_a_read_outlasts_a_proxy_but_not_an_error_of_the_node(self) -> None:
         self.space.put("d", {"n": 1})

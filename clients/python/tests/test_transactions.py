@@ -55,9 +55,10 @@ class Transactions(NodeTest):
         space = Space(proxy.url, "shop")
         self.assertIs(space.transact(SALE, confirm=1, confirm_s=TIMEOUT).confirmed, True)
         two.stop()
-        self.assertIs(space.transact(SALE[1:], confirm=1, confirm_s=0.01).confirmed, False)
+        sale = self.unconfirmed(space.transact, SALE[1:], confirm=1, confirm_s=0.01)
+        self.assertEqual(sale.results, [TransactionResult("stock", space.get("stock").heads, True)])
         self.node.stop()
         two.start()
         proxy.node = two
         self.assertTrue(space.confirm("order", nodes=0, timeout_s=TIMEOUT).confirmed)
-        self.assertFalse(space.confirm("stock", nodes=0, timeout_s=0.01).confirmed)
+        self.unconfirmed(space.confirm, "stock", nodes=0, timeout_s=0.01)

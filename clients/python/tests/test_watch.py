@@ -1,13 +1,16 @@
 """Watches through resumptions, cancelled reads, restarts and proxies. `clients/check.sh` runs this."""
 
 import asyncio
+import gc
 import multiprocessing
+import weakref
+from contextlib import suppress
 from itertools import takewhile
 
 from fixtures import CERTIFICATE, TIMEOUT, NodeTest, Proxy
 from nodes import until
 
-from starling_client import Space, StarlingError, Unavailable, Watch, WatchEvent
+from starling_client import Refused, Space, StarlingError, Unavailable, Watch, WatchEvent
 
 
 def read(watch: Watch) -> WatchEvent:
@@ -71,7 +74,7 @@ class Watches(NodeTest):
             # This lets the read begin. The write then blocks the loop, so the read cannot finish.
             await asyncio.sleep(0)
             self.space.put("d", {})
-            until("the event is ready", lambda: watch._offered is not None, TIMEOUT)
+            until("the event is ready", lambda: watch._stream._offered is not None, TIMEOUT)
             pending.cancel()
             with self.assertRaises(asyncio.CancelledError):
                 await pending
@@ -89,8 +92,27 @@ class Watches(NodeTest):
 
         self.assertEqual((asyncio.run(read_all()), list(watch)), ([], []))
         # An open connection would last until the node's next comment, after 15 s.
-        watch._thread.join(10)
-        self.assertFalse(watch._thread.is_alive())
+        watch._stream._thread.join(10)
+        self.assertFalse(watch._stream._thread.is_alive())
+
+    def test_an_abandoned_watch_closes_itself(self) -> None:
+        for first_read in [next, read]:
+            watch = self.space.watch()
+            first_read(watch)
+            thread = watch._stream._thread
+            del watch
+            thread.join(10)
+            self.assertFalse(thread.is_alive())
+
+    def test_an_abandoned_watch_that_failed_is_freed(self) -> None:
+        watch = self.space.watch(since="nonsense")
+        with suppress(Refused):
+            next(watch)
+        watch._stream._thread.join(TIMEOUT)
+        stream = weakref.ref(watch._stream)
+        del watch
+        gc.collect()
+        self.assertIsNone(stream())
 
     def test_a_watch_outlasts_a_restart_and_the_errors_of_a_proxy(self) -> None:
         proxy = Proxy(self.node, self.stack)

@@ -1,33 +1,58 @@
 """Batches, conflicts, confirmations and refused values. `clients/check.sh` runs this."""
 
 import asyncio
+import pickle
 import signal
 from contextlib import closing
 
 from fixtures import CERTIFICATE, TIMEOUT, NodeTest
 from nodes import until
 
-from starling_client import Confirmation, Freshness, Space
+from starling_client import BatchFailed, Confirmation, Freshness, Refused, Space, Unavailable, Unconfirmed
 
 
 class Writes(NodeTest):
     def test_a_batch_reports_each_line(self) -> None:
         self.space.put("old", {})
-        results = self.space.batch(
-            [
-                {"op": "put", "doc": "d", "value": {"a": 1}},
-                {"op": "increment", "doc": "d", "pointer": "/n", "by": 2},
-                {"op": "put", "doc": "bad", "value": 1},
-                {"op": "delete", "doc": "old"},
-            ],
-            message="stock take",
-        )
+        lines = [
+            {"op": "put", "doc": "d", "value": {"a": 1}},
+            {"op": "increment", "doc": "d", "pointer": "/n", "by": 2},
+            {"op": "put", "doc": "bad", "value": 1},
+            {"op": "delete", "doc": "old"},
+        ]
+        with self.assertRaisesRegex(BatchFailed, "^1 of 4 lines failed.*line 3: root-not-object") as caught:
+            self.space.batch(lines, message="stock take")
+        self.assertNotIsInstance(caught.exception, Refused | Unavailable)
+        results = pickle.loads(pickle.dumps(caught.exception)).results
         outcomes = [(result.name, result.error and result.error.code) for result in results]
         self.assertEqual(outcomes, [("d", None), ("d", None), ("bad", "root-not-object"), ("old", None)])
         found = [(item.name, item.value, item.heads) for item in self.space.list(values=True)]
         self.assertEqual(found, [("d", {"a": 1, "n": {"$counter": 2}}, results[1].heads)])
         self.assertIn("stock take", self.node.run("history", "d"))
         self.assertEqual(self.space.batch([]), [])
+
+    def test_an_unconfirmed_write_is_stored_and_its_error_invites_no_repeat(self) -> None:
+        for name, options in {"plain": {}, "conditional": {"if_absent": True}}.items():
+            with self.assertRaisesRegex(Unconfirmed, "^the write is stored.*do not repeat it") as caught:
+                self.space.put(name, {}, confirm=1, confirm_s=0.01, **options)
+            self.assertNotIsInstance(caught.exception, Refused | Unavailable)
+            result = pickle.loads(pickle.dumps(caught.exception)).result
+            self.assertEqual((result.heads, result.created), (self.space.get(name).heads, True))
+
+    def test_a_conditional_put_or_delete_answers_like_a_plain_one(self) -> None:
+        space = self.space
+        first = space.put("d", {"n": 1}, if_heads=[])
+        self.assertEqual((first.created, first.changed, first.base, first.confirmed), (True, True, None, None))
+        self.assertFalse(space.put("d", {"n": 1}, if_heads=first.heads).changed)
+        second = space.put("d", {"n": 2}, base=first.heads, if_heads=first.heads)
+        self.assertEqual((second.created, second.conflict, second.base), (False, False, space.get("d").heads))
+        space.put("d", {"n": 1, "m": 1}, base=first.heads, if_heads=second.heads)
+        self.assertEqual(space.get("d").value, {"n": 2, "m": 1})
+        error = self.refused(space.delete, "d", if_heads=first.heads)
+        self.assertEqual((error.code, error.line), ("precondition-failed", None))
+        self.assertNotIn("line", str(error))
+        self.assertRaises(TypeError, space.delete, "d", if_heads=first.heads, confrim=1)
+        self.assertFalse(space.delete("d", if_heads=space.get("d").heads).created)
 
     def test_a_batch_of_several_requests_counts_once_when_it_is_repeated_after_a_restart(self) -> None:
         lines = [{"op": "increment", "doc": f"d/{n % 20}", "pointer": "/n", "by": 1} for n in range(300)]
@@ -80,7 +105,7 @@ class Writes(NodeTest):
         two = self.start("two")
         two.run("join", self.node.run("invite"))
         self.space.increment("d", "/n")
-        self.assertEqual(self.space.confirm("d", timeout_s=TIMEOUT), Confirmation(True, ["two"], []))
+        self.assertEqual(self.space.confirm("d", nodes=1, timeout_s=TIMEOUT), Confirmation(True, ["two"], []))
         joined = Space(f"unix:{two.directory}/api.sock", "shop")
         until("the copy is confirmed", lambda: joined.freshness().state == "confirmed", TIMEOUT)
         self.assertIsInstance(joined.freshness().age_s, float)
@@ -93,4 +118,5 @@ class Writes(NodeTest):
         two.send(signal.SIGSTOP)
         self.space.delete("d")
         for nodes in [1, "all"]:
-            self.assertEqual(self.space.confirm(nodes=nodes, timeout_s=0.01), Confirmation(False, [], ["two"]))
+            result = self.unconfirmed(self.space.confirm, nodes=nodes, timeout_s=0.01)
+            self.assertEqual(result, Confirmation(False, [], ["two"]))

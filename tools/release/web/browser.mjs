@@ -96,7 +96,7 @@ const calls = await writer.evaluate(
       heads: heads.length,
       merged: (await space.merge("notes/0", { urgent: true }, { ifHeads: heads })).changed,
       again: await space.put("notes/0", {}, { ifAbsent: true }).catch(code),
-      outside: (await space.batch([{ op: "put", doc: "prices/tea", value: {} }])).map(({ error }) => code(error)),
+      outside: await space.batch([{ op: "put", doc: "prices/tea", value: {} }]).catch(({ results }) => results.map(({ error }) => code(error))),
     };
   },
   [`http://${host}`, token],

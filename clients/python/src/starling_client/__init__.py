@@ -4,7 +4,7 @@ from .batch import BatchResult
 from .changes import Change
 from .confirmation import Confirmation
 from .conflicts import Conflict, ConflictValue
-from .errors import Refused, StarlingError, Unavailable, Waiting
+from .errors import BatchFailed, Refused, StarlingError, Unavailable, Unconfirmed, Waiting
 from .follower import Follower
 from .lab import Lab, LabCopy, LabLink, LabNode, LabStatus
 from .replication import Freshness
@@ -13,6 +13,7 @@ from .transaction import Transaction, TransactionResult
 from .watch import Watch, WatchEvent
 
 __all__ = [
+    "BatchFailed",
     "BatchResult",
     "Change",
     "CommitOptions",
@@ -34,6 +35,7 @@ __all__ = [
     "Transaction",
     "TransactionResult",
     "Unavailable",
+    "Unconfirmed",
     "Waiting",
     "Watch",
     "WatchEvent",

@@ -4,7 +4,6 @@ import json
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
-from itertools import compress
 from typing import Any
 
 from .encoding import as_object, encode
@@ -40,7 +39,7 @@ def send(transport: Transport, request: Request, lines: Iterable[Mapping[str, An
         query = {**request.query, "first": len(results) + 1 if results else None}
         marks = unrepeatable[len(results) : len(results) + len(part)]
         numbered = replace(request, query=query, content=b"".join(part), is_unrepeatable=any(marks))
-        answers = transport.retry(numbered, partial(_attempt, transport, len(part)), partial(_is_replay, marks))
+        answers = transport.retry(numbered, partial(_attempt, transport, len(part)))
         results += map(_result, answers)
     return results
 
@@ -68,10 +67,6 @@ def _attempt(transport: Transport, count: int, request: Request) -> list[dict[st
         if error := _result(answer).error:
             raise error
     return answers
-
-
-def _is_replay(unrepeatable: list[bool], answers: list[dict[str, Any]]) -> bool:
-    return all(answer.get("replayed") for answer in compress(answers, unrepeatable))
 
 
 def _result(line: dict[str, Any]) -> BatchResult:

@@ -40,7 +40,7 @@ def _has_conflict(transport: Transport, path: str) -> bool | None:
     try:
         return bool(transport.attempt(Request("GET", path))[0]["items"])
     except Exception as error:  # noqa: BLE001 - The change is reported even if this read fails.
-        if isinstance(error, Refused) and error.code == "unknown-document":
+        if isinstance(error, Refused) and error.code in ("unknown-document", "joining"):
             return False
         log.warning("cannot read %s: %s", path, error)
         return None

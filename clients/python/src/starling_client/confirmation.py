@@ -9,10 +9,14 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
-from .errors import Refused
+from .errors import Refused, Unconfirmed
 from .transport import Request, Transport
+
+if TYPE_CHECKING:
+    from .space import Written
+    from .transaction import Transaction
 
 # Limits on the writes that are remembered. Older heads may have been pruned.
 WRITES_MAX = 10_000
@@ -20,15 +24,37 @@ WRITE_AGE_MAX_S = 24 * 3600
 # Documents in one wait. With the longest names, they still fit into a request.
 WAIT_DOCUMENTS_MAX = 256
 
-Nodes = int | Literal["all"]
+# A number of other nodes, every member, or every member that is not away.
+Nodes = int | Literal["all", "reachable"]
+
+
+def default_timeout_s(nodes: Nodes) -> float:
+    """Hundreds of leaves need more than a few seconds."""
+    return 20.0 if isinstance(nodes, str) else 5.0
 
 
 @dataclass(frozen=True)
 class Confirmation:
+    # False only in the result of an `Unconfirmed`.
     confirmed: bool
     # The names of the other members that have the data, and of those that are not known to have it.
     holders: list[str]
     missing: list[str]
+
+
+def require_confirmed(result: "Written | Transaction", answer: dict[str, Any]) -> None:
+    """Raises `Unconfirmed` if a write's answer reports that its `confirm` failed."""
+    confirmed = answer.get("confirmed")
+    if confirmed and not confirmed["satisfied"]:
+        why = _shortfall([member["name"] for member in confirmed["missing"]], confirmed.get("problem"))
+        raise Unconfirmed(f"the write is stored on this node, so do not repeat it, but {why}", result)
+
+
+def _shortfall(missing: Sequence[str], problem: dict[str, Any] | None) -> str:
+    if problem:
+        return "; ".join(filter(None, [f"the confirmation failed: {problem['detail']}", problem.get("hint")]))
+    names = f" (missing: {', '.join(missing)})" if missing else ""
+    return f"too few other nodes confirmed in time{names}; call `confirm` to wait again"
 
 
 @dataclass
@@ -51,6 +77,7 @@ class _Tally:
         self._names: dict[str, str] = {}
         self._common: frozenset[str] | None = None
         self._is_satisfied = True
+        self._problem: dict[str, Any] | None = None
 
     def ask(self, wait: Callable[[Nodes], Any], writes: Iterable[_Write] = ()) -> list[str]:
         """Returns the holders' keys. While other members answer than in the earlier waits, it asks for one more."""
@@ -62,7 +89,8 @@ class _Tally:
             keys = [member["key"] for member in answer["holders"]]
             common = frozenset(keys) if self._common is None else self._common.intersection(keys)
             self._is_satisfied = answer["satisfied"]
-            if not self._is_satisfied or self._nodes == "all" or len(common) > self._nodes:
+            self._problem = answer.get("problem")
+            if not self._is_satisfied or isinstance(self._nodes, str) or len(common) > self._nodes:
                 self._common = common
                 for write in writes if self._is_satisfied else ():
                     write.holders = write.holders.union(keys)
@@ -72,13 +100,17 @@ class _Tally:
         return []
 
     def result(self) -> Confirmation:
+        """Raises `Unconfirmed` unless enough nodes have everything."""
         common = self._common or frozenset()
         others = [*self._names.items()][1:]
         holders = [name for key, name in others if key in common]
         missing = [name for key, name in others if key not in common]
-        # The route's "all" is satisfied when every other member is away.
-        is_alone = self._nodes == "all" and bool(missing) and not holders
-        return Confirmation(self._is_satisfied and not is_alone, holders, missing)
+        # The route's "reachable" is satisfied when every other member is away.
+        is_alone = self._nodes == "reachable" and bool(missing) and not holders
+        confirmation = Confirmation(self._is_satisfied and not is_alone, holders, missing)
+        if not confirmation.confirmed:
+            raise Unconfirmed(_shortfall(missing, self._problem), confirmation)
+        return confirmation
 
 
 class OwnWrites:
@@ -135,7 +167,8 @@ class OwnWrites:
 
     def _request(self, subject: dict[str, object], nodes: Nodes, timeout_s: float) -> Request:
         # The route counts this node, and lists it first.
-        body = {**subject, "nodes": nodes if nodes == "all" else nodes + 1, "timeout_ms": round(timeout_s * 1000)}
+        asked = nodes if isinstance(nodes, str) else nodes + 1
+        body = {**subject, "nodes": asked, "timeout_ms": round(timeout_s * 1000)}
         return Request("POST", f"{self._path}/wait", body=body, wait_s=timeout_s)
 
     def _wait(self, name: str | None, heads: Sequence[str] | None, nodes: Nodes, timeout_s: float) -> Any:

@@ -5,7 +5,13 @@ import json
 import ssl
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from .batch import BatchResult
+    from .confirmation import Confirmation
+    from .space import Written
+    from .transaction import Transaction
 
 # A timed-out request, a busy or stopping node, and a proxy that cannot reach the node.
 TRANSIENT_STATUSES = (408, 502, 503, 504)
@@ -30,8 +36,8 @@ class Refused(StarlingError):
         self.code: str | None = problem.get("code")
         self.detail: str = problem["detail"]
         self.hint: str | None = problem.get("hint")
-        # True if the node has not finished joining the space.
-        self.joining: bool = problem.get("joining", False)
+        # True if the node has not finished its first sync of the space.
+        self.joining: bool = problem.get("joining", False) or self.code == "joining"
         # The line of a transaction that was refused, counted from 1.
         self.line: int | None = problem.get("line")
         # The prefix of the rule in `.starling-rules` that refused the write.
@@ -52,6 +58,36 @@ class Unavailable(StarlingError):
     def __init__(self, message: str, request_id: str | None = None) -> None:
         super().__init__(message)
         self.request_id = request_id
+
+
+class Unconfirmed(StarlingError):
+    """Too few other nodes confirmed a write or a wait. The write is stored and still replicates, so do not repeat it.
+
+    `result` is what the call would have returned, with `confirmed` false.
+    """
+
+    def __init__(self, message: str, result: "Written | Transaction | Confirmation") -> None:
+        super().__init__(message, result)
+        self.result = result
+
+    def __str__(self) -> str:
+        return str(self.args[0])
+
+
+class BatchFailed(StarlingError):
+    """Some lines of a batch failed. The others are stored, so do not repeat the whole batch.
+
+    `results` has one item for each line, in order. Those that failed have an `error`.
+    """
+
+    def __init__(self, results: "list[BatchResult]") -> None:
+        super().__init__(results)
+        self.results = results
+
+    def __str__(self) -> str:
+        failed = [f"line {number}: {result.error}" for number, result in enumerate(self.results, 1) if result.error]
+        summary = f"{len(failed)} of {len(self.results)} lines failed, and any others are stored"
+        return f"{summary}; see `results` before you write again; {failed[0]}"
 
 
 class Waiting(StarlingError):

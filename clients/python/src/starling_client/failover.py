@@ -106,7 +106,8 @@ class Failover:
             merged = replace(version, heads=tuple({*version.heads, *shown.heads}))
             return version if self._read(merged) == self._read(version) else None
         except Refused as error:
-            if error.code is None or self._transport.is_transient(error):
+            # A node that has not synced is just behind, and must not hold up a pattern's other spaces.
+            if error.code is None or (self._transport.is_transient(error) and not error.joining):
                 raise
             return None
 

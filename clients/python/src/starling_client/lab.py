@@ -152,7 +152,7 @@ class Lab:
             item["node"]: LabCopy(item.get("value"), item.get("conflicts", []), item.get("error")) for item in items
         }
 
-    def space(self, node: str, *, retry_s: float = 60, at_most_once: bool = False) -> Space:
+    def space(self, node: str, *, retry_s: float = 60, at_most_once: bool = True) -> Space:
         """Returns a client for the lab's space on one node."""
         status = self.status()
         addresses = {each.name: each.api for each in status.nodes}

@@ -30,7 +30,7 @@ def read_freshness(transport: Transport, path: str) -> Freshness:
 
 def is_ready(transport: Transport) -> bool:
     try:
-        transport.read(Request("GET", "/readyz", {"synced": True, "confirmed": True}))
+        transport.read(Request("GET", "/readyz"))
     except (Refused, OSError, HTTPException):
         return False
     return True

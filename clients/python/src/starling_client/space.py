@@ -7,15 +7,16 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Literal, TypedDict
+from typing import TYPE_CHECKING, Any, TypedDict
 from urllib.parse import quote, unquote
 
 from .batch import BatchResult, send
 from .changes import Change
-from .confirmation import Confirmation, OwnWrites
+from .conditional import as_line, as_write_answer, without_line
+from .confirmation import Confirmation, Nodes, OwnWrites, default_timeout_s, require_confirmed
 from .conflicts import Conflict, parse_conflict
 from .encoding import as_object
-from .errors import Refused
+from .errors import BatchFailed, Refused
 from .follower import HOLD_DEFAULT_S, Follower, FollowOptions
 from .registration import registered
 from .repeats import is_unrepeatable
@@ -27,7 +28,6 @@ from .watch import Watch, WatchOptions
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-CONFIRM_DEFAULT_S = 5.0
 # The default of `resolve`, in which None is a value.
 _SHOWN = object()
 
@@ -61,7 +61,7 @@ class Written:
     created: bool
     # True if a write from a base clashed with a later change.
     conflict: bool
-    # False if `confirm` timed out, and None without `confirm`.
+    # None without `confirm`. False only in the result of an `Unconfirmed`.
     confirmed: bool | None
     # After a put with a base: the base for the same editor's next put. If it is None, read the document again.
     base: list[str] | None = None
@@ -72,8 +72,8 @@ class Written:
 class CommitOptions(TypedDict, total=False):
     """The options that single writes and transactions share."""
 
-    # Wait up to `confirm_s` until this many other nodes have the write.
-    confirm: int | Literal["all"]
+    # Wait up to `confirm_s` until this many other nodes have the write, or else raise `Unconfirmed`.
+    confirm: Nodes
     confirm_s: float
     # A line for the history.
     message: str
@@ -95,9 +95,11 @@ class Space:
     system's certificates. A call retries for `retry_s` seconds and then raises `Unavailable`. An error response raises
     `Refused`. A `token` that is a function is called for each request, and a 401 is then retried.
 
-    Set `at_most_once` if `node` can lead to several nodes. A write that is conditional or can apply twice, such as an
-    increment, then raises `Unavailable` if it may have been applied and the node that gets its retry does not know it.
-    Without the option, that node applies it again, and the client logs a warning.
+    Until the node's first sync of the space, a listing or a read of an absent document is retried too. With
+    `allow_stale`, it returns what the node has.
+
+    A write that is conditional or can apply twice, such as an increment, raises `Unavailable` if it may have been
+    applied and the node that gets its retry does not know it. With `at_most_once=False`, that node applies it again.
 
     A proxy's 429, 502, 503 and 504 are retried too. After its other 5xx, a read is retried and a write raises
     `Unavailable`. One attempt fails after 45 s of silence, whatever `retry_s` is. Bytes, awaitables and NaN in a value
@@ -112,16 +114,17 @@ class Space:
         token: Token | None = None,
         ca_cert: str | os.PathLike[str] | None = None,
         retry_s: float = 60,
-        at_most_once: bool = False,
+        at_most_once: bool = True,
     ) -> None:
         self._transport = Transport(node, token, ca_cert, retry_s, at_most_once=at_most_once)
         self._path = f"/v1/spaces/{quote(name, safe='')}"
         self._own_writes = OwnWrites(self._transport, self._path, partial(self._items, "docs", {}))
 
-    def get(self, name: str) -> Document | None:
+    def get(self, name: str, *, allow_stale: bool = False) -> Document | None:
         """Reads a document or an entry. Returns None if there is neither."""
+        request = Request("GET", self._route("docs", name), {"allow_stale": allow_stale})
         try:
-            value, headers = self._transport.call(Request("GET", self._route("docs", name)))
+            value, headers = self._transport.call(request)
         except Refused as error:
             if error.code == "unknown-document":
                 return None
@@ -129,16 +132,23 @@ class Space:
         if "Starling-Heads" in headers or "ETag" not in headers:
             return Document(value, [head for head in headers.get("Starling-Heads", "").split(",") if head])
         # The heads did not fit into the header. A listing has them, with the value of the same version.
-        page, _ = self._transport.call(
-            Request("GET", f"{self._path}/docs", {"prefix": name, "values": True, "limit": 1})
-        )
+        # The node has the document, so this need not wait for a first sync either.
+        query = {"prefix": name, "values": True, "limit": 1, "allow_stale": True}
+        page, _ = self._transport.call(Request("GET", f"{self._path}/docs", query))
         return next((Document(item["value"], item["heads"]) for item in page["items"] if item["name"] == name), None)
 
     def list(
-        self, prefix: str = "", *, where: str | None = None, values: bool = False, entries: bool = False
+        self,
+        prefix: str = "",
+        *,
+        where: str | None = None,
+        values: bool = False,
+        entries: bool = False,
+        allow_stale: bool = False,
     ) -> Iterator[Item]:
         """Yields the documents under a prefix in order of name, through all pages."""
-        for item in self._items("docs", {"prefix": prefix, "where": where, "values": values, "entries": entries}):
+        query = {"prefix": prefix, "where": where, "values": values, "entries": entries, "allow_stale": allow_stale}
+        for item in self._items("docs", query):
             yield Item(item["name"], item["heads"], *map(item.get, ["author", "modified", "value", "ttl_ms"]))
 
     def put(
@@ -150,7 +160,10 @@ class Space:
         **options: "Unpack[WriteOptions]",
     ) -> Written:
         """Writes a document. With the heads that you read as `base`, changes made since then are kept."""
-        request = Request("PUT", self._route("docs", name), {"base": _joined(base)}, as_object(value))
+        body = as_object(value)
+        if line := as_line({"op": "put", "doc": name, "value": body}, options, base):
+            return self._write_line(line, options, base)
+        request = Request("PUT", self._route("docs", name), {"base": _joined(base)}, body)
         return self._write(request, options)
 
     def merge(self, name: str, patch: Mapping[str, Any], **options: "Unpack[WriteOptions]") -> Written:
@@ -191,6 +204,8 @@ class Space:
 
     def delete(self, name: str, **options: "Unpack[WriteOptions]") -> Written:
         """Deletes a document."""
+        if line := as_line({"op": "delete", "doc": name}, options):
+            return self._write_line(line, options)
         return self._write(Request("DELETE", self._route("docs", name)), options)
 
     def batch(
@@ -204,7 +219,7 @@ class Space:
     ) -> builtins.list[BatchResult]:
         """Applies lines such as `{"op": "put", "doc": name, "value": value}`, each as a separate write.
 
-        Returns one result for each line, in order. A line that fails raises nothing, so check each `error`.
+        Returns one result for each line, in order. If any fails, the others are applied and `BatchFailed` is raised.
         Each request carries at most 256 lines or 512 KiB. `always` and `wins` apply to each `set` line.
         """
         headers = {"Content-Type": "application/x-ndjson", "Idempotency-Key": request_id or uuid.uuid4().hex}
@@ -213,6 +228,8 @@ class Space:
         results = send(self._transport, request, lines)
         for result in results:
             self._own_writes.record(result.name, result.heads)
+        if any(result.error for result in results):
+            raise BatchFailed(results)
         return results
 
     def transact(self, lines: Iterable[Mapping[str, Any]], **options: "Unpack[CommitOptions]") -> Transaction:
@@ -222,27 +239,27 @@ class Space:
         documents, each named once, and 8 MiB. A line that fails raises `Refused` with its `line`.
         """
         _refuse_unknown(CommitOptions, options)
-        writes = [as_object(line) for line in lines]
-        request = Request("POST", f"{self._path}/transactions", body={"writes": writes})
-        request.is_unrepeatable = any(map(is_unrepeatable, writes))
-        transaction = parse_transaction(self._commit(request, options))
+        answer = self._commit(self._transaction([*map(as_object, lines)]), options)
+        transaction = parse_transaction(answer)
         for result in transaction.results:
             self._own_writes.record(result.name, result.heads)
+        require_confirmed(transaction, answer)
         return transaction
 
-    def conflicts(self, name: str) -> builtins.list[Conflict]:
+    def conflicts(self, name: str, *, allow_stale: bool = False) -> builtins.list[Conflict]:
         """Returns the open conflicts of a document. An absent document has none."""
+        request = Request("GET", self._route("conflicts", name), {"allow_stale": allow_stale})
         try:
-            answer, _ = self._transport.call(Request("GET", self._route("conflicts", name)))
+            answer, _ = self._transport.call(request)
         except Refused as error:
             if error.code == "unknown-document":
                 return []
             raise
         return [parse_conflict(name, item, answer.get("wins", ())) for item in answer["items"]]
 
-    def list_conflicts(self, prefix: str = "") -> Iterator[Conflict]:
+    def list_conflicts(self, prefix: str = "", *, allow_stale: bool = False) -> Iterator[Conflict]:
         """Yields the open conflicts under a prefix, through all pages."""
-        for page in self._pages("conflicts", {"prefix": prefix}):
+        for page in self._pages("conflicts", {"prefix": prefix, "allow_stale": allow_stale}):
             for item in page["items"]:
                 yield parse_conflict(item["doc"], item, page.get("wins", ()))
 
@@ -255,19 +272,23 @@ class Space:
         self,
         name: str | None = None,
         *,
-        nodes: int | Literal["all"] = 1,
-        timeout_s: float = CONFIRM_DEFAULT_S,
+        nodes: Nodes = 1,
+        timeout_s: float | None = None,
         heads: Sequence[str] | None = None,
     ) -> Confirmation:
         """Waits until `nodes` other nodes have this node's version of a document, or of the whole space.
 
         That version must include `heads`: by default, those of this object's last write to each document. Only a
         node that has everything counts. With a token for a prefix, the documents under it stand for the space.
+
+        `nodes` is a number, "all" for every member, or "reachable" for those that are not away. A wait that fails
+        raises `Unconfirmed`, and so does "reachable" if every other member is away.
         """
-        return self._own_writes.confirm(name, heads, nodes, timeout_s)
+        wait_s = default_timeout_s(nodes) if timeout_s is None else timeout_s
+        return self._own_writes.confirm(name, heads, nodes, wait_s)
 
     def is_ready(self) -> bool:
-        """Returns true if the node answers and has synced, so that an absent document is not just a missing one."""
+        """Returns true if the node answers and has caught up with its fleet since it started."""
         return is_ready(self._transport)
 
     def freshness(self) -> Freshness:
@@ -312,7 +333,7 @@ class Space:
         return Follower(self._transport, self._path, FollowOptions(prefix, where, local, on_change, hold_s))
 
     def watch(self, prefix: str = "", since: str | None = None, initial: bool = False) -> Watch:
-        """Yields the changes of the documents under a prefix, to `for` or `async for`. Use it in a `with` block.
+        """Yields the changes of the documents under a prefix, to `for` or `async for`, until it is closed or dropped.
 
         It starts after the position `since`. Without one, it starts with the existing documents if `initial` is set,
         and otherwise at the first read, which returns `synced`. A slow or resumed watch gets only each document's
@@ -340,6 +361,11 @@ class Space:
     def _operation(self, name: str, operation: Mapping[str, Any]) -> Request:
         return Request("POST", self._route("ops", name), body=operation, is_unrepeatable=is_unrepeatable(operation))
 
+    def _transaction(self, writes: Sequence[Mapping[str, Any]]) -> Request:
+        request = Request("POST", f"{self._path}/transactions", body={"writes": writes})
+        request.is_unrepeatable = any(map(is_unrepeatable, writes))
+        return request
+
     def _entry(self, name: str, value: Mapping[str, Any], ttl_s: float) -> Request:
         return Request("PUT", self._route("docs", name), {"ttl": _duration(ttl_s)}, as_object(value))
 
@@ -350,8 +376,19 @@ class Space:
             request.headers = {**request.headers, "If-None-Match": "*"}
         request.is_unrepeatable |= is_unrepeatable(options)
         answer = self._commit(request, options)
-        self._own_writes.record(unquote(request.path.rpartition("/")[2]), answer["heads"])
-        return Written(
+        return self._written(unquote(request.path.rpartition("/")[2]), answer)
+
+    def _write_line(self, line: Mapping[str, Any], options: WriteOptions, base: Sequence[str] | None = None) -> Written:
+        _refuse_unknown(WriteOptions, options)
+        try:
+            answer = self._commit(self._transaction([line]), options)
+        except Refused as error:
+            raise without_line(error) from None
+        return self._written(line["doc"], as_write_answer(answer, line, base))
+
+    def _written(self, name: str, answer: dict[str, Any]) -> Written:
+        self._own_writes.record(name, answer["heads"])
+        written = Written(
             answer["heads"],
             answer["changed"],
             answer.get("created", False),
@@ -360,11 +397,13 @@ class Space:
             answer.get("base"),
             answer.get("value"),
         )
+        require_confirmed(written, answer)
+        return written
 
     def _commit(self, request: Request, options: CommitOptions) -> Any:
         query = {**request.query, "message": options.get("message")}
         if "confirm" in options:
-            request.wait_s = options.get("confirm_s", CONFIRM_DEFAULT_S)
+            request.wait_s = options.get("confirm_s", default_timeout_s(options["confirm"]))
             query.update(confirm=options["confirm"], timeout=_duration(request.wait_s))
         headers = {**request.headers, "Idempotency-Key": options.get("request_id") or uuid.uuid4().hex}
         answer, _ = self._transport.call(replace(request, query=query, headers=headers))

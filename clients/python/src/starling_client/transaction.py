@@ -21,7 +21,7 @@ class Transaction:
     unit: str
     # One for each line, in order.
     results: list[TransactionResult]
-    # False if `confirm` timed out, and None without `confirm`.
+    # None without `confirm`. False only in the result of an `Unconfirmed`.
     confirmed: bool | None
 
 

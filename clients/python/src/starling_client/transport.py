@@ -2,7 +2,6 @@
 
 import http.client
 import json
-import logging
 import math
 import os
 import socket
@@ -32,10 +31,6 @@ SILENCE_MAX_S = 45.0
 # Allows for two lost SYN packets, which TCP repeats after 1 s and 3 s.
 FIRST_CONNECT_MAX_S = 5.0
 
-REPEAT_WARNING = (
-    "was retried after an attempt that may have been applied, so it may have applied twice, or although it was refused;"
-    " set at_most_once=True if this address can lead to several nodes"
-)
 NO_REPLAY = (
     "the write may have been applied, and the node that answered its retry did not confirm that;"
     " read the document before you write again"
@@ -43,8 +38,6 @@ NO_REPLAY = (
 
 Token = str | Callable[[], str]
 Result = TypeVar("Result")
-
-log = logging.getLogger(__package__)
 
 
 @dataclass
@@ -112,7 +105,7 @@ class Transport:
         ca_cert: str | os.PathLike[str] | None,
         retry_s: float,
         *,
-        at_most_once: bool = False,
+        at_most_once: bool = True,
     ) -> None:
         self.node = node
         self.retry_s = retry_s
@@ -162,11 +155,9 @@ class Transport:
 
     def call(self, request: Request) -> tuple[Any, http.client.HTTPMessage]:
         """Like `attempt`, with retries."""
-        return self.retry(request, self.attempt, lambda answer: answer[1]["Starling-Replayed"] == "true")
+        return self.retry(request, self.attempt)
 
-    def retry(
-        self, request: Request, attempt: Callable[[Request], Result], is_replay: Callable[[Result], bool]
-    ) -> Result:
+    def retry(self, request: Request, attempt: Callable[[Request], Result]) -> Result:
         """Waits for a slot, and repeats an idempotent request until it gets a final answer or `retry_s` has passed."""
         queued_at = time.monotonic()
         slots = self._waits if request.wait_s else self._calls
@@ -176,39 +167,30 @@ class Transport:
                 failed_at, why = outage
                 if failed_at > queued_at and time.monotonic() - queued_at >= self.retry_s:
                     raise self.unavailable(why, request.headers.get("Idempotency-Key"))
-            result = self._repeat(request, attempt, is_replay)
+            result = self._repeat(request, attempt)
             self._outage = None
             return result
 
-    def _repeat(
-        self, request: Request, attempt: Callable[[Request], Result], is_replay: Callable[[Result], bool]
-    ) -> Result:
-        is_in_doubt = may_repeat = False
+    def _repeat(self, request: Request, attempt: Callable[[Request], Result]) -> Result:
+        is_in_doubt = False
         deadline, backoff = time.monotonic() + self.retry_s, pauses()
         connect_max_s = FIRST_CONNECT_MAX_S
-        try:
-            while True:
-                # A socket always leads to the node that knows the request ID.
-                if is_in_doubt and request.is_unrepeatable and not self._socket:
-                    request = replace(request, replay_only=self._at_most_once)
-                    may_repeat = not self._at_most_once
-                can_retry = time.monotonic() + connect_max_s < deadline
-                try:
-                    result = attempt(replace(request, connect_max_s=connect_max_s) if can_retry else request)
-                    may_repeat = may_repeat and not is_replay(result)
-                    return result
-                except Exception as error:
-                    self._raise_if_final(request, error, is_in_doubt=is_in_doubt)
-                    is_in_doubt = is_in_doubt or may_have_applied(error)
-                    remaining = deadline - time.monotonic()
-                    if remaining <= 0:
-                        self._outage = (time.monotonic(), str(error))
-                        raise self.unavailable(error, request.headers.get("Idempotency-Key")) from error
-                    connect_max_s = next_connect_max_s(connect_max_s, error)
-                    time.sleep(min(max(next(backoff), requested_pause_s(error)), remaining))
-        finally:
-            if may_repeat:
-                log.warning("%s: %s %s %s", self.node, request.method, request.path, REPEAT_WARNING)
+        while True:
+            # Even behind a socket, the node may have been restored, and so have lost the request ID.
+            if is_in_doubt and request.is_unrepeatable:
+                request = replace(request, replay_only=self._at_most_once)
+            can_retry = time.monotonic() + connect_max_s < deadline
+            try:
+                return attempt(replace(request, connect_max_s=connect_max_s) if can_retry else request)
+            except Exception as error:
+                self._raise_if_final(request, error, is_in_doubt=is_in_doubt)
+                is_in_doubt = is_in_doubt or may_have_applied(error)
+                remaining = deadline - time.monotonic()
+                if remaining <= 0:
+                    self._outage = (time.monotonic(), str(error))
+                    raise self.unavailable(error, request.headers.get("Idempotency-Key")) from error
+                connect_max_s = next_connect_max_s(connect_max_s, error)
+                time.sleep(min(max(next(backoff), requested_pause_s(error)), remaining))
 
     def _raise_if_final(self, request: Request, error: Exception, *, is_in_doubt: bool) -> None:
         request_id = request.headers.get("Idempotency-Key")
@@ -216,10 +198,10 @@ class Transport:
             raise Unavailable(f"the write may have been applied: {error}", request_id) from error
         if self.is_transient(error):
             return
-        if request.replay_only:
-            raise Unavailable(NO_REPLAY, request_id) from error
         if request_id and is_in_doubt and precedes_request_id(error):
             raise Unavailable(f"the write may have been applied, and its retry failed: {error}", request_id) from error
+        if request.replay_only:
+            raise Unavailable(NO_REPLAY, request_id) from error
         raise error
 
     def is_transient(self, error: Exception) -> bool:

@@ -10,6 +10,7 @@ import logging
 import os
 import socket
 import time
+import weakref
 from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
@@ -56,11 +57,47 @@ class WatchOptions:
 
 
 class Watch:
-    """Made by `Space.watch`. It connects at the first read, and reconnects until it is closed.
+    """Made by `Space.watch`. It connects at the first read, and reconnects until it is closed or no longer referenced.
 
     After an error that a retry cannot cure, such as a revoked token, every read raises that error. A forked child must
     make its own watch.
     """
+
+    def __init__(self, transport: Transport, path: str, options: WatchOptions) -> None:
+        self._stream = _Stream(transport, path, options)
+        # A stream's failure refers to this object through its traceback, so a strong reference would leak both.
+        weakref.finalize(self, _close_if_alive, weakref.ref(self._stream))
+
+    def __iter__(self) -> "Watch":
+        return self
+
+    def __next__(self) -> WatchEvent:
+        return self._stream.read()
+
+    def __aiter__(self) -> "Watch":
+        return self
+
+    async def __anext__(self) -> WatchEvent:
+        return await self._stream.read_async()
+
+    def close(self) -> None:
+        """Ends the connection, and every loop over the watch. Any thread may call it."""
+        self._stream.close()
+
+    def __enter__(self) -> "Self":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+def _close_if_alive(reference: "weakref.ref[_Stream]") -> None:
+    if stream := reference():
+        stream.close()
+
+
+class _Stream:
+    """The connection of a watch, and its thread. It does not refer to the `Watch`, so that one can be collected."""
 
     def __init__(self, transport: Transport, path: str, options: WatchOptions) -> None:
         self._transport = transport
@@ -83,10 +120,7 @@ class Watch:
         # One for each `async` read in progress.
         self._wakers: set[Callable[[], None]] = set()
 
-    def __iter__(self) -> "Watch":
-        return self
-
-    def __next__(self) -> WatchEvent:
+    def read(self) -> WatchEvent:
         self._start()
         with self._changed:
             while not (event := self._take()):
@@ -95,10 +129,7 @@ class Watch:
                 self._changed.wait()
             return event
 
-    def __aiter__(self) -> "Watch":
-        return self
-
-    async def __anext__(self) -> WatchEvent:
+    async def read_async(self) -> WatchEvent:
         self._start()
         loop = asyncio.get_running_loop()
         woken = asyncio.Event()
@@ -122,7 +153,6 @@ class Watch:
                 self._wakers.discard(wake)
 
     def close(self) -> None:
-        """Ends the connection, and every loop over the watch. Any thread may call it."""
         # In a forked child, a shutdown would end the parent's connection.
         if self._pid != os.getpid():
             return
@@ -133,12 +163,6 @@ class Watch:
                 with suppress(OSError):
                     # A TLS socket's own method would make the thread read ciphertext.
                     socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
-
-    def __enter__(self) -> "Self":
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
     def _start(self) -> None:
         if self._pid != os.getpid():
