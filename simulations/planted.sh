@@ -17,7 +17,7 @@ all=(announce-before-persist write-on-after-failed-commit never-recover skip-sig
     keep-revoked-changes keep-gossip-key keep-first-branch forget-cut-edits expire-by-wall-clock
     never-retry-seed talk-without-end ignore-merge-tags ignore-stamps delete-by-clearing edit-any-record
     admit-pruned-changes admit-erased-changes drop-overdue-silently merge-rivals-silently expire-without-sync
-    prune-past-later-changes prune-without-waiting readmit-twice lose-increments-in-base assumed-host-confirms
+    prune-past-later-changes prune-without-waiting readmit-twice lose-increments-in-base new-host-confirms
     snapshot-often list-often "")
 # The random search must find each of these from fresh seeds, and the drills' model the last one.
 searched=(take-over-erasures erase-without-ancestors accept-receipt-early sign-during-handover trust-any-heartbeat)

@@ -30,6 +30,25 @@ Exit codes:
 Run `starling lab up` to try five nodes, or `starling up` to start your own.
 Run `starling COMMAND --help` for details and examples.";
 
+/// The commands that read documents, and so take `--allow-stale`. It is no global option, because the flag of that name
+/// on `revoke` and others overrides a guard, and one variable must not set both.
+const READERS: [&str; 13] = [
+    "get",
+    "ls",
+    "export",
+    "sql",
+    "sync",
+    "watch",
+    "history",
+    "blame",
+    "diff",
+    "conflicts",
+    "edit",
+    "rm",
+    "import",
+];
+const READ_STALE: &str = "read_stale";
+
 /// Starling is a leaderless, replicated JSON document store. Every node reads and writes locally, and syncs
 /// with the nodes it can reach.
 #[derive(Debug, Parser)]
@@ -44,9 +63,17 @@ pub(crate) struct Cli {
 
 /// Builds the clap command, with an environment variable for every flag.
 pub(crate) fn command() -> ClapCommand {
-    let command = help::extend(Cli::command());
+    let command = help::extend(Cli::command().mut_subcommands(with_allow_stale));
     let command = command.mut_args(|arg| with_variable(arg, "STARLING_"));
     help::shorten_global_options(command.mut_subcommands(|sub| with_variables(sub, Some(""))))
+}
+
+fn with_allow_stale(command: ClapCommand) -> ClapCommand {
+    if !READERS.contains(&command.get_name()) {
+        return command;
+    }
+    let help = "Read what this node has, although it has not synced since it joined or was restored";
+    command.arg(Arg::new(READ_STALE).long("allow-stale").action(ArgAction::SetTrue).help(help))
 }
 
 /// Parses the process's arguments. Help and version requests are returned as errors, like usage errors.
@@ -77,6 +104,9 @@ pub(crate) fn parse() -> Result<Cli, clap::Error> {
     }
     unclear_switches(&command, &matches).iter().for_each(|warning| crate::terminal::output::note(warning));
     let mut cli = Cli::from_arg_matches(&matches)?;
+    cli.global.allow_stale = matches
+        .subcommand()
+        .is_some_and(|(name, flags)| READERS.contains(&name) && flags.get_flag(READ_STALE));
     given(&matches, &mut cli.global.given);
     help::ignored_options(&matches, &cli.global.given)
         .iter()

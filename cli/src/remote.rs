@@ -3,6 +3,7 @@
 pub(crate) mod across;
 pub(crate) mod backoff;
 pub(crate) mod connect;
+pub(crate) mod first_sync;
 pub(crate) mod lab_directory;
 pub(crate) mod pages;
 pub(crate) mod reader;

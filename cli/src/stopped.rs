@@ -137,6 +137,7 @@ mod tests {
             space: None,
             output: Format::Table,
             data_dir: Some(directory.path().to_owned()),
+            allow_stale: false,
             given: Default::default(),
         };
         let found =

@@ -13,7 +13,7 @@ pub use crate::replica::freshness::SeedHost;
 pub use crate::replica::interface::check::{
     ALONE_TIME, CATCH_UP_TIME_MAX, CONFIRMATION_AGE_MAX, CheckRequest, Need, Shortfall,
 };
-pub use crate::replica::interface::freshness::{CopyState, FreshnessReport, Ready, WaitReason};
+pub use crate::replica::interface::freshness::{CopyState, FreshnessReport, WaitReason};
 pub use crate::replica::interface::part::Part;
 pub use crate::replica::interface::request::{OwnWrites, Subject, WaitRequest};
 pub use crate::replica::interface::selection::{Selected, Selection};

@@ -20,6 +20,6 @@ ENV STARLING_NO_MDNS=true
 VOLUME /var/lib/starling
 EXPOSE 4710/tcp 4710/udp 4711/tcp 4712/tcp
 # The image has no curl.
-HEALTHCHECK --interval=5s --start-period=1m CMD ["bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/4712 && printf 'GET /readyz?synced&confirmed HTTP/1.0\\r\\n\\r\\n' >&3 && grep -q '^HTTP/1.. 200' <&3"]
+HEALTHCHECK --interval=5s --start-period=1m CMD ["bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/4712 && printf 'GET /readyz HTTP/1.0\\r\\n\\r\\n' >&3 && grep -q '^HTTP/1.. 200' <&3"]
 ENTRYPOINT ["starling"]
 CMD ["up"]

@@ -101,7 +101,7 @@ spec:
             httpGet: {path: /healthz, port: metrics}
             timeoutSeconds: 5
           readinessProbe:
-            httpGet: {path: "/readyz?synced&confirmed&fresh", port: metrics}
+            httpGet: {path: /readyz, port: metrics}
             periodSeconds: 5
             timeoutSeconds: 5
           # The Service sends requests to a stopping pod for a moment. This uses 5 s of the default grace period of 30 s.

@@ -146,7 +146,7 @@ impl Http {
             }
         };
         let routes =
-            Routers { unix, tcp, monitoring: routes::monitoring().layer(Extension(service.clone())) };
+            Routers { unix, tcp, monitoring: routes::monitoring().layer(Extension(service.read_only())) };
         tokio::join!(service.monitor(), self.serve_routes(routes, metrics, shutdown));
     }
 

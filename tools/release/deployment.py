@@ -31,7 +31,7 @@ FORMATION_SECONDS_MAX = 15
 def is_formed(nodes: list[Container]) -> bool:
     alive = f'starling_members{{state="alive"}} {len(nodes) - 1}\n'
     return all(
-        get(node.address, 4712, "/readyz?synced&confirmed")
+        get(node.address, 4712, "/readyz")
         and alive in get(node.address, 4712, "/metrics")
         for node in nodes
     )
@@ -127,7 +127,7 @@ def check_monitoring() -> None:
         ("StarlingMembersAway", "pending", ""),
     }
     until_alerts("only the cut host's alert fires", expected)
-    assert get(nodes[-1].address, 4712, "/readyz?synced")
+    assert get(nodes[-1].address, 4712, "/readyz")
     dashboard = json.loads((DEPLOY / "monitoring/dashboard.json").read_text())
     for panel in dashboard["panels"]:
         expression = panel["targets"][0]["expr"].replace("$instance", ".*")

@@ -199,7 +199,9 @@ async fn check_scope(client: &Client, space: &str, prefix: &str) -> Result<(), F
 async fn await_first_sync(client: &Client, deadline: Instant) -> Result<(), Failure> {
     let mut failures = 0;
     loop {
+        // Only a node on 0.8.0 needs the parameters.
         match client.get_bytes(&format!("{}?synced&confirmed", route::READY)).await {
+            Err(ClientError::Refused(problem)) if problem.is_catching_up() => return Ok(()),
             Err(error @ ClientError::Refused(_)) if error.is_transient() && Instant::now() < deadline => {
                 failures += 1
             }

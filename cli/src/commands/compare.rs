@@ -19,6 +19,7 @@ use crate::fleet::health;
 use crate::fleet::health::answers_to;
 use crate::fleet::overdue::Overdue;
 use crate::remote::connect::Session;
+use crate::remote::first_sync::or_stale;
 use crate::terminal::args::{Global, duration};
 use crate::terminal::failure::{Failure, Outcome};
 use crate::terminal::format::{age, counted};
@@ -141,7 +142,7 @@ async fn doc_and_nodes(
 async fn is_document(session: &Session, space: &str, name: &str) -> Result<bool, ClientError> {
     let query = ListQuery { prefix: Some(name.to_owned()), limit: Some(1), ..ListQuery::default() };
     // Names are sorted, so an exact match comes before longer names with this prefix.
-    let page = session.client.documents(space, &query).await?;
+    let page = or_stale(&session.client, async |client| client.documents(space, &query).await).await?;
     Ok(page.items.first().is_some_and(|first| first.name == name))
 }
 

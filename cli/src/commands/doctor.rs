@@ -362,6 +362,7 @@ mod tests {
             space: None,
             output: Format::Table,
             data_dir: nowhere,
+            allow_stale: false,
             given: Default::default(),
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

@@ -16,9 +16,9 @@ use starling_api::listing::{Item, ListingQuery};
 use starling_api::{Client, Code};
 
 use crate::import::rules::RULES_DOCUMENT;
-use crate::remote::across;
 use crate::remote::pages::Pages;
 use crate::remote::reader::Reader;
+use crate::remote::{across, first_sync};
 use crate::stopped::read::StoppedSpace;
 use crate::terminal::args::Global;
 use crate::terminal::failure::{Failure, Outcome};
@@ -74,6 +74,7 @@ enum ExportFormat {
 
 pub(crate) async fn run(global: &Global, args: ExportArgs, out: &mut Output) -> Outcome {
     args.check()?;
+    first_sync::require(global).await?;
     let spaces = across::matching(global).await?;
     // The first space is opened before the directory is created.
     let mut sink = None;

@@ -12,6 +12,7 @@ use crate::copies::sqlite::copy::Copy;
 use crate::copies::sqlite::copy::Selection;
 use crate::copies::sqlite::database::Database;
 use crate::remote::connect::Session;
+use crate::remote::first_sync;
 use crate::terminal::args::Global;
 use crate::terminal::failure::{Failure, Outcome};
 use crate::terminal::hold::HoldArg;
@@ -62,6 +63,7 @@ pub(crate) async fn run(global: &Global, args: SqlArgs, out: &mut Output) -> Out
     prepare(&empty, &args.query)?;
 
     let session = Session::open(global)?;
+    first_sync::require(global).await?;
     let selection =
         Selection { prefix: args.prefix, filter: args.filter, entries: args.entries, hold: args.hold };
     // A temporary database has no earlier rows to adopt (`false`), and the copy stops once it has caught up (`true`).

@@ -2,9 +2,9 @@
 //!
 //! A terminal gets the summary in `screen`. This file has the details, for `--verbose` and for pipes.
 //!
-//! A space's freshness says whether, and when, another member confirmed that this node's copy is current. The copy is
-//! assumed while the node takes itself for the fleet's first host. A hub is a host that is in most of this node's
-//! spaces. A leaf, which a metered node is too, connects only to hubs and does not track (follow) the other hosts.
+//! A space's freshness says whether, and when, another member confirmed that this node's copy is current. A hub is a
+//! host that is in most of this node's spaces. A leaf, which a metered node is too, connects only to hubs and does not
+//! track (follow) the other hosts.
 
 mod check;
 mod screen;
@@ -260,13 +260,10 @@ fn print_freshness(status: &Status, all: bool, out: &mut Output) -> io::Result<(
 
 fn describe_freshness(freshness: &SpaceFreshness) -> String {
     match (freshness.state, freshness.age_ms) {
-        (FreshnessState::Assumed, _) => {
-            let missing = missing_answers(freshness).map(|missing| {
-                format!(", and waits for {missing} (if none will answer, `starling dismiss not-synced` ends the wait)")
-            });
-            format!("none; this node assumes that it is the first host{}", missing.unwrap_or_default())
+        (FreshnessState::Waiting | FreshnessState::Assumed, _) => {
+            let awaited = missing_answers(freshness).unwrap_or_else(|| "a current member".to_owned());
+            format!("none; waiting for {awaited}")
         }
-        (FreshnessState::Waiting, _) => "none; waiting for a current member".to_owned(),
         (_, None) => "none recorded".to_owned(),
         (_, Some(ms)) if freshness.this_run => format!("confirmed by a member {} ago", age(ms)),
         (_, Some(ms)) => format!("confirmed by a member {} ago, before this node started", age(ms)),

@@ -130,6 +130,10 @@ pub(crate) struct SyncArgs {
 
 pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
     if args.sqlite {
+        // A resumed feed of a pattern goes on without a space that waits, which a single pass must not.
+        if args.once && across::matching(global).await?.is_some() {
+            crate::remote::first_sync::require(global).await?;
+        }
         let to = sqlite::SyncTo { path: &args.to, indexes: args.index, once: args.once, adopt: args.adopt };
         return sqlite::sync(
             global,

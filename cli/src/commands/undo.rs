@@ -9,6 +9,7 @@ use starling_api::{Client, ExitCode as Exit};
 
 use crate::remote::across;
 use crate::remote::connect::Session;
+use crate::remote::first_sync::or_stale;
 use crate::terminal::args::{ConfirmArgs, Global, MessageArg};
 use crate::terminal::failure::{Failure, Outcome};
 use crate::terminal::moment;
@@ -182,7 +183,8 @@ async fn find_changes(
     // The node narrows an empty prefix to that of the caller's token.
     query.prefix = args.doc.is_none().then(|| args.prefix.clone().unwrap_or_default());
     let is_pruned = loop {
-        let page = client.history(space, args.doc.as_deref(), &query).await?;
+        let page =
+            or_stale(client, async |client| client.history(space, args.doc.as_deref(), &query).await).await?;
         found.extend(page.items.into_iter().map(|change| (change.doc, change.writer.change)));
         query.after = page.next;
         if query.after.is_none() {

@@ -132,8 +132,8 @@ impl DemoNode {
                 let end = log_end(&self.log_path()).unwrap_or_default();
                 return Err(Refuted::because(format!("{} exited with {status}: {}", self.name, end.trim())));
             }
-            if self.client.ready().await.is_ok() {
-                self.key = self.client.status().await?.key;
+            if let Ok(status) = self.client.status().await {
+                self.key = status.key;
                 return Ok(());
             }
             tokio::time::sleep(POLL_INTERVAL).await;

@@ -7,6 +7,8 @@ use starling_api::member::{
 };
 use starling_api::{Client, ClientError};
 
+use crate::remote::first_sync::or_stale;
+
 /// Most live members that a summary compares with.
 const COMPARED_MAX: usize = 32;
 /// The same for a command that repeats the question.
@@ -50,7 +52,11 @@ pub(crate) async fn refresh(client: &Client, space: &str) -> Result<(), ClientEr
         measure(client, space, &members).await;
     } else if alive(&members).any(|member| member.in_sync.is_none() && !member.keeps_up) {
         let first = ListQuery { limit: Some(1), ..ListQuery::default() };
-        let doc = client.documents(space, &first).await?.items.pop().map(|document| document.name);
+        let doc = or_stale(client, async |client| client.documents(space, &first).await)
+            .await?
+            .items
+            .pop()
+            .map(|document| document.name);
         ask(client, space, doc, &members).await;
     }
     Ok(())

@@ -21,7 +21,7 @@ pub(crate) fn condition(warning: &starling_api::status::Warning) -> Option<&str>
         .then_some(&warning.why)
 }
 
-/// Names the seeds, or else the members, for which a copy stays assumed.
+/// Names the seeds, or else the members, that a copy waits for.
 pub(crate) fn missing_answers(freshness: &SpaceFreshness) -> Option<String> {
     match (&freshness.missing_seeds[..], &freshness.missing_members[..]) {
         ([], []) => None,

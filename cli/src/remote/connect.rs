@@ -43,6 +43,7 @@ impl Session {
             Some(text) => named_node(global, text)?,
             None => Client::new(NodeAddress::Unix(find_socket(&candidates(global)?)?)),
         };
+        let client = if global.allow_stale { client.allow_stale() } else { client };
         Ok(Self { address: client.address().clone(), client, space: global.space.clone() })
     }
 
@@ -70,13 +71,10 @@ impl Session {
         let mut spaces = self.client.spaces().await?.items;
         match spaces.len() {
             1 => {
-                // An empty listing or export would otherwise look like an empty space.
                 if spaces[0].is_revoked() {
                     note("this node was revoked: its copy of the space is no longer updated");
                 } else if spaces[0].state == JoinState::Joining && spaces[0].documents > 0 {
                     note("not joined yet: this node's key is not a member; `starling status` says why");
-                } else if spaces[0].state == JoinState::Joining {
-                    note("not joined yet: this node does not have the space's documents");
                 }
                 Ok(spaces.remove(0).id)
             }
@@ -223,6 +221,7 @@ mod tests {
             space: None,
             output: Format::Table,
             data_dir: data_dir.map(PathBuf::from),
+            allow_stale: false,
             given: Default::default(),
         }
     }

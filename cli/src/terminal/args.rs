@@ -44,6 +44,9 @@ pub(crate) struct Global {
     /// on a stopped node. Passing this flag overrides STARLING_NODE.
     #[arg(long, global = true, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
+    /// True if a command that reads documents has `--allow-stale`.
+    #[arg(skip)]
+    pub(crate) allow_stale: bool,
     /// IDs of the flags given on the command line itself, as opposed to in the environment.
     #[arg(skip)]
     pub(crate) given: BTreeSet<String>,

@@ -28,6 +28,7 @@ use super::write::{is_final, names};
 use crate::fleet::health::is_written_off;
 use crate::import::Packed;
 use crate::remote::backoff::{Backoff, random};
+use crate::remote::first_sync::or_stale;
 use crate::remote::pages::PAGE_ITEMS;
 use crate::terminal::args::ConfirmArgs;
 use crate::terminal::failure::Failure;
@@ -351,7 +352,7 @@ impl CatchUp<'_> {
         let mut documents = Documents::new();
         let mut misses = 0;
         while misses < TRIES_MAX {
-            let page = self.client.list(self.space, &query).await?;
+            let page = or_stale(self.client, async |client| client.list(self.space, &query).await).await?;
             if page
                 .position
                 .as_ref()

@@ -10,6 +10,7 @@ use starling_api::document::{BatchResult, Operation};
 use starling_api::{Client, Code, Heads, Problem};
 
 use crate::import::steps::{self, BODY_BYTES_MAX, Step};
+use crate::remote::first_sync::or_stale;
 use crate::terminal::output::note;
 use crate::writing::batches::{BUSY_PAUSE, BUSY_TRIES_MAX};
 
@@ -43,7 +44,7 @@ impl LargePut<'_> {
             }
         }
         let steps = steps::plan(value).map_err(ClientError::Refused)?;
-        match self.client.document(self.space, self.doc).await {
+        match or_stale(self.client, async |client| client.document(self.space, self.doc).await).await {
             Ok(current) if current.value == *value => return Ok(current.heads),
             Err(error) if !has_code(&error, &Code::UnknownDocument) => return Err(error),
             _ => {}

@@ -11,6 +11,7 @@ use starling_api::listing::ListingQuery;
 use starling_api::{Code, NodeAddress, Position};
 
 use crate::remote::connect::Session;
+use crate::remote::first_sync::or_stale;
 use crate::terminal::args::MessageArg;
 use crate::terminal::failure::Failure;
 use crate::terminal::output::{Output, note};
@@ -100,7 +101,12 @@ impl Before {
         }
         let mut query = ListingQuery::default();
         query.limit = Some(1);
-        Self(session.client.list(space, &query).await.ok().and_then(|page| page.position))
+        Self(
+            or_stale(&session.client, async |client| client.list(space, &query).await)
+                .await
+                .ok()
+                .and_then(|page| page.position),
+        )
     }
 
     /// Says so if the node has accepted no line, or has stored nothing at all since.

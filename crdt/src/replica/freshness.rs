@@ -1,8 +1,8 @@
 //! Decides whether this node's copy of a space is up to date, so that it does not act on stale data.
 //!
-//! A copy is *waiting* for a sync, *assumed* complete because the fleet seems new, or *current*. Only a complete sync
-//! with a current member *confirms* a copy. If no member is current, a node becomes so once every seed and every known
-//! member has answered.
+//! A copy is *waiting* for a sync, or *current*. Only a complete sync with a current member *confirms* a copy. If no
+//! member is current, a node becomes so once every seed and every known member has answered. A node that has met nobody
+//! waits, because it cannot tell a new fleet from one that it cannot reach.
 //!
 //! `state` has the table of transitions, and this file turns syncs into its events. Each node tells its peers its state
 //! (`claim`). Readiness and watches read the `report`, which the shell also stores. Destructive commands and expiry ask
@@ -88,6 +88,8 @@ pub(crate) struct Freshness {
     has_answer: bool,
     /// True if the store was restored, and no operator has declared it current.
     is_restored: bool,
+    /// True once an operator has declared the copy current, which also ends the search for members.
+    is_declared: bool,
     /// The start of a join with a secret, and its next timeout.
     search_began: Option<Moment>,
     search_wakeup: Option<Moment>,
@@ -140,6 +142,7 @@ impl Freshness {
         self.apply(Event::Declared);
         self.copy.is_created = false;
         self.is_restored = false;
+        self.is_declared = true;
     }
 
     pub(crate) fn on_created(&mut self) {
@@ -167,7 +170,7 @@ impl Freshness {
 
     /// Returns true unless the fleet may have members that this node has not heard of.
     pub(crate) fn expects_no_members(&self, charter: &Charter, own: AuthorKey) -> bool {
-        self.is_current() || (!self.is_awaited() && !self.seeds.has_other) || is_closed(charter, own)
+        self.is_current() || is_closed(charter, own)
     }
 
     /// Returns true if the charter is known to name every member. A restored one may lack some.
@@ -206,11 +209,9 @@ impl Freshness {
     pub(crate) fn claim(&self) -> Claimed {
         let claim = match self.copy.state {
             CopyState::Current => Claim::Current,
-            CopyState::Assumed => Claim::Assumed,
             // A backup knows the members, so the others need not wait for its seeds.
             CopyState::Waiting(WaitReason::Restored) => return Claim::Restored.into(),
             CopyState::Waiting(WaitReason::Behind | WaitReason::Lost) => Claim::Behind,
-            CopyState::Waiting(WaitReason::Founding) if !self.seeds.reached.is_empty() => Claim::Starting,
             CopyState::Waiting(WaitReason::Founding | WaitReason::Joined) => Claim::Waiting,
         };
         Claimed { claim, awaited_seeds: self.missing_seeds().next().map(|_| self.seeds.digest) }
@@ -237,9 +238,11 @@ impl Freshness {
         self.copy.has_synced = !self.is_awaited();
     }
 
-    /// Records that a member withholds its documents.
+    /// Records that a member withholds its documents. That counts as its answer only on a host that may be the fleet's
+    /// first: one that is its own seed, or has none.
     pub(crate) fn on_withheld(&mut self, peer: AuthorKey, theirs: Option<Claimed>) {
-        if self.copy.state == CopyState::Assumed {
+        let may_be_first = self.seeds.has_own || !self.seeds.has_other;
+        if may_be_first && self.copy.state == CopyState::Waiting(WaitReason::Founding) {
             self.answers.insert(peer, theirs);
         }
     }
@@ -272,10 +275,6 @@ impl Freshness {
             return;
         }
         self.copy.has_synced = !self.is_awaited();
-        // A node that is its own seed, or that joined with a secret and has no seed, may be the fleet's first host.
-        if self.seeds.has_own || (self.search_began.is_some() && !self.seeds.has_other) {
-            self.apply(Event::MayBeFirst);
-        }
         let claims = || self.answers.values().flatten().map(|theirs| theirs.claim);
         if claims().next().is_some()
             && self.missing_seeds().next().is_none()
@@ -291,7 +290,6 @@ impl Freshness {
 
     /// Reports a change of state. Returns true if the peers must be greeted again.
     fn report(&mut self, step: &mut Step<'_>, space: SpaceId) -> bool {
-        self.copy.is_only_seed = self.copy.state == CopyState::Assumed && !self.seeds.has_other;
         self.synced_at = (!self.is_awaited()).then(|| self.synced_at.unwrap_or(step.now.monotonic));
         let before = self.reported.replace(self.copy);
         if self.copy.has_synced && before.is_none_or(|before| !before.has_synced) {
@@ -347,6 +345,7 @@ impl Space {
         self.retention.on_session(step, (self.index, &self.charter), peer, &without_values, has_unfetched);
         let freshness = &mut self.freshness;
         freshness.has_answer = true;
+        freshness.copy.is_full = answer.is_partial && !freshness.withholds_from(peer);
         freshness.apply(Event::Heard(theirs.claim));
         if answer.is_partial || freshness.withholds_from(peer) {
             unfetched.into_iter().for_each(|change| self.keep_out(step, peer, change));
@@ -359,10 +358,7 @@ impl Space {
             if !has_unfetched && answer.is_current() {
                 freshness.sums.on_writer_synced(step, peer, answer.began);
             }
-            freshness.apply(Event::Synced {
-                theirs: theirs.claim,
-                is_seed: freshness.seeds.reached.contains(&peer),
-            });
+            freshness.apply(Event::Synced(theirs.claim));
             if answer.is_current() {
                 freshness.copy.confirmed = Some((peer, step.now.wall));
                 freshness.copy.is_created = false;
@@ -370,7 +366,7 @@ impl Space {
             } else if freshness.copy.confirmed.is_none() {
                 freshness.answers.insert(peer, Some(theirs));
             }
-            if answer.is_current() || freshness.copy.state == CopyState::Assumed {
+            if answer.is_current() {
                 self.retention.on_current_session(peer);
             }
         }
@@ -385,9 +381,9 @@ impl Space {
             .keys()
             .filter(|peer| is_member && self.views.introductions().ask(now, &self.presence, **peer));
         let awaits_versions = asked.count() > 0;
-        let is_joining = !is_member
-            || awaits_versions
-            || !join::is_complete(self, peers, now, began.map(|began| now.since(began)));
+        let has_caught_up =
+            !awaits_versions && join::is_complete(self, peers, now, began.map(|began| now.since(began)));
+        let is_joining = !(is_member && (has_caught_up || self.freshness.is_declared));
         let timeouts = began.into_iter().flat_map(|began| join::SEARCH_TIMES.map(|time| began + time));
         self.freshness.search_wakeup = timeouts.filter(|time| is_joining && *time > now).min();
         self.freshness.copy.is_joining = is_joining;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use starling_crdt::address::Address;
 use starling_crdt::connect::DialTarget;
 use starling_crdt::id::SpaceId;
-use starling_crdt::internal::CopyState::{self, Assumed, Current, Waiting};
+use starling_crdt::internal::CopyState::{self, Current, Waiting};
 use starling_crdt::internal::WaitReason::{Behind, Founding, Joined, Lost, Restored};
 use starling_crdt::internal::{CheckRequest, FreshnessReport, Need, SeedHost, Shortfall};
 use starling_crdt::replica::{Input, LocalRequest, Reply};
@@ -41,14 +41,15 @@ fn restart(mesh: &mut Mesh, space: SpaceId, node: usize, state: CopyState, seeds
 fn two_hosts_without_a_current_member_need_every_seed() {
     const DEAD: usize = 9;
     let new = Waiting(Founding);
-    let rows: [(_, [&[usize]; 2], _); 12] = [
+    let rows: [(_, [&[usize]; 2], _); 13] = [
         ([new, new], [&[0, 1]; 2], [Current; 2]),
         ([new, new], [&[1], &[0]], [Current; 2]),
         ([new, new], [&[]; 2], [Current; 2]),
-        ([new, new], [&[0, 1, DEAD]; 2], [Assumed; 2]),
-        ([new, new], [&[1, DEAD], &[0, DEAD]], [Assumed; 2]),
+        ([new, new], [&[], &[0]], [Current; 2]),
+        ([new, new], [&[0, 1, DEAD]; 2], [new; 2]),
+        ([new, new], [&[1, DEAD], &[0, DEAD]], [new; 2]),
         // The second has heard all its own seeds, but must not confirm the first.
-        ([new, Waiting(Joined)], [&[0, DEAD], &[0]], [Assumed; 2]),
+        ([new, Waiting(Joined)], [&[0, DEAD], &[0]], [new, Waiting(Joined)]),
         ([Waiting(Joined); 2], [&[0, DEAD]; 2], [Waiting(Joined); 2]),
         ([Waiting(Behind), new], [&[0, 1]; 2], [Waiting(Behind); 2]),
         ([Waiting(Lost), new], [&[0]; 2], [Waiting(Lost), Waiting(Behind)]),
@@ -68,7 +69,20 @@ fn two_hosts_without_a_current_member_need_every_seed() {
 }
 
 #[test]
-fn a_known_member_keeps_a_fleet_assumed_but_does_not_block_its_own_revocation() {
+fn a_host_that_has_met_nobody_waits_until_it_is_declared_current() {
+    for seeds in [&[][..], &[0]] {
+        let mut mesh = Mesh::new(1, 1);
+        let space = mesh.create_space(0);
+        restart(&mut mesh, space, 0, Waiting(Founding), seeds);
+        mesh.run(4 * SETTLE);
+        assert_eq!(mesh.nodes[0].copy, Some(Waiting(Founding)), "{seeds:?}");
+        mesh.request(0, LocalRequest::AssumeSynced { space }).unwrap();
+        assert_eq!(mesh.nodes[0].copy, Some(Current));
+    }
+}
+
+#[test]
+fn a_known_member_keeps_a_new_fleet_waiting_but_does_not_block_its_own_revocation() {
     let (mut mesh, space) = fleet(3);
     mesh.partition(&[2], &[0, 1]);
     mesh.partition(&[0], &[1]);
@@ -78,7 +92,7 @@ fn a_known_member_keeps_a_fleet_assumed_but_does_not_block_its_own_revocation() 
     mesh.run(SETTLE);
     assert_eq!(mesh.recovery(0, space).awaited_members, [mesh.nodes[2].key]);
     let tickets = [&[][..], &[1], &[2]].map(|revoked| check(&mut mesh, space, Need::Current, revoked));
-    assert_eq!(results(&mut mesh, tickets), [Err(Shortfall::Assumed), Err(Shortfall::Assumed), Ok(())]);
+    assert_eq!(results(&mut mesh, tickets), [Err(Shortfall::Waiting), Err(Shortfall::Waiting), Ok(())]);
 }
 
 fn check(mesh: &mut Mesh, space: SpaceId, need: Need, revoked: &[usize]) -> u64 {

@@ -65,6 +65,8 @@ const WAIT_TIME_EXTRA: Duration = Duration::from_secs(10);
 /// A client for one node. It is cheap to create and connects on its first request. A clone has its own connections.
 #[derive(Clone)]
 pub struct Client {
+    /// Reads a space before its first sync.
+    allows_stale: bool,
     /// The query parameter that each `set` gets: `always` or `wins`.
     set_option: Option<&'static str>,
     /// Makes a splice or JSON Patch count once if another writer concurrently makes an equal one.
@@ -85,6 +87,7 @@ impl Client {
     #[must_use]
     pub const fn new(address: NodeAddress) -> Self {
         Self {
+            allows_stale: false,
             set_option: None,
             declarative_edits: false,
             annotation: None,
@@ -101,6 +104,15 @@ impl Client {
     #[must_use]
     pub const fn with_request_time_max(mut self, limit: Duration) -> Self {
         self.request_time_max = limit;
+        self
+    }
+
+    /// Reads what the node has, although it has not synced the space since it joined or was restored. Otherwise a
+    /// listing, or a read of a document that the node lacks, fails with [`Code::Joining`](crate::Code::Joining), and a
+    /// watch holds back its `synced` marker.
+    #[must_use]
+    pub const fn allow_stale(mut self) -> Self {
+        self.allows_stale = true;
         self
     }
 
@@ -123,7 +135,7 @@ impl Client {
         self.read_json(route::STATUS).await
     }
 
-    /// Checks that the node is ready to serve.
+    /// Checks that the node has synced its spaces, can write, and has caught up since its start.
     ///
     /// # Errors
     /// See [`ClientError`]. A node that is not ready rejects the request.

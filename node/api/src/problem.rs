@@ -141,6 +141,8 @@ codes! {
     UnsupportedMediaType = "unsupported-media-type", 415, Usage, "unsupported media type";
     /// The node is busy; the response carries Retry-After.
     Busy = "busy", 503, TryLater, "busy";
+    /// The node has not synced the space since it joined or was restored, so it cannot tell what exists.
+    Joining = "joining", 503, TryLater, "not synced yet";
     /// The limit on concurrent watchers is reached.
     TooManyWatchers = "too-many-watchers", 503, TryLater, "too many watchers";
     /// The node is shutting down.
@@ -179,6 +181,8 @@ impl std::fmt::Display for Code {
 // Only for 0.8.0: its Rust client parses these prefixes of a detail, in place of the fields `line` and `joining`.
 const LINE_PREFIX: &str = "transaction line ";
 const JOINING_PREFIX: &str = "not joined yet: ";
+
+const CATCHING_UP: &str = "this node has not caught up since it started";
 
 /// A failed request, described for programs (`code`) and for people (`detail`, `hint`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -228,7 +232,7 @@ impl Problem {
             code,
             hint: None,
             candidates: Vec::new(),
-            joining: false,
+            joining: code == Code::Joining,
             line: None,
             rule: None,
         }
@@ -254,6 +258,20 @@ impl Problem {
         self.detail = format!("{JOINING_PREFIX}{}", self.detail);
         self.joining = true;
         self
+    }
+
+    /// The answer to a readiness probe that fails only because the node has just started.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn catching_up() -> Self {
+        Self::new(Code::Busy, CATCHING_UP).with_hint("try again; this takes five minutes at most")
+    }
+
+    /// Returns true for [`Self::catching_up`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_catching_up(&self) -> bool {
+        self.detail == CATCHING_UP
     }
 
     /// The parameter or field that the node does not know.

@@ -101,6 +101,9 @@ pub const TOKEN: &str = "/v1/tokens/{token}";
 pub const HEALTH: &str = "/healthz";
 /// The readiness probe.
 pub const READY: &str = "/readyz";
+
+/// The query parameter with which a request reads a space before its first sync.
+pub const ALLOW_STALE: &str = "allow_stale";
 /// Metrics in the Prometheus text format.
 pub const METRICS: &str = "/metrics";
 /// The OpenAPI document.

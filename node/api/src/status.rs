@@ -145,7 +145,7 @@ pub struct SpaceFreshness {
     /// If so, the key of the member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
-    /// While the copy is assumed or waiting, the configured seeds that have not answered.
+    /// While the copy is waiting, the configured seeds that have not answered.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing_seeds: Vec<String>,
     /// Likewise, the names of the members that have not synced, or that wait for seeds of their own.
@@ -161,7 +161,7 @@ pub struct SpaceFreshness {
 pub enum FreshnessState {
     /// A member has confirmed it.
     Confirmed,
-    /// The node assumes that it is the fleet's first host.
+    /// The node assumes that it is the fleet's first host. Only releases up to 0.8.0 do that.
     Assumed,
     /// The node awaits its first sync since a join or a restore.
     Waiting,

@@ -5,12 +5,13 @@ use std::time::Duration;
 use axum::{
     body::{Body, Bytes},
     extract::{FromRequest, FromRequestParts, Path, Query, Request},
-    http::{HeaderName, HeaderValue, Method, StatusCode, header, request::Parts},
+    http::{HeaderName, HeaderValue, Method, StatusCode, Uri, header, request::Parts},
     response::{IntoResponse, Response},
 };
 use futures::StreamExt as _;
 use http_body_util::BodyExt as _;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use starling_api::route::ALLOW_STALE;
 use starling_api::{Code, Problem, problem::PROBLEM_MEDIA_TYPE};
 
 use super::limits::{BODY_BYTES_MAX, BODY_TIME_MAX, DRAIN_BYTES_MAX, DRAIN_TIME_MAX};
@@ -30,12 +31,33 @@ const ACCEPT_PATCH: HeaderValue =
     HeaderValue::from_static("application/merge-patch+json, application/json-patch+json");
 
 /// Extracts the service scoped to this request's caller. The listener adds it to the request.
+///
+/// It consumes the parameter `allow_stale`, which every route accepts, so it must precede [`QueryParams`].
 impl<S: Send + Sync> FromRequestParts<S> for Service {
     type Rejection = ServiceError;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ServiceError> {
-        parts.extensions.remove().ok_or_else(|| refused(Code::Internal, "the request has no caller"))
+        let service: Self =
+            parts.extensions.remove().ok_or_else(|| refused(Code::Internal, "the request has no caller"))?;
+        Ok(if take_allow_stale(&mut parts.uri) { service.allow_stale() } else { service })
     }
+}
+
+/// Removes `allow_stale` from the query and returns its value. An invalid value stays, and is rejected with the rest.
+fn take_allow_stale(uri: &mut Uri) -> bool {
+    let Some(query) = uri.query().filter(|query| query.contains(ALLOW_STALE)) else { return false };
+    let mut is_allowed = false;
+    let mut others = Vec::new();
+    for pair in query.split('&') {
+        match pair.split_once('=').map(|(name, value)| (name, value.parse())) {
+            Some((ALLOW_STALE, Ok(value))) => is_allowed = value,
+            _ => others.push(pair),
+        }
+    }
+    if let Ok(rest) = format!("{}?{}", uri.path(), others.join("&")).parse() {
+        *uri = rest;
+    }
+    is_allowed
 }
 
 /// The body of an error response. It has three more fields than a problem inside a result.

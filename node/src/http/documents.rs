@@ -57,7 +57,13 @@ pub(super) async fn read(
     let is_whole = query.at.is_none() && query.pointer.is_none();
     if is_whole {
         // The heads are known without building the document, and there is no version or pointer that could be missing.
-        let heads = service.heads(&space, &name)?;
+        let heads = match service.heads(&space, &name) {
+            Err(error) if error.code() == Code::Joining => {
+                // This names what the node waits for now.
+                return Err(service.require_first_sync(&space).await.err().unwrap_or(error));
+            }
+            heads => heads?,
+        };
         if let Some(answer) = evaluate_preconditions(&parts, &heads, is_corrected)? {
             return Ok(answer);
         }

@@ -69,13 +69,13 @@ pub(super) async fn limit_and_log(State(guard): State<Guard>, request: Request, 
         Some(problem) if route == route::READY => {
             tracing::debug!(event = "request_answered", %method, route, status, micros, detail = problem.detail, "not ready");
         }
-        Some(problem) if status >= 500 => {
+        Some(problem) if status >= 500 && problem.code != Code::Joining => {
             if let Code::Busy | Code::TooManyWatchers = problem.code {
                 guard.metrics.busy(&problem.detail);
             }
             tracing::warn!(event = "request_failed", %method, route, status, micros, code = %problem.code, detail = problem.detail, "request failed");
         }
-        Some(problem) if status == 404 => {
+        Some(problem) if status == 404 || problem.code == Code::Joining => {
             tracing::debug!(event = "request_refused", %method, route, status, micros, code = %problem.code, detail = problem.detail, "request refused");
         }
         Some(problem) => {

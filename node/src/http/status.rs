@@ -1,7 +1,6 @@
 //! Routes for status, health probes and metrics.
 
 use axum::{
-    extract::RawQuery,
     http::header,
     response::{IntoResponse as _, Response},
 };
@@ -26,26 +25,9 @@ pub(super) async fn health() -> JsonResponse<Health> {
     ok(Health { status: "ok".to_owned() })
 }
 
-pub(super) async fn ready(service: Service, RawQuery(query): RawQuery) -> JsonResult<Health> {
-    // Other parameters are ignored, since some probes add their own.
-    let asks = |check: &str| {
-        let mut pairs = query.iter().flat_map(|query| query.split('&'));
-        pairs.any(|pair| {
-            pair.split_once('=').map_or(pair == check, |(name, value)| name == check && value != "false")
-        })
-    };
-    if asks("confirmed") {
-        service.confirmed().await?;
-    } else if asks("synced") {
-        service.synced().await?;
-    } else if asks("joined") {
-        service.joined().await?;
-    } else {
-        service.ready().await?;
-    }
-    if asks("fresh") {
-        service.fresh().await?;
-    }
+/// It ignores its parameters, since some probes add their own.
+pub(super) async fn ready(service: Service) -> JsonResult<Health> {
+    service.ready().await?;
     Ok(health().await)
 }
 

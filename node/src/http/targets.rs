@@ -43,6 +43,7 @@ pub(super) async fn list(
     PathParams(space): PathParams<String>,
     QueryParams(TargetsQuery { prefix }): QueryParams<TargetsQuery>,
 ) -> JsonResult<Vec<TargetGroup>> {
+    service.require_first_sync(&space).await?;
     let mut query = FeedQuery::default();
     query.prefix = prefix;
     query.initial = true;

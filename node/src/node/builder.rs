@@ -322,6 +322,7 @@ fn open_sync_record(
             "this directory's earlier store was lost, so its spaces count as restored"
         );
     }
+    record.adopt_assumed(reader, &config.join);
     record.set_name(config.name.as_str());
     record.skip_left(&mut secrets.found);
     secrets.found.iter().for_each(|(_, secret)| _ = record.add_secret(secret, reader, own));

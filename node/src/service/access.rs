@@ -155,6 +155,32 @@ impl Service {
         Ok(Self { backend: self.backend.for_token(found), scope: Arc::new(scope) })
     }
 
+    /// Returns a service that reads what the node has before a space's first sync, where this one fails with
+    /// `Code::Joining` or holds back a feed's marker.
+    #[must_use]
+    pub fn allow_stale(&self) -> Self {
+        Self { backend: self.backend.allow_stale(), scope: self.scope.clone() }
+    }
+
+    /// Returns a service that keeps no right but reading.
+    pub(crate) fn read_only(&self) -> Self {
+        Self { scope: Arc::new(Scope { role: Role::Reader, ..Scope::clone(&self.scope) }), ..self.clone() }
+    }
+
+    /// Fails until the first sync of a space, or of every space that a pattern selects.
+    pub(crate) async fn require_first_sync(&self, text: &str) -> Result<(), ServiceError> {
+        let Some((node, _)) = self.authorize_pattern(text, None)? else {
+            let (node, space, _) = self.authorize_listing(text, None)?;
+            return node.freshness().require_first_sync(space).await;
+        };
+        for (space, name) in self.visible_spaces()?.iter() {
+            if fleet::matches(text, name) {
+                node.freshness().require_first_sync(*space).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Counts a request against the caller's allowance until the permits are dropped.
     pub(crate) fn begin_request(&self) -> Result<Permits, ServiceError> {
         self.backend.take(Resource::Requests)

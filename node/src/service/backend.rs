@@ -60,6 +60,8 @@ pub(super) struct Backend {
     shared: Arc<Shared>,
     /// The caller's token. Local callers have none.
     pub(super) credential: Option<Arc<Credential>>,
+    /// True if the caller reads a space before its first sync.
+    pub(super) allows_stale: bool,
 }
 
 impl Deref for Backend {
@@ -114,12 +116,17 @@ impl Backend {
             names: SpaceNames::default(),
             turns: ReadPermits::default(),
         });
-        Self { shared, credential: None }
+        Self { shared, credential: None, allows_stale: false }
     }
 
     /// The same node, for the holder of a token.
     pub(super) fn for_token(&self, credential: Arc<Credential>) -> Self {
-        Self { shared: self.shared.clone(), credential: Some(credential) }
+        Self { credential: Some(credential), ..self.clone() }
+    }
+
+    /// The same node, for reads that take what is there before a space's first sync.
+    pub(super) fn allow_stale(&self) -> Self {
+        Self { allows_stale: true, ..self.clone() }
     }
 
     /// Fails once the caller's token has expired or been revoked.

@@ -1,4 +1,4 @@
-//! The readiness check `fresh`, which holds traffic back after a start until the node has caught up.
+//! The last part of the readiness check, which holds traffic back after a start until the node has caught up.
 //!
 //! It repeats the replica's freshness check, which syncs with every connected member. The first probe starts that, so a
 //! node that nobody probes pays nothing.
@@ -8,7 +8,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
-use starling_api::{Code, Problem};
+use starling_api::Problem;
 use starling_crdt::internal::{ALONE_TIME, CATCH_UP_TIME_MAX, CheckRequest, Need, Shortfall};
 use starling_crdt::replica::{LocalRequest, Reply};
 use tokio::sync::{Notify, watch};
@@ -34,8 +34,7 @@ impl CatchUp {
         if timeout(PROBE_TIME, self.has_passed.subscribe().wait_for(|has_passed| *has_passed)).await.is_ok() {
             return Ok(());
         }
-        let problem = Problem::new(Code::Busy, "this node has not caught up since it started");
-        Err(problem.with_hint("try again; this takes five minutes at most").into())
+        Err(Problem::catching_up().into())
     }
 
     /// Never returns.

@@ -148,7 +148,7 @@ impl Service {
     ) -> Result<bool, ServiceError> {
         let mut pause = HEADS_PAUSE_MIN;
         while !self.heads(space, doc).is_ok_and(|current| report::heads(&current) == *heads) {
-            match self.heads_at(space, doc, heads.to_string()).await {
+            match self.allow_stale().heads_at(space, doc, heads.to_string()).await {
                 Err(error) if matches!(error.code(), Code::UnknownHeads | Code::UnknownDocument) => {}
                 found => return found.map(|_| true),
             }

@@ -28,6 +28,7 @@ impl Service {
         mut query: ListingQuery,
     ) -> Result<TextPage, ServiceError> {
         let (node, space, prefix) = self.authorize_listing(space, query.prefix.as_deref())?;
+        node.freshness().require_first_sync(space).await?;
         query.prefix = Some(prefix);
         let builds = query.values || query.filter.is_some() || query.at.is_some();
         let backend = node.clone();

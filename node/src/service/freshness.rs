@@ -4,6 +4,7 @@
 //! restart, and turns them into API responses.
 
 mod errors;
+mod first_sync;
 
 use std::{
     io,
@@ -67,7 +68,6 @@ impl<'a> Freshness<'a> {
         described.state = match state {
             CopyState::Current if time.is_some() => FreshnessState::Confirmed,
             CopyState::Current => FreshnessState::Unconfirmed,
-            CopyState::Assumed => FreshnessState::Assumed,
             CopyState::Waiting(_) => FreshnessState::Waiting,
         };
         described.age_ms = time.map(|time| self.node.host.clock.now().wall.0.abs_diff(time));
@@ -97,7 +97,7 @@ impl<'a> Freshness<'a> {
 
     /// Declares a copy current. Returns false if it was already.
     pub(super) async fn dismiss(self, space: SpaceId) -> Result<bool, ServiceError> {
-        if self.of(space).is_confirmed() {
+        if self.of(space).is_complete(true) {
             return Ok(false);
         }
         self.node.request(LocalRequest::AssumeSynced { space }).await?;

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use starling_api::{
+    Code, Problem,
     space::{Role, Space},
     status::{GrowingDocument, Status, StoreStatus},
 };
-use starling_crdt::{internal::Ready, replica::SpaceReport};
+use starling_crdt::replica::{Recovery, SpaceReport};
 
 use super::{
     Service, ServiceError,
@@ -109,45 +110,28 @@ impl Service {
         })
     }
 
-    /// Succeeds if the replica answers requests.
+    /// Succeeds if the node has synced its spaces since it joined or was restored, can write to its disk, and has caught
+    /// up since its start with the members that it reaches. Neither a partition nor a further space ends that.
     pub async fn ready(&self) -> Result<(), ServiceError> {
-        let node = self.authorize(Role::Reader, Target::Any)?;
-        monitor::within(STATUS_TIME_MAX, node.status()).await.map(drop)
-    }
-
-    /// Succeeds if the node is [ready](Self::ready), and has joined its spaces and synced them once.
-    pub async fn joined(&self) -> Result<(), ServiceError> {
-        let node = self.authorize(Role::Reader, Target::Any)?;
-        node.freshness()
-            .check(Ready::Joined, &monitor::within(STATUS_TIME_MAX, node.status()).await?.spaces)
-            .await
-    }
-
-    /// Succeeds if the node has [joined](Self::joined), and no space awaits its first sync since a join or a restore.
-    /// A fleet's first host awaits none. It fails while commits fail, because the node then takes no changes.
-    pub async fn synced(&self) -> Result<(), ServiceError> {
-        self.takes_writes_and(Ready::Synced).await
-    }
-
-    /// Like [`Self::synced`], but fails while the node only assumes that its fleet is new, unless it has no other seed.
-    pub async fn confirmed(&self) -> Result<(), ServiceError> {
-        self.takes_writes_and(Ready::Confirmed).await
-    }
-
-    /// Succeeds once the node has caught up since its start with the members that it reaches.
-    pub(crate) async fn fresh(&self) -> Result<(), ServiceError> {
-        self.authorize(Role::Reader, Target::Any)?.catch_up.check().await
-    }
-
-    async fn takes_writes_and(&self, check: Ready) -> Result<(), ServiceError> {
         let node = self.authorize(Role::Reader, Target::Any)?;
         let spaces = monitor::within(STATUS_TIME_MAX, node.status()).await?.spaces;
         if node.host.writes_fail().await {
-            let problem =
-                starling_api::Problem::new(starling_api::Code::Busy, "this node cannot write to its disk");
+            let problem = Problem::new(Code::Busy, "this node cannot write to its disk");
             return Err(problem.with_hint("`starling doctor` shows why").into());
         }
-        node.freshness().check(check, &spaces).await
+        if spaces.is_empty() {
+            let problem = Problem::new(Code::Busy, "this node has no space").while_joining();
+            return Err(problem.with_hint("create or join one; /healthz shows that the node runs").into());
+        }
+        if let Some(space) = node.freshness().unready_space(&spaces).await {
+            // The monitoring listener is unauthenticated, and must not reveal addresses.
+            let recovery = match self.authorize(Role::Admin, Target::Node) {
+                Ok(_) => node.recovery(space.id).await,
+                Err(_) => Recovery::default(),
+            };
+            return Err(node.freshness().not_ready(space, &recovery));
+        }
+        node.catch_up.check().await
     }
 
     /// All metrics, in the OpenMetrics text format.

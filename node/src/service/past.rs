@@ -32,6 +32,9 @@ impl Service {
         }
         let (node, space) =
             self.authorize_space(Role::Reader, space, Part::of(name.or(query.prefix.as_deref())))?;
+        if name.is_none() {
+            node.freshness().require_first_sync(space).await?;
+        }
         let name = name.map(document_name).transpose()?;
         let target = ReadTarget::Historical(space, name.clone());
         let roster = Roster::load(node, space).await?;
@@ -71,6 +74,7 @@ impl Service {
         query: ConflictsQuery,
     ) -> Result<ConflictsPage, ServiceError> {
         let (node, space, prefix) = self.authorize_listing(space, query.prefix.as_deref())?;
+        node.freshness().require_first_sync(space).await?;
         let query = ConflictsQuery { prefix: Some(prefix), ..query };
         let names = member_names(node, space).await?;
         let asked = query.clone();

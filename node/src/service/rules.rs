@@ -79,7 +79,7 @@ impl Backend {
         {
             return Ok(cached.clone());
         }
-        let document = match self.current_text(space, name).await {
+        let document = match self.allow_stale().current_text(space, name).await {
             Err(error) if error.code() == Code::UnknownDocument => return Ok(empty.clone()),
             document => document?,
         };

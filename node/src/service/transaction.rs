@@ -51,7 +51,7 @@ impl Service {
             None => excess_of(line),
         };
         let (node, space, name) = self.authorize_document(Role::Writer, space, &doc)?;
-        let present = match node.current_text(space, name).await {
+        let present = match node.allow_stale().current_text(space, name).await {
             Err(error) if error.code() == Code::UnknownDocument => 0,
             document => count_values(&document?.text),
         };

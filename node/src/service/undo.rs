@@ -81,6 +81,7 @@ impl Service {
     /// One page of the documents that differ between two times.
     pub async fn space_diff(&self, space: &str, mut query: SpaceDiffQuery) -> Result<DiffPage, ServiceError> {
         let (node, space) = self.authorize_bulk(space, None, &mut query.prefix, true)?;
+        node.freshness().require_first_sync(space).await?;
         let target = ReadTarget::Historical(space, None);
         node.inspect(target, BTreeMap::new(), move |inspector| inspector.space_diff(&query)).await
     }

@@ -5,10 +5,9 @@
 //! directory without the file comes from an older release and counts as synced. If it names spaces of
 //! another store that this one lacks, the store was lost.
 //!
-//! The file also keeps each space's `CopyState`. A copy is `Current` once it has caught up, and `Assumed` if the node
-//! takes the fleet for new without evidence. Otherwise it waits for a sync: after a join with the space's first
-//! bootstrap secret (`Founding`), after another join (`Joined`), knowing that the fleet has data (`Behind`), or because
-//! its store was `Restored` or `Lost`. `Ready` names the readiness checks, from weakest to strictest.
+//! The file also keeps each space's `CopyState`. A copy is `Current` once it has caught up. Otherwise it waits for a
+//! sync: after a join with the space's first bootstrap secret (`Founding`), after another join (`Joined`), knowing that
+//! the fleet has data (`Behind`), or because its store was `Restored` or `Lost`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use starling_crdt::internal::lock;
 use starling_crdt::{
     id::{AuthorKey, SpaceId},
-    internal::{CONFIRMATION_AGE_MAX, CopyState, FreshnessReport, Ready, WaitReason},
+    internal::{CONFIRMATION_AGE_MAX, CopyState, FreshnessReport, WaitReason},
     replica::AwaitedSync,
     time::WallTime,
     view::{ReadFault, Reader},
@@ -62,6 +61,7 @@ pub(crate) struct SpaceEntry {
     pub(crate) confirmed_at: Option<i64>,
     #[serde(default, skip_serializing_if = "Not::not")]
     joining: bool,
+    /// Set by releases up to 0.8.0 on a host that took its fleet for new. See [`SyncRecord::adopt_assumed`].
     #[serde(default, skip_serializing_if = "Not::not")]
     assumed: bool,
     #[serde(default, skip_serializing_if = "Not::not")]
@@ -78,7 +78,6 @@ impl SpaceEntry {
     pub(crate) fn report(&self) -> FreshnessReport {
         let state = match self.awaits {
             None => CopyState::Current,
-            Some(Reason::Bootstrapped) if self.assumed => CopyState::Assumed,
             Some(Reason::Bootstrapped) => CopyState::Waiting(WaitReason::Founding),
             Some(Reason::Joined) if self.behind => CopyState::Waiting(WaitReason::Behind),
             Some(Reason::Joined) => CopyState::Waiting(WaitReason::Joined),
@@ -98,11 +97,11 @@ impl SpaceEntry {
     fn set_state(&mut self, state: CopyState) {
         self.awaits = match state {
             CopyState::Current => None,
-            CopyState::Assumed | CopyState::Waiting(WaitReason::Founding) => Some(Reason::Bootstrapped),
+            CopyState::Waiting(WaitReason::Founding) => Some(Reason::Bootstrapped),
             CopyState::Waiting(WaitReason::Joined | WaitReason::Behind) => Some(Reason::Joined),
             CopyState::Waiting(WaitReason::Restored | WaitReason::Lost) => Some(Reason::Restored),
         };
-        self.assumed = state == CopyState::Assumed;
+        self.assumed = false;
         self.lost = state == CopyState::Waiting(WaitReason::Lost);
         self.behind = state == CopyState::Waiting(WaitReason::Behind);
     }
@@ -112,7 +111,7 @@ impl SpaceEntry {
     }
 }
 
-/// The part of [`Ready`] that release 0.4.0 reads.
+/// The strictest of the readiness checks of release 0.4.0 that the node has passed.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum Passed {
@@ -158,10 +157,10 @@ struct State {
     spaces: BTreeMap<SpaceId, SpaceEntry>,
     /// The spaces that this node has left while it still has a bootstrap secret for them.
     left: BTreeSet<String>,
-    /// The spaces that it has left and not synced again, each with false if it still took that fleet for new.
+    /// The spaces that it has left and not synced again, each with false if that fleet may still be new.
     held: BTreeMap<String, bool>,
-    /// The strictest check that the node has passed.
-    ready: Option<Ready>,
+    /// True once the node has passed the readiness check.
+    is_ready: bool,
     /// The node's name, which the store does not have.
     name: Option<String>,
 }
@@ -186,13 +185,9 @@ fn load(directory: &Path, reader: &Reader) -> io::Result<State> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => (Contents::default(), true),
         opened => opened.ok().and_then(parse).unwrap_or_default(),
     };
-    let ready = stored.ready.filter(|_| is_original).map(|passed| match passed {
-        Passed::Joined => Ready::Joined,
-        Passed::Synced if stored.ready_confirmed => Ready::Confirmed,
-        Passed::Synced => Ready::Synced,
-    });
+    let is_ready = stored.ready_confirmed && is_original;
     let held = stored.left.iter().map(|space| (space.clone(), true)).chain(stored.held).collect();
-    let mut state = State { ready, held, left: stored.left, ..State::default() };
+    let mut state = State { is_ready, held, left: stored.left, ..State::default() };
     for space in space_names(reader.store(), &BTreeMap::new()).map_err(io::Error::other)?.into_keys() {
         let mut entry = stored.spaces.remove(&space.to_string()).unwrap_or_default();
         entry.joining |= marker(directory, space).exists();
@@ -258,6 +253,24 @@ impl SyncRecord {
         })
     }
 
+    /// Makes the copies current that an older release only assumed to be, if the node was ready with them: it had passed
+    /// the readiness check, or has no seed and so would have. The others wait.
+    pub(crate) fn adopt_assumed(&self, reader: &Reader, seeds: &[String]) {
+        let State { spaces, is_ready, .. } = &mut *self.state();
+        let is_only_space = spaces.len() == 1;
+        for (space, entry) in spaces {
+            // An empty space may have been added after the check, while its hosts were out of reach.
+            let has_data = || reader.totals(*space).is_ok_and(|totals| totals.changes > 0);
+            if entry.assumed
+                && entry.awaits == Some(Reason::Bootstrapped)
+                && (seeds.is_empty() || (*is_ready && (is_only_space || has_data())))
+            {
+                entry.set_state(CopyState::Current);
+                entry.created = true;
+            }
+        }
+    }
+
     pub(crate) fn set_name(&self, name: &str) {
         self.state().name = Some(name.to_owned());
     }
@@ -318,14 +331,13 @@ impl SyncRecord {
         entry.awaited()
     }
 
-    pub(crate) fn ready(&self) -> Option<Ready> {
-        self.state().ready
+    pub(crate) fn is_ready(&self) -> bool {
+        self.state().is_ready
     }
 
-    /// Records that a check has passed. Returns false if it had before.
-    pub(crate) fn pass(&self, check: Ready) -> bool {
-        let ready = &mut self.state().ready;
-        std::mem::replace(ready, Some(check).max(*ready)) < Some(check)
+    /// Records that the readiness check has passed. Returns false if it had before.
+    pub(crate) fn pass(&self) -> bool {
+        !std::mem::replace(&mut self.state().is_ready, true)
     }
 
     /// Drops the secrets of the spaces that this node has left. It forgets such a space once no secret names it, so that
@@ -345,15 +357,12 @@ impl SyncRecord {
 
     pub(crate) fn leave(&self, space: SpaceId, copy: CopyState) {
         let mut state = self.state();
-        let is_new = matches!(
-            copy,
-            CopyState::Assumed | CopyState::Waiting(WaitReason::Founding | WaitReason::Joined)
-        );
+        let is_new = matches!(copy, CopyState::Waiting(WaitReason::Founding | WaitReason::Joined));
         state.held.insert(space.to_string(), !is_new);
         state.left.insert(space.to_string());
         state.spaces.remove(&space);
         if state.spaces.is_empty() {
-            state.ready = None;
+            state.is_ready = false;
         }
     }
 
@@ -384,10 +393,8 @@ impl SyncRecord {
         }
         let contents = Contents {
             spaces: state.spaces.iter().map(|(space, entry)| (space.to_string(), entry.clone())).collect(),
-            ready: state
-                .ready
-                .map(|ready| if ready == Ready::Joined { Passed::Joined } else { Passed::Synced }),
-            ready_confirmed: state.ready == Some(Ready::Confirmed),
+            ready: state.is_ready.then_some(Passed::Synced),
+            ready_confirmed: state.is_ready,
             left: state.left.clone(),
             held: state.held.clone(),
             name: state.name.clone(),
@@ -446,6 +453,29 @@ mod tests {
             restore().expect("restored");
             assert_eq!((run(&[]), run(&[])), (1, 1), "a restart does not end the wait");
             assert!(why(0).contains("restored"));
+        }
+    }
+
+    #[test]
+    fn an_assumed_copy_becomes_current_only_if_the_older_release_was_ready_with_it() {
+        let mut mesh = Mesh::new(1, 1);
+        let [empty, used] = [(); 2].map(|()| mesh.create_space(0));
+        mesh.put(0, used, "a", "{}");
+        let seed = &["hub".to_owned()][..];
+        for (spaces, is_ready, seeds, current) in [
+            (&[empty, used][..], false, &[][..], &[empty, used][..]),
+            (&[empty, used], false, seed, &[]),
+            (&[empty, used], true, seed, &[used]),
+            (&[empty], true, seed, &[empty]),
+        ] {
+            let assumed =
+                SpaceEntry { awaits: Some(Reason::Bootstrapped), assumed: true, ..Default::default() };
+            let spaces = spaces.iter().map(|space| (*space, assumed.clone())).collect();
+            let state = Mutex::new(State { spaces, is_ready, ..State::default() });
+            let record = SyncRecord { state, ..SyncRecord::default() };
+            record.adopt_assumed(&mesh.nodes[0].reader, seeds);
+            let adopted = BTreeSet::from_iter(record.spaces(|entry| !entry.report().awaits_first_sync()));
+            assert_eq!(adopted, current.iter().copied().collect(), "{is_ready} {seeds:?}");
         }
     }
 

@@ -14,6 +14,7 @@ use starling_api::{Client, ClientError, ExitCode as Exit};
 use super::send::Line;
 use crate::bundle::{Bundle, FileDiff, POINTER};
 use crate::import::{Directory, Packed, diff};
+use crate::remote::first_sync::or_stale;
 use crate::terminal::bundle_diff;
 use crate::terminal::differences::print_diff;
 use crate::terminal::failure::Failure;
@@ -175,7 +176,8 @@ async fn conflicted(source: &CatchUp<'_>) -> Result<BTreeSet<String>, ClientErro
     let mut query = ConflictsQuery { prefix: Some(source.prefix.to_owned()), after: None };
     let mut names = BTreeSet::new();
     loop {
-        let page = source.client.space_conflicts(source.space, &query).await?;
+        let page = or_stale(source.client, async |client| client.space_conflicts(source.space, &query).await)
+            .await?;
         names.extend(page.items.into_iter().map(|item| item.doc));
         if page.next.is_none() {
             return Ok(names);

@@ -12,6 +12,7 @@ use super::MembersArgs;
 use crate::fleet::table;
 use crate::fleet::table::ALL_COLUMNS;
 use crate::fleet::{health, lag};
+use crate::remote::first_sync::or_stale;
 use crate::terminal::failure::{Failure, Outcome};
 use crate::terminal::format::about;
 use crate::terminal::output::Output;
@@ -64,7 +65,11 @@ async fn ask(client: &Client, space: &str, args: &MembersArgs) -> Result<MemberL
             limit: Some(1),
             ..ListQuery::default()
         };
-        let listed = client.documents(space, &first).await?.items.pop().map(|document| document.name);
+        let listed = or_stale(client, async |client| client.documents(space, &first).await)
+            .await?
+            .items
+            .pop()
+            .map(|document| document.name);
         lag::ask(client, space, args.has.clone().or(listed), &known.items).await;
     }
     let mut list = client.query_members(space, &query).await?;

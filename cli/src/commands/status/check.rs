@@ -95,9 +95,10 @@ async fn own_causes(client: &Client, status: &Status) -> Result<Vec<Cause>, Clie
             .is_empty()
             .then(|| Cause { code: "not-joined", message: "this node is in no space".to_owned() }),
     );
-    // Only this probe shows failing commits.
+    // Only this probe shows failing commits. Only a node on 0.8.0 needs the parameter.
     if causes.is_empty() {
         match client.get_bytes(&format!("{}?synced", route::READY)).await {
+            Err(ClientError::Refused(problem)) if problem.is_catching_up() => {}
             Err(ClientError::Refused(problem)) => {
                 causes.push(Cause { code: "not-ready", message: problem.detail })
             }

@@ -17,6 +17,7 @@ use crate::fleet::progress::describe_progress;
 use crate::fleet::{health, lag};
 use crate::remote::across;
 use crate::remote::across::SPACES_AT_ONCE_MAX;
+use crate::remote::first_sync::or_stale;
 use crate::terminal::failure::Failure;
 use crate::terminal::format::{about, counted};
 use crate::terminal::output::{Colour, Health, Output};
@@ -89,7 +90,10 @@ async fn read_space(
     };
     let is_warned = status.warnings.iter().any(is_warned);
     if is_warned || (space.state == JoinState::Joined && space.documents <= DOCUMENTS_SEARCHED_MAX) {
-        let page = client.space_conflicts(&space.id, &ConflictsQuery::default()).await?;
+        let page = or_stale(client, async |client| {
+            client.space_conflicts(&space.id, &ConflictsQuery::default()).await
+        })
+        .await?;
         conflicts = match (page.items.len() as u64, page.next) {
             (0, None) => None,
             (0, Some(_)) => is_warned.then(|| "open conflicts".to_owned()),

@@ -151,6 +151,7 @@ mod tests {
             space: None,
             output: Format::Table,
             data_dir: None,
+            allow_stale: false,
             given: Default::default(),
         };
         let session = Session::open(&global).unwrap();

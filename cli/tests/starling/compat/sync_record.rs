@@ -16,7 +16,7 @@ use crate::support::{Node, run, until};
 
 /// Each host, the fields that its file must have, and the state of its copy when it starts alone.
 const HOSTS: [(&str, &[&str], Option<&str>); 4] = [
-    ("first", &["assumed"], Some("assumed")),
+    ("first", &[], Some("unconfirmed")),
     ("ready", &["ready", "confirmed_at"], Some("confirmed")),
     ("lost", &["lost", "joining"], Some("waiting")),
     ("left", &["left"], None),
@@ -35,7 +35,9 @@ pub fn record(recording: &Path) {
         stop(node);
         copy_host(&scratch.path().join(name), &out.join(name));
     };
-    keep("first", start("first", &[]));
+    let first = start("first", &[]);
+    all(&first, &["dismiss not-synced"]);
+    keep("first", first);
 
     let first = start("first", &[]);
     all(&first, &["put a {}"]);
@@ -64,8 +66,10 @@ pub fn assert_all(recording: &Path) {
         mark_as_original(&directory);
         let node = Node::start(&directory, &["--bootstrap", &file(&files, "secrets/bootstrap")]);
         assert_eq!(ask(&node, "status")["freshness"][0]["state"], Value::from(state), "{host}");
-        // The first host becomes ready after a while.
-        if host != "first" {
+        if host == "first" {
+            until("the first host is ready", TIMEOUT, || is_ready_at(directory.join("api.sock")));
+            all(&node, &["ls"]);
+        } else {
             assert_eq!(is_ready_at(directory.join("api.sock")), host == "ready", "{host}");
         }
     }

@@ -187,7 +187,7 @@ fn a_host_that_has_not_joined_holds_back_the_marker_and_the_registration() {
     hub.kill();
     let directory = tempfile::tempdir().expect("a directory");
     let shop = Node::start(directory.path(), &["--join", &ticket]);
-    until("the join is pending", TIMEOUT, || shop.run(&["get", "a"]).stderr.contains("not joined yet"));
+    until("the join is pending", TIMEOUT, || shop.run(&["get", "a"]).code == Some(9));
     let _register = Running::start(shop.command(&["register", "other/a", "{}", "--ttl", "3s"]));
     let client = client(&shop);
     runtime().block_on(async {

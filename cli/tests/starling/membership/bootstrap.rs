@@ -64,12 +64,12 @@ fn hosts_that_start_apart_end_in_one_space_and_restarts_add_nothing() {
     let home = Home::new();
     let a = home.start("a", "bootstrap");
     let b = home.start("b", "bootstrap");
-    b.run(&["put", "early", "{}", "--confirm", "all"]).expect(0);
-    until("a lone host is ready", TIMEOUT, || probe(&a, "/readyz?joined").0 == 200);
-    assert_eq!(json(&a, "status")["warnings"], serde_json::json!([]));
+    b.run(&["put", "early", "{}"]).expect(0);
+    assert_eq!(json(&a, "status")["warnings"][0]["code"], "not-synced");
     connect(&b, &a);
     until("the early write arrives", TIMEOUT, || a.run(&["get", "early"]).code == Some(0));
     replicates(&a, &b, "late");
+    until("both are ready", TIMEOUT, || [&a, &b].iter().all(|node| probe(node, "/readyz").0 == 200));
     let statements = b.run(&["charter"]).expect(0).stdout.lines().count();
     b.kill();
     let b = home.start("b", "bootstrap");
@@ -97,11 +97,12 @@ fn a_withdrawn_secret_keeps_its_hosts_and_admits_no_more() {
     late.run(&["put", "unwanted", "{}"]).expect(0);
     connect(&late, &a);
     until("the late host learns of it", TIMEOUT, || late.run(&["put", "unwanted", "{}"]).code == Some(4));
-    assert_eq!(probe(&late, "/readyz?joined").0, 503);
-    assert!(probe(&late, "/readyz?joined").1.contains("refused or revoked"));
+    assert_eq!(probe(&late, "/readyz").0, 503);
+    assert!(probe(&late, "/readyz").1.contains("refused or revoked"));
     until("the late host is not told to wait", TIMEOUT, || {
-        !late.run(&["get", "after"]).expect(3).stderr.contains("wait and try again")
+        !late.run(&["get", "after"]).expect(9).stderr.contains("wait and try again")
     });
+    until("a has synced", TIMEOUT, || probe(&a, "/readyz").0 == 200);
     a.run(&["get", "unwanted"]).expect(3);
     assert_eq!(members(&a), ["a", "b"]);
 
@@ -132,11 +133,12 @@ fn a_host_is_not_synced_until_it_reaches_its_seed() {
     hub.kill();
     let secret = home.path("bootstrap");
     let shop = monitored(home.path("shop").as_ref(), &["--bootstrap", &secret, "--join", &seed]);
-    until("the shop stops waiting for members", TIMEOUT, || probe(&shop, "/readyz?joined").0 == 200);
-    assert_eq!(probe(&shop, "/readyz?synced").0, 503);
+    until("the shop stops looking for members", TIMEOUT, || !probe(&shop, "/readyz").1.contains("joining"));
+    let (status, answer) = probe(&shop, "/readyz");
+    assert!(status == 503 && !answer.contains(&seed), "the monitoring listener names no seed: {answer}");
     assert_eq!(json(&shop, "status")["warnings"][0]["code"], "not-synced");
     let _hub = Node::start(home.path("hub").as_ref(), &["--listen", &seed]);
-    until("the shop syncs", TIMEOUT, || probe(&shop, "/readyz?synced").0 == 200);
+    until("the shop syncs", TIMEOUT, || probe(&shop, "/readyz").0 == 200);
     shop.run(&["get", "prices"]).expect(0);
 }
 
@@ -176,9 +178,7 @@ fn a_spare_that_ran_alone_withholds_documents_once_it_has_a_replacement_secret()
             ["bootstrap", "admin.pem", "secrets", "secrets/shop"].map(|name| home.path(name));
         std::fs::create_dir(&secrets).expect("a directory");
         std::fs::copy(&old, &installed).expect("a copy");
-        let state = |node: &Node| json(node, "status")["freshness"][0]["state"].clone();
         let mut spare = home.start("spare", "secrets");
-        until("it assumes that it is the first", TIMEOUT, || state(&spare) == "assumed");
 
         std::fs::remove_file(&installed).expect("own file");
         run(["space", "bootstrap", "--from", &old, "--admin-key", &key, "--out", &installed]).expect(0);
@@ -188,14 +188,16 @@ fn a_spare_that_ran_alone_withholds_documents_once_it_has_a_replacement_secret()
         } else {
             kill_process(Pid::from_child(spare.process()), Signal::HUP).expect("a signal");
         }
-        until("it waits", TIMEOUT, || state(&spare) == "waiting");
+        until("it withholds", TIMEOUT, || {
+            json(&spare, "status").to_string().contains("exchanges no documents")
+        });
 
         spare.run(&["put", "price", "{}"]).expect(0);
         let stolen = home.start("stolen", "bootstrap");
         connect(&stolen, &spare);
         until("they meet", TIMEOUT, || members(&stolen).len() == 2);
         spare.run(&["put", "later", "{}", "--confirm", "1", "--timeout", "1s"]).expect(6);
-        assert_eq!(stolen.run(&["ls"]).expect(0).stdout, "");
+        assert_eq!(stolen.run(&["ls", "--allow-stale"]).expect(0).stdout, "");
         spare.run(&["dismiss", "not-synced"]).expect(0);
         until("a dismissal ends it", TIMEOUT, || stolen.run(&["get", "price"]).code == Some(0));
     }

@@ -15,16 +15,22 @@ fn is_ready(fleet: &Fleet, name: &str) -> bool {
     is_ready_at(fleet.path(&format!("{name}/api.sock")))
 }
 
-pub fn is_ready_at(socket: impl AsRef<std::path::Path>) -> bool {
-    passes(socket, "synced")
+/// Returns true if the node passes `/readyz`, or fails it only because it has just started.
+pub fn is_ready_at(socket: impl AsRef<Path>) -> bool {
+    let reply = request(socket, "/readyz");
+    reply.starts_with("HTTP/1.1 200") || reply.contains("has not caught up since it started")
 }
 
-fn passes(socket: impl AsRef<Path>, check: &str) -> bool {
+fn status_of(socket: impl AsRef<Path>, path: &str) -> u16 {
+    request(socket, path)["HTTP/1.1 ".len()..][..3].parse().unwrap()
+}
+
+fn request(socket: impl AsRef<Path>, path: &str) -> String {
     let mut socket = UnixStream::connect(socket).unwrap();
     let mut reply = String::new();
-    write!(socket, "GET /readyz?{check} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").unwrap();
+    write!(socket, "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").unwrap();
     socket.read_to_string(&mut reply).unwrap();
-    reply.starts_with("HTTP/1.1 200")
+    reply
 }
 
 fn until_state(node: &Node, state: &str) {
@@ -43,11 +49,10 @@ fn an_empty_first_host_replaces_no_files_and_ends_no_wait() {
     stop(hub);
     let empty = fleet.start("empty");
     let mut waiting = empty.command(&Vec::from_iter(sync.split(' '))).stderr(Stdio::null()).spawn().unwrap();
-    until("the first host is ready", TIMEOUT, || is_ready(&fleet, "empty"));
-    until_state(&empty, "assumed");
-    // Files that come from this very store are replaced without a member.
+    let own = format!("sync own/ --to {} --once --allow-stale", fleet.path("own"));
     text(&empty, "put own/a {}");
-    (0..2).for_each(|_| drop(text(&empty, &format!("sync own/ --to {} --once", fleet.path("own")))));
+    text(&empty, &own);
+    assert!(Path::new(&fleet.path("own/a.json")).exists() && !is_ready(&fleet, "empty"));
     assert!(waiting.try_wait().unwrap().is_none());
 
     on(Path::new(&fleet.path("restored")), &["restore", &fleet.path("backup")]).expect(0);
@@ -72,6 +77,103 @@ fn an_empty_first_host_replaces_no_files_and_ends_no_wait() {
             .count(),
         2
     );
+}
+
+/// Starts the only host of a new space `s`, which has its secret in `home`.
+fn lone_host(home: &Path) -> Node {
+    crate::support::run(["space", "init", "s", "--out", home.join("secrets/s").to_str().unwrap()]).expect(0);
+    Node::start(&home.join("host"), &["--bootstrap", home.join("secrets").to_str().unwrap()])
+}
+
+#[test]
+fn a_lone_host_writes_but_claims_nothing_until_it_is_told_that_its_fleet_is_new() {
+    let home = tempfile::tempdir().unwrap();
+    let host = lone_host(home.path());
+    let status = |path: &str| status_of(home.path().join("host/api.sock"), path);
+    for line in ["put a {}", "inc b /n 1", "get a", "history a", "status", "members", "rm b"] {
+        text(&host, line);
+    }
+    ask(&host, "get a /absent").expect(3);
+    for (line, stale_exit) in [
+        ("ls", 0),
+        ("export", 0),
+        ("history", 0),
+        ("conflicts", 0),
+        ("get c", 3),
+        ("blame c", 3),
+        ("rm c", 3),
+    ] {
+        assert!(ask(&host, line).expect(9).stderr.contains("not-synced"), "{line}");
+        ask(&host, &format!("{line} --allow-stale")).expect(stale_exit);
+    }
+    let sql = ["sql", "", "SELECT name FROM docs"];
+    host.run(&sql).expect(9);
+    assert_eq!(host.run(&[&sql[..], &["--allow-stale"]].concat()).expect(0).line(), "a");
+    assert!(request(home.path().join("host/api.sock"), "/v1/spaces/s/docs").contains(r#""code":"joining""#));
+    for (path, expected) in [
+        ("/healthz", 200),
+        ("/readyz", 503),
+        ("/readyz?joined", 503),
+        ("/v1/spaces/s/targets", 503),
+        ("/v1/spaces/s/docs?allow_stale=false", 503),
+        ("/v1/spaces/s/docs?allow_stale=yes", 400),
+        ("/v1/spaces/s/docs?prefix=a&allow_stale=true&limit=1", 200),
+        ("/v1/spaces/s/docs/c?allow_stale=true", 404),
+    ] {
+        assert_eq!(status(path), expected, "{path}");
+    }
+    crate::manual::examples::runtime().block_on(async {
+        let space = starling_api::SpaceClient::new(crate::manual::examples::client(&host), "s");
+        let space = space.with_retry_timeout(std::time::Duration::ZERO);
+        space.get::<serde_json::Value>("c").await.expect_err("it cannot tell");
+        assert_eq!(space.allow_stale().get::<serde_json::Value>("c").await.unwrap(), None);
+    });
+
+    text(&host, "dismiss not-synced");
+    assert_eq!(text(&host, "ls"), "a");
+    ask(&host, "get c").expect(3);
+    until("it is ready", TIMEOUT, || status("/readyz") == 200);
+}
+
+#[test]
+fn a_space_that_waits_stops_neither_the_others_nor_a_running_follower() {
+    let home = tempfile::tempdir().unwrap();
+    let path = |name: &str| home.path().join(name).display().to_string();
+    let host = lone_host(home.path());
+    text(&host, "dismiss not-synced");
+    text(&host, "put a {}");
+    until("it is ready", TIMEOUT, || is_ready_at(path("host/api.sock")));
+    let sync = ["--space", "*", "sync", "", "--sqlite", "--to", &path("copy.db")];
+    let _follower = crate::support::running::Running::start(host.command(&sync));
+    let has_copied = |name: &str| {
+        let flags = rusqlite::OpenFlags::SQLITE_OPEN_READ_ONLY;
+        let query = "SELECT 1 FROM docs WHERE name = ?";
+        rusqlite::Connection::open_with_flags(path("copy.db"), flags)
+            .is_ok_and(|copy| copy.query_row(query, [name], |_| Ok(())).is_ok())
+    };
+    until("the first copy", TIMEOUT, || has_copied("a"));
+
+    stop(host);
+    crate::support::run(["space", "init", "site", "--out", &path("secrets/site")]).expect(0);
+    let host = Node::start(path("host").as_ref(), &["--bootstrap", &path("secrets")]);
+    assert!(is_ready_at(path("host/api.sock")));
+    assert_eq!(text(&host, "--space s ls"), "a");
+    assert_eq!(ask(&host, "--space * export").expect(9).stdout, "");
+    host.run(&["--space", "*", "sql", "", "SELECT 1"]).expect(9);
+    text(&host, "--space s put b {}");
+    until("the follower goes on", TIMEOUT, || has_copied("b"));
+}
+
+#[test]
+fn a_first_sync_that_the_quota_stops_names_the_quota() {
+    let home = tempfile::tempdir().unwrap();
+    let hub = Node::start(&home.path().join("hub"), &[]);
+    text(&hub, "space create s");
+    let lines = (0..5_000).map(|n| format!("{{\"op\":\"put\",\"doc\":\"d/{n}\",\"value\":{{}}}}\n"));
+    crate::support::run_with_input(hub.command(&["batch"]), &String::from_iter(lines)).expect(0);
+    let flags = ["--space-quota", "1KiB", "--join", &text(&hub, "invite")];
+    let till = Node::start(&home.path().join("till"), &flags);
+    until("it names the quota", TIMEOUT, || ask(&till, "ls").expect(9).stderr.contains("--space-quota"));
 }
 
 #[test]
@@ -195,13 +297,17 @@ fn a_new_fleet_needs_its_seeds_and_a_host_that_has_left_it_waits() {
     text(&first, "put a {}");
     until("one seed is missing", TIMEOUT, || {
         json(&second, "status")["freshness"][0]["missing_seeds"] == serde_json::json!([silent])
-            && is_ready_at(path("second/api.sock"))
+            && ask(&second, "get a").code == Some(0)
     });
     assert!(text(&second, "status").contains(&format!("waits for the seed {silent}")));
-    assert!(!passes(path("second/api.sock"), "synced&confirmed"));
-    until_state(&first, "assumed");
+    for line in ["ls", "get b"] {
+        let refusal = ask(&second, line).expect(9).stderr;
+        assert!(refusal.contains(&silent) && refusal.contains("not-synced"), "{refusal}");
+    }
+    assert!(request(path("second/api.sock"), "/readyz").contains(&silent));
+    until_state(&first, "waiting");
     text(&second, &format!("peers remove {silent}"));
-    until("the fleet is confirmed", TIMEOUT, || passes(path("second/api.sock"), "synced&confirmed"));
+    until("the fleet is confirmed", TIMEOUT, || is_ready_at(path("second/api.sock")));
 
     text(&second, "space leave s --yes");
     stop(second);
@@ -214,7 +320,7 @@ fn a_new_fleet_needs_its_seeds_and_a_host_that_has_left_it_waits() {
 #[test]
 fn a_returning_node_is_fresh_once_it_has_caught_up_or_found_nobody() {
     let (fleet, hub, till) = Fleet::new();
-    let is_fresh = || passes(fleet.path("till/api.sock"), "fresh");
+    let is_fresh = || status_of(fleet.path("till/api.sock"), "/readyz") == 200;
     text(&hub, "put first {} --confirm 1");
     stop(till);
     let lines = (0..1_000).map(|n| format!("{{\"op\":\"put\",\"doc\":\"d/{n}\",\"value\":{{}}}}\n"));
@@ -226,6 +332,8 @@ fn a_returning_node_is_fresh_once_it_has_caught_up_or_found_nobody() {
     stop(hub);
     assert!(is_fresh());
     stop(till);
-    let _till = fleet.start("till");
+    let till = fleet.start("till");
+    assert!(!ask(&till, "status --check").stdout.contains("not-ready"));
+    assert_eq!(text(&till, "ls --count d/"), "1000");
     until("it gives up waiting", TIMEOUT, is_fresh);
 }

@@ -144,10 +144,10 @@ fn a_leaf_is_not_fresh_while_its_restarted_hub_cannot_store_what_it_lacks() {
     // Without a member, a node would pass after ten seconds.
     let began = Instant::now();
     while began.elapsed() < Duration::from_secs(14) {
-        assert_eq!(nodes.each_ref().map(|node| probe(node, "/readyz?fresh").0), [503; 2]);
+        assert_eq!(nodes.each_ref().map(|node| probe(node, "/readyz").0), [503; 2]);
     }
     nodes.into_iter().for_each(stop);
     let [shop, _relay] = start(&[]);
-    until("the leaf is fresh", TIMEOUT, || probe(&shop, "/readyz?fresh").0 == 200);
+    until("the leaf is fresh", TIMEOUT, || probe(&shop, "/readyz").0 == 200);
     assert_eq!(items(&shop, &["ls"]).len(), 2);
 }

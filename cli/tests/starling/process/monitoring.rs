@@ -74,23 +74,22 @@ fn a_node_is_ready_after_its_first_sync_and_stays_ready_alone() {
     let home = tempfile::tempdir().expect("a directory");
     let hub_dir = home.path().join("hub");
     let leaf_dir = home.path().join("leaf");
-    let joined = |node: &Node| probe(node, "/readyz?joined").0;
+    let joined = |node: &Node| probe(node, "/readyz").0;
     let hub = monitored(&hub_dir, &[]);
     assert_eq!(joined(&hub), 503);
     hub.run(&["space", "create", "shop"]).expect(0);
-    assert_eq!(joined(&hub), 200);
+    until("the hub is ready", TIMEOUT, || joined(&hub) == 200);
     hub.run(&["put", "a", "{}"]).expect(0);
     let ticket = hub.run(&["invite"]).expect(0);
     hub.kill();
 
     monitored(&leaf_dir, &["--join", ticket.line()]).kill();
     let leaf = monitored(&leaf_dir, &[]);
-    assert_eq!((probe(&leaf, "/readyz").0, joined(&leaf)), (200, 503));
-    for (line, exit) in [("get a", 3), ("get a /x", 3), ("history a", 3), ("put a {}", 4)] {
+    assert_eq!((probe(&leaf, "/healthz").0, joined(&leaf)), (200, 503));
+    for (line, exit) in [("get a", 9), ("get a /x", 9), ("history a", 9), ("export", 9), ("put a {}", 4)] {
         let ran = leaf.run(&Vec::from_iter(line.split(' ').chain(["--space", "shop"]))).expect(exit);
-        assert!(ran.stderr.contains("not joined yet"), "{line}: {}", ran.stderr);
+        assert!(ran.stderr.contains("wait and try again"), "{line}: {}", ran.stderr);
     }
-    assert!(leaf.run(&["export"]).expect(0).stderr.contains("not joined yet"));
     assert!(probe(&leaf, "/metrics").1.contains("starling_warnings{code=\"busy\"} 0"));
 
     let status = leaf.run(&["--output", "json", "status"]).expect(0).json();
@@ -98,9 +97,10 @@ fn a_node_is_ready_after_its_first_sync_and_stays_ready_alone() {
     until("the leaf is ready", TIMEOUT, || joined(&leaf) == 200);
     hub.kill();
     leaf.run(&["get", "a"]).expect(0);
-    assert!(!leaf.run(&["get", "b"]).expect(3).stderr.contains("not joined yet"));
+    leaf.run(&["get", "b"]).expect(3);
     leaf.kill();
-    assert_eq!(joined(&monitored(&leaf_dir, &["--join", ticket.line()])), 200);
+    let leaf = monitored(&leaf_dir, &["--join", ticket.line()]);
+    until("the leaf is ready alone", TIMEOUT, || joined(&leaf) == 200);
 }
 
 #[test]

@@ -38,6 +38,11 @@ impl Fleet {
                 .filter(|member| member["version"].is_string())
                 .any(|member| member["name"] == "till")
         });
+        for node in [&hub, &till] {
+            until("the fleet has formed", TIMEOUT, || warning(node, "not-synced").is_none());
+            // Empty hosts would look for further members for ten seconds.
+            text(node, "dismiss not-synced");
+        }
         (fleet, hub, till)
     }
 

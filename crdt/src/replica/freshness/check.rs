@@ -4,8 +4,7 @@
 //! time during the check must also answer a sync that began after the request. A timeout or a disconnect only makes it
 //! fail.
 //!
-//! A complete sync with a member that is up to date *confirms* the copy. A copy is *assumed* if the node takes the
-//! fleet for new, without such evidence.
+//! A complete sync with a member that is up to date *confirms* the copy.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +13,7 @@ use super::Answer;
 use crate::history::ItemKey;
 use crate::id::{AuthorKey, DocumentName};
 use crate::replica::interface::check::{CONFIRMATION_AGE_MAX, CheckRequest, Need, Shortfall};
-use crate::replica::interface::freshness::CopyState;
+use crate::replica::interface::freshness::{CopyState, WaitReason};
 use crate::replica::maintenance::background::RetryTimer;
 use crate::time::Moment;
 
@@ -33,7 +32,7 @@ pub(super) struct Situation {
     pub(super) has_kept_out: bool,
     /// True if the node is the only member, and no seed can lead to another.
     pub(super) is_sole: bool,
-    /// The members for which the copy stays assumed; empty while a seed is missing.
+    /// The members that a waiting copy has not been compared with; empty while a seed is missing.
     pub(super) uncompared: BTreeSet<AuthorKey>,
     pub(super) connected: BTreeSet<AuthorKey>,
     /// The connected members that keep another baseline.
@@ -145,14 +144,14 @@ impl Check {
         let Situation { state, uncompared, .. } = situation;
         let unanswered = Vec::from_iter(self.unanswered.difference(revoked).copied());
         let is_recent = situation.age.is_some_and(|age| age <= CONFIRMATION_AGE_MAX);
+        // A member that keeps a new fleet waiting must not block its own revocation.
+        let awaits_only_revoked = *state == CopyState::Waiting(WaitReason::Founding)
+            && !uncompared.is_empty()
+            && uncompared.is_subset(revoked);
         match (state, need) {
             _ if !unanswered.is_empty() => Err(Shortfall::Unanswered(unanswered)),
-            (CopyState::Waiting(_), _) => Err(Shortfall::Waiting),
+            (CopyState::Waiting(_), _) if !awaits_only_revoked => Err(Shortfall::Waiting),
             _ if *need == Need::Synced || situation.is_sole => Ok(()),
-            // An assumed copy is enough only if every member that it still waits for is being revoked.
-            (CopyState::Assumed, _) if uncompared.is_empty() || !uncompared.is_subset(revoked) => {
-                Err(Shortfall::Assumed)
-            }
             (_, Need::Current) => Ok(()),
             _ if !(self.is_confirmed || (*need == Need::Recent && is_recent)) => Err(Shortfall::Unconfirmed),
             _ if !self.blocked.is_empty() => {

@@ -10,10 +10,6 @@ use crate::replica::sync::sessions::discovery::Tagged;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Claim {
     Current,
-    /// It assumes that it is the fleet's first host.
-    Assumed,
-    /// It is new and has reached one of its seeds. Hosts that are each other's seeds start a fleet this way.
-    Starting,
     /// It awaits a sync after a restore, so the fleet is not new.
     Restored,
     /// It knows that the fleet is not new, and has no backup of it.
@@ -41,10 +37,9 @@ impl Claimed {
         let Some(greeting) = greetings.get(&claim_tag(tag)) else { return Claim::Current.into() };
         let [first, second, seeds @ ..] = greeting.statements;
         let claim = match (greeting.items, first, second) {
-            (1, 1, _) => Claim::Assumed,
-            (1, ..) => Claim::Starting,
             (0, 1, 0) => Claim::Restored,
             (0, 1, _) => Claim::Behind,
+            // Up to 0.8.0, a new host also set `items` to 1.
             _ => Claim::Waiting,
         };
         Self { claim, awaited_seeds: (seeds != [0; 6]).then_some(seeds) }
@@ -53,8 +48,6 @@ impl Claimed {
     pub(crate) fn greeting(self, tag: [u8; 16]) -> Option<Greeting> {
         let (items, first, second) = match self.claim {
             Claim::Current => return None,
-            Claim::Assumed => (1, 1, 0),
-            Claim::Starting => (1, 0, 0),
             Claim::Restored => (0, 1, 0),
             Claim::Behind => (0, 1, 1),
             Claim::Waiting => (0, 0, 0),
@@ -79,8 +72,6 @@ mod tests {
     fn the_encoding_is_fixed() {
         for (claim, fields) in [
             (Claim::Current.into(), None),
-            (Claim::Assumed.into(), Some((1, 1))),
-            (Claim::Starting.into(), Some((1, 0))),
             (Claim::Restored.into(), Some((0, 1))),
             (Claim::Waiting.into(), Some((0, 0))),
             (Claimed { claim: Claim::Behind, awaited_seeds: Some([9; 6]) }, Some((0, 0x0909_0909_0909_0101))),
@@ -88,6 +79,15 @@ mod tests {
             let greeting = claim.greeting([7; 16]);
             assert_eq!(greeting.map(|sent| (sent.items, u64::from_le_bytes(sent.statements))), fields);
             assert_eq!(Claimed::of(&tagged(greeting.as_slice()), [7; 16]), claim);
+        }
+    }
+
+    #[test]
+    fn an_older_host_that_assumes_a_new_fleet_counts_as_waiting() {
+        for first in [0, 1] {
+            let greeting =
+                Greeting { tag: claim_tag([7; 16]), statements: [first, 0, 0, 0, 0, 0, 0, 0], items: 1 };
+            assert_eq!(Claimed::of(&tagged(&[greeting]), [7; 16]), Claim::Waiting.into());
         }
     }
 }

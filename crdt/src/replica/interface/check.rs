@@ -61,8 +61,6 @@ impl From<Need> for CheckRequest {
 pub enum Shortfall {
     /// The node awaits a sync.
     Waiting,
-    /// Its copy is assumed.
-    Assumed,
     /// These members were connected, and did not finish a sync.
     Unanswered(Vec<AuthorKey>),
     /// These members have another baseline, and changes that this node therefore cannot store.

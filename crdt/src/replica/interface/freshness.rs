@@ -15,7 +15,8 @@ pub struct FreshnessReport {
     pub replaced_key: Option<AuthorKey>,
     /// True from a join until the node has caught up with the members that it found, current or not.
     pub is_joining: bool,
-    /// True if the node created the space, until a member or an operator confirms it. It may have taken a lost space's name.
+    /// True if the copy is current on the node's own word, until a member or an operator confirms it. A node that
+    /// created the space may have taken a lost space's name.
     pub is_created: bool,
     /// True if the join was refused, or the node is revoked.
     pub is_refused: bool,
@@ -23,36 +24,21 @@ pub struct FreshnessReport {
     pub confirmed: Option<(AuthorKey, WallTime)>,
     /// True once the node has synced with any member or needs no sync, and does not wait.
     pub has_synced: bool,
-    /// True if the copy is assumed, and the node has no seed other than itself.
-    pub is_only_seed: bool,
-}
-
-/// A readiness check. Each includes those before it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Ready {
-    /// The join is complete.
-    Joined,
-    /// The node does not wait.
-    Synced,
-    /// Its copy is current, or it has no seed that could say otherwise.
-    Confirmed,
+    /// True if the quota kept changes out in the last sync.
+    pub is_full: bool,
 }
 
 impl FreshnessReport {
-    /// The strictest check that the state passes, once the join is complete.
+    /// Returns true from a join or a restore until the first sync has ended. What the copy lacks may exist elsewhere.
     #[must_use]
-    pub fn ready(&self) -> Ready {
-        match self.state {
-            CopyState::Waiting(_) => Ready::Joined,
-            CopyState::Assumed if !self.is_only_seed => Ready::Synced,
-            CopyState::Assumed | CopyState::Current => Ready::Confirmed,
-        }
+    pub fn awaits_first_sync(&self) -> bool {
+        self.is_joining || self.state != CopyState::Current
     }
 
     /// Returns true if a follower may drop what this copy lacks. `replaces_other` if its state is from another store.
     #[must_use]
     pub fn is_complete(&self, replaces_other: bool) -> bool {
-        !self.is_joining && self.ready() >= Ready::Synced && (self.is_confirmed() || !replaces_other)
+        !self.awaits_first_sync() && (self.is_confirmed() || !replaces_other)
     }
 
     /// Returns true if the copy is current on more than this node's own word.
@@ -74,8 +60,6 @@ impl FreshnessReport {
 pub enum CopyState {
     /// It awaits a sync.
     Waiting(WaitReason),
-    /// It takes the fleet for new, without evidence. It does not wait, and confirms nobody.
-    Assumed,
     /// It has caught up since it joined or was restored.
     Current,
 }

@@ -72,6 +72,7 @@ impl Client {
             NodeAddress::Http { host, port } if host.contains(':') => format!("[{host}]:{port}"),
             NodeAddress::Http { host, port } => format!("{host}:{port}"),
         };
+        let path = route::with_query(path, &[(route::ALLOW_STALE, self.allows_stale.then_some("true"))]);
         let mut request = Request::builder();
         if let Some(authorization) = &self.authorization {
             request = request.header(header::AUTHORIZATION, authorization.header());

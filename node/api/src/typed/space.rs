@@ -48,6 +48,8 @@ const RETRY_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 #[derive(Clone)]
 pub struct SpaceClient {
     pub(super) shared: Arc<SharedClient>,
+    /// Replaces the shared client, if stale reads are allowed.
+    stale_client: Option<Arc<Client>>,
     space: String,
     pub(super) retry_timeout: Duration,
     pub(super) hold: Duration,
@@ -62,7 +64,14 @@ impl SpaceClient {
     }
 
     pub(super) fn sharing(shared: Arc<SharedClient>, space: String) -> Self {
-        Self { shared, space, retry_timeout: RETRY_TIMEOUT_DEFAULT, hold: HOLD_DEFAULT, at_most_once: false }
+        Self {
+            shared,
+            stale_client: None,
+            space,
+            retry_timeout: RETRY_TIMEOUT_DEFAULT,
+            hold: HOLD_DEFAULT,
+            at_most_once: false,
+        }
     }
 
     /// Sets how long a call retries. The default is 60 s, and zero makes one attempt.
@@ -87,6 +96,13 @@ impl SpaceClient {
         Self { hold: hold.min(HOLD_MAX), ..self }
     }
 
+    /// Reads and follows what the node has, although it has not synced the space since it joined or was restored.
+    /// Otherwise a listing, a follower and a read of a document that the node lacks wait for that sync.
+    #[must_use]
+    pub fn allow_stale(self) -> Self {
+        Self { stale_client: Some(Arc::new(self.client().clone().allow_stale())), ..self }
+    }
+
     /// Prepares one write with your own request ID. After an uncertain outcome, repeat it on the same node within 24
     /// hours, and it is applied once. A transaction has its own `request_id`.
     pub fn with_request_id(&self, id: impl Into<String>) -> WriteRequest<'_> {
@@ -96,7 +112,7 @@ impl SpaceClient {
     /// The untyped client, which has a method for every route.
     #[must_use]
     pub fn client(&self) -> &Client {
-        &self.shared.client
+        self.stale_client.as_deref().unwrap_or(&self.shared.client)
     }
 
     /// The name or ID of the space, for the methods of [`Self::client`].

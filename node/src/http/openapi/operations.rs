@@ -110,19 +110,7 @@ fn node(to: &mut Writer) {
     let operation =
         Operation::new("health", "Liveness probe.").answers(200, "The check passed.", health.clone());
     to.operation(route::HEALTH, "get", operation);
-    let operation = Operation::new("ready", "Readiness probe.").parameters(vec![json!({
-            "name": "joined", "in": "query", "required": false, "schema": { "type": "boolean" },
-            "description": "Also require that the node has joined its spaces and synced once. Needs no value.",
-        }), json!({
-            "name": "synced", "in": "query", "required": false, "schema": { "type": "boolean" },
-            "description": "Like `joined`, and a restored or bootstrapped node must have synced with a member. Needs no value.",
-        }), json!({
-            "name": "confirmed", "in": "query", "required": false, "schema": { "type": "boolean" },
-            "description": "Like `synced`, and a new fleet must have heard from all its seeds. Needs no value.",
-        }), json!({
-            "name": "fresh", "in": "query", "required": false, "schema": { "type": "boolean" },
-            "description": "Also require that the node has caught up since its start with the members that it reaches. Needs no value.",
-        })])
+    let operation = Operation::new("ready", "Readiness probe. It ignores any parameters.")
         .answers(200, "The check passed.", health)
         .refuses(&[INBOX]);
     to.operation(route::READY, "get", operation);
@@ -295,7 +283,10 @@ fn documents(to: &mut Writer) {
     let operation = Operation::new("list_targets", "List addresses for Prometheus's HTTP service discovery.")
         .parameters(query)
         .answers(200, "One group for each document or entry that has an `address`.", groups)
-        .refuses(&[SPACE, &[Code::StoreFailed, Code::Busy, Code::TooManyWatchers, Code::LimitReached]]);
+        .refuses(&[
+            SPACE,
+            &[Code::StoreFailed, Code::Busy, Code::TooManyWatchers, Code::LimitReached, Code::Joining],
+        ]);
     to.operation(route::TARGETS, "get", operation);
 }
 
@@ -314,7 +305,8 @@ fn past(to: &mut Writer) {
     };
     let operation = history("document_history", "List the changes to a document.").refuses(&[READ]);
     to.operation(route::HISTORY, "get", operation);
-    let operation = history("space_history", "List the changes to all documents.");
+    let operation =
+        history("space_history", "List the changes to all documents.").refuses(&[&[Code::Joining]]);
     to.operation(route::SPACE_HISTORY, "get", operation);
     let query = to.query::<BlameQuery>();
     let page = to.schema::<BlamePage>();
@@ -335,7 +327,7 @@ fn past(to: &mut Writer) {
     let operation = Operation::new("list_space_conflicts", "List the conflicts in a space.")
         .parameters(query)
         .answers(200, "Sorted by document name; pass `next` as `after`.", page)
-        .refuses(&[SPACE, INBOX]);
+        .refuses(&[SPACE, INBOX, &[Code::Joining]]);
     to.operation(route::SPACE_CONFLICTS, "get", operation);
     evidence(to);
 }

@@ -147,7 +147,12 @@ impl Backend {
         for (document, poison) in unbuilt {
             self.quarantine(space, document, poison);
         }
-        result.map_err(|problem| join.explain(ServiceError(problem)))
+        let result = result.map_err(|problem| join.explain(ServiceError(problem)));
+        if result.as_ref().is_err_and(|error| error.code() == Code::Joining) {
+            // This names what the node waits for now.
+            self.freshness().require_first_sync(space).await?;
+        }
+        result
     }
 
     /// Runs a scan of small documents on a blocking thread, in turn with the listings of `space`.

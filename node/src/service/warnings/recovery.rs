@@ -211,8 +211,12 @@ impl RecoverySnapshot {
             Some(members) => format!("it waits for {members}"),
             None => "it waits for a current member".to_owned(),
         };
+        let condition = match source {
+            WaitReason::Founding => "the fleet is new or no member will answer",
+            _ => "no member will answer",
+        };
         Some(NOT_SYNCED.warn(format!(
-            "{cause}; {awaited} ({ADD_PEER_ADVICE}); if no member will answer, `{}` ends the wait",
+            "{cause}; {awaited} ({ADD_PEER_ADVICE}); if {condition}, `{}` ends the wait",
             scope.command("starling dismiss not-synced")
         )))
     }

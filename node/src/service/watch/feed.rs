@@ -136,9 +136,14 @@ impl Service {
         let replaces_other = replaced.is_some_and(|(position, _)| {
             !starling_crdt::internal::is_of_store(position, watch.node.store().store_id())
         });
+        let watcher = match (replaces_other, replaced.is_some() || (since.is_some() && state.is_none())) {
+            (true, _) => Watcher::OfOtherStore,
+            (false, true) => Watcher::Resumed,
+            (false, false) => Watcher::New,
+        };
         // The wait has only just begun, so it is not long yet.
-        let marker = if watch.awaited(replaces_other, false).is_some() {
-            Marker::AwaitingFirstSync { replaces_other }
+        let marker = if watch.awaited(watcher, false).is_some() {
+            Marker::AwaitingFirstSync(watcher)
         } else {
             Marker::AwaitingEntries
         };
@@ -185,19 +190,37 @@ impl Service {
     }
 }
 
+/// What a watcher already holds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Watcher {
+    New,
+    /// A state from this store.
+    Resumed,
+    /// A state from another store, which an empty one must not replace.
+    OfOtherStore,
+}
+
 impl Watch {
-    /// The spaces whose first sync the marker waits for, if it waits. `replaces_other` is true if the watcher holds a state from
-    /// another store, which an empty one must not replace. Otherwise, once the wait `is_long`, a space that has not
-    /// admitted this node counts as one that is added later.
-    fn awaited(&self, replaces_other: bool, is_long: bool) -> Option<Vec<SpaceId>> {
+    /// The spaces whose first sync the marker waits for, if it waits.
+    ///
+    /// If some of a pattern's spaces are synced, others can count as added later: for a resumed watcher all of them, and
+    /// for a new one those that have not admitted this node, once the wait `is_long`.
+    fn awaited(&self, watcher: Watcher, is_long: bool) -> Option<Vec<SpaceId>> {
+        if self.node.allows_stale {
+            return None;
+        }
+        let replaces_other = watcher == Watcher::OfOtherStore;
         let freshness = self.node.freshness();
         let all = self.spaces.list().unwrap_or_default();
         let awaits = |space: &SpaceId| !freshness.of(*space).is_complete(replaces_other);
         let mut awaited = Vec::from_iter(all.iter().copied().filter(awaits));
-        if is_long && !replaces_other && awaited.len() < all.len() {
-            awaited.retain(|space| {
+        match watcher {
+            _ if awaited.len() == all.len() => {}
+            Watcher::Resumed => awaited.clear(),
+            Watcher::New if is_long => awaited.retain(|space| {
                 !self.node.reader().space(*space).is_ok_and(|record| record.ticket.is_some())
-            });
+            }),
+            Watcher::New | Watcher::OfOtherStore => {}
         }
         // A store without any of the spaces proves nothing about them.
         (!awaited.is_empty() || (replaces_other && all.is_empty())).then_some(awaited)
@@ -261,9 +284,7 @@ impl Step {
 #[derive(Clone, Copy)]
 enum Marker {
     /// The node has not finished its first sync, so its documents are incomplete.
-    AwaitingFirstSync {
-        replaces_other: bool,
-    },
+    AwaitingFirstSync(Watcher),
     /// The node may still be fetching entries from its peers.
     AwaitingEntries,
     /// The marker is sent as soon as the pending entries have been.
@@ -323,12 +344,12 @@ impl Source {
             let mut reports = self.watch.node.handle.recovery().all_freshness().subscribe();
             let is_long = self.began_at.elapsed() >= ADMISSION_WAIT_MAX;
             let awaited = match self.marker {
-                Marker::AwaitingFirstSync { replaces_other } => self.watch.awaited(replaces_other, is_long),
+                Marker::AwaitingFirstSync(watcher) => self.watch.awaited(watcher, is_long),
                 _ => None,
             };
             match self.marker {
                 _ if self.watch.is_holding => {}
-                Marker::AwaitingFirstSync { .. } if awaited.is_none() => {
+                Marker::AwaitingFirstSync(_) if awaited.is_none() => {
                     // Read the store again: the last changes of the first sync may not have reached this watch yet.
                     self.marker = Marker::AwaitingEntries;
                     self.watch.behind = true;
@@ -343,7 +364,7 @@ impl Source {
                     let update = Update::Synced(report::position(self.position));
                     return Ok(Some(Step { update, id: Some(self.position), text: None }));
                 }
-                Marker::AwaitingFirstSync { .. } | Marker::AwaitingEntries => {
+                Marker::AwaitingFirstSync(_) | Marker::AwaitingEntries => {
                     if let Some(waiting) = self.new_reasons(awaited.as_deref())? {
                         return Ok(Some(Update::Waiting(waiting).into()));
                     }
@@ -469,7 +490,7 @@ impl Source {
         }
         let read = match prefetched {
             Some(value) => Ok(value),
-            None => self.watch.node.current_text(stored.space, name).await,
+            None => self.watch.node.allow_stale().current_text(stored.space, name).await,
         };
         // The document may have changed again. That change follows with its own event.
         match read {

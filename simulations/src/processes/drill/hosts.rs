@@ -329,13 +329,14 @@ impl<'a> Hosts<'a> {
             self.site.start(on).await?;
         }
         for &on in &pair {
-            let passes = async |path| self.site.fleet.client(on).get_bytes(path).await.is_ok();
-            self.agreement
-                .until(on, "does not finish its join", async || passes("/readyz?joined").await)
-                .await?;
+            let has_joined = async || {
+                let answer = self.site.fleet.client(on).ready().await;
+                answer.err().is_none_or(|error| error.problem().is_some_and(|problem| !problem.joining))
+            };
+            self.agreement.until(on, "does not finish its join", has_joined).await?;
             let finding =
                 Finding::at(CURRENT, on, "counts as confirmed with an empty disk, while a seed is cut off");
-            self.agreement.check(CURRENT, passes("/readyz?synced&confirmed").await.then_some(finding));
+            self.agreement.check(CURRENT, self.site.is_ready(on).await.then_some(finding));
             self.agreement.roster.replace(on, Some(self.site.key(on).await?));
         }
         self.site.reconnect(cut);

@@ -56,7 +56,9 @@ pub(super) async fn list(
     query.prefix = Some(prefix.to_owned());
     query.deleted = true;
     query.values = true;
-    let page = site.fleet.client(host).list(&site.secrets.spaces[space].name, &query).await?;
+    // The checkers also look at hosts that have not synced.
+    let client = site.fleet.client(host).clone().allow_stale();
+    let page = client.list(&site.secrets.spaces[space].name, &query).await?;
     let entry = |item: starling_api::listing::Item| {
         let value = item.value.filter(|_| !item.document.deleted);
         (item.document.name, (item.document.heads, value))

@@ -285,9 +285,10 @@ impl<'a> Site<'a> {
         self.full_warnings(node).await.into_iter().map(|warning| warning.code).collect()
     }
 
-    /// Returns true if a host passes `/readyz?synced`.
+    /// Returns true if a host passes `/readyz`, or fails it only because it has just started.
     pub(super) async fn is_ready(&self, node: usize) -> bool {
-        self.fleet.client(node).get_bytes("/readyz?synced").await.is_ok()
+        let answer = self.fleet.client(node).ready().await;
+        answer.err().is_none_or(|error| error.problem().is_some_and(starling_api::Problem::is_catching_up))
     }
 
     /// Makes a running host an admin of the shared space.

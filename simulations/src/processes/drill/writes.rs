@@ -185,7 +185,7 @@ impl<'a> Writer<'a> {
                 .succeeded()?;
             return Ok(vec![(edit, None)]);
         }
-        let read = site.run_in(on, space, &["ls", self.name, "--output", "json"]).await?;
+        let read = site.run_in(on, space, &["ls", self.name, "--allow-stale", "--output", "json"]).await?;
         let base = site.capture(&read, "items[0].heads")?;
         let mut written = self.increment(site).await?;
         site.run_in(on, space, &["put", self.name, &value.to_string(), "--base", &base]).await?;

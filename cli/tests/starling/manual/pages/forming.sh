@@ -16,7 +16,7 @@ service_flags["west-1"]="--bootstrap secrets/bootstrap --join $(address east-1)"
 ln -s east-1 "$ROOT/hosts/laptop"
 #: settles starling members
 for name in east-1 west-1; do
-    await "curl -sf --unix-socket $ROOT/hosts/$name/api.sock 'http://localhost/readyz?synced&confirmed'"
+    await "curl -sf --unix-socket $ROOT/hosts/$name/api.sock http://localhost/readyz"
     await "on $name wait --nodes 2"
 done
 #: before systemctl stop

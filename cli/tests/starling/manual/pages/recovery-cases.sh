@@ -42,4 +42,4 @@ start shop-2 --bootstrap bootstrap --join "$hub"
 for name in hub-2 shop-2; do
     await "on $name get sales/1 && on $name get after-theft && ((\$(on $name get prices /tea) == 3)) && warns $name"
 done
-exits 3 on shop-7 get after-theft
+exits 3 on shop-7 get after-theft --allow-stale

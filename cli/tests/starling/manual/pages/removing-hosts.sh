@@ -166,4 +166,4 @@ exits 1 grep -rqa only-in-shop-9 "$ROOT/hosts/shop-7"
 grep -rqa only-in-shop-9 "$ROOT/hosts/shop-9"
 # A shop can still be added after the theft.
 add_shop shop-70
-await "curl -sf --unix-socket $ROOT/hosts/hub-2/api.sock 'http://localhost/readyz?synced&confirmed'"
+await "curl -sf --unix-socket $ROOT/hosts/hub-2/api.sock http://localhost/readyz"
