@@ -20,8 +20,8 @@ use crate::terminal::output::{Output, activity_indicator, hint, note};
 /// Longest ticket that is read from standard input.
 const TICKET_BYTES_MAX: u64 = 64 * 1024;
 
-/// Timeout for a member to witness the join. A reachable member responds much sooner.
-const WITNESS_TIME_MAX: Duration = Duration::from_secs(5);
+/// Timeout for a member to witness the join. It leaves time for a failed dial and a retry on a slow link.
+const WITNESS_TIME_MAX: Duration = Duration::from_secs(15);
 /// Polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A pause between requests for the progress lasts at least this many times as long as they took.
@@ -35,8 +35,8 @@ const LINE_INTERVAL: Duration = Duration::from_secs(5);
 ///
 /// You can paste the ticket from an email: line breaks, quote marks and surrounding text are ignored.
 ///
-/// The exit code is 4 if a member refuses the ticket. If no member answers within 5 seconds, the exit code is 0 and
-/// the node keeps trying in the background. With --wait, the command waits for that too.
+/// The exit code is 0 once this node is a member, and 4 if a member refuses the ticket. If no member admits the node
+/// within 15 seconds, the exit code is 6, and the node keeps trying in the background. --wait has no time limit.
 #[derive(Debug, Args)]
 pub(crate) struct JoinArgs {
     /// The ticket from `starling invite`, or `-` to read it from standard input and keep it out of the shell
@@ -63,7 +63,9 @@ pub(crate) async fn run(global: &Global, args: JoinArgs, out: &mut Output) -> Ou
     let session = Session::open(global)?;
     let held = session.client.spaces().await.unwrap_or_default().items;
     let mut joined = session.client.join(&ticket).await?;
-    let refused = witnessed(&session, &mut joined).await?;
+    // `--wait` goes on waiting below, where it reports the progress.
+    let time_max = if args.wait { LINE_INTERVAL } else { WITNESS_TIME_MAX };
+    let refused = witnessed(&session, &mut joined, time_max).await?;
     check_refusal(refused)?;
     if let Some(role) = held.iter().find(|space| space.id == joined.space).and_then(|space| space.role) {
         note(&format!("this node was already a member, as {role}; a ticket can only add to its rights"));
@@ -77,25 +79,31 @@ pub(crate) async fn run(global: &Global, args: JoinArgs, out: &mut Output) -> Ou
     } else {
         None
     };
-    if out.is_json() {
-        out.json(&joined)?;
-        if joined.state == JoinState::Joining {
-            note("no member has confirmed the join yet; the node keeps trying");
-        }
-        return Ok(Exit::Done);
+    let printed = if out.is_json() { out.json(&joined) } else { out.line(&joined.space) };
+    // A closed pipe must not turn a pending join into a success.
+    if joined.state == JoinState::Joining {
+        return Err(not_admitted(&session, &ticket).await);
     }
-    out.line(&joined.space)?;
-    match (joined.state, progress) {
-        (JoinState::Joined, None) => hint("joined; documents are syncing. next: `starling ls`"),
-        (JoinState::Joined, Some(None)) => hint("joined and synced. next: `starling ls`"),
-        (JoinState::Joined, Some(Some(progress))) => {
+    printed?;
+    match progress {
+        _ if out.is_json() => {}
+        None => hint("joined; documents are syncing. next: `starling ls`"),
+        Some(None) => hint("joined and synced. next: `starling ls`"),
+        Some(Some(progress)) => {
             hint(&format!("joined; syncing: {}. next: `starling status`", describe_progress(&progress)));
-        }
-        (JoinState::Joining, _) => {
-            note("no member has confirmed the join yet; the node keeps trying. next: `starling space list`")
         }
     }
     Ok(Exit::Done)
+}
+
+/// Prints the failed dials, and returns the failure of a join that is still pending.
+async fn not_admitted(session: &Session, ticket: &str) -> Failure {
+    if let Ok(status) = session.client.status().await {
+        explain_failed_dials(&status, ticket, &mut BTreeSet::new());
+    }
+    Failure::new(Exit::Unconfirmed, "not-joined", "this node is not a member yet; it keeps trying")
+        .because("no member has admitted it in time")
+        .next("run `starling doctor` to check the connection, or repeat this command with --wait")
 }
 
 fn check_refusal(reason: Option<String>) -> Result<(), Failure> {
@@ -198,10 +206,14 @@ fn is_stopped_by_quota(status: &Status, progress: &SyncProgress) -> bool {
     is_full && (!is_confirmed || progress.total.is_some_and(|total| total > progress.changes))
 }
 
-/// Waits briefly for a member to witness the join, and returns the reason if one refused it. A member that has not yet
-/// received the invite does not count as refusing.
-async fn witnessed(session: &Session, joined: &mut Joined) -> Result<Option<String>, Failure> {
-    let give_up = Instant::now() + WITNESS_TIME_MAX;
+/// Waits for a member to witness the join, and returns the reason if one refused it. A member that has not yet received
+/// the invite does not count as refusing.
+async fn witnessed(
+    session: &Session,
+    joined: &mut Joined,
+    time_max: Duration,
+) -> Result<Option<String>, Failure> {
+    let give_up = Instant::now() + time_max;
     while joined.state == JoinState::Joining {
         let space = session.client.space(&joined.space).await?;
         joined.state = space.state;

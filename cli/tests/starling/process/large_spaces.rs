@@ -61,7 +61,10 @@ fn a_first_sync_is_shown_until_it_has_finished() {
     rustix::process::kill_process(pid, rustix::process::Signal::STOP).expect("a running node");
     // The other threads keep running until the one that got the signal is scheduled.
     rustix::process::waitpid(Some(pid), rustix::process::WaitOptions::UNTRACED).expect("a child");
-    let space = second.run(&["join", &ticket]).expect(0).line().to_owned();
+    let pending = second.run(&["--output", "json", "join", &ticket]).expect(6);
+    assert_eq!(pending.failure()["code"], "not-joined");
+    assert_eq!(pending.json()["state"], "joining");
+    let space = pending.json()["space"].as_str().expect("an ID").to_owned();
     let waiting = status(&second);
     crate::support::json_schema::fits("status", &waiting);
     assert_eq!(waiting["first_syncs"], json!([{"space": space, "changes": 0}]));
@@ -70,6 +73,7 @@ fn a_first_sync_is_shown_until_it_has_finished() {
     );
 
     rustix::process::kill_process(pid, rustix::process::Signal::CONT).expect("a stopped node");
+    crate::support::asking::until_joined(&second);
     assert_eq!(second.run(&["join", "--wait", &ticket]).expect(0).line(), space);
     second.run(&["get", "doc"]).expect(0);
     assert_eq!(status(&second)["first_syncs"], Value::Null);
