@@ -1,7 +1,7 @@
 #!/bin/sh
 # Moves one record into a SQLite database. It is safe to kill, and to run on several nodes. Needs python3.
 #
-#     starling --space 'site-*' watch records/ --initial --tries 0 --exec './collect.sh records.db'
+#     starling --space 'site-*' watch records/ --initial --exec './collect.sh records.db'
 set -eu
 database=${1:?usage: collect.sh DATABASE}
 

@@ -43,9 +43,9 @@ const JOBS_MAX: u16 = 64;
 /// --exec runs `sh -c CMD` with the change as JSON on standard input, and sets STARLING_DOCUMENT, STARLING_SPACE,
 /// STARLING_POSITION, STARLING_HEADS, STARLING_AUTHOR, STARLING_TRY, STARLING_DELETED (1 for a deletion or an expiry,
 /// otherwise unset) and STARLING_NODE. Only one command runs per document at a time; changes during a run trigger one
-/// more run. A failed command is retried with a backoff of up to a minute, so it must be idempotent. On a timeout, or
-/// when the watch stops, it and its children get SIGTERM, then SIGKILL after 5 s. With `--output json`, its output goes
-/// to standard error.
+/// more run. A failed command is retried until it succeeds, with a backoff of up to a minute, so it must be idempotent.
+/// On a timeout, or when the watch stops, it and its children get SIGTERM, then SIGKILL after 5 s. With `--output json`,
+/// its output goes to standard error.
 #[derive(Debug, Args)]
 pub(crate) struct WatchArgs {
     /// Only documents whose name starts with this.
@@ -90,7 +90,7 @@ pub(crate) struct WatchArgs {
     exec_timeout: Duration,
     /// Give up on a change after this many consecutive failures; 0 retries forever. With --resume, the watch
     /// then exits with 1 and keeps its position. Otherwise it waits for the document's next change.
-    #[arg(long, value_name = "N", requires = "exec", default_value_t = 10)]
+    #[arg(long, value_name = "N", requires = "exec", default_value_t = 0)]
     tries: u32,
 }
 

@@ -120,5 +120,5 @@ class PythonCollector(NodeTest):
 class ShellCollector(PythonCollector):
     def command(self, url: str) -> list[str]:
         script = shlex.join([str(EXAMPLES / "shell/collect.sh"), str(self.database)])
-        watch = ["watch", "records/", "--initial", "--tries=0", "--exec", script]
+        watch = ["watch", "records/", "--initial", "--exec", script]
         return [BINARY, "--node", url, "--space=site-*", *watch]

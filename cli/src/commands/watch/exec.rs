@@ -216,7 +216,7 @@ fn given_up(done: &Done, place: &SavedPosition) -> Failure {
         "the position in {} was not advanced, so this change will be retried",
         place.path().display()
     ))
-    .next("fix the command and restart the watch; `--tries 0` retries forever")
+    .next("fix the command and restart the watch; without --tries, it retries until the command succeeds")
 }
 
 #[cfg(test)]

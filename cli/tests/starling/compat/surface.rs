@@ -89,6 +89,8 @@ fn set(names: impl IntoIterator<Item = String>) -> Value {
 // Only for 0.8.0: its help lists `--force` for these commands. Those for which its manual shows it still accept it.
 const HIDDEN_FORCE: [&str; 4] = ["revoke", "invite close", "id rotate", "space retention"];
 const REMOVED_FORCE: [&str; 2] = ["grant", "space rotate-admin"];
+// Up to 0.8.0, `watch --exec` skipped a change after ten failures.
+const CHANGED_WATCH_DEFAULT: &str = "--tries default 10";
 
 /// What `old` commands accepted and `new` ones do not.
 pub fn breaks(old: &Value, new: &Value) -> Vec<String> {
@@ -97,6 +99,9 @@ pub fn breaks(old: &Value, new: &Value) -> Vec<String> {
         let mut accepts = old["accepts"].clone();
         if HIDDEN_FORCE.iter().chain(&REMOVED_FORCE).any(|name| *command == format!("starling {name}")) {
             accepts.as_object_mut().unwrap().retain(|fact, _| fact.split(' ').next() != Some("--force"));
+        }
+        if command == "starling watch" {
+            accepts.as_object_mut().unwrap().remove(CHANGED_WATCH_DEFAULT);
         }
         breaks.extend(lost(command, &accepts, &new[command]["accepts"]));
         if new[command]["required"].as_u64() > old["required"].as_u64() {

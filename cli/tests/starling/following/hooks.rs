@@ -180,10 +180,7 @@ fn a_failed_command_is_reported_and_retried() {
     fits("handled", &handled);
     assert_eq!((&handled["outcome"], &handled["tries"]), (&json!("done"), &json!(3)));
     let log = place.text("watch.log");
-    assert!(
-        log.contains("watch: a: the command failed with exit code 3, try 1 of 10; retrying in "),
-        "{log}"
-    );
+    assert!(log.contains("watch: a: the command failed with exit code 3, try 1; retrying in "), "{log}");
     watch.signal("-TERM");
     watch.ends_with(130);
 }
