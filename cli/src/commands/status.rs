@@ -53,7 +53,8 @@ pub(crate) struct StatusArgs {
     /// Show keys, addresses, the store and traffic, as in a pipe.
     #[arg(short, long)]
     verbose: bool,
-    /// Print one line for each cause of an outage. Exit with 8 if there is one, and with 7 if the node is stopped.
+    /// Print one line for each cause of an outage, and each warning that needs a repair. Exit with 8 if there is one,
+    /// and with 7 if the node is stopped.
     #[arg(long, conflicts_with_all = ["all", "verbose"])]
     check: bool,
 }

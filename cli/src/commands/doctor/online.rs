@@ -7,7 +7,7 @@ use starling_api::member::{Member, MemberList, MemberState};
 use starling_api::peer::PeerList;
 use starling_api::space::{JoinState, Space};
 use starling_api::status::{DialFailure, Network, Status};
-use starling_api::warning::NOT_JOINED;
+use starling_api::warning::{NOT_JOINED, Severity};
 
 use super::check::{CHARTER, Check, FREE_SPACE, MEMBERS, PEERS, PORTS, SEED, STORE, State, VERSIONS};
 use crate::fleet::health::is_written_off;
@@ -29,10 +29,6 @@ const SPACES_LISTED_MAX: usize = 8;
 
 /// Maximum addresses probed per member.
 const ADDRESSES_MAX: usize = 2;
-
-/// Node warnings that `doctor` reports as failures.
-const BROKEN: [&str; 7] =
-    ["no-room", "store-fault", "certificate-invalid", "same-identity", "diverged", "fork", "cannot-sync"];
 
 /// Checks the store, free space and charter.
 pub(super) fn local_checks(status: &Status) -> Vec<Check> {
@@ -359,7 +355,7 @@ pub(super) fn warnings(status: &Status, checks: &[Check]) -> Vec<Check> {
 
 /// Reports one of the node's warnings as a check.
 pub(super) fn warning_check(warning: &starling_api::status::Warning) -> Check {
-    let state = if BROKEN.contains(&warning.code.as_str()) { State::Failed } else { State::Warning };
+    let state = if Severity::of(&warning.code).fails_doctor() { State::Failed } else { State::Warning };
     let condition =
         crate::fleet::progress::condition(warning).map(|text| format!(". {text}")).unwrap_or_default();
     Check::new(&warning.code, state, format!("{}{condition}", warning.message)).with_fix(next_step(warning))

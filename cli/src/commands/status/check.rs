@@ -7,7 +7,8 @@ use serde::Serialize;
 use starling_api::command::in_space;
 use starling_api::member::{Member, MemberState};
 use starling_api::space::{JoinState, Role};
-use starling_api::status::Status;
+use starling_api::status::{Status, Warning};
+use starling_api::warning::Severity;
 use starling_api::{Client, ClientError, ExitCode as Exit, NodeAddress, route, warning};
 
 use super::screen::{follows, own_state};
@@ -23,16 +24,6 @@ use crate::terminal::output::{Output, note};
 
 /// A suspicion is usually refuted or confirmed within ten seconds. One that lasts this long is an outage.
 const SUSPICION_MS_MAX: u64 = 30_000;
-
-/// The warnings that fail the check in the spaces that they name.
-const RETENTION_FAULTS: [warning::WarningKind; 6] = [
-    warning::PRUNE_REFUSED,
-    warning::PRUNE_INVALID,
-    warning::PRUNE_DIFFERS,
-    warning::NO_KEEPER,
-    warning::KEEPER_NOT_JOINED,
-    warning::KEEPER_AWAY,
-];
 
 #[derive(Serialize)]
 struct Cause {
@@ -59,8 +50,16 @@ pub(super) async fn run(global: &Global, out: &mut Output) -> Outcome {
                 status.spaces.retain(|space| space.id == id);
             }
             let mut causes = own_causes(&session.client, &status).await?;
+            let warned = warning_causes(&status, &causes);
             let absent;
             (absent, advice) = absences(&session.client, &status).await?;
+            if !warned.is_empty() {
+                advice.insert(
+                    0,
+                    "next: `starling status` explains each warning, and names its repair".to_owned(),
+                );
+            }
+            causes.extend(warned);
             causes.extend(absent);
             (causes, Exit::CheckFailed)
         }
@@ -105,19 +104,34 @@ async fn own_causes(client: &Client, status: &Status) -> Result<Vec<Cause>, Clie
             answer => _ = answer?,
         }
     }
-    for code in [warning::NO_ROOM.code, warning::SPACE_FULL.code, warning::BAD_TOKEN_FILE.code] {
-        let raised = status.warnings.iter().filter(|it| it.code == code);
-        causes.extend(raised.map(|it| Cause { code, message: it.message.clone() }));
-    }
-    // A shortened list may hide a selected space.
-    let is_selected = |message: &str| {
-        message.contains(" more") || spaces.iter().any(|space| message.contains(&format!("{:?}", space.name)))
-    };
-    for warning::WarningKind { code, .. } in RETENTION_FAULTS {
-        let raised = status.warnings.iter().filter(|it| it.code == code && is_selected(&it.message));
-        causes.extend(raised.map(|it| Cause { code, message: it.message.clone() }));
-    }
     Ok(causes)
+}
+
+/// One cause for each warning that fails the check, except for the codes that are `known` causes already.
+fn warning_causes(status: &Status, known: &[Cause]) -> Vec<Cause> {
+    let selected = Vec::from_iter(status.spaces.iter().map(|space| space.name.as_str()));
+    let failing = status.warnings.iter().filter(|warning| fails(warning, &selected));
+    let causes = failing.filter_map(|warning| {
+        let kind = warning::ALL.get(warning::place(&warning.code))?;
+        Some(Cause { code: kind.code, message: warning.message.clone() })
+    });
+    causes.filter(|cause| known.iter().all(|other| other.code != cause.code)).collect()
+}
+
+fn fails(warning: &Warning, selected: &[&str]) -> bool {
+    match Severity::of(&warning.code) {
+        Severity::SpaceError => {
+            omits_spaces(&warning.message)
+                || selected.iter().any(|name| warning.message.contains(&format!("{name:?}")))
+        }
+        severity => severity.fails_check(),
+    }
+}
+
+/// Returns true if the node shortened a list of warnings, or of spaces. Unlike members, spaces are quoted.
+fn omits_spaces(message: &str) -> bool {
+    message.ends_with(" more warnings of this kind")
+        || (message.ends_with(" more") && message.contains("\" and "))
 }
 
 /// One cause for each absent host, however many spaces it is in, and the advice for them.
@@ -193,5 +207,28 @@ fn absence(status: &Status, member: &Member) -> Option<(&'static str, &'static s
         MemberState::Suspect if member.since_ms < Some(SUSPICION_MS_MAX) && status.peers > 0 => None,
         MemberState::Suspect | MemberState::Away | MemberState::Unknown => Some(("away", "unreachable")),
         MemberState::Left => Some(("shut-down", "shut down")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use starling_api::warning::{CERTIFICATE_INVALID, CONFLICTS, FORK, HIDDEN_CHANGES, KEEPER_AWAY, STRUCK};
+
+    use super::*;
+
+    #[test]
+    fn a_warning_fails_the_check_if_it_is_repairable_and_may_concern_a_selected_space() {
+        for (kind, message, expected) in [
+            (CERTIFICATE_INVALID, "the TLS certificate expired", true),
+            (STRUCK, r#"struck in "shop": the revocation of a"#, true),
+            (STRUCK, r#"struck in "depot": the revocation of a"#, false),
+            (STRUCK, r#"struck in "depot": the revocation of a; and 2 more warnings of this kind"#, true),
+            (HIDDEN_CHANGES, r#"hidden in "depot": 1 change to "a" by b, c, d and 2 more"#, false),
+            (KEEPER_AWAY, r#"pruning waits for the keeper k in "a", "b", "c" and 2 more"#, true),
+            (FORK, r#"1 fork detected in "shop""#, false),
+            (CONFLICTS, r#"1 document in "shop" has open conflicts"#, false),
+        ] {
+            assert_eq!(fails(&kind.warn(message), &["shop"]), expected, "{message}");
+        }
     }
 }

@@ -11,7 +11,7 @@ use crate::support::{Node, until};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
-fn two_running_copies_raise_a_warning() {
+fn two_running_copies_raise_a_warning_that_fails_the_check() {
     let directory = tempfile::tempdir().unwrap();
     let (one, two) = pair(directory.path());
     let copies = [two.directory.clone(), directory.path().join("copy")];
@@ -19,6 +19,8 @@ fn two_running_copies_raise_a_warning() {
     copy_node(&copies[0], &copies[1]);
     let _running = copies.map(|copy| Node::start(&copy, &[]));
     until("the peer warns", TIMEOUT, || one.run(&["status"]).stdout.contains("same-identity"));
+    let check = one.run(&["--space", "shop", "status", "--check"]).expect(8);
+    assert!(check.stdout.contains("same-identity\t"), "{check:?}");
 }
 
 fn copy_node(from: &Path, to: &Path) {
