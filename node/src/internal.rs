@@ -11,6 +11,15 @@ pub fn read_bootstrap(path: &std::path::Path) -> Result<crate::bootstrap::Bootst
     crate::bootstrap::Bootstrap::read(path)
 }
 
+/// Verifies and loads the charter that a node has exported.
+#[must_use]
+pub fn exported_charter(
+    export: &starling_api::charter::CharterExport,
+) -> Option<starling_crdt::charter::Charter> {
+    let template = starling_crdt::charter::Ticket::parse(&export.template).ok()?;
+    crate::bootstrap::decode_charter(&template, export.statements.iter().map(String::as_str))
+}
+
 /// The name under which the node of a data directory last ran.
 #[must_use]
 pub fn last_name(directory: &std::path::Path) -> Option<String> {

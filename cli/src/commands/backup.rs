@@ -3,6 +3,7 @@
 //! The backup is validated as it is written, and replaces the target file only when complete. It never replaces a
 //! device, pipe or directory.
 
+mod only_admin;
 mod unsynced;
 
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -37,7 +38,9 @@ const STDOUT: &str = "-";
 /// complete. A concurrent backup to the same file exits with 9. When writing to a pipe, check the exit code:
 /// a truncated backup cannot be restored.
 ///
-/// A node that has not synced warns, and exits with 5 rather than replace the backup of another key.
+/// The file is written, but the exit code is 8, if the node has not synced any space. So it is on a space's only admin,
+/// unless you pass --with-identity or --without-identity. A node that has not synced exits with 5 rather than replace
+/// the backup of another key.
 #[derive(Debug, Args)]
 pub(crate) struct BackupArgs {
     /// The file, or `-` for standard output.
@@ -47,21 +50,33 @@ pub(crate) struct BackupArgs {
     /// directory.
     #[arg(long)]
     with_identity: bool,
+    /// Leave out the private key even if this node is a space's only admin, because you keep a copy elsewhere.
+    #[arg(long, conflicts_with = "with_identity")]
+    without_identity: bool,
 }
 
 pub(crate) async fn run(global: &Global, args: &BackupArgs, out: &mut Output) -> Outcome {
     let to_stdout = args.file.as_os_str() == STDOUT;
     let mut file = if to_stdout { BackupFile::stdout()? } else { BackupFile::create(&args.file)? };
     let working = activity_indicator("backing up");
+    let needs_other_admin = !args.with_identity && !args.without_identity;
+    let mut only_admin_of = Vec::new();
     let unsynced = match Session::open(global) {
         Ok(session) => {
-            let unsynced = unsynced::of_running(&session.client).await;
+            // The status comes first, because a sync that ends during the backup is not in it.
+            let status = session.client.status().await.ok();
             session.client.backup(|bytes| file.take(bytes)).await??;
-            unsynced
+            if needs_other_admin && let Some(status) = &status {
+                only_admin_of = only_admin::of_running(&session.client, status).await;
+            }
+            status.as_ref().and_then(unsynced::of_running)
         }
         Err(failure) => {
             let directory = directory_or_own(global, failure)?;
             of_stopped(&directory, &mut file)?;
+            if needs_other_admin {
+                only_admin_of = only_admin::of_stopped(&directory).unwrap_or_default();
+            }
             unsynced::of_stopped(&directory)
         }
     };
@@ -70,7 +85,7 @@ pub(crate) async fn run(global: &Global, args: &BackupArgs, out: &mut Output) ->
     if let Some((doubt, place)) = unsynced.as_ref().zip(file.place.as_ref()) {
         unsynced::check_replacement(&place.path, &header, doubt)?;
     }
-    if let Some(unsynced::Doubt::Unsynced(why)) = unsynced {
+    if let Some(unsynced::Doubt::SomeUnsynced(why)) = &unsynced {
         note(&format!("warning: {why}, so the backup may lack documents"));
     }
     let host = if args.with_identity {
@@ -82,9 +97,24 @@ pub(crate) async fn run(global: &Global, args: &BackupArgs, out: &mut Output) ->
     } else {
         Collected { files: Vec::new(), missing: left_out(global, &header) }
     };
+    let size = file.finish()?;
+    let printed = print(args, &header, &host, size, out);
+    // These come first, so that a closed pipe does not turn them into a success.
+    unsynced::check_contents(unsynced.as_ref())?;
+    only_admin::check(&only_admin_of)?;
+    printed?;
+    Ok(Exit::Done)
+}
+
+fn print(
+    args: &BackupArgs,
+    header: &Header,
+    host: &Collected,
+    (bytes, rows): (u64, u64),
+    out: &mut Output,
+) -> io::Result<()> {
     let included: Vec<_> = host.files.iter().map(|file| file.origin.as_str()).collect();
-    let (bytes, rows) = file.finish()?;
-    if to_stdout {
+    if args.file.as_os_str() == STDOUT {
         note(&format!("standard output: {bytes} bytes, {}", counted(rows, "row")));
     } else if out.is_json() {
         out.json(&serde_json::json!({
@@ -100,7 +130,7 @@ pub(crate) async fn run(global: &Global, args: &BackupArgs, out: &mut Output) ->
     } else {
         note_left_out(&host.missing);
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
 fn note_included(files: &[&str]) {

@@ -1,4 +1,4 @@
-//! Keeps a host that came back empty from replacing its last good backup.
+//! Keeps a host that came back empty from replacing its last good backup, or from reporting a good one.
 //!
 //! A node whose state cannot be read counts as synced, so that a rescue backup always works.
 
@@ -6,9 +6,9 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
 
+use starling_api::ExitCode as Exit;
 use starling_api::space::{JoinState, Space};
-use starling_api::status::FreshnessState;
-use starling_api::{Client, ExitCode as Exit};
+use starling_api::status::{FreshnessState, Status, SyncProgress};
 use starling_crdt::backup::{BackupReader, Header, Part};
 
 use crate::stopped::id;
@@ -20,18 +20,18 @@ const HEADER_BYTES_MAX: u64 = 4096;
 
 /// Why a node may lack the documents of an earlier backup.
 pub(super) enum Doubt {
-    /// It has not synced; the text says what.
-    Unsynced(String),
+    /// It has synced no space; the text says why.
+    NoneSynced(String),
+    /// It has not synced the space that the text names.
+    SomeUnsynced(String),
     /// It shares no space, so nothing shows whether it has just been set up again.
     Alone,
 }
 
-/// Asks a running node.
-pub(super) async fn of_running(client: &Client) -> Option<Doubt> {
-    let status = client.status().await.ok()?;
-    of_spaces(&status.spaces, |id| {
-        status.first_syncs.iter().any(|sync| sync.space == id)
-            || status.freshness.iter().any(|it| it.space == id && it.state == FreshnessState::Waiting)
+/// Judges a running node.
+pub(super) fn of_running(status: &Status) -> Option<Doubt> {
+    of_spaces(&status.spaces, &status.first_syncs, |id| {
+        status.freshness.iter().any(|it| it.space == id && it.state == FreshnessState::Waiting)
     })
 }
 
@@ -39,19 +39,38 @@ pub(super) async fn of_running(client: &Client) -> Option<Doubt> {
 pub(super) fn of_stopped(directory: &Path) -> Option<Doubt> {
     let node = StoppedNode::open(directory).ok()?;
     let spaces = node.reports(id::known(directory).ok()?).ok()?;
-    of_spaces(&spaces, |id| {
+    of_spaces(&spaces, &[], |id| {
         id.parse().is_ok_and(|id| starling_node::internal::awaits_sync(directory, &node.reader, id))
     })
 }
 
-fn of_spaces(spaces: &[Space], awaits_sync: impl Fn(&str) -> bool) -> Option<Doubt> {
+fn of_spaces(
+    spaces: &[Space],
+    first_syncs: &[SyncProgress],
+    awaits_sync: impl Fn(&str) -> bool,
+) -> Option<Doubt> {
     if spaces.is_empty() {
-        return Some(Doubt::Unsynced("this node is in no space, and has not synced".to_owned()));
+        return Some(Doubt::NoneSynced("this node is in no space, and has not synced".to_owned()));
     }
-    match spaces.iter().find(|space| space.state == JoinState::Joining || awaits_sync(&space.id)) {
-        Some(space) => Some(Doubt::Unsynced(format!("this node has not synced the space {:?}", space.name))),
-        None => spaces.iter().all(|space| space.members <= 1).then_some(Doubt::Alone),
-    }
+    let is_joining = |space: &Space| space.state == JoinState::Joining;
+    let is_syncing = |space: &Space| first_syncs.iter().any(|sync| sync.space == space.id);
+    let Some(first) =
+        spaces.iter().find(|space| is_joining(space) || is_syncing(space) || awaits_sync(&space.id))
+    else {
+        return spaces.iter().all(|space| space.members <= 1).then_some(Doubt::Alone);
+    };
+    let why = format!("this node has not synced the space {:?}", first.name);
+    // A revoked node counts as joining, but it has the changes that it synced as a member.
+    let never_synced = |space: &Space| awaits_sync(&space.id) || (is_joining(space) && space.changes == 0);
+    Some(if spaces.iter().all(never_synced) { Doubt::NoneSynced(why) } else { Doubt::SomeUnsynced(why) })
+}
+
+/// Fails if the node has synced no space, so that a job does not go on to delete older backups.
+pub(super) fn check_contents(doubt: Option<&Doubt>) -> Result<(), Failure> {
+    let Some(Doubt::NoneSynced(why)) = doubt else { return Ok(()) };
+    Err(Failure::new(Exit::CheckFailed, "not-synced", "the backup was written, but may lack every document")
+        .because(why)
+        .next("keep your older backups, and repeat this once the node has synced; `starling status` shows what it waits for"))
 }
 
 /// Fails if the file is a backup of another key and store than those of `new`. `id rotate` keeps the store.
@@ -60,7 +79,7 @@ pub(super) fn check_replacement(path: &Path, new: &Header, doubt: &Doubt) -> Res
         return Ok(());
     };
     let why = match doubt {
-        Doubt::Unsynced(why) => why,
+        Doubt::NoneSynced(why) | Doubt::SomeUnsynced(why) => why,
         Doubt::Alone => "this node has no other member to have synced with",
     };
     Err(Failure::new(

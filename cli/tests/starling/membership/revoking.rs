@@ -219,7 +219,7 @@ fn a_restored_node_does_not_call_a_newer_admin_key_unauthorised() {
     let (fleet, hub, till) = crate::storage::retention::Fleet::new();
     let backup = fleet.path("backup");
     let key = fleet.path("new/admin.pem");
-    hub.run(&["backup", "--with-identity", &backup]).expect(0);
+    until("the hub has synced", TIMEOUT, || hub.run(&["backup", "--with-identity", &backup]).code == Some(0));
     crate::support::run(["space", "init", "other", "--out", &fleet.path("new")]).expect(0);
     let revoke = ["revoke", "till", "--yes", "--keep-invite", "--admin-key", &key];
     hub.run(&revoke).expect(4);

@@ -157,6 +157,7 @@ fn a_bad_file_in_a_directory_is_named_and_one_given_directly_stops_the_start() {
 
     fs::write(node.directory.join("starling.toml"), format!("bootstrap = {:?}", [flags[1], flags[3]]))
         .unwrap();
+    node.run(&words("--space * dismiss not-synced")).expect(0);
     node.run(&["backup", "--with-identity", &path("backup")]).expect(0);
     crate::support::run(["--data-dir", &path("restored"), "restore", &path("backup")]).expect(0);
     for file in ["bootstrap.restored/a/bootstrap", "bootstrap.restored/broken", "bootstrap-2.restored"] {
@@ -255,7 +256,9 @@ fn a_hub_that_was_restored_without_a_space_is_shown_to_lack_it() {
     let [mut one, mut two] = ["hub-1", "hub-2"].map(|name| start_hub(home, name, name));
     connect(&two, &one);
     until_shared([&one, &two], 3);
-    two.run(&["backup", "--with-identity", &path("backup")]).expect(0);
+    until("the hub has synced", TIMEOUT, || {
+        two.run(&["backup", "--with-identity", &path("backup")]).code == Some(0)
+    });
     provision(home, &["shop-3"]);
     [&mut one, &mut two].into_iter().for_each(hang_up);
     until_shared([&one, &two], 4);

@@ -167,7 +167,7 @@ fn a_killed_node_can_be_read_and_backed_up_from_a_read_only_disk() {
     assert_eq!(read_only(&["get", "price", "/eur"]).line(), "5");
     assert!(read_only(&["export"]).stdout.contains("price"));
     read_only(&["verify"]);
-    read_only(&["backup", &path("backup")]);
+    read_only(&["backup", "--without-identity", &path("backup")]);
     run(["--data-dir", &path("restored"), "restore", &path("backup")]).expect(0);
     assert_eq!(run(["--data-dir", &path("restored"), "get", "price", "/eur"]).expect(0).line(), "5");
 }

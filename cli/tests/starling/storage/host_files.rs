@@ -30,6 +30,7 @@ impl Host {
             format!("bootstrap = {secret:?}\ntls_cert = {chain:?}\ntls_key = {key:?}\nhttp = '127.0.0.1:0'");
         fs::write(host.path("node/starling.toml"), config).unwrap();
         let node = Node::start(host.path("node").as_ref(), &[]);
+        node.run(&["dismiss", "not-synced"]).expect(0);
         node.run(&["put", "a", "{}"]).expect(0);
         (host, node)
     }

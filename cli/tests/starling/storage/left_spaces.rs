@@ -40,7 +40,8 @@ fn a_restart_removes_a_left_space_from_every_file() {
     let at = directory.path();
     let backups = tempfile::tempdir().expect("a directory");
     let backup = |node: &Node, name: &str| {
-        node.run(&["backup", &backups.path().join(name).display().to_string()]).expect(0);
+        node.run(&["backup", "--without-identity", &backups.path().join(name).display().to_string()])
+            .expect(0);
     };
     backup(&node, "before");
     node.run(&["verify"]).expect(0);

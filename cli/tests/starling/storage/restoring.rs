@@ -8,6 +8,8 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::support::directories::{on, stop};
+use crate::support::running::TIMEOUT;
+use crate::support::spaces::{member_of, node_with_shop};
 use crate::support::{Node, starling, until};
 
 /// If running as root, gives a path to another user, like a service's. Returns the owner's UID.
@@ -25,7 +27,7 @@ fn owner(path: &Path) -> u32 {
 
 fn actors(node: &Node) -> usize {
     let backup = node.directory.join("count.backup");
-    node.run(&["backup", &backup.display().to_string()]).expect(0);
+    node.run(&["backup", "--without-identity", &backup.display().to_string()]).expect(0);
     let bytes = fs::read(&backup).expect("a backup");
     fs::remove_file(&backup).expect("own file");
     // Each incarnation is one row in the `Incarnations` table.
@@ -96,7 +98,7 @@ fn bad_backups_change_nothing_and_say_what_is_wrong() {
     node.run(&["space", "create", "shop"]).expect(0);
     node.run(&["put", "a", "{}"]).expect(0);
     let file = directory.path().join("good");
-    let ran = node.run(&["backup", &file.display().to_string()]).expect(0);
+    let ran = node.run(&["backup", "--without-identity", &file.display().to_string()]).expect(0);
     assert!(ran.stderr.contains("does not contain the node's private key"), "{}", ran.stderr);
     let good = fs::read(&file).expect("a file");
     let mut altered = good.clone();
@@ -228,16 +230,79 @@ fn a_start_waits_for_a_command_that_has_the_store_open_and_can_be_stopped_meanwh
 
 #[test]
 fn a_host_that_came_back_empty_keeps_the_backup_of_its_old_key() {
-    let (home, old) = crate::support::spaces::node_with_shop("old");
+    let (home, old) = node_with_shop("old");
     let file = format!("{}/nightly", home.path().display());
-    old.run(&["backup", &file]).expect(0);
+    old.run(&["backup", "--without-identity", &file]).expect(0);
     let good = std::fs::read(&file).expect("the backup");
     let empty = tempfile::tempdir().expect("a directory");
     let new = Node::start(empty.path(), &[]);
     new.run(&["backup", &file]).expect(5);
-    assert!(new.run(&["backup", &format!("{file}.new")]).expect(0).stderr.contains("has not synced"));
+    assert!(new.run(&["backup", &format!("{file}.new")]).expect(8).stderr.contains("has not synced"));
+    assert!(Path::new(&format!("{file}.new")).exists());
     new.run(&["space", "create", "shop"]).expect(0);
     new.run(&["backup", &file]).expect(5);
     assert_eq!(std::fs::read(&file).expect("the backup"), good);
-    old.run(&["backup", &file]).expect(0);
+    old.run(&["backup", "--without-identity", &file]).expect(0);
+}
+
+#[test]
+fn the_only_admin_must_choose_whether_its_backup_has_the_key() {
+    let (home, admin) = node_with_shop("admin");
+    let (_writer_home, writer) = member_of(&admin, "writer");
+    let file = format!("{}/nightly", home.path().display());
+    let backup = ["--output", "json", "backup", &file];
+    assert_eq!(admin.run(&backup).expect(8).failure()["code"], "only-admin");
+    on(&home.path().join("trial"), &["restore", &file]).expect(0);
+    admin.run(&["backup", "--with-identity", &file]).expect(0);
+    admin.run(&["backup", "--without-identity", &file]).expect(0);
+    admin.run(&["backup", "--with-identity", "--without-identity", &file]).expect(2);
+    writer.run(&backup).expect(0);
+
+    stop(admin);
+    assert_eq!(on(home.path(), &backup).expect(8).failure()["code"], "only-admin");
+    let admin = Node::start(home.path(), &["--name", "admin"]);
+    until("the grant is made", TIMEOUT, || {
+        admin.run(&["grant", "writer", "--role", "admin"]).code == Some(0)
+    });
+    admin.run(&backup).expect(0);
+
+    stop(writer);
+    until("the other admin is written off", TIMEOUT, || {
+        admin.run(&["dismiss", "members-away", "--member", "writer"]).code == Some(0)
+    });
+    assert_eq!(admin.run(&backup).expect(8).failure()["code"], "only-admin");
+}
+
+#[test]
+fn a_backup_fails_until_some_space_has_synced() {
+    let (home, founder) = node_with_shop("founder");
+    let ticket = founder.run(&["invite"]).expect(0).line().to_owned();
+    stop(founder);
+    let directory = home.path().join("empty");
+    let file = format!("{}/nightly", home.path().display());
+    let backup = ["--output", "json", "backup", "--with-identity", &file];
+    let node = Node::start(&directory, &["--join", &ticket]);
+    until("the join has begun", TIMEOUT, || node.run(&["space", "list"]).stdout.contains("shop"));
+    assert_eq!(node.run(&backup).expect(8).failure()["code"], "not-synced");
+    stop(node);
+    assert_eq!(on(&directory, &backup).expect(8).failure()["code"], "not-synced");
+
+    let node = Node::start(&directory, &[]);
+    node.run(&["space", "create", "depot"]).expect(0);
+    assert!(node.run(&backup).expect(0).stderr.contains(r#"has not synced the space "shop""#));
+}
+
+#[test]
+fn a_revoked_node_is_backed_up() {
+    let (_admin_home, admin) = node_with_shop("admin");
+    admin.run(&["put", "a", "{}"]).expect(0);
+    let (home, node) = member_of(&admin, "till");
+    admin.run(&["revoke", "till", "--yes"]).expect(0);
+    until("the revocation arrives", TIMEOUT, || {
+        node.run(&["status", "--check"]).stdout.contains("revoked\t")
+    });
+    let file = format!("{}/last", home.path().display());
+    node.run(&["backup", &file]).expect(0);
+    stop(node);
+    on(home.path(), &["backup", &file]).expect(0);
 }

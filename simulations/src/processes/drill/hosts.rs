@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
 
+use starling_api::ExitCode as Exit;
 use tokio::time::sleep;
 
 use super::agreement::Agreement;
@@ -191,7 +192,9 @@ impl<'a> Hosts<'a> {
     ) -> Result<Saved, Halt> {
         let path = self.site.unused_path("saved");
         if kind == Kind::Backup {
-            self.site.run(on, &["backup", "--with-identity", &path]).await?;
+            let output = self.site.attempt(on, &["backup", "--with-identity", &path]).await?;
+            // A host that has not synced since its restore fails this check, but writes the file.
+            output.succeeded_or(&[Exit::CheckFailed])?;
         } else {
             self.site.stop(on, Outage::Stop).await?;
             self.site.copy(&self.site.directory(on), Path::new(&path))?;
