@@ -4,15 +4,21 @@ use std::path::Path;
 
 use serde_json::{Map, Value, json};
 
-use crate::support::run;
+use crate::support::{run_with_input, starling};
 
 /// Members that hold prose, or that differ after a restore.
 const UNSTABLE: [&str; 4] = ["reason", "advice", "summary", "position"];
 
-/// A command's JSON output; an array if it prints no value or several.
+/// A command's JSON output; an array if it prints no value or several. It reads what the store holds, also on a node
+/// that has not synced.
 pub fn ask(directory: &Path, command: &str) -> Value {
     let options = ["--output", "json", "--data-dir", directory.to_str().unwrap()];
-    let ran = run(options.into_iter().chain(command.split(' '))).expect(0);
+    let mut program = starling(options.into_iter().chain(command.split(' ')));
+    // Unlike the flag, the variables do not trouble an older release that makes a recording.
+    program.envs(
+        ["EXPORT", "LS", "HISTORY", "CONFLICTS"].map(|name| (format!("STARLING_{name}_ALLOW_STALE"), "true")),
+    );
+    let ran = run_with_input(program, "").expect(0);
     let values = serde_json::Deserializer::from_str(&ran.stdout).into_iter::<Value>();
     let mut values: Vec<Value> = values.map(Result::unwrap).collect();
     if values.len() == 1 { values.remove(0) } else { Value::Array(values) }

@@ -55,6 +55,7 @@ fn declared_tokens_follow_their_file() {
     let log = node.log();
     let url = log.split_whitespace().find(|word| word.starts_with("http://127.0.0.1:")).expect("a URL");
     let remote = |line: &str| format!("--node {url} --token-file {line}");
+    node.run(&["dismiss", "not-synced"]).expect(0);
     node.run(&["space", "create", "other"]).expect(0);
     run(home, &remote("first put a/1 {}")).expect(0);
     run(home, &remote("first put b/1 {}")).expect(4);
@@ -157,6 +158,7 @@ fn the_advised_command_removes_a_lost_member_with_a_piped_admin_key() {
         &home.path().join("data"),
         &["--bootstrap", &home.path().join("bootstrap").display().to_string()],
     );
+    node.run(&["dismiss", "not-synced"]).expect(0);
     let lost = Node::start(&home.path().join("lost"), &[]);
     let key =
         lost.run(&["--output", "json", "status"]).expect(0).json()["key"].as_str().expect("a key").to_owned();

@@ -42,6 +42,7 @@ fn the_listener_serves_only_metrics_and_health_and_shows_lag_and_member_states()
     let home = tempfile::tempdir().expect("a directory");
     let hub = monitored(&home.path().join("hub"), &[]);
     hub.run(&["space", "create", "shop"]).expect(0);
+    until("the hub is ready", TIMEOUT, || probe(&hub, "/readyz").0 == 200);
     for path in starling_api::route::ALL {
         let served = ["/metrics", "/healthz", "/readyz"].contains(path);
         assert_eq!(

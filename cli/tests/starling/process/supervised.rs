@@ -51,13 +51,16 @@ fn systemd_is_asked_for_the_time_of_a_long_drain() {
 }
 
 #[test]
-fn a_host_that_has_not_reached_its_seed_is_not_alone() {
-    for (seeds, exit) in [(&[][..], 0), (&["--join", "/ip4/127.0.0.1/tcp/1"], 6)] {
+fn a_host_that_has_met_nobody_is_alone_only_once_it_is_told_so() {
+    for (seeds, exit) in [(&[][..], 0), (&[], 6), (&["--join", "/ip4/127.0.0.1/tcp/1"], 6)] {
         let home = tempfile::tempdir().expect("a directory");
         let out = home.path().display().to_string();
         run(["space", "init", "shop", "--out", &out]).expect(0);
         let secret = format!("{out}/bootstrap");
         let mut node = Node::start(&home.path().join("data"), &[&["--bootstrap", &secret], seeds].concat());
+        if exit == 0 {
+            node.run(&["dismiss", "not-synced"]).expect(0);
+        }
         node.run(&["put", "sale", "{}", "--confirm", "all", "--timeout", "200ms"]).expect(exit);
         node.run(&["wait", "--timeout", "200ms"]).expect(exit);
         Command::new("kill").arg(node.process().id().to_string()).status().expect("kill");

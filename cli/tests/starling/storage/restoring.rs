@@ -167,7 +167,7 @@ fn a_damaged_store_is_found_repaired_and_fetches_the_rest_from_its_peer() {
     let ticket = a.run(&["invite"]).expect(0).line().to_owned();
     let b_at = directory.path().join("b");
     let b = Node::start(&b_at, &["--name", "b", "--join", &ticket]);
-    until("b holds all", Duration::from_secs(30), || b.run(&["ls", "--count"]).line() == "10");
+    until("b holds all", Duration::from_secs(30), || b.run(&["ls", "--count"]).stdout.trim() == "10");
     stop(b);
     // Corrupt one value wherever it occurs in the store file.
     let store = b_at.join("store.redb");

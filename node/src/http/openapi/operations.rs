@@ -110,7 +110,15 @@ fn node(to: &mut Writer) {
     let operation =
         Operation::new("health", "Liveness probe.").answers(200, "The check passed.", health.clone());
     to.operation(route::HEALTH, "get", operation);
-    let operation = Operation::new("ready", "Readiness probe. It ignores any parameters.")
+    // Clients that were generated for 0.8.0 send these.
+    let ignored = ["joined", "synced", "confirmed", "fresh"].map(|name| {
+        json!({
+            "name": name, "in": "query", "required": false, "schema": { "type": "boolean" },
+            "deprecated": true, "description": "Ignored.",
+        })
+    });
+    let operation = Operation::new("ready", "Readiness probe.")
+        .parameters(ignored.into())
         .answers(200, "The check passed.", health)
         .refuses(&[INBOX]);
     to.operation(route::READY, "get", operation);

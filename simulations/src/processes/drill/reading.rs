@@ -57,7 +57,7 @@ pub(super) async fn list(
     query.deleted = true;
     query.values = true;
     // The checkers also look at hosts that have not synced.
-    let client = site.fleet.client(host).clone().allow_stale();
+    let client = starling_api::Client::clone(&site.fleet.client(host)).allow_stale();
     let page = client.list(&site.secrets.spaces[space].name, &query).await?;
     let entry = |item: starling_api::listing::Item| {
         let value = item.value.filter(|_| !item.document.deleted);

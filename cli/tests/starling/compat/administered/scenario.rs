@@ -26,6 +26,7 @@ pub fn play(scratch: &Path, secrets: &Path) -> Node {
     let secret = file(secrets, "bootstrap");
     let admin_key = file(secrets, "admin.pem");
     let hub = Node::start(&scratch.join("hub"), &["--name", "hub", "--bootstrap", &secret]);
+    hub.run(&["dismiss", "not-synced"]).expect(0);
     hub.run(&["grant", &key(&hub), "--role", "admin", "--admin-key", &admin_key]).expect(0);
     fork_under_an_edit(&hub);
 

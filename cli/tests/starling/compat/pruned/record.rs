@@ -44,6 +44,7 @@ fn start(scratch: &Path, secrets: &Path) -> (Node, Node) {
     let secret = file(secrets, "bootstrap");
     let admin_key = file(secrets, "admin.pem");
     let hub = Node::start(&scratch.join("hub"), &["--name", "hub", "--bootstrap", &secret]);
+    hub.run(&["dismiss", "not-synced"]).expect(0);
     hub.run(&["grant", &key(&hub), "--role", "admin", "--admin-key", &admin_key]).expect(0);
     for (name, flag, value) in [("reader", "--role", "reader"), ("replacement", "--from", &secret)] {
         let out = file(secrets, name);

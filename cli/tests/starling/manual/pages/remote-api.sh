@@ -6,7 +6,7 @@ block 'openssl req' | sed s/DNS:node.example.org/IP:127.0.0.1/ | bash
 starling space init app --out secrets
 { block 'tls_cert =' && block 'allow_origin ='; } | sed "s|0.0.0.0:4711|127.0.0.1:0|; s|/etc/starling|$HOME|" >node.toml
 start east-1 --config node.toml --bootstrap secrets/bootstrap --declared-tokens "$HOME/app-tokens.json"
-await 'starling ls'
+starling dismiss not-synced
 await "grep 127.0.0.1: $ROOT/east-1.log"
 url=https://$(grep -o '127.0.0.1:[0-9]*' "$ROOT/east-1.log" | sed -n 1p)
 shown_as https://node.example.org:4711 "$url"
