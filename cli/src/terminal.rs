@@ -14,6 +14,7 @@ pub(crate) mod input;
 pub(crate) mod moment;
 pub(crate) mod output;
 pub(crate) mod prompt;
+pub(crate) mod run;
 pub(crate) mod spreadsheet;
 pub(crate) mod suggest;
 pub(crate) mod wrap;

@@ -157,8 +157,8 @@ fn kept(failure: Failure, file: tempfile::NamedTempFile, doc: &str, options: &Wr
     let mut put = suggest("put").operand(doc);
     if let (Some(base), Some(id)) = (&options.base, &options.request_id) {
         put = put.option("--base", base).option("--request-id", id);
-    } else if options.if_absent {
-        put = put.flag("--if-absent");
+    } else if let Some(id) = options.request_id.as_ref().filter(|_| options.if_absent) {
+        put = put.flag("--if-absent").option("--request-id", id);
     }
     match file.keep() {
         Ok((_, path)) => {

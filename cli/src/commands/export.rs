@@ -3,32 +3,31 @@
 pub(crate) mod csv;
 pub(super) mod files;
 mod portable;
+mod spool;
+mod state;
 
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-use futures::future::join_all;
 use serde_json::{Value, json};
 use starling_api::ExitCode as Exit;
-use starling_api::client::ClientError;
 use starling_api::document::BatchLine;
-use starling_api::listing::{Item, ListingQuery};
-use starling_api::{Client, Code};
+use starling_api::internal::json::Plain;
+use starling_api::listing::ListingQuery;
 
 use crate::import::rules::RULES_DOCUMENT;
-use crate::remote::pages::Pages;
 use crate::remote::reader::Reader;
 use crate::remote::{across, first_sync};
 use crate::stopped::read::StoppedSpace;
 use crate::terminal::args::Global;
 use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::hold::HoldArg;
 use crate::terminal::moment;
 use crate::terminal::output::{Output, Printed, SpaceLabel, note, progress};
 use csv::Table;
 use files::Directory;
-
-/// Documents requested at once: half of what a node builds at once, so that other clients are still served.
-const CONCURRENT_READS: usize = 4;
+use spool::{Rows, Spool};
+use state::StateReader;
 
 /// Export documents to standard output or a directory.
 ///
@@ -36,7 +35,7 @@ const CONCURRENT_READS: usize = 4;
 /// output. Export also works on a stopped node. With a --space pattern, each name starts with its space and a
 /// slash, and NDJSON lines have `space` and `space_name` instead.
 ///
-/// An export is not a snapshot: writes made while it runs may be missing. To keep members and signed history as
+/// Each space is exported as of one moment, with all or none of each transaction. To keep members and signed history as
 /// well, use `starling backup`.
 ///
 /// In CSV, the column of names is `doc`, or `_doc` if a document has a field `doc`.
@@ -56,6 +55,8 @@ pub(crate) struct ExportArgs {
     /// Write one file per document into this directory. Special characters in names are written as %XX.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
+    #[command(flatten)]
+    hold: HoldArg,
 }
 
 /// The format of an export.
@@ -76,51 +77,50 @@ pub(crate) async fn run(global: &Global, args: ExportArgs, out: &mut Output) -> 
     args.check()?;
     first_sync::require(global).await?;
     let spaces = across::matching(global).await?;
-    // The first space is opened before the directory is created.
+    let spaces = spaces.map_or_else(|| vec![None], |spaces| spaces.into_iter().map(Some).collect());
+    // A running node's spaces are all read before anything is written, so that a failure leaves no incomplete export.
+    let spool = Spool::new()?;
+    let mut spooled = Vec::new();
     let mut sink = None;
-    for space in spaces.map_or_else(|| vec![None], |spaces| spaces.into_iter().map(Some).collect()) {
-        let selected = space.as_ref().map(|space| space.id.clone()).or_else(|| global.space.clone());
-        let reader = Reader::open(&Global { space: selected, ..global.clone() }).await?;
-        let sink = match &mut sink {
-            Some(sink) => sink,
-            None => sink.insert(Sink::open(&args)?),
-        };
-        sink.space = space;
-        match reader {
-            Reader::Running { client, space } => from_node(&client, &space, &args, sink, out).await?,
-            Reader::Stopped(store) => from_store(&store, &args, sink, out)?,
-        }
-    }
-    sink.map_or(Ok(Exit::Done), |sink| sink.end(out))
-}
-
-async fn from_node(
-    client: &Client,
-    space: &str,
-    args: &ExportArgs,
-    sink: &mut Sink,
-    out: &mut Output,
-) -> Result<(), Failure> {
-    let wanted = sink.wanted();
-    let mut query = args.query();
-    query.values = wanted == Wanted::Value;
-    let mut pages = Pages::of(client, space, query, None);
-    let bar = progress(None, "exported");
-    while let Some(items) = pages.next_items().await? {
-        for group in items.chunks(CONCURRENT_READS) {
-            // A group ends before it is printed, so a slow reader of the output cannot make a request time out.
-            let contents = join_all(group.iter().map(|item| read(client, space, item, wanted))).await;
-            for (item, content) in group.iter().zip(contents) {
-                match content {
-                    Ok(content) => sink.document(&item.document.name, content, out)?,
-                    // The document was deleted after it was listed.
-                    Err(error) if is_gone(&error) => {}
-                    Err(error) => return Err(error.into()),
-                }
-                bar.inc(1);
+    for (number, label) in (0..).zip(spaces) {
+        let selected = label.as_ref().map(|space| space.id.clone()).or_else(|| global.space.clone());
+        match Reader::open(&Global { space: selected, ..global.clone() }).await? {
+            Reader::Running { client, space } => {
+                let reader =
+                    StateReader { client: &client, space: &space, args: &args, rows: spool.rows(number) };
+                reader.read().await?;
+                spooled.push((label, spool.rows(number)));
+            }
+            Reader::Stopped(store) => {
+                args.hold
+                    .require_whole("export", store.is_partial(args.prefix.as_deref().unwrap_or_default()))?;
+                let sink = match &mut sink {
+                    Some(sink) => sink,
+                    None => sink.insert(Sink::open(&args)?),
+                };
+                sink.space = label;
+                from_store(&store, &args, sink, out)?;
             }
         }
     }
+    let mut sink = sink.map_or_else(|| Sink::open(&args), Ok)?;
+    for (label, rows) in spooled {
+        sink.space = label;
+        from_spool(&rows, &args, &mut sink, out)?;
+    }
+    sink.end(out)
+}
+
+fn from_spool(rows: &Rows<'_>, args: &ExportArgs, sink: &mut Sink, out: &mut Output) -> Result<(), Failure> {
+    let bar = progress(None, "exported");
+    rows.for_each(|name, bytes| {
+        let content = match args.wanted() {
+            Wanted::Value => Content::Value(serde_json::from_slice::<Plain>(&bytes).map_err(not_json)?.0),
+            Wanted::Automerge => Content::Automerge(bytes),
+        };
+        bar.inc(1);
+        sink.document(name, content, out)
+    })?;
     bar.finish_and_clear();
     Ok(())
 }
@@ -134,7 +134,7 @@ fn from_store(
     store.list(args.query(), None, |items| {
         for item in items {
             let name = &item.document.name;
-            let content = match (sink.wanted(), item.value) {
+            let content = match (args.wanted(), item.value) {
                 (Wanted::Value, Some(value)) => Content::Value(value),
                 (Wanted::Value, None) => Content::Value(store.export_value(name)?),
                 (Wanted::Automerge, _) => Content::Automerge(store.export_file(name)?),
@@ -143,19 +143,6 @@ fn from_store(
         }
         Ok(())
     })
-}
-
-async fn read(client: &Client, space: &str, item: &Item, wanted: Wanted) -> Result<Content, ClientError> {
-    let name = &item.document.name;
-    Ok(match (wanted, &item.value) {
-        (Wanted::Value, Some(value)) => Content::Value(value.clone()),
-        (Wanted::Value, None) => Content::Value(client.document(space, name).await?.value),
-        (Wanted::Automerge, _) => Content::Automerge(client.automerge_file(space, name).await?.into()),
-    })
-}
-
-fn is_gone(error: &ClientError) -> bool {
-    error.problem().is_some_and(|problem| problem.code == Code::UnknownDocument)
 }
 
 impl ExportArgs {
@@ -167,6 +154,10 @@ impl ExportArgs {
         query.at = self.at.clone();
         query.values = self.at.is_some();
         query
+    }
+
+    fn wanted(&self) -> Wanted {
+        if self.format == ExportFormat::Automerge { Wanted::Automerge } else { Wanted::Value }
     }
 
     fn check(&self) -> Result<(), Failure> {
@@ -228,10 +219,6 @@ impl Sink {
             rules: Vec::new(),
             printed: Printed::default(),
         })
-    }
-
-    pub(crate) fn wanted(&self) -> Wanted {
-        if self.format == ExportFormat::Automerge { Wanted::Automerge } else { Wanted::Value }
     }
 
     pub(crate) fn document(&mut self, name: &str, content: Content, out: &mut Output) -> Result<(), Failure> {

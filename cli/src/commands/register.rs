@@ -19,6 +19,7 @@ use crate::terminal::args::{Global, duration};
 use crate::terminal::failure::{Failure, Outcome};
 use crate::terminal::input;
 use crate::terminal::output::note;
+use crate::terminal::run::Run;
 
 /// Refreshes per TTL. The entry survives the loss of one.
 const REFRESHES: u32 = 3;
@@ -62,7 +63,7 @@ pub(crate) fn run(global: &Global, args: RegisterArgs, runtime: &Runtime) -> Out
     let json = input::argument(Some(&args.json))?;
     runtime.block_on(async {
         let session = Session::open(global)?;
-        let space = session.await_space("register").await?;
+        let space = session.await_space("register", Run::UntilStopped).await?;
         let holder =
             UNIX_EPOCH.elapsed().map_or(0, |time| u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
         let registration = Registration { session, space, json, holder, args };

@@ -17,6 +17,7 @@ use crate::terminal::args::Global;
 use crate::terminal::failure::{Failure, Outcome};
 use crate::terminal::hold::HoldArg;
 use crate::terminal::output::{Output, note};
+use crate::terminal::run::Run;
 use crate::terminal::spreadsheet;
 
 /// Rows that are printed together. On a terminal they form one table.
@@ -64,11 +65,16 @@ pub(crate) async fn run(global: &Global, args: SqlArgs, out: &mut Output) -> Out
 
     let session = Session::open(global)?;
     first_sync::require(global).await?;
-    let selection =
-        Selection { prefix: args.prefix, filter: args.filter, entries: args.entries, hold: args.hold };
-    // A temporary database has no earlier rows to adopt (`false`), and the copy stops once it has caught up (`true`).
+    let selection = Selection {
+        prefix: args.prefix,
+        filter: args.filter,
+        entries: args.entries,
+        hold: args.hold,
+        run: Run::Once,
+    };
+    // A temporary database has no earlier rows to adopt (`false`).
     let mut copy = Copy::open(&session, "sql", selection, Database::temporary()?, false).await?;
-    copy.run(true).await?;
+    copy.run().await?;
     if !args.entries && copy.may_omit_entries().await {
         note("sql: any expiring entries are left out; --entries includes them");
     }

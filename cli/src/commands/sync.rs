@@ -36,6 +36,7 @@ use crate::terminal::args::{Global, duration};
 use crate::terminal::failure::{Failure, Outcome};
 use crate::terminal::hold::{HoldArg, PartialStates};
 use crate::terminal::output::note;
+use crate::terminal::run::Run;
 use access::Access;
 use files::{Existing, Files};
 use mirror::{Layout, Mirror};
@@ -118,6 +119,8 @@ pub(crate) struct SyncArgs {
     #[command(flatten)]
     hold: HoldArg,
     /// Exit after the first pass, with 1 if a file or the command failed.
+    ///
+    /// It also ends if the node stays down for 30 s.
     #[arg(long)]
     once: bool,
     /// Replace files that are in the way or were synced from another prefix, and manage them from then on.
@@ -129,15 +132,22 @@ pub(crate) struct SyncArgs {
 }
 
 pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
+    let run = if args.once { Run::Once } else { Run::UntilStopped };
     if args.sqlite {
         // A resumed feed of a pattern goes on without a space that waits, which a single pass must not.
         if args.once && across::matching(global).await?.is_some() {
             crate::remote::first_sync::require(global).await?;
         }
-        let to = sqlite::SyncTo { path: &args.to, indexes: args.index, once: args.once, adopt: args.adopt };
+        let to = sqlite::SyncTo { path: &args.to, indexes: args.index, adopt: args.adopt };
         return sqlite::sync(
             global,
-            copy::Selection { prefix: args.prefix, filter: args.filter, entries: false, hold: args.hold },
+            copy::Selection {
+                prefix: args.prefix,
+                filter: args.filter,
+                entries: false,
+                hold: args.hold,
+                run,
+            },
             to,
         )
         .await;
@@ -151,7 +161,7 @@ pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
     }
     let template = args.template.as_deref().map(|path| Template::load(path, &args.env)).transpose()?;
     let session = Session::open(global)?;
-    let space = session.await_space("sync").await?;
+    let space = session.await_space("sync", run).await?;
     if across::matching(global).await?.is_some() {
         return Err(Failure::usage("sync follows one space, not a pattern")
             .next("run one sync for each space, or use --sqlite"));
@@ -161,7 +171,8 @@ pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
     query.filter.clone_from(&args.filter);
     query.initial = true;
     query.entries = !args.bundle;
-    let partial_states = args.hold.apply(&mut query, "sync", args.once);
+    query.set_hold(args.hold.time());
+    let retry_timeout = run.retry_timeout();
     let other_store = OtherStore::StartOver;
     let feed = Feed {
         client: &session.client,
@@ -170,11 +181,12 @@ pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
         space: space.clone(),
         query,
         other_store,
+        retry_timeout,
     };
     let follower = subscribe(feed).await?;
 
     let existing = if args.adopt { Existing::Adopt } else { Existing::Keep };
-    let name = past_proxy("sync", async || session.client.space(&space).await).await?.name;
+    let name = past_proxy("sync", retry_timeout, async || session.client.space(&space).await).await?.name;
     let kind = if args.bundle { "bundle" } else { "prefix" };
     let source = format!("the {kind} {:?} of the space {name:?}", args.prefix);
     let (mut files, layout) = match template {
@@ -184,7 +196,9 @@ pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
         None => (Files::in_directory(&args.to, source, existing)?, Layout::Directory),
         Some(mut template) => {
             let members =
-                past_proxy("sync", async || session.client.expected_members(&space).await).await?.items;
+                past_proxy("sync", retry_timeout, async || session.client.expected_members(&space).await)
+                    .await?
+                    .items;
             let own = members.into_iter().find(|member| member.state == MemberState::Own);
             own.into_iter().for_each(|own| template.set_node_name(&own.name));
             let (files, name) = Files::single(&args.to, source, existing)?;
@@ -219,7 +233,7 @@ pub(crate) async fn run(global: &Global, args: SyncArgs) -> Outcome {
         once: args.once,
         values_min: args.min,
         tries: 0,
-        partial_states,
+        partial_states: args.hold.states("sync", run),
         stamps: Stamps::default(),
     };
 
@@ -285,7 +299,10 @@ impl Job<'_> {
                 Some(delivery) = deliveries.recv() => match delivery {
                     Delivery::Change(change) => drop(incoming.insert(change.name.clone(), change)),
                     Delivery::State(state) => {
-                        self.partial_states.report(state.partial)?;
+                        self.partial_states.record(state.partial);
+                        if is_synced {
+                            self.partial_states.check()?;
+                        }
                         let mut is_new = false;
                         for change in std::mem::take(&mut incoming).into_values() {
                             is_new |= self.mirror.take(change);
@@ -297,6 +314,7 @@ impl Job<'_> {
                         }
                     }
                     Delivery::Synced(position) => {
+                        self.partial_states.check()?;
                         self.mirror.review(&self.session.client, &self.space).await;
                         if self.mirror.len() == 0 && !self.mirror.files.is_bundle && !self.mirror.failover.is_active() {
                             note("sync: nothing matches; check the prefix and the filter");

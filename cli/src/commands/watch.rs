@@ -27,6 +27,7 @@ use crate::remote::subscription::{subscribe, until};
 use crate::terminal::args::{Global, duration};
 use crate::terminal::failure::Outcome;
 use crate::terminal::output::{Output, note};
+use crate::terminal::run::Run;
 use place::SavedPosition;
 use queue::Bounds;
 
@@ -103,7 +104,8 @@ impl WatchArgs {
 
 pub(crate) async fn run(global: &Global, args: WatchArgs, out: &mut Output) -> Outcome {
     let session = Session::open(global)?;
-    let mut space = session.await_space("watch").await?;
+    let mut space = session.await_space("watch", Run::UntilStopped).await?;
+    let retry_timeout = Run::UntilStopped.retry_timeout();
     let mut query = FeedQuery::default();
     query.prefix = args.prefix;
     query.since = args.since;
@@ -113,7 +115,7 @@ pub(crate) async fn run(global: &Global, args: WatchArgs, out: &mut Output) -> O
     query.entries = true;
     let mut place = None;
     if let Some(name) = &args.resume {
-        space = match past_proxy("watch", async || session.client.space(&space).await).await {
+        space = match past_proxy("watch", retry_timeout, async || session.client.space(&space).await).await {
             Err(_) if is_pattern(&space) => space,
             found => found?.id,
         };
@@ -133,6 +135,7 @@ pub(crate) async fn run(global: &Global, args: WatchArgs, out: &mut Output) -> O
         space: space.clone(),
         query,
         other_store,
+        retry_timeout,
     };
     let follower = subscribe(feed).await?;
     let Some(command) = args.exec else {

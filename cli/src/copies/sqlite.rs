@@ -16,12 +16,12 @@ use crate::remote::connect::Session;
 use crate::signals::Signals;
 use crate::terminal::args::Global;
 use crate::terminal::failure::{Failure, Outcome};
+use crate::terminal::run::Run;
 
 /// The options of `sync --sqlite`.
 pub(crate) struct SyncTo<'a> {
     pub(crate) path: &'a Path,
     pub(crate) indexes: Vec<Index>,
-    pub(crate) once: bool,
     pub(crate) adopt: bool,
 }
 
@@ -30,12 +30,13 @@ pub(crate) async fn sync(global: &Global, selection: Selection, to: SyncTo<'_>) 
     let session = Session::open(global)?;
     let lock = lock::Lock::take(to.path)?;
     let mut signals = Signals::listen().map_err(|error| Failure::failed("cannot start").caused_by(&error))?;
+    let run = selection.run;
     let job = async {
         let database = Database::open(to.path, lock, to.indexes)?;
-        Copy::open(&session, "sync", selection, database, to.adopt).await?.run(to.once).await
+        Copy::open(&session, "sync", selection, database, to.adopt).await?.run().await
     };
     tokio::select! {
         ended = job => ended.map(|()| Exit::Done),
-        () = signals.received() => Ok(if to.once { Exit::Interrupted } else { Exit::Done }),
+        () = signals.received() => Ok(if run == Run::Once { Exit::Interrupted } else { Exit::Done }),
     }
 }

@@ -20,6 +20,7 @@ use crate::stopped::{data_directory, space_option};
 use crate::terminal::args::{Global, MessageArg};
 use crate::terminal::failure::Failure;
 use crate::terminal::output::note;
+use crate::terminal::run::Run;
 
 /// The hint for a user without permission to open the node's socket.
 pub(crate) const SOCKET_ACCESS_HINT: &str = "use sudo, or join the group set in the node's api_socket_group";
@@ -56,9 +57,9 @@ impl Session {
     }
 
     /// Like [`Self::space`], for a long-running command: waits while a proxy cannot reach the node.
-    pub(crate) async fn await_space(&self, command: &str) -> Result<String, Failure> {
+    pub(crate) async fn await_space(&self, command: &str, run: Run) -> Result<String, Failure> {
         if self.space.is_none() && matches!(self.address, NodeAddress::Http { .. }) {
-            past_proxy(command, async || self.client.spaces().await).await?;
+            past_proxy(command, run.retry_timeout(), async || self.client.spaces().await).await?;
         }
         self.space().await
     }

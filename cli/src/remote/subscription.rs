@@ -9,7 +9,7 @@ use crate::remote::backoff::past_proxy;
 
 /// Starts a watch. Waits for a node behind a proxy, and fails without retrying if nothing answers.
 pub(crate) async fn subscribe(feed: Feed<'_>) -> Result<Subscription<'_>, ClientError> {
-    past_proxy(feed.command, async || feed.clone().open().await).await
+    past_proxy(feed.command, feed.retry_timeout, async || feed.clone().open().await).await
 }
 
 pub(crate) async fn until(moment: Option<Instant>) {

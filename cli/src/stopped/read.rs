@@ -15,6 +15,7 @@ use starling_api::listing::{Item, ListingQuery};
 use starling_api::space::Space;
 use starling_api::status::StoreStatus;
 use starling_crdt::id::{AuthorKey, DocumentName, SpaceId};
+use starling_crdt::internal::Incomplete;
 use starling_node::inspect::Inspector;
 use starling_node::node::bytes_on_disk;
 use starling_node::service::ServiceError;
@@ -107,6 +108,15 @@ impl StoppedSpace {
 
     pub(crate) fn position(&self) -> Position {
         Position(self.node.position.clone())
+    }
+
+    /// Returns true if the store lacks a part of a transaction that may concern the documents under `prefix`. A record
+    /// that cannot be read counts as none, so that a damaged store can still be exported.
+    pub(crate) fn is_partial(&self, prefix: &str) -> bool {
+        let reader = &self.node.reader;
+        let record = reader.space(self.space).ok();
+        let incomplete = record.and_then(|record| Incomplete::read(reader.store(), record.index).ok());
+        incomplete.is_some_and(|incomplete| incomplete.actors.values().any(|parts| parts.overlaps(prefix)))
     }
 
     pub(crate) fn inspector(&self) -> Inspector<'_> {

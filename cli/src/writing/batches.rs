@@ -50,7 +50,8 @@ pub(crate) async fn accept_unchanged(
     }
 }
 
-/// Sends one batch, and retries the lines that the node was too busy for. `done` gets each line's index and result.
+/// Sends one batch of puts and deletions, and retries the lines that the node was too busy for. The lines have no request
+/// ID, so one that may have been applied is never sent again. `done` gets each line's index and result.
 pub(crate) async fn send_lines(
     client: &Client,
     space: &str,
@@ -77,15 +78,18 @@ pub(crate) async fn send_lines(
             .next(AGAIN));
         }
         for (index, result) in std::mem::take(&mut open).into_iter().zip(results) {
-            let is_busy = result.outcome.as_ref().is_err_and(|problem| problem.status == Code::Busy.status());
-            // Lines with the same name stay in order, so that the last one wins.
-            if (is_busy && tries < BUSY_TRIES_MAX)
-                || open.iter().any(|earlier| lines[*earlier].doc() == lines[index].doc())
+            if tries < BUSY_TRIES_MAX
+                && result.outcome.as_ref().is_err_and(|problem| problem.code == Code::Busy)
             {
                 open.push(index);
-            } else {
-                done(index, result);
+                continue;
             }
+            // Of the lines with one name, the last wins. So a stored line settles the earlier ones.
+            if result.outcome.is_ok() {
+                let replaced = open.extract_if(.., |earlier| lines[*earlier].doc() == lines[index].doc());
+                replaced.for_each(|earlier| done(earlier, result.clone()));
+            }
+            done(index, result);
         }
     }
     Ok(())

@@ -6,6 +6,7 @@
 
 mod batch;
 mod charter;
+mod conditional;
 mod connection;
 mod documents;
 mod error;
@@ -22,7 +23,6 @@ mod undo;
 mod url;
 mod watch;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::BodyExt as _;
@@ -32,7 +32,6 @@ use tokio::{sync::mpsc, time::timeout};
 pub use batch::{BatchClosed, BatchLines, BatchName, BatchResults};
 pub use documents::{Confirm, PatchKind, Read, ReadOptions, WriteOptions};
 pub use error::{Attempt, ClientError};
-pub(crate) use exchange::Repeat;
 pub use watch::Watch;
 
 use crate::{
@@ -77,8 +76,8 @@ pub struct Client {
     /// Precedes every route; empty unless a proxy serves the node below a path.
     base_path: String,
     connections: Connections,
-    /// Set if the client repeats a write that may have been applied.
-    repeat: Option<Arc<Repeat>>,
+    /// True if its writes only ask for the answers to earlier ones with the same request IDs.
+    replay_only: bool,
     request_time_max: Duration,
 }
 
@@ -94,7 +93,7 @@ impl Client {
             authorization: None,
             base_path: String::new(),
             connections: Connections::new(address),
-            repeat: None,
+            replay_only: false,
             request_time_max: REQUEST_TIME_MAX,
         }
     }

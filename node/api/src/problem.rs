@@ -290,6 +290,12 @@ impl Problem {
         Self { detail: format!("{LINE_PREFIX}{line}: {}", self.detail), line: Some(line), ..self }
     }
 
+    /// Takes back [`Self::at_line`], for a caller that made no transaction.
+    pub(crate) fn without_line(self) -> Self {
+        let detail = self.detail.replacen(&format!("{LINE_PREFIX}1: "), "", 1);
+        Self { detail, line: None, ..self }
+    }
+
     /// The exit code of a command that fails with this problem.
     #[must_use]
     pub const fn exit_code(&self) -> ExitCode {

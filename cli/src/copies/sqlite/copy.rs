@@ -10,22 +10,23 @@
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
+use starling_api::Code;
 use starling_api::feed::{Change, FeedQuery, State};
 use starling_api::internal::failover::{Failover, absence};
-use starling_api::internal::follow::{DELIVERIES_MAX, Delivery, Feed, OtherStore, may_pass, read_version};
+use starling_api::internal::follow::{DELIVERIES_MAX, Delivery, Feed, OtherStore, read_version};
 use starling_api::listing::ListingQuery;
-use starling_api::{ClientError, Code};
 use tokio::sync::mpsc;
 
 use super::database::{Database, Key};
 use crate::plain::make_plain;
-use crate::remote::backoff::{RECONNECT, past_proxy, random};
+use crate::remote::backoff::{RECONNECT, past_outage, past_proxy, random};
 use crate::remote::connect::Session;
 use crate::remote::subscription::{subscribe, until};
 use crate::terminal::failure::Failure;
 use crate::terminal::format::counted;
 use crate::terminal::hold::HoldArg;
 use crate::terminal::output::note;
+use crate::terminal::run::Run;
 
 /// Age at which a transaction is committed, once it holds a state of the node.
 const COMMIT_AGE: Duration = Duration::from_millis(20);
@@ -38,12 +39,13 @@ const SPACES_PERIOD: Duration = Duration::from_secs(5);
 /// Interval between checks that the file has not been replaced.
 const FILE_CHECK_PERIOD: Duration = Duration::from_secs(1);
 
-/// The documents to copy.
+/// The documents to copy, and for how long.
 pub(crate) struct Selection {
     pub(crate) prefix: String,
     pub(crate) filter: Option<String>,
     pub(crate) entries: bool,
     pub(crate) hold: HoldArg,
+    pub(crate) run: Run,
 }
 
 pub(crate) struct Copy<'a> {
@@ -70,9 +72,9 @@ impl<'a> Copy<'a> {
         database: Database,
         may_adopt: bool,
     ) -> Result<Self, Failure> {
-        let given = session.await_space(command).await?;
-        let (space, space_name) = match past_proxy(command, async || session.client.space(&given).await).await
-        {
+        let given = session.await_space(command, selection.run).await?;
+        let find = async || session.client.space(&given).await;
+        let (space, space_name) = match past_proxy(command, selection.run.retry_timeout(), find).await {
             Err(_) if starling_api::fleet::is_pattern(&given) => (given, None),
             found => found.map(|found| (found.id, Some(found.name)))?,
         };
@@ -96,9 +98,10 @@ impl<'a> Copy<'a> {
         Ok(copy)
     }
 
-    /// Applies changes until an error is permanent or, with `once`, until the copy has caught up. It can be cancelled
+    /// Applies changes until an error is permanent or, in a single run, until the copy has caught up. It can be cancelled
     /// at any point.
-    pub(crate) async fn run(&mut self, once: bool) -> Result<(), Failure> {
+    pub(crate) async fn run(&mut self) -> Result<(), Failure> {
+        let once = self.selection.run == Run::Once;
         let mut query = FeedQuery::default();
         query.prefix = Some(self.selection.prefix.clone());
         query.filter = self.selection.filter.clone();
@@ -107,7 +110,8 @@ impl<'a> Copy<'a> {
         // This keeps a new node that has not synced with any member from replacing the rows with its empty state.
         query.replaces = self.database.complete_at()?;
         query.entries = self.selection.entries;
-        let mut partial_states = self.selection.hold.apply(&mut query, self.command, once);
+        query.set_hold(self.selection.hold.time());
+        let mut partial_states = self.selection.hold.states(self.command, self.selection.run);
         let session = self.session;
         let command = self.command;
         let space = self.space.clone();
@@ -118,6 +122,7 @@ impl<'a> Copy<'a> {
             space,
             query,
             other_store: OtherStore::StartOver,
+            retry_timeout: self.selection.run.retry_timeout(),
         };
         let mut follower = subscribe(feed).await?;
         // A single run would end before those reports. The current state already has the corrected values.
@@ -149,9 +154,14 @@ impl<'a> Copy<'a> {
                         spaces_at = self.space_name.is_none().then(|| Instant::now() + SPACES_PERIOD);
                     }
                     if let Delivery::State(state) = &delivery {
-                        partial_states.report(state.partial)?;
+                        partial_states.record(state.partial);
                     }
-                    self.take(delivery).await?;
+                    match partial_states.check() {
+                        Err(failure) if is_synced => return Err(failure),
+                        // The rest may come with the node's first sync. Until then, the rows are not committed.
+                        Err(_) if matches!(delivery, Delivery::State(_)) => {}
+                        _ => self.take(delivery).await?,
+                    }
                 }
                 () = until(review_at), if review_at.is_some() && is_between => {
                     self.release().await?;
@@ -304,7 +314,7 @@ impl<'a> Copy<'a> {
                 let read = async || {
                     read_version(&self.session.client, &event.space, &event.name, &event.heads).await
                 };
-                match self.retry(read).await {
+                match past_outage(self.selection.run, read).await {
                     Err(error)
                         if error.problem().is_some_and(|problem| {
                             matches!(problem.code, Code::UnknownDocument | Code::UnknownSpace)
@@ -325,17 +335,6 @@ impl<'a> Copy<'a> {
         });
         let row = row.as_ref().map(|(heads, value)| (heads.as_str(), value.as_str()));
         Ok(self.database.write(key, row)?)
-    }
-
-    async fn retry<T>(&self, request: impl AsyncFn() -> Result<T, ClientError>) -> Result<T, ClientError> {
-        let mut failures = 0_u32;
-        loop {
-            match request().await {
-                Err(error) if may_pass(&error) => failures = failures.saturating_add(1),
-                outcome => return outcome,
-            }
-            tokio::time::sleep(RECONNECT.pause(failures, random())).await;
-        }
     }
 
     /// Removes the rows of the spaces that the node no longer has. Returns true if there were any.

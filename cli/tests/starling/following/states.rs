@@ -1,15 +1,16 @@
-//! Followers, `sync` and `sql` show only states of their node, with whole transactions.
+//! Followers, `sync`, `sql` and `export` show only states of their node, with whole transactions.
 
 use std::fs;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use starling_api::{Client, NodeAddress, SpaceClient};
 
-use crate::support::directories::stop;
+use crate::support::directories::{on, stop};
 use crate::support::running::{Running, TIMEOUT};
 use crate::support::spaces::{member_of, node_with_shop};
-use crate::support::{Node, run_with_input, until};
+use crate::support::{Node, run_with_input, until, wait_for};
 
 fn space(node: &Node) -> SpaceClient {
     SpaceClient::new(Client::new(NodeAddress::Unix(node.directory.join("api.sock"))), "shop")
@@ -84,25 +85,96 @@ async fn no_reader_sees_half_of_a_transfer() {
     }
 }
 
+#[test]
+fn an_export_has_no_half_of_a_transfer_in_any_format() {
+    let (home, node) = node_with_shop("one");
+    // The two accounts are on different pages of a listing.
+    let put = |doc: &str, n: i64| format!("{}\n", json!({"op": "put", "doc": doc, "value": {"n": n}}));
+    let between = String::from_iter((0..1_000).map(|number| put(&format!("m/{number}"), 0)));
+    run_with_input(node.command(&["batch"]), &between).expect(0);
+    let transfer =
+        |n| run_with_input(node.command(&["batch", "--atomic"]), &(put("a", n) + &put("z", -n))).expect(0);
+    transfer(0);
+    let files = home.path().join("files").display().to_string();
+    let is_done = AtomicBool::new(false);
+    let exports = std::thread::scope(|scope| {
+        scope
+            .spawn(|| (1..).take_while(|_| !is_done.load(Ordering::Relaxed)).for_each(|n| drop(transfer(n))));
+        let formats = [&[][..], &["--at", "0s"], &["--format", "automerge", "--dir", &files]];
+        let exports = formats.map(|format| node.run(&[&["export"][..], format].concat()));
+        is_done.store(true, Ordering::Relaxed);
+        exports
+    });
+    let [current, past, _] = exports.map(|export| export.expect(0));
+    node.run(&["import", &files, "--prefix", "copy/"]).expect(0);
+    let copy = node.run(&["export", "copy/"]).expect(0);
+    for (export, prefix) in [(current, ""), (past, ""), (copy, "copy/")] {
+        let documents = export.json();
+        let [a, z] =
+            ["a", "z"].map(|name| documents[format!("{prefix}{name}")]["n"].as_i64().expect("a number"));
+        assert_eq!((a + z, documents.as_object().map(serde_json::Map::len)), (0, Some(1_002)));
+    }
+}
+
+/// A member whose quota the first part of [`sell`] uses up, which keeps the second out.
+fn member_with_quota(writer: &Node) -> (tempfile::TempDir, Node) {
+    let (home, reader) = member_of(writer, "two");
+    stop(reader);
+    let reader = Node::start(home.path(), &["--space-quota", "64KiB"]);
+    (home, reader)
+}
+
+fn sell(writer: &Node) {
+    let line = |doc| format!("{}\n", json!({"op": "put", "doc": doc, "value": {"text": "x".repeat(70_000)}}));
+    run_with_input(writer.command(&["batch", "--atomic"]), &["sale/a", "sale/b"].map(line).concat())
+        .expect(0);
+}
+
+#[test]
+fn single_runs_end_if_their_node_stays_down() {
+    let (_home, writer) = node_with_shop("one");
+    let (home, reader) = member_with_quota(&writer);
+    sell(&writer);
+    until("a part arrives", TIMEOUT, || reader.run(&["ls"]).stdout.contains("sale/"));
+    let start = |line: &str| {
+        let mut command = reader.command(&Vec::from_iter(line.split(' ').chain(["--hold", "10m"])));
+        command.current_dir(home.path());
+        Running::start(command)
+    };
+    let mut endless = start("sync sale/ --to endless");
+    let single = [
+        "sql sale/ values(1)",
+        "export sale/",
+        "sync sale/ --once --to files",
+        "sync sale/ --once --sqlite --to rows.db",
+    ];
+    let single = single.map(start);
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    until("all wait for the rest", TIMEOUT, || {
+        let metrics = runtime.block_on(space(&reader).client().metrics()).expect("metrics");
+        metrics.contains("starling_watchers 5\n")
+            && ["endless", "files"].iter().all(|to| home.path().join(to).exists())
+    });
+    let killed_at = Instant::now();
+    reader.kill();
+    for mut command in single {
+        assert_eq!(wait_for(&mut command.child, TIMEOUT).and_then(|status| status.code()), Some(7));
+        assert!(killed_at.elapsed() >= Duration::from_secs(30));
+    }
+    assert!(endless.child.try_wait().expect("a status").is_none());
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_part_is_held_and_then_marked_until_the_rest_arrives() {
     let (_home, writer) = node_with_shop("one");
-    let (home, reader) = member_of(&writer, "two");
-    stop(reader);
-    // The first part uses up the quota, which keeps the second out.
-    let reader = Node::start(home.path(), &["--space-quota", "64KiB"]);
+    let (home, reader) = member_with_quota(&writer);
     let follow = async |prefix, hold| {
         let space = space(&reader).with_hold(Duration::from_secs(hold));
         space.follow::<Value>(prefix).await.expect("a follower")
     };
     let (patient, hasty, other) =
         (follow("sale/", 600).await, follow("sale/", 1).await, follow("flags/", 600).await);
-    let lines = [
-        json!({"op": "put", "doc": "sale/a", "value": {"text": "x".repeat(70_000)}}),
-        json!({"op": "put", "doc": "sale/b", "value": {"text": "x".repeat(70_000)}}),
-    ];
-    run_with_input(writer.command(&["batch", "--atomic"]), &format!("{}\n{}\n", lines[0], lines[1]))
-        .expect(0);
+    sell(&writer);
     until("the hold runs out", TIMEOUT, || !hasty.is_whole());
     assert_eq!((hasty.snapshot().len(), patient.snapshot().len(), patient.is_whole()), (1, 0, true));
     other.catch_up().await.expect("another prefix does not wait");
@@ -110,22 +182,31 @@ async fn a_part_is_held_and_then_marked_until_the_rest_arrives() {
 
     let count = ["sql", "sale/", "select count(*) from docs"];
     let to = home.path().join("out").display().to_string();
-    for command in [
+    let single_runs = [
         &count[..],
+        &["export"],
+        &["export", "--at", "0s"],
         &["sync", "sale/", "--once", "--to", &to],
         &["sync", "sale/", "--once", "--sqlite", "--to", &format!("{to}.db")],
-    ] {
-        assert!(reader.run(&[command, &["--hold", "1s"]].concat()).expect(9).stderr.contains("only a part"));
+    ];
+    for command in single_runs {
+        let refused = reader.run(command).expect(9);
+        assert!(refused.stderr.contains("only a part") && refused.stdout.is_empty(), "{command:?}");
     }
     assert!(fs::read_dir(&to).expect("a directory").flatten().all(|file| !file.path().ends_with("a.json")));
-    let warned = reader.run(&count).expect(0);
+    reader.run(&["export", "flags/"]).expect(0);
+    let [counted, exported, ..] =
+        single_runs.map(|command| reader.run(&[command, &["--allow-partial"]].concat()).expect(0));
     assert!(
-        warned.stderr.contains("warning") && warned.stdout.trim_end().ends_with('1'),
+        counted.stderr.contains("warning") && counted.stdout.trim_end().ends_with('1'),
         "{}",
-        warned.stderr
+        counted.stderr
     );
+    assert_eq!(exported.json().as_object().map(serde_json::Map::len), Some(1));
 
     stop(reader);
+    on(home.path(), &["export"]).expect(9);
+    assert_eq!(on(home.path(), &["export", "--allow-partial"]).expect(0).stdout, exported.stdout);
     let reader = Node::start(home.path(), &[]);
     until("the rest arrives", TIMEOUT, || {
         let shown = patient.snapshot().len();

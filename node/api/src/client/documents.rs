@@ -14,6 +14,7 @@ use crate::{
         ConflictList, Document, DocumentList, HEADS_HEADER, JSON_PATCH_MEDIA_TYPE, ListQuery,
         MERGE_PATCH_MEDIA_TYPE, Operation, WriteResponse, Written,
     },
+    internal::json::Raw,
     member::Nodes,
     route,
 };
@@ -39,6 +40,9 @@ pub enum Read {
 }
 
 /// Options for writing a document. Preconditions are checked against this node's view only.
+///
+/// Over TCP, a put or deletion with `if_heads` or `if_absent` is sent as a transaction, which proxies do not repeat. That
+/// is not possible with `if_etag`, or with a `base` other than `if_heads`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WriteOptions {
     /// The heads a whole-document put was derived from.
@@ -181,8 +185,14 @@ impl Client {
         json: impl Into<Bytes>,
         options: &WriteOptions,
     ) -> Result<WriteResponse, ClientError> {
-        let request =
-            self.write_request(Method::PUT, &route::document(space, name), Some(json.into()), options)?;
+        let json = json.into();
+        // A body that is no JSON goes as it is, so that the node says what is wrong with it.
+        if self.needs_line(options)
+            && let Some(value) = str::from_utf8(&json).ok().and_then(|text| Raw::new(text).ok())
+        {
+            return self.write_line(space, name, Some(value), options).await;
+        }
+        let request = self.write_request(Method::PUT, &route::document(space, name), Some(json), options)?;
         self.written(request, options).await
     }
 
@@ -228,6 +238,9 @@ impl Client {
         name: &str,
         options: &WriteOptions,
     ) -> Result<Written, ClientError> {
+        if self.needs_line(options) {
+            return Ok(self.write_line(space, name, None, options).await?.written);
+        }
         let request = self.write_request(Method::DELETE, &route::document(space, name), None, options)?;
         self.written(request, options).await
     }

@@ -2,8 +2,6 @@
 //!
 //! An error response is parsed as a problem document (RFC 9457).
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Limited};
@@ -15,32 +13,17 @@ use hyper::{
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{Client, ClientError, WriteOptions, connection::RequestBody};
-use crate::document::{IDEMPOTENCY_HEADER, REPLAYED_HEADER};
+use crate::document::IDEMPOTENCY_HEADER;
 use crate::internal::backoff::{RECONNECT, random};
 use crate::{NodeAddress, Problem, route};
 
 /// Maximum size of a buffered response. It is far above the size of any document.
 const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// The repeats of a write that may have been applied.
-pub(crate) struct Repeat {
-    /// True if the node must not apply it.
-    replay_only: bool,
-    is_replayed: AtomicBool,
-}
-
-impl Repeat {
-    /// Returns true if a node has answered that it had the write already.
-    pub(crate) fn is_replayed(&self) -> bool {
-        self.is_replayed.load(Ordering::Relaxed)
-    }
-}
-
 impl Client {
-    /// Creates a client for the repeats of one write.
-    pub(crate) fn for_repeat(&self, replay_only: bool) -> (Self, Arc<Repeat>) {
-        let repeat = Arc::new(Repeat { replay_only, is_replayed: AtomicBool::new(false) });
-        (Self { repeat: Some(repeat.clone()), ..self.clone() }, repeat)
+    /// Creates a client for the repeats of a write that may have been applied. A node never applies those.
+    pub(crate) fn for_replays(&self) -> Self {
+        Self { replay_only: true, ..self.clone() }
     }
 
     pub(super) async fn read_json<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
@@ -112,7 +95,7 @@ impl Client {
             ("if_heads", if_heads.as_deref()),
             ("confirm", confirm.as_deref()),
             ("timeout", timeout.as_deref()),
-            ("replay_only", self.repeat.as_ref().is_some_and(|it| it.replay_only).then_some("true")),
+            ("replay_only", self.replay_only.then_some("true")),
         ];
         let path = self.annotate(&route::with_query(path, &parameters));
         let mut request = self.request(method, &path)?;
@@ -140,10 +123,7 @@ impl Client {
     ) -> Result<T, ClientError> {
         let waited = options.confirm.map_or(Duration::ZERO, |confirm| confirm.timeout);
         let limit = self.request_time_max.saturating_add(waited);
-        let (status, headers, body) = self.exchange_within(limit, request).await?;
-        if let Some(repeat) = &self.repeat {
-            repeat.is_replayed.store(headers.contains_key(REPLAYED_HEADER), Ordering::Relaxed);
-        }
+        let (status, _, body) = self.exchange_within(limit, request).await?;
         self.parse(status, &body)
     }
 

@@ -6,6 +6,8 @@
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::time::Duration;
 
+use tokio::time::{Instant, sleep};
+
 /// Backoff between attempts to reach the node.
 pub const RECONNECT: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 
@@ -33,6 +35,36 @@ impl Backoff {
         let half = whole / 2;
         let nanos = u64::try_from((whole - half).as_nanos()).unwrap_or(u64::MAX);
         half + Duration::from_nanos(random % nanos.max(1))
+    }
+}
+
+/// The backoff between the attempts of one call.
+pub struct Retries {
+    began: Instant,
+    timeout: Duration,
+    failures: u32,
+}
+
+impl Retries {
+    /// With [`Duration::MAX`], the attempts never end.
+    pub fn new(timeout: Duration) -> Self {
+        Self { began: Instant::now(), timeout, failures: 0 }
+    }
+
+    pub fn has_time(&self) -> bool {
+        self.began.elapsed() < self.timeout
+    }
+
+    /// Returns true before the first pause.
+    pub fn is_first(&self) -> bool {
+        self.failures == 0
+    }
+
+    /// Waits for the next attempt, but not beyond the timeout.
+    pub async fn pause(&mut self) {
+        self.failures = self.failures.saturating_add(1);
+        let left = self.timeout.saturating_sub(self.began.elapsed());
+        sleep(RECONNECT.pause(self.failures, random()).min(left)).await;
     }
 }
 

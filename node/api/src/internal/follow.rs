@@ -6,13 +6,15 @@
 //! A position has the form `STORE-COMMIT`, and is valid only in that store. A watch may begin with an initial state:
 //! all current documents, followed by the marker `Synced`.
 
+use std::time::Duration;
+
 use crate::client::{Client, ClientError, Read, ReadOptions, Watch};
 use crate::document::Document;
 use crate::feed::{Change, FeedQuery, State, Update};
 use crate::{Code, Heads, Position};
 use tokio::sync::{mpsc::Sender, watch};
 
-use super::backoff::{RECONNECT, random};
+use super::backoff::Retries;
 
 /// Updates buffered ahead of the consumer. When the buffer is full, reading pauses and the node holds further changes.
 pub const DELIVERIES_MAX: usize = 64;
@@ -72,6 +74,8 @@ pub struct Feed<'client> {
     pub space: String,
     pub query: FeedQuery,
     pub other_store: OtherStore,
+    /// Time without a connection after which the subscription fails. With [`Duration::MAX`], it never does.
+    pub retry_timeout: Duration,
 }
 
 /// A watch that reconnects.
@@ -114,7 +118,7 @@ impl<'client> Feed<'client> {
     async fn watch(&self, query: FeedQuery) -> Result<Watch<'client>, ClientError> {
         let mut watch = self.client.follow(&self.space, query).await?;
         // Disable the client's own retries, so that a disconnect is reported immediately.
-        watch.set_patience(std::time::Duration::ZERO);
+        watch.set_patience(Duration::ZERO);
         Ok(watch)
     }
 
@@ -170,7 +174,7 @@ impl<'client> Subscription<'client> {
         self.feed
     }
 
-    /// Sends updates until the receiver closes or the node returns a permanent error.
+    /// Sends updates until the receiver closes, the node returns a permanent error or it stays down for too long.
     pub async fn run(self, to: Sender<Delivery>) -> Result<(), ClientError> {
         self.run_with_catch_ups(to, watch::channel(0).1).await
     }
@@ -265,22 +269,26 @@ impl<'client> Subscription<'client> {
         }
     }
 
-    /// Reconnects with backoff until it succeeds or the error is permanent. Returns true if it had to begin again.
+    /// Reconnects with backoff until it succeeds, the error is permanent or the retry timeout has passed. Returns true
+    /// if it had to begin again.
     async fn reconnect_with_backoff(&mut self, mut error: ClientError) -> Result<bool, ClientError> {
-        let mut failures = 0_u32;
+        let waited = match error {
+            ClientError::TimedOut { seconds, .. } => Duration::from_secs(seconds),
+            _ => Duration::ZERO,
+        };
+        let mut retries = Retries::new(self.feed.retry_timeout.saturating_sub(waited));
         let mut is_other_store = false;
         loop {
             if self.feed.other_store != OtherStore::End && is_of_another_store(&error) {
                 self.feed.report(&error);
                 is_other_store = true;
-            } else if !may_pass(&error) {
+            } else if !may_pass(&error) || !retries.has_time() {
                 return Err(error);
-            } else if failures == 0 {
+            } else if retries.is_first() {
                 let after = self.watch.position().map_or_else(|| "now".to_owned(), ToString::to_string);
                 self.feed.note(&format!("{error}; reconnecting to resume after {after}"));
             }
-            failures = failures.saturating_add(1);
-            tokio::time::sleep(RECONNECT.pause(failures, random())).await;
+            retries.pause().await;
             let attempt =
                 if is_other_store { self.begin_again().await } else { self.watch.reconnect().await };
             match attempt {
@@ -330,6 +338,7 @@ pub fn may_pass(error: &ClientError) -> bool {
     error.is_transient() || matches!(error, ClientError::NotUnderstood { status: 404 | 408, .. })
 }
 
-fn is_of_another_store(error: &ClientError) -> bool {
+/// Returns true if the node cannot resume from a position, as after a restore, a failover or a prune.
+pub fn is_of_another_store(error: &ClientError) -> bool {
     error.problem().is_some_and(|problem| problem.code == Code::PositionOfAnotherStore)
 }

@@ -53,8 +53,8 @@ pub enum SpaceError {
     /// panicked.
     #[error("the follower has stopped, and keeps its last values; call `follow` again")]
     FollowerStopped(#[source] Option<Arc<ClientError>>),
-    /// A write may have been applied, and was not repeated: after a proxy's server error, or with
-    /// [`SpaceClient::at_most_once`](crate::SpaceClient::at_most_once).
+    /// A write may have been applied, and was not repeated. Either a proxy answered with a server error, or the answer to
+    /// an increment or a conditional write was lost, and the node that got the retry does not know its request ID.
     #[error(
         "the write with the request ID {request_id} may have been applied ({source}); read before you repeat it, \
          because only the same node knows that ID"

@@ -103,6 +103,7 @@ async fn follow(space: &SpaceClient, task: &Task, state: &watch::Sender<State>) 
         space: space.space().to_owned(),
         query,
         other_store: OtherStore::StartOver,
+        retry_timeout: Duration::MAX,
     };
     let subscription = space.retry(|| feed.clone().open()).await?;
     let copy = LocalCopy {

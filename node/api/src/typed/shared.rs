@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::background;
 use super::write_queue::{Turn, WriteQueue};
 use crate::client::Attempt;
-use crate::internal::backoff::{RECONNECT, random};
+use crate::internal::backoff::Retries;
 use crate::{Client, ClientError};
 
 /// Most reads and writes in flight. Further ones queue. Each needs a file descriptor, or two with an embedded node.
@@ -125,30 +125,5 @@ impl SharedClient {
             ClientError::Refused(problem) if problem.status == INSUFFICIENT_STORAGE => false,
             _ => error.is_transient(),
         }
-    }
-}
-
-/// The backoff between the attempts of one call.
-pub(super) struct Retries {
-    began: Instant,
-    timeout: Duration,
-    failures: u32,
-}
-
-impl Retries {
-    pub(super) fn new(timeout: Duration) -> Self {
-        Self { began: Instant::now(), timeout, failures: 0 }
-    }
-
-    pub(super) fn has_time(&self) -> bool {
-        self.began.elapsed() < self.timeout
-    }
-
-    pub(super) async fn pause(&mut self) {
-        self.failures = self.failures.saturating_add(1);
-        sleep(
-            RECONNECT.pause(self.failures, random()).min(self.timeout.saturating_sub(self.began.elapsed())),
-        )
-        .await;
     }
 }

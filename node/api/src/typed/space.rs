@@ -24,7 +24,9 @@ const RETRY_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 /// Reads, writes and follows the documents of one space as serde types. Clones are cheap and share their connections.
 ///
 /// A call retries with backoff while the node is unreachable, busy or still joining. Every write has an idempotency key,
-/// so one node never applies it twice. A write returns once it is durable on the node.
+/// so one node never applies it twice. If the answer to an increment or a conditional write is lost, a retry only asks for
+/// that answer, and the call fails with [`SpaceError::PossiblyApplied`] if the node has none. A write returns once it is
+/// durable on the node.
 ///
 /// Any number of tasks and runtimes can share a client. Writes to a document through it and its clones take effect in
 /// the order in which they were first polled. A cancelled write makes no further attempt. The one in flight can still be
@@ -53,7 +55,6 @@ pub struct SpaceClient {
     space: String,
     pub(super) retry_timeout: Duration,
     pub(super) hold: Duration,
-    pub(super) at_most_once: bool,
 }
 
 impl SpaceClient {
@@ -64,14 +65,7 @@ impl SpaceClient {
     }
 
     pub(super) fn sharing(shared: Arc<SharedClient>, space: String) -> Self {
-        Self {
-            shared,
-            stale_client: None,
-            space,
-            retry_timeout: RETRY_TIMEOUT_DEFAULT,
-            hold: HOLD_DEFAULT,
-            at_most_once: false,
-        }
+        Self { shared, stale_client: None, space, retry_timeout: RETRY_TIMEOUT_DEFAULT, hold: HOLD_DEFAULT }
     }
 
     /// Sets how long a call retries. The default is 60 s, and zero makes one attempt.
@@ -80,13 +74,10 @@ impl SpaceClient {
         Self { retry_timeout, ..self }
     }
 
-    /// Never lets two nodes apply an increment or a conditional write. Set it if the address can lead to several nodes.
-    ///
-    /// Once an attempt may have been applied, a retry only asks for its answer. If the node does not have it, the call
-    /// fails with [`SpaceError::PossiblyApplied`]. Without this option, the node applies the retry and a warning is logged.
+    /// Returns the client unchanged, because every client applies a write at most once.
     #[must_use]
     pub fn at_most_once(self) -> Self {
-        Self { at_most_once: true, ..self }
+        self
     }
 
     /// Sets how long a follower waits for the rest of another node's transaction, before it shows a part. The default is

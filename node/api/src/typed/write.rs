@@ -8,7 +8,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use super::shared::Retries;
 use super::space::unless_absent;
 use super::update::edited;
 use super::values::to_text;
@@ -16,8 +15,8 @@ use super::write_queue::{Access, Turn};
 use super::{SpaceClient, SpaceError};
 use crate::client::WriteOptions;
 use crate::document::{Document, Operation, Written};
-use crate::internal::backoff::random;
-use crate::{ClientError, Code, NodeAddress};
+use crate::internal::backoff::{Retries, random};
+use crate::{ClientError, Code};
 
 /// One write with a request ID of your choice. Created by [`SpaceClient::with_request_id`].
 ///
@@ -140,46 +139,35 @@ impl ReadyWrite {
         let Self { space, options, turn } = self;
         let turn = Arc::new(turn);
         let request_id = options.request_id.clone().unwrap_or_default();
-        // A socket always leads to the same node.
-        let is_risky = twice == Twice::Wrong && matches!(space.client().address(), NodeAddress::Http { .. });
         let mut retries = Retries::new(space.retry_timeout);
         let mut to = space.clone();
-        let mut repeat = None;
         let mut uncertain = None;
-        let outcome = loop {
+        loop {
             let error = match space.shared.attempt(&turn, attempt.clone()(to.clone(), options.clone())).await
             {
                 Ok(answer) => break Ok(answer),
                 Err(error) if is_unexplained(&error) => {
-                    break Err(SpaceError::PossiblyApplied { request_id: request_id.clone(), source: error });
+                    break Err(SpaceError::PossiblyApplied { request_id, source: error });
                 }
                 Err(error) => error,
             };
             if !space.shared.is_worth_retrying(&error) || !retries.has_time() {
                 // The last error says nothing about an earlier attempt, which may have reached another node.
                 let source = uncertain.unwrap_or(error);
-                break Err(match is_risky && space.at_most_once && may_have_applied(&source) {
-                    true => SpaceError::PossiblyApplied { request_id: request_id.clone(), source },
+                break Err(match twice == Twice::Wrong && may_have_applied(&source) {
+                    true => SpaceError::PossiblyApplied { request_id, source },
                     false => source.into(),
                 });
             }
             if may_have_applied(&error) {
-                uncertain = Some(error);
-                if is_risky && repeat.is_none() {
-                    let (client, state) = space.client().for_repeat(space.at_most_once);
-                    to = SpaceClient::new(client, space.space());
-                    repeat = Some(state);
+                // The next attempt may reach another node, or a restored one, which does not know the request ID.
+                if twice == Twice::Wrong && uncertain.is_none() {
+                    to = SpaceClient::new(space.client().for_replays(), space.space());
                 }
+                uncertain = Some(error);
             }
             retries.pause().await;
-        };
-        if !space.at_most_once && repeat.is_some_and(|repeat| !repeat.is_replayed()) {
-            tracing::warn!(
-                request_id,
-                "a write was repeated, and two nodes may have applied it; set at_most_once"
-            );
         }
-        outcome
     }
 
     async fn put(self, name: &str, json: Bytes) -> Result<Written, SpaceError> {

@@ -74,7 +74,10 @@ async fn a_write_whose_answer_is_lost_is_uncertain_and_safe_to_repeat() -> Outco
     });
     let remote = remote.with_retry_timeout(Duration::from_secs(1));
     let outcome = remote.with_request_id("sale").increment("tea", "/n", 1).await;
-    assert!(matches!(outcome, Err(SpaceError::Client(ClientError::Lost { .. }))), "{outcome:?}");
+    assert!(
+        matches!(outcome, Err(SpaceError::PossiblyApplied { source: ClientError::Lost { .. }, .. })),
+        "{outcome:?}"
+    );
     fleet.space(0).with_request_id("sale").increment("tea", "/n", 1).await?;
     assert_eq!(fleet.space(0).get("tea").await?, Some(json!({"n": {"$counter": 1}})));
     Ok(())
