@@ -8,7 +8,7 @@ use starling_api::client::Confirm;
 use starling_api::client::WriteOptions;
 use starling_api::document::{Operation, WatchQuery, Written};
 use starling_api::member::MemberState;
-use starling_api::member::{Nodes, Wait};
+use starling_api::member::Wait;
 use starling_api::{Client, ClientError};
 use tokio::sync::mpsc::Sender;
 

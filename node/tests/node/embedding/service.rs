@@ -43,7 +43,7 @@ fn count_visit(directory: &Path, ticket: Option<String>) -> Result<String, Box<d
         }
     })?;
     let began = Instant::now();
-    while let Err(error) = runtime.block_on(service.joined()) {
+    while let Err(error) = runtime.block_on(service.ready()) {
         if began.elapsed() > JOIN_TIME_MAX {
             return Err(error.into());
         }
