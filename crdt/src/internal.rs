@@ -75,6 +75,14 @@ pub fn confirmed_commit(
     Ok(crate::replica::confirmed_commit(reader.store(), &reader.space(space)?, own)?)
 }
 
+/// Returns true if the store has a seed that an operator added.
+///
+/// # Errors
+/// [`ReadFault`](crate::view::ReadFault).
+pub fn has_added_seeds(reader: &crate::view::Reader) -> Result<bool, crate::view::ReadFault> {
+    Ok(!crate::replica::added_seeds(reader.store())?.is_empty())
+}
+
 /// Counts the overdue edits of a space.
 ///
 /// # Errors

@@ -59,6 +59,7 @@ pub use interface::request::{LocalRequest, Nodes, WriteOptions, WriteRequest};
 pub use interface::retention::{ErasureStatus, Prune, RetentionStatus, Usage};
 pub use interface::status::*;
 pub use maintenance::purge::finish_leaving;
+pub(crate) use members::peers::seeds::added as added_seeds;
 pub(crate) use members::stored::confirmed_commit;
 pub(crate) use status::last_name;
 

@@ -181,7 +181,7 @@ class Cell:
         return [f"--node={Balancer(stack, choose).url}"]
 
     def _versions(self, node: Node) -> set[tuple[str, ...]]:
-        items = node.call("GET", f"{SPACE}/docs?prefix={self._prefix}")["items"]
+        items = node.call("GET", f"{SPACE}/docs?prefix={self._prefix}&allow_stale=true")["items"]
         return {(item["name"].removeprefix(self._prefix), *sorted(item["heads"])) for item in items}
 
     def _changed(self, node: Node) -> set[str]:

@@ -123,7 +123,9 @@ fn stored_winning_writes_still_win() {
         // A write replaces the stored value with one that is built from the history.
         node.run(&["set", name, "/other", "1"]).expect(0);
         assert_eq!(node.run(&["get", name, "/n"]).expect(0).line(), "0");
-        assert!(node.run(&["conflicts", name]).expect(0).stdout.contains("shown\t0\twest\twins"));
+        assert!(
+            node.run(&["conflicts", name, "--allow-stale"]).expect(0).stdout.contains("shown\t0\twest\twins")
+        );
     }
 }
 

@@ -44,13 +44,16 @@ use crate::address::Address;
 use crate::charter::{Charter, InviteState};
 use crate::history::ItemKey;
 use crate::id::{AuthorKey, SpaceId};
-use crate::presence::{Presence, State};
+use crate::presence::{Presence, Sighting, State};
 use crate::retention::lists_unknown_change;
 use crate::store::tables::SpaceIndex;
 use crate::time::{Moment, Now};
 
 pub(crate) use self::claim::{Claim, Claimed};
 pub use super::members::peers::seeds::SeedHost;
+
+/// Time in which a member's claim changes those of the members between it and this node.
+const CLAIM_TIME: Duration = Duration::from_secs(10);
 
 /// The result of a sync session in one space.
 #[derive(Default)]
@@ -173,11 +176,6 @@ impl Freshness {
         self.is_current() || is_closed(charter, own)
     }
 
-    /// Returns true if the charter is known to name every member. A restored one may lack some.
-    pub(crate) fn knows_members(&self, charter: &Charter, own: AuthorKey) -> bool {
-        !self.is_awaited() && self.expects_no_members(charter, own)
-    }
-
     pub(crate) fn needs_answers(&self) -> bool {
         !self.is_current() || self.guard.is_checking()
     }
@@ -199,10 +197,24 @@ impl Freshness {
     }
 
     /// The members that this node has not synced with, or that wait for other seeds than its own, unless the copy is current.
-    pub(crate) fn awaited_members(&self, presence: &Presence) -> impl Iterator<Item = AuthorKey> {
+    ///
+    /// A new fleet does not wait for a running member that only others can reach. If that member knew of an older
+    /// fleet, their claims would have said so.
+    pub(crate) fn awaited_members(
+        &self,
+        now: Moment,
+        presence: &Presence,
+    ) -> impl Iterator<Item = AuthorKey> {
         let is_final =
             |theirs: Claimed| theirs.awaited_seeds.is_none_or(|digest| digest == self.seeds.digest);
-        let members = presence.members().take_while(|_| !self.is_current()).map(|(key, _)| key);
+        let is_behind_others = move |key, seen: &Sighting| {
+            self.copy.state == CopyState::Waiting(WaitReason::Founding)
+                && !presence.is_connected(key)
+                && seen.state == State::Alive
+                && seen.since.age(now) >= CLAIM_TIME
+        };
+        let members = presence.members().take_while(|_| !self.is_current());
+        let members = members.filter(move |(key, seen)| !is_behind_others(*key, seen)).map(|(key, _)| key);
         members.filter(move |key| !self.answers.get(key).copied().flatten().is_some_and(is_final))
     }
 
@@ -269,7 +281,7 @@ impl Freshness {
     /// Applies the events that follow from the seeds and the answers so far.
     ///
     /// `seeds.has_own` means that this node is one of its own seeds, and `has_other` that it has any other.
-    fn review(&mut self, charter: &Charter, presence: &Presence, own: AuthorKey, seeds: Seeds) {
+    fn review(&mut self, now: Moment, charter: &Charter, presence: &Presence, own: AuthorKey, seeds: Seeds) {
         self.seeds = Seeds { has_own: self.seeds.has_own || seeds.has_own, ..seeds };
         if self.withholds() {
             return;
@@ -278,7 +290,7 @@ impl Freshness {
         let claims = || self.answers.values().flatten().map(|theirs| theirs.claim);
         if claims().next().is_some()
             && self.missing_seeds().next().is_none()
-            && self.awaited_members(presence).next().is_none()
+            && self.awaited_members(now, presence).next().is_none()
         {
             self.apply(Event::ComparedAll {
                 has_met_restored: claims().any(|claim| claim == Claim::Restored),
@@ -404,7 +416,7 @@ impl Space {
                 || (!seeds.has_other
                     && presence.member_count() == 0
                     && (!presence.has_gone_members() || freshness.is_current())),
-            uncompared: freshness.awaited_members(presence).filter(|_| has_seeds).collect(),
+            uncompared: freshness.awaited_members(now.monotonic, presence).filter(|_| has_seeds).collect(),
             is_everyone_connected: presence.members().all(|(key, _)| peers.contains_key(&key)),
             first_connected: connected.clone().map(|(_, peer)| peer.since).min(),
             differing: peers
@@ -444,7 +456,7 @@ pub(super) fn tick(
     let mut must_greet = Vec::new();
     spaces.each_awake(|space| {
         if !space.freshness.is_current() {
-            space.freshness.review(&space.charter, &space.presence, own, seeds.clone());
+            space.freshness.review(now, &space.charter, &space.presence, own, seeds.clone());
         }
         fetching::tick(now, space, anti_entropy.peers());
         space.retention.resume_readmission();
@@ -461,7 +473,7 @@ pub(super) fn tick(
         let pending = retention.pending_erasures().collect();
         freshness.sums.on_erasures(step, pending, |erasure| lists_unknown_change(charter, items, erasure));
         let is_away = |key| presence.member(key).is_some_and(|member| member.state != State::Alive);
-        if presence.remaining().next().is_none() && freshness.knows_members(charter, own) {
+        if presence.remaining().next().is_none() && freshness.is_current() {
             freshness.sums.accept_all(step);
         }
         freshness.sums.tick(step, |key| is_away(key) && presence.write_off(key).is_none());

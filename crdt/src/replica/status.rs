@@ -129,7 +129,7 @@ impl Reporter<'_> {
             has_other_seed: seeds.has_other,
             missing_seeds: space.freshness.missing_seeds().cloned().collect(),
             silent_members: space.freshness.guard.silent.clone(),
-            awaited_members: space.freshness.awaited_members(&space.presence).collect(),
+            awaited_members: space.freshness.awaited_members(now, &space.presence).collect(),
             is_alone: crate::replica::freshness::is_closed(&space.charter, self.own),
             refused: space.all_spaces.refused().clone(),
             too_old: space.presence.refused().clone(),

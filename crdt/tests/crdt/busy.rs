@@ -447,6 +447,16 @@ fn a_wait_in_both_directions_fetches_from_distant_members_while_all_write() {
 }
 
 #[test]
+fn a_wait_in_both_directions_fetches_a_document_that_this_node_lacks() {
+    let mut fleet = Fleet::chain(4);
+    fleet.put_without_gossip(3, "far");
+    let ticket = fleet.start_fetch(Subject::of("far".parse().ok(), None), 3, 10 * SECOND);
+    assert!(fleet.finish(0, ticket).0 && fleet.has(0, "far"));
+    let ticket = fleet.start_fetch(Subject::of("typo".parse().ok(), None), 3, 10 * SECOND);
+    assert!(matches!(fleet.reply(0, ticket), Err(Refusal::UnknownDocument(_))));
+}
+
+#[test]
 fn a_member_whose_changes_cannot_arrive_fails_only_a_wait_that_covers_them() {
     let mut fleet = Fleet::chain(4);
     fleet.writers.clear();

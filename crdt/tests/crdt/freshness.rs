@@ -7,8 +7,10 @@ use starling_crdt::connect::DialTarget;
 use starling_crdt::id::SpaceId;
 use starling_crdt::internal::CopyState::{self, Current, Waiting};
 use starling_crdt::internal::WaitReason::{Behind, Founding, Joined, Lost, Restored};
-use starling_crdt::internal::{CheckRequest, FreshnessReport, Need, SeedHost, Shortfall};
-use starling_crdt::replica::{Input, LocalRequest, Reply};
+use starling_crdt::internal::{
+    CheckRequest, FreshnessReport, Need, SeedHost, Shortfall, Subject, WaitRequest,
+};
+use starling_crdt::replica::{Input, LocalRequest, Nodes, Reply};
 use starling_testkit::mesh::Mesh;
 
 const SETTLE: Duration = Duration::from_secs(25);
@@ -78,6 +80,41 @@ fn a_host_that_has_met_nobody_waits_until_it_is_declared_current() {
         assert_eq!(mesh.nodes[0].copy, Some(Waiting(Founding)), "{seeds:?}");
         mesh.request(0, LocalRequest::AssumeSynced { space }).unwrap();
         assert_eq!(mesh.nodes[0].copy, Some(Current));
+    }
+}
+
+#[test]
+fn a_new_fleet_of_two_sites_forms_unless_a_distant_member_has_data() {
+    let new = Waiting(Founding);
+    for (far, expected) in [(new, Current), (Waiting(Behind), Waiting(Behind))] {
+        let (mut mesh, space) = fleet(4);
+        (0..4).for_each(|a| (0..a).for_each(|b| mesh.partition(&[a], &[b])));
+        for (node, state, seeds) in [(0, new, [1]), (1, new, [2]), (2, new, [1]), (3, far, [2])] {
+            restart(&mut mesh, space, node, state, &seeds);
+        }
+        for link in [(0, 1), (2, 3), (1, 2)] {
+            mesh.cut.remove(&link);
+            mesh.connect(link.0, link.1);
+        }
+        mesh.run(4 * SETTLE);
+        assert_eq!([0, 1, 2, 3].map(|node| mesh.nodes[node].copy.unwrap()), [expected; 4]);
+    }
+}
+
+#[test]
+fn hosts_that_have_not_synced_are_not_all_members() {
+    let (mut mesh, space) = fleet(2);
+    mesh.partition(&[0], &[1]);
+    (0..2).for_each(|node| restart(&mut mesh, space, node, Waiting(Founding), &[0, 1, 9]));
+    mesh.heal();
+    mesh.connect_all();
+    mesh.run(SETTLE);
+    for (nodes, fetches, expected) in
+        [(Nodes::Reachable, false, true), (Nodes::All, false, false), (Nodes::Count(0), true, false)]
+    {
+        let wait = WaitRequest { fetches, ..WaitRequest::new(Subject::Space(None), nodes, SETTLE) };
+        let reply = mesh.request_later(0, LocalRequest::Wait { space, wait }, 2 * SETTLE);
+        assert!(matches!(reply, Ok(Reply::Waited(waited)) if waited.satisfied == expected), "{nodes:?}");
     }
 }
 

@@ -14,8 +14,9 @@ use crate::driver::handle::{AskError, NodeHandle};
 use crate::process::shutdown::Shutdown;
 use crate::service::read::space_names;
 
-/// Time that the replica gets to reply even after the deadline. It knows which spaces need no confirmation.
-const REPLY_TIME: Duration = Duration::from_millis(250);
+/// Time that the replica gets to reply even after the deadline. It knows which spaces need no confirmation, and
+/// which have the only copy of a write.
+const REPLY_TIME: Duration = Duration::from_secs(3);
 
 /// Waits until each space is confirmed, the deadline passes or a second signal arrives. Logs the spaces that remain.
 pub(super) async fn drain(

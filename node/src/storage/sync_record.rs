@@ -258,12 +258,14 @@ impl SyncRecord {
     pub(crate) fn adopt_assumed(&self, reader: &Reader, seeds: &[String]) {
         let State { spaces, is_ready, .. } = &mut *self.state();
         let is_only_space = spaces.len() == 1;
+        let has_no_seed =
+            seeds.is_empty() && starling_crdt::internal::has_added_seeds(reader).is_ok_and(|has| !has);
         for (space, entry) in spaces {
             // An empty space may have been added after the check, while its hosts were out of reach.
             let has_data = || reader.totals(*space).is_ok_and(|totals| totals.changes > 0);
             if entry.assumed
                 && entry.awaits == Some(Reason::Bootstrapped)
-                && (seeds.is_empty() || (*is_ready && (is_only_space || has_data())))
+                && (has_no_seed || (*is_ready && (is_only_space || has_data())))
             {
                 entry.set_state(CopyState::Current);
                 entry.created = true;
@@ -459,7 +461,8 @@ mod tests {
     #[test]
     fn an_assumed_copy_becomes_current_only_if_the_older_release_was_ready_with_it() {
         let mut mesh = Mesh::new(1, 1);
-        let [empty, used] = [(); 2].map(|()| mesh.create_space(0));
+        let empty = mesh.create_space(0);
+        let used = mesh.create_space_numbered(0, 1);
         mesh.put(0, used, "a", "{}");
         let seed = &["hub".to_owned()][..];
         for (spaces, is_ready, seeds, current) in [

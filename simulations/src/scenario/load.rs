@@ -289,7 +289,7 @@ converges_within = "30s"
             ),
             ("count = 3", "count = 3\nnat = true", "every group is behind NAT"),
             ("[expect]", "[workload]\nconfirm = 3\n[expect]", "only 2 other nodes"),
-            ("[expect]", "[workload]\nconfirm = 'most'\n[expect]", "a number of nodes, or"),
+            ("[expect]", "[workload]\nconfirm = 'most'\n[expect]", "a number of nodes, \"all\" or"),
             ("[expect]", "[workload]\nconfirm_share = 0.5\n[expect]", "need \"confirm\""),
             ("[expect]", "[workload]\nconfirm = 1\nconfirm_timeout = '1h'\n[expect]", "between 1ms and 2m"),
             ("version = 1", "version = 2", "2 is out of range: 1 to 1"),

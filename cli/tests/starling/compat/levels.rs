@@ -35,7 +35,7 @@ fn a_store_and_a_backup_with_a_raised_level_open() {
 fn assert_stamps_and_guesses_hold(node: &Node, doc: &str) {
     all(node, &[&format!("set {doc} /other 1")]);
     assert_eq!(ask(node, &format!("get {doc}")), json!({"l": [{"to": ["db"]}], "n": 0, "other": 1}));
-    let conflicts = node.run(&["conflicts", doc]).expect(0).stdout;
+    let conflicts = node.run(&["conflicts", doc, "--allow-stale"]).expect(0).stdout;
     for hidden in ["/n\thidden\t2\thub", "/l/0\thidden\t{\"public\":true,\"to\":[\"web\"]}\ttill"] {
         assert!(conflicts.contains(hidden), "{conflicts}");
     }

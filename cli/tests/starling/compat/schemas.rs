@@ -70,6 +70,10 @@ impl Comparison<'_> {
         let enums = (as_enum(old), as_enum(new));
         let (old, new) = (enums.0.as_ref().unwrap_or(old), enums.1.as_ref().unwrap_or(new));
         match (old, new) {
+            // It echoes the request, so a program gets no value that it does not know.
+            _ if place.ends_with("/`asked`") && self.direction == Direction::Output => {
+                Self { direction: Direction::Input, ..self }.breaks(place, old, new)
+            }
             (Value::Object(members), Value::Object(_)) if place.ends_with("/properties") => members
                 .iter()
                 .flat_map(|(name, old)| self.breaks(&format!("{place}/`{name}`"), old, &new[name]))

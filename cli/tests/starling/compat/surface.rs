@@ -89,8 +89,9 @@ fn set(names: impl IntoIterator<Item = String>) -> Value {
 // Only for 0.8.0: its help lists `--force` for these commands. Those for which its manual shows it still accept it.
 const HIDDEN_FORCE: [&str; 4] = ["revoke", "invite close", "id rotate", "space retention"];
 const REMOVED_FORCE: [&str; 2] = ["grant", "space rotate-admin"];
-// Up to 0.8.0, `watch --exec` skipped a change after ten failures.
-const CHANGED_WATCH_DEFAULT: &str = "--tries default 10";
+// Up to 0.8.0, `watch --exec` skipped a change after ten failures, and `all` meant what `reachable` means.
+const CHANGED_DEFAULTS: [(&str, &str); 2] =
+    [("starling watch", "--tries default 10"), ("starling wait", "--nodes default all")];
 
 /// What `old` commands accepted and `new` ones do not.
 pub fn breaks(old: &Value, new: &Value) -> Vec<String> {
@@ -100,8 +101,8 @@ pub fn breaks(old: &Value, new: &Value) -> Vec<String> {
         if HIDDEN_FORCE.iter().chain(&REMOVED_FORCE).any(|name| *command == format!("starling {name}")) {
             accepts.as_object_mut().unwrap().retain(|fact, _| fact.split(' ').next() != Some("--force"));
         }
-        if command == "starling watch" {
-            accepts.as_object_mut().unwrap().remove(CHANGED_WATCH_DEFAULT);
+        for (_, default) in CHANGED_DEFAULTS.iter().filter(|(name, _)| name == command) {
+            accepts.as_object_mut().unwrap().remove(*default);
         }
         breaks.extend(lost(command, &accepts, &new[command]["accepts"]));
         if new[command]["required"].as_u64() > old["required"].as_u64() {

@@ -32,7 +32,7 @@ fn join_with_a_small_quota(bytes: usize) -> (Ran, usize) {
     let directory = tempfile::tempdir().expect("a directory");
     let second = Node::start(directory.path(), &["--space-quota", "1"]);
     let ran = second.run(&["join", "--wait", first.run(&["invite"]).expect(0).line()]);
-    (ran, second.run(&["ls"]).expect(0).stdout.lines().count())
+    (ran, second.run(&["ls", "--allow-stale"]).expect(0).stdout.lines().count())
 }
 
 #[test]

@@ -129,9 +129,14 @@ impl Mesh {
     }
 
     pub fn create_space(&mut self, index: usize) -> SpaceId {
+        self.create_space_numbered(index, u8::try_from(index).unwrap())
+    }
+
+    /// Creates a space that differs from the node's others by `number`.
+    pub fn create_space_numbered(&mut self, index: usize, number: u8) -> SpaceId {
         let epoch_key = EpochKey::from_bytes(EPOCH);
         let name = Label::new("test").unwrap();
-        let nonce = [u8::try_from(index).unwrap(); 16];
+        let nonce = [number; 16];
         match self.request(index, LocalRequest::CreateSpace { name, nonce, epoch_key }) {
             Ok(Reply::Space(space)) => space,
             other => panic!("{other:?}"),

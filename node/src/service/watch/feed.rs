@@ -136,7 +136,7 @@ impl Service {
         let replaces_other = replaced.is_some_and(|(position, _)| {
             !starling_crdt::internal::is_of_store(position, watch.node.store().store_id())
         });
-        let watcher = match (replaces_other, replaced.is_some() || (since.is_some() && state.is_none())) {
+        let watcher = match (replaces_other, since.is_some() && state.is_none()) {
             (true, _) => Watcher::OfOtherStore,
             (false, true) => Watcher::Resumed,
             (false, false) => Watcher::New,

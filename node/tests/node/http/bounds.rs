@@ -64,7 +64,7 @@ async fn tcp_connections_over_the_limit_get_503_and_the_socket_still_works() {
     let long = format!("\"{}\"", "x".repeat(900_000));
     let written = timeout(DEADLINE, client.put("shop", "d", long, &WriteOptions::default())).await;
     assert_eq!(code(written.expect("in time")), (Code::Busy, 503, ExitCode::TryLater));
-    client.ready().await.expect("it is no less ready");
+    client.get_bytes(starling_api::route::HEALTH).await.expect("probes are still answered");
     let [(code, said)] = warnings(&node).await.try_into().expect("one warning");
     assert!(code == "busy" && said.contains("limit of 1024 connections"), "{said}");
     open.pop();

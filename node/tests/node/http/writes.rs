@@ -306,8 +306,8 @@ async fn a_write_reports_holders_missing_members_and_those_not_waited_for() {
         members.iter().any(|member| is_gone(member.state)).then_some(())
     })
     .await;
-    let all = confirm(Nodes::All, Duration::from_millis(300));
-    let deleted = a.client.delete("shop", "d", &all).await.expect("written");
+    let reachable = confirm(Nodes::Reachable, Duration::from_millis(300));
+    let deleted = a.client.delete("shop", "d", &reachable).await.expect("written");
     let confirmed = deleted.confirmed.expect("it was asked for");
     assert!(!confirmed.satisfied && confirmed.count == 0, "nobody is not everybody: {confirmed:?}");
     assert_eq!(confirmed.not_waited_for.iter().map(|holder| &holder.key).collect::<Vec<_>>(), [&key]);

@@ -40,6 +40,7 @@ enrol() { # HOST SECRET
 default_host hub
 starling space init shops --out .
 start hub --bootstrap bootstrap
+on hub dismiss not-synced
 ln -s hub "$ROOT/hosts/office"
 enrol shop-2 bootstrap
 enrol shop-7 bootstrap

@@ -153,7 +153,7 @@ impl Peers {
 }
 
 /// Reads the operator-added addresses. A corrupt row is treated as empty, so that the node still starts.
-fn added(store: &dyn StoreRead) -> Result<Vec<Address>, StoreError> {
+pub(crate) fn added(store: &dyn StoreRead) -> Result<Vec<Address>, StoreError> {
     let row = store.value(Table::Meta, ADDED_KEY)?;
     let added = row.and_then(|row| record::<AddedRecord>(&row, "record of seeds").ok());
     Ok(added.map(|added| added.addresses).unwrap_or_default())

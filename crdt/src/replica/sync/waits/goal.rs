@@ -64,6 +64,11 @@ impl Goal {
         })
     }
 
+    /// The goal for a document that this node lacks, of which every member therefore has enough.
+    pub(super) fn of_absent(name: DocumentName) -> Self {
+        Self::Documents([(name, Version { heads: Vec::new(), scope: Scope::Everything })].into())
+    }
+
     pub(super) fn parts(&self) -> Vec<Part> {
         match self {
             Self::Space(direction, _) => vec![Part::Space(*direction)],

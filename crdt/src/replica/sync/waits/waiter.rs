@@ -15,6 +15,7 @@ use super::liveness::Liveness;
 use super::only_copy::has_unconfirmed_write;
 use super::parts::Part;
 use crate::connect::ConnectPolicy;
+use crate::history::ItemKey;
 use crate::id::{AuthorKey, SpaceId};
 use crate::presence::{Sighting, State};
 use crate::replica::documents::cache::Documents;
@@ -118,8 +119,13 @@ impl Waiter {
         WaitRequest { subject, nodes, groups, fetches, timeout }: WaitRequest,
     ) -> Result<Self, Refusal> {
         let now = step.now.monotonic;
+        let goal = match Goal::new(step, space, documents, node.own, subject) {
+            // The members may have it.
+            Err(Refusal::UnknownDocument(name)) if fetches => Goal::of_absent(name),
+            goal => goal?,
+        };
         let mut waiter = Self {
-            goal: Goal::new(step, space, documents, node.own, subject)?,
+            goal,
             nodes,
             groups,
             fetches,
@@ -207,6 +213,7 @@ impl Waiter {
         let has_neighbour = |group: &BTreeSet<AuthorKey>| group.iter().any(|key| peers.contains_key(key));
         match (&self.goal, self.nodes) {
             (Goal::Versions(_), _) => Reach::Fleet,
+            _ if self.fetches => Reach::Fleet,
             (_, Nodes::Count(count)) if count <= peers.len() && self.groups.iter().all(has_neighbour) => {
                 Reach::Neighbours
             }
@@ -300,7 +307,7 @@ impl Waiter {
         let is_alone = space.presence.all_members().next().is_none()
             && space.freshness.expects_no_members(&space.charter, node.own);
         let is_satisfied = match self.purpose {
-            Purpose::Reply => self.has_enough_holders(space, node.own, is_alone),
+            Purpose::Reply => self.has_enough_holders(space, is_alone),
             _ if !step.has_unsigned(self.space) && has_nothing_to_lose(space, node.own) => true,
             Purpose::Leave { .. } if space.retention.awaits_installation() => false,
             Purpose::Leave { .. } | Purpose::Stop(_) => self.counted_holders(space).next().is_some(),
@@ -321,7 +328,12 @@ impl Waiter {
         } else if !is_satisfied {
             self.evidence.iter().for_each(|evidence| evidence.on_timeout(now, space));
         }
+        let absent = self.goal.document().filter(|name| {
+            let (start, end) = ItemKey::range_of(name);
+            self.fetches && is_satisfied && space.items.range(start, end).next().is_none()
+        });
         Some(Outcome::Reply(match self.purpose {
+            _ if let Some(name) = absent => Err(Refusal::UnknownDocument(name.clone())),
             Purpose::Reply => Ok(Reply::Waited(self.report(space, node.policy, is_satisfied))),
             Purpose::Leave { .. } if is_satisfied => {
                 return Some(Outcome::Leave(self.counted_holders(space).collect()));
@@ -361,11 +373,14 @@ impl Waiter {
             self.evidence.clear();
         }
         let is_leaving = self.is_leaving();
+        let knows_members = self.knows_members(space);
         for part in &mut self.evidence {
-            // A handover costs the member a check, so it is requested only where it can matter.
-            let asks_named = self.nodes == Nodes::Count(0) && matches!(part.part(), Part::Fetched(_));
+            let is_fetch = matches!(part.part(), Part::Fetched(_));
+            // A handover costs the member a check, so it is requested only where it can count.
+            let may_count =
+                |member| knows_members && (self.nodes != Nodes::Count(0) || is_named(&self.groups, member));
             part.update(now, space, peers, |member| {
-                self.goal.asks(member) && (!asks_named || is_named(&self.groups, member))
+                self.goal.asks(member) && (!is_fetch || may_count(member))
             });
         }
         let (Purpose::Leave { .. } | Purpose::Stop(_), [evidence]) = (self.purpose, &mut self.evidence[..])
@@ -418,16 +433,19 @@ impl Waiter {
         self.liveness.as_ref().is_none_or(Liveness::is_known)
     }
 
-    fn has_enough_holders(&self, space: &Space, own: AuthorKey, is_alone: bool) -> bool {
+    /// Returns false while there may be members that this node does not expect, as before its first sync.
+    fn knows_members(&self, space: &Space) -> bool {
+        self.knows_liveness() && !space.freshness.is_awaited()
+    }
+
+    fn has_enough_holders(&self, space: &Space, is_alone: bool) -> bool {
         match self.nodes {
             _ if !self.groups.iter().all(|group| group.iter().any(|member| self.holds(*member))) => false,
+            _ if self.fetches && !self.knows_members(space) => false,
             Nodes::Count(count) => self.counted_holders(space).count() >= count,
             Nodes::All | Nodes::Reachable if is_alone => true,
-            // With no other member left, this node is all of them, unless it has yet to hear of others.
             Nodes::All => {
-                self.knows_liveness()
-                    && space.presence.remaining().all(|member| self.holds(member))
-                    && (self.holders().next().is_some() || space.freshness.knows_members(&space.charter, own))
+                self.knows_members(space) && space.presence.remaining().all(|member| self.holds(member))
             }
             // If every other member is absent, zero confirmations are not enough.
             Nodes::Reachable => {
