@@ -93,7 +93,7 @@ impl Application {
             writers.spawn_local(script.run(writes, journal::write_deadline(scenario)));
         }
         for node in (0..fleet.size()).filter(|_| !scenario.application.is_empty()) {
-            followers.spawn_local(follow(Rc::clone(&recorded), fleet.client(node), node, clock));
+            followers.spawn_local(follow(Rc::clone(&recorded), fleet.user_client(node), node, clock));
         }
         Self { recorded, clock, writers, followers }
     }
@@ -132,7 +132,7 @@ impl Application {
         };
         for Version { name, value, .. } in versions {
             let Some(value) = value else { continue };
-            let conflicts = Client::clone(client).allow_stale().conflicts(SPACE, name).await?.items;
+            let conflicts = client.conflicts(SPACE, name).await?.items;
             let omitted = conflicts.iter().map(|conflict| conflict.more).sum();
             for conflict in &conflicts {
                 let values = conflict.values.iter().filter(|one| one.value.is_some());
@@ -234,7 +234,6 @@ pub(super) async fn history(client: &Client, name: &str) -> Result<Vec<ChangeIte
 }
 
 async fn versions(client: &Client) -> Result<Vec<Version>, ClientError> {
-    let client = client.clone().allow_stale();
     let mut versions = Vec::new();
     let mut query = ListingQuery::default();
     query.deleted = true;
@@ -258,7 +257,6 @@ async fn versions(client: &Client) -> Result<Vec<Version>, ClientError> {
 
 /// The expiring entries that a node shows, by name.
 pub(super) async fn entries(client: &Client) -> Result<Vec<Version>, ClientError> {
-    let client = client.clone().allow_stale();
     let mut entries = Vec::new();
     let mut query = ListingQuery::default();
     query.entries = true;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use starling_api::address::SOCKET_FILE;
 use starling_api::client::WriteOptions;
+use starling_api::document::ListQuery;
 use starling_api::space::{self, CreateInvite};
 use starling_api::{Client, NodeAddress};
 use tokio::task::{JoinHandle, spawn_local};
@@ -127,7 +128,7 @@ impl<'a> Fleet<'a> {
 
     fn add(&mut self, name: String, binary: PathBuf, arguments: Vec<String>) {
         let socket = self.sandbox.directory(self.size()).join(SOCKET_FILE);
-        let client = Rc::new(Client::new(NodeAddress::Unix(socket)));
+        let client = Rc::new(Client::new(NodeAddress::Unix(socket)).allow_stale());
         self.nodes.push(Node {
             name,
             binary,
@@ -196,16 +197,15 @@ impl<'a> Fleet<'a> {
         self.nodes.iter().all(|other| members.items.iter().any(|member| member.name == other.name))
     }
 
-    /// Waits until every node has every member and document.
+    /// Waits until every node has every member and document, and has ended its first sync.
     pub(super) async fn wait_until_joined(&mut self, scenario: &Scenario) -> Result<(), ProcessError> {
         let complete = (self.size() as u64, u64::from(scenario.workload.documents));
         for node in 0..self.size() {
             self.wait_for(node, "join", async |fleet| {
-                fleet
-                    .client(node)
-                    .space(SPACE)
-                    .await
-                    .is_ok_and(|space| (space.members, space.documents) == complete)
+                let client = fleet.user_client(node);
+                let first = ListQuery { limit: Some(1), ..ListQuery::default() };
+                client.space(SPACE).await.is_ok_and(|space| (space.members, space.documents) == complete)
+                    && client.documents(SPACE, &first).await.is_ok()
             })
             .await?;
         }
@@ -282,6 +282,12 @@ impl<'a> Fleet<'a> {
         self.nodes[node].process.iter().for_each(|process| process.signal(Signal::HUP));
     }
 
+    /// A client with default options, which waits for the node's first sync as a user's would.
+    pub(super) fn user_client(&self, node: usize) -> Rc<Client> {
+        Rc::new(Client::new(self.nodes[node].client.address().clone()))
+    }
+
+    /// The client of the checkers, which also reads a node that has not synced.
     pub(super) fn client(&self, node: usize) -> Rc<Client> {
         Rc::clone(&self.nodes[node].client)
     }

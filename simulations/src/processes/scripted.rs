@@ -49,8 +49,7 @@ impl Script {
         if write.operation.condition.is_none() {
             return Some(true);
         }
-        let client = starling_api::Client::clone(&self.client).allow_stale();
-        let value = match client.document(SPACE, write.operation.document().as_str()).await {
+        let value = match self.client.document(SPACE, write.operation.document().as_str()).await {
             Ok(document) => Some(document.value),
             Err(error) if error.problem()?.code == Code::UnknownDocument => None,
             Err(_) => return None,

@@ -57,7 +57,7 @@ impl Followers {
         let directory = site.unused_path("synced");
         let state = Rc::new(State { ledger, live: RefCell::default(), watched: RefCell::default() });
         for host in 0..hosts {
-            spawn_local(follow(Rc::clone(&state), host, site.fleet.client(host)));
+            spawn_local(follow(Rc::clone(&state), host, site.fleet.user_client(host)));
         }
         spawn_local(guard_files(Rc::clone(&state), directory.clone()));
         Self { state, sync: None, directory }

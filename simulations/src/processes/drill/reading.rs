@@ -56,9 +56,7 @@ pub(super) async fn list(
     query.prefix = Some(prefix.to_owned());
     query.deleted = true;
     query.values = true;
-    // The checkers also look at hosts that have not synced.
-    let client = starling_api::Client::clone(&site.fleet.client(host)).allow_stale();
-    let page = client.list(&site.secrets.spaces[space].name, &query).await?;
+    let page = site.fleet.client(host).list(&site.secrets.spaces[space].name, &query).await?;
     let entry = |item: starling_api::listing::Item| {
         let value = item.value.filter(|_| !item.document.deleted);
         (item.document.name, (item.document.heads, value))

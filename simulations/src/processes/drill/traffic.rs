@@ -155,7 +155,6 @@ pub(super) async fn observe(ledger: Shared, node: usize, client: Rc<Client>) {
 
 /// Reads the documents that changed since the last call. `None` if one changed between its value and its conflicts.
 async fn read(client: &Client, documents: &mut Documents) -> Result<Option<View>, starling_api::ClientError> {
-    let client = client.clone().allow_stale();
     let mut view = View::new();
     let mut query = ListQuery::default();
     loop {

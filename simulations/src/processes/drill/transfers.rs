@@ -35,7 +35,7 @@ pub(super) async fn run(site: &mut Site<'_>, agreement: &Agreement) -> Result<()
     site.run_in(host, SHARED, &["put", ".starling-rules", RULES]).await?;
     let client = site.fleet.client(host);
     let reader = hosts.iter().copied().find(|other| *other != host);
-    let reader = reader.map(|reader| (reader, spawn_local(wrong_total(site.fleet.client(reader)))));
+    let reader = reader.map(|reader| (reader, spawn_local(wrong_total(site.fleet.user_client(reader)))));
     let stored = Cell::new(0);
     let transfers = async {
         while transfer(&client, stored.get(), 1).await.is_ok() {
