@@ -9,6 +9,7 @@ use starling_api::undo::SpaceDiffQuery;
 use starling_api::{Client, Code, ExitCode as Exit};
 
 use crate::remote::connect::Session;
+use crate::remote::first_sync::or_stale;
 use crate::terminal::args::Global;
 use crate::terminal::changes;
 use crate::terminal::differences::print_all;
@@ -85,8 +86,10 @@ pub(crate) async fn run(global: &Global, args: DiffArgs, out: &mut Output) -> Ou
 /// The effect of the newest of the document's heads.
 async fn latest(client: &Client, space: &str, doc: &str, out: &mut Output) -> Result<Diff, Failure> {
     let query = ListQuery { prefix: Some(doc.to_owned()), limit: Some(1), deleted: true, after: None };
-    let Some(listed) = client.documents(space, &query).await?.items.pop().filter(|item| item.name == doc)
-    else {
+    let mut page = or_stale(client, async |client| client.documents(space, &query).await).await?;
+    let Some(listed) = page.items.pop().filter(|item| item.name == doc) else {
+        // Before the first sync, this fails instead of reporting that the document does not exist.
+        client.documents(space, &query).await?;
         return Err(Failure::new(
             Exit::NotFound,
             Code::UnknownDocument.name(),

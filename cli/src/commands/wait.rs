@@ -17,7 +17,9 @@ use crate::terminal::args::{Global, duration};
 use crate::terminal::failure::{Failure, Outcome};
 use crate::terminal::output::{Layout, Output};
 use crate::writing::write::delivery::request_time_max;
-use crate::writing::write::{few_names, is_final, note_left_out, unconfirmed, undelivered, warn_of_too_few};
+use crate::writing::write::{
+    few_names, is_final, left_out, note_left_out, unconfirmed, undelivered, warn_of_too_few,
+};
 
 /// Time that a space of a pattern gets even after the timeout, so that its members can respond.
 const SPACE_TIME_MIN: Duration = Duration::from_secs(1);
@@ -108,9 +110,9 @@ fn report(waited: &Waited, args: &WaitArgs, out: &mut Output) -> Outcome {
     }
     if waited.satisfied {
         if out.is_terminal() && !out.is_json() && !waited.not_waited_for.is_empty() {
-            out.sentence(&format!("away, not waited for: {}", few_names(&waited.not_waited_for)))?;
+            out.sentence(&format!("{}: {}", left_out(args.nodes), few_names(&waited.not_waited_for)))?;
         } else {
-            note_left_out(&waited.not_waited_for);
+            note_left_out(args.nodes, &waited.not_waited_for);
         }
         return Ok(Exit::Done);
     }

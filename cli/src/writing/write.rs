@@ -21,7 +21,7 @@ use crate::terminal::failure::{Failure, Outcome};
 use crate::terminal::output::{Colour, Output, hint, note};
 
 pub(crate) use self::confirm::{
-    few_names, is_final, names, note_left_out, unconfirmed, undelivered, warn_of_too_few,
+    few_names, is_final, left_out, names, note_left_out, unconfirmed, undelivered, warn_of_too_few,
 };
 pub(crate) use self::delivery::Delivery;
 pub(crate) use self::own_writes::OwnWrites;

@@ -207,10 +207,11 @@ impl Reporter<'_> {
     fn member_report(&self, now: Moment, space: &Space, member: Member) -> MemberReport {
         let sighting = space.presence.member(member.key);
         let is_gone = space.presence.is_gone(member.key);
-        // A leaf tracks the liveness of only its neighbours and hubs.
-        let followed = sighting
-            .filter(|seen| is_gone || seen.has_left_space() || self.peers.policy().follows(member.key));
-        let is_written_off = is_gone || space.presence.write_off(member.key).is_some();
+        // A leaf tracks the liveness of only its neighbours and hubs. That another has returned, it learns in a wait.
+        let is_followed = self.peers.policy().follows(member.key);
+        let has_returned = !is_followed && sighting.is_some_and(|seen| seen.state == State::Alive);
+        let is_written_off = is_gone || (space.presence.write_off(member.key).is_some() && !has_returned);
+        let followed = sighting.filter(|seen| is_written_off || seen.has_left_space() || is_followed);
         // A connected member that omits this space from its sync sessions is reported as away.
         let lacking = self.connected.get(&member.key).filter(|peer| peer.lacking.contains(&space.id));
         let standing = followed.map(|sighting| match space.presence.isolated_since() {

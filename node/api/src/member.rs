@@ -387,7 +387,7 @@ pub struct Waited {
     pub not_waited_for: Vec<Holder>,
     /// True if enough members have the data.
     pub satisfied: bool,
-    /// Present if the wait failed because the node has overdue edits, or lacks the named heads.
+    /// Present if the wait failed because the node has overdue edits, awaits its first sync or lacks the named heads.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<crate::Problem>,
     /// The position of the node's next commit, for `since` in a later wait.

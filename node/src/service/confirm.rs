@@ -282,6 +282,7 @@ pub(super) async fn wait(
 }
 
 async fn ask(node: &Backend, space: SpaceId, wait: WaitRequest) -> Result<Waited, ServiceError> {
+    let needs_sync = wait.fetches || wait.nodes == replica::Nodes::All;
     // `OnlyCopy` means that overdue edits keep the data from other nodes. It is reported inside the answer.
     let outcome = match node.wait(space, wait).await {
         Err(error) if error.code() != Code::OnlyCopy => return Err(error),
@@ -296,6 +297,9 @@ async fn ask(node: &Backend, space: SpaceId, wait: WaitRequest) -> Result<Waited
             answer.holders.extend(named(waited.holders));
             answer.missing = named(waited.missing);
             answer.not_waited_for = named(waited.not_waited_for);
+            if !answer.satisfied && (needs_sync || answer.missing.is_empty()) {
+                answer.problem = node.freshness().awaited_sync(space).await;
+            }
         }
         Err(undelivered) => answer.problem = Some(undelivered.into_problem()),
     }

@@ -50,7 +50,7 @@ pub(super) async fn verify(
         }
     }
     if quorum.confirm == Some(Nodes::Reachable) {
-        note_left_out(&agreement.not_asked());
+        note_left_out(Nodes::Reachable, &agreement.not_asked());
     }
     hint(&format!("confirmed by {}", few_names(&agreement.holders())));
     Ok(())

@@ -75,9 +75,7 @@ pub(super) async fn wait(
         };
         // Without heads, another node behind a load balancer would wait for other changes.
         let node = answer.holders.first().map(|own| own.key.clone());
-        // A node that has not synced may not know its members, and then counts none. It must not pass alone.
         let counts = answer.problem.is_none()
-            && (answer.satisfied || answer.holders.len() > 1)
             && (query.heads.is_some() || node == *first_node.get_or_insert(node.clone()));
         let known = holders.len();
         holders.extend(answer.holders.iter().filter(|_| counts).map(|holder| holder.key.clone()));

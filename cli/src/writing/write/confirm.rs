@@ -63,7 +63,7 @@ impl ConfirmArgs {
     /// Fails if too few nodes confirmed, and otherwise names those that were not waited for.
     pub(crate) fn judge(&self, confirmed: &Confirmed) -> Result<(), Failure> {
         if confirmed.satisfied {
-            note_left_out(&confirmed.not_waited_for);
+            note_left_out(confirmed.asked, &confirmed.not_waited_for);
             return Ok(());
         }
         Err(self.failure(confirmed))
@@ -117,7 +117,7 @@ pub(crate) fn is_final(asked: Instant, timeout: Duration) -> bool {
     asked.elapsed() < timeout / 2
 }
 
-/// Returns the failure of a wait that met overdue edits.
+/// Returns the failure of a wait that met overdue edits, or a node that has not synced.
 pub(crate) fn undelivered(what: &str, problem: &Problem) -> Failure {
     Failure::new(Exit::Unconfirmed, "unconfirmed", what)
         .because(&problem.detail)
@@ -137,6 +137,9 @@ fn too_few(confirmed: &Confirmed) -> Failure {
         if problem.code == Code::OnlyCopy {
             return undelivered("written locally, but not delivered", problem);
         }
+        if problem.code == Code::Joining {
+            return undelivered(&what, problem);
+        }
         let failure = Failure::new(Exit::Unconfirmed, "unconfirmed", what);
         return failure.because(format!("cannot request confirmation: {problem}")).next(UNCONFIRMED_HINT);
     }
@@ -154,9 +157,17 @@ fn with_holders(failure: Failure, holders: &[Holder]) -> Failure {
 }
 
 /// Names on stderr the members that a successful confirmation did not wait for.
-pub(crate) fn note_left_out(members: &[Holder]) {
+pub(crate) fn note_left_out(asked: Nodes, members: &[Holder]) {
     if !members.is_empty() {
-        note(&format!("away, not waited for: {}", names(members)));
+        note(&format!("{}: {}", left_out(asked), names(members)));
+    }
+}
+
+/// The label of the members that a wait for `asked` nodes skips.
+pub(crate) fn left_out(asked: Nodes) -> &'static str {
+    match asked {
+        Nodes::All => "written off or left the space, not waited for",
+        Nodes::Reachable | Nodes::AtLeast(_) => "away, not waited for",
     }
 }
 

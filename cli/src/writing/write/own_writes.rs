@@ -80,7 +80,7 @@ impl OwnWrites {
     /// Waits as the arguments ask, and names the members that have every write.
     pub(crate) async fn confirm(self, session: &Session, space: &str) -> Result<(), Failure> {
         if let Some(confirmed) = self.wait(session, space).await? {
-            note_left_out(&confirmed.not_waited_for);
+            note_left_out(confirmed.asked, &confirmed.not_waited_for);
             match &confirmed.holders[..] {
                 [] => hint("confirmed"),
                 holders => hint(&format!("confirmed by {}", few_names(holders))),

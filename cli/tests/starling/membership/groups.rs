@@ -79,6 +79,8 @@ fn the_hub_tells_who_has_a_document_and_waits_for_every_member_of_a_group() {
     }
     assert!(group("60s").expect(0).stderr.contains("written off, not waited for: north-2, north-3"));
     confirm("all", "60s").expect(0);
+    let from_leaf = twin.run(&["wait", "--members", "*", "--timeout", "60s"]).expect(0);
+    assert!(from_leaf.stderr.contains("written off, not waited for"), "{}", from_leaf.stderr);
     hub.run(&["wait", "--members", "north-3"]).expect(3);
 }
 

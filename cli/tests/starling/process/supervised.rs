@@ -62,7 +62,10 @@ fn a_host_that_has_met_nobody_is_alone_only_once_it_is_told_so() {
             node.run(&["dismiss", "not-synced"]).expect(0);
         }
         node.run(&["put", "sale", "{}", "--confirm", "all", "--timeout", "200ms"]).expect(exit);
-        node.run(&["wait", "--timeout", "200ms"]).expect(exit);
+        for wait in [&["wait"][..], &["wait", "--members", "*"]] {
+            let ran = node.run(&[wait, &["--timeout", "200ms"]].concat()).expect(exit);
+            assert_eq!(ran.stderr.contains("has not finished a sync"), exit != 0, "{}", ran.stderr);
+        }
         Command::new("kill").arg(node.process().id().to_string()).status().expect("kill");
         assert!(wait_for(node.process(), Duration::from_secs(60)).expect("it stops").success());
         assert_eq!(node.log().contains("drain_unconfirmed"), exit != 0, "{}", node.log());

@@ -31,6 +31,18 @@ impl Freshness<'_> {
         Err(refusal(&copy, &self.node.recovery(space).await))
     }
 
+    /// The reason why this node may not know every member, if it awaits a sync.
+    pub(in crate::service) async fn awaited_sync(self, space: SpaceId) -> Option<Problem> {
+        let copy = self.of(space);
+        if copy.state == CopyState::Current {
+            return None;
+        }
+        Some(
+            Problem::new(Code::Joining, cause(&copy, &self.node.recovery(space).await))
+                .with_hint(hint(&copy)),
+        )
+    }
+
     /// Returns the first space that keeps the node from being ready.
     ///
     /// A node that has been ready stays so while it is a member of any space, so that neither a further space nor a
