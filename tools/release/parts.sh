@@ -70,6 +70,12 @@ check_programs() {
     # Only for 0.8.0: its tests expect that a repeated `set` records nothing.
     sed -i '/set("d", "\/on", false)/s/assert(!/assert(/' "$cache/$last_release/clients/javascript/test/client.mjs"
     sed -i '/set("d", "\/on", False)/s/assertFalse/assertTrue/' "$cache/$last_release/clients/python/tests/test_client.py"
+    # They also expect that a lone host with a secret is synced, and that the CLI sends a conditional deletion as DELETE.
+    sed -i -e '/empty replacement/,/kept/s|await space.put("s/kept", {});|hub.run("dismiss", "not-synced"); &|' \
+        -e 's|empty = await space.follow("s/"|&, { local: true }|' "$cache/$last_release/clients/javascript/test/client.mjs"
+    sed -i -e '/empty_replacement/,$s|space.put("s/kept", {})|hub.run("dismiss", "not-synced"); &|' \
+        -e 's|follow("s/") as new|follow("s/", local=True) as new|' "$cache/$last_release/clients/python/tests/test_client.py"
+    sed -i 's|data.startswith(b"DELETE ")|& or b"/transactions" in data[:200]|' "$cache/$last_release/clients/python/tests/test_collectors.py"
     (cd "$cache/$last_release" && npm ci --no-audit --no-fund && clients/check.sh "$target/debug/starling")
 }
 
