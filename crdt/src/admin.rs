@@ -14,19 +14,18 @@
 
 mod first_seen;
 mod frontier;
+mod removal;
 mod retention;
 
-use std::cmp::Ordering;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub use first_seen::{FirstSeen, first_seen};
 pub use frontier::{LateRun, late_runs};
+pub use removal::Removal;
 pub use retention::Erased;
 
 use crate::charter::{
-    Accepted, Charter, CloseInvite, Draft, Grant, InviteState, Prefix, Revoke, Right, Role, StatementBody,
-    Succession,
+    Accepted, Charter, Draft, Grant, InviteState, Right, StatementBody, Succession, covers,
 };
 use crate::id::DocumentName;
 use crate::id::{AuthorKey, StatementId};
@@ -50,6 +49,9 @@ pub enum PlanError {
     /// close its admin invite.
     #[error("{0:.12} is a more senior admin than the signing key")]
     Senior(AuthorKey),
+    /// The key has a right that includes the granted one, and a grant takes nothing away.
+    #[error("{0:.12} has more than that, and a grant only adds rights")]
+    HasMore(AuthorKey),
     /// The space would have no admin left.
     #[error("this would remove the last admin of the space")]
     LastAdmin,
@@ -76,33 +78,6 @@ pub enum PlanError {
     Store(#[from] StoreError),
 }
 
-/// The members to revoke and the invites to close.
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct Removal {
-    /// The keys to revoke.
-    pub members: BTreeSet<AuthorKey>,
-    /// Revoke only rights within this prefix.
-    pub scope: Option<Prefix>,
-    /// Invites to close.
-    pub invites: BTreeSet<StatementId>,
-    /// Leave open the reusable invites by which the members joined.
-    pub keep_invites: bool,
-    /// Accept neither this statement, nor any that cites it, nor the joins by the closed invites that reached this node
-    /// after it.
-    pub reject_from: Option<StatementId>,
-    /// Record that the members are revoked from all of the issuer's spaces.
-    pub is_from_all_spaces: bool,
-}
-
-impl Removal {
-    /// Returns true if a right on `prefix` is within the removal's scope.
-    fn covers(&self, prefix: Option<&Prefix>) -> bool {
-        let scope = Right { prefix: self.scope.clone(), ..Right::FOUNDER };
-        scope.covers(Role::Admin, prefix)
-    }
-}
-
 /// Unsigned statements and a summary of their effect.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
@@ -119,6 +94,10 @@ pub struct Plan {
     pub left_open: Vec<StatementId>,
     /// Those of them by which a removed host has joined.
     pub kept_open: Vec<StatementId>,
+    /// Those of them that the removal is meant to close, but only a more senior admin can.
+    pub unclosed: Vec<StatementId>,
+    /// The gone members that joined by the closed secrets. They keep their rights below the space's level.
+    pub gone: Vec<AuthorKey>,
     /// The revoked admins that are as senior as the issuer, and so can still revoke it in turn.
     pub equals: Vec<AuthorKey>,
     /// The members that stay although they may have joined after the rejected statement: this node does not know.
@@ -172,12 +151,6 @@ impl<'a> Planner<'a> {
         &self.charter
     }
 
-    /// Returns true if a revocation of `key` stands that is at least as senior as one by the issuer would be.
-    #[must_use]
-    pub fn is_revoked(&self, key: AuthorKey) -> bool {
-        self.charter.is_revoked_for(self.issuer, key)
-    }
-
     /// Plans the dismissal of *incidents*, the reports of hidden work or reversed decisions: on every node if the
     /// issuer is an admin, and otherwise on its own.
     ///
@@ -221,11 +194,10 @@ impl<'a> Planner<'a> {
     /// Plans a grant. The plan is empty if the key has the right already.
     ///
     /// # Errors
-    /// [`PlanError::NotAdmin`].
+    /// [`PlanError::NotAdmin`] or [`PlanError::HasMore`].
     pub fn grant(&self, grant: Grant) -> Result<Plan, PlanError> {
         let member = grant.member;
-        let has_right =
-            crate::charter::covers(&self.charter.rights_of(member), grant.role, grant.prefix.as_ref());
+        let has_right = covers(&self.charter.rights_of(member), grant.role, grant.prefix.as_ref());
         let plan = self.grant_again(grant)?;
         // A grant to a successor is never redundant: it outlasts a rival succession by the old key.
         Ok(if has_right && self.charter.lineage(member).len() == 1 { Plan::default() } else { plan })
@@ -234,79 +206,17 @@ impl<'a> Planner<'a> {
     /// Like [`Self::grant`], even if the key has the right.
     ///
     /// # Errors
-    /// [`PlanError::NotAdmin`].
+    /// [`PlanError::NotAdmin`] or [`PlanError::HasMore`].
     pub fn grant_again(&self, grant: Grant) -> Result<Plan, PlanError> {
-        let granted = vec![grant.member];
+        let member = grant.member;
+        let right = Right { role: grant.role, prefix: grant.prefix.clone() };
         let draft = self.charter.draft(self.issuer, self.time, StatementBody::Grant(grant));
-        Ok(Plan { drafts: vec![draft.map_err(|_| PlanError::NotAdmin)?], granted, ..Plan::default() })
-    }
-
-    /// Plans revocations and invite closes that accept every change visible in this store.
-    ///
-    /// # Errors
-    /// [`PlanError`] if any of them would be void or without effect, or no admin would remain.
-    pub fn remove(&self, removal: &Removal) -> Result<Plan, PlanError> {
-        let rejection = removal.reject_from.map(|from| self.reject(from, removal)).transpose()?;
-        let (reduced, mut unordered) =
-            rejection.map_or((None, Vec::new()), |(rest, keys)| (Some(rest), keys));
-        let base = reduced.as_ref().unwrap_or(&self.charter);
-        let mut invites = self.invites_to_close(base, removal);
-        let mut revoked: Vec<_> = removal.members.iter().map(|key| (*key, removal.scope.clone())).collect();
-        let retired = self.retired_keys(removal);
-        revoked.extend(retired.iter().map(|key| (*key, None)));
-        for id in &invites {
-            let key = base.invite(*id).ok_or(PlanError::UnknownStatement(*id))?.invite().invite_key;
-            // A bootstrap secret is a ticket whose invite key is itself a member, so revoke that key with its invite.
-            // Check that it is an offline writer (one that runs no node), because an invite could name any other
-            // member's key.
-            let is_bootstrap_key = base.is_offline_key(key)
-                && base.rights_of(key).iter().map(|right| right.role).max() == Some(Role::Writer);
-            revoked.extend((is_bootstrap_key && !removal.members.contains(&key)).then_some((key, None)));
+        let draft = draft.map_err(|_| PlanError::NotAdmin)?;
+        let held = self.charter.rights_of(member);
+        if covers(&held, right.role, right.prefix.as_ref()) && !held.contains(&right) {
+            return Err(PlanError::HasMore(member));
         }
-        invites.retain(|id| base.invite(*id).is_some_and(|state| !state.is_closed()));
-        // The issuer's own revocation goes last, because any statement after it would be void.
-        revoked.sort_by_key(|(key, _)| *key == self.issuer);
-        let has_removals = !(invites.is_empty() && revoked.is_empty());
-        // A removal can end a keeper's role indirectly, so the baseline is accepted whoever signed it.
-        let acceptance = self.acceptance(|_| removal.reject_from.is_none())?;
-        let draft = |accepted| {
-            if !has_removals {
-                return Vec::new();
-            }
-            let mut drafts = base.drafts_citing_all(self.issuer, self.time);
-            if removal.is_from_all_spaces && removal.scope.is_none() {
-                drafts.frontier(removal.members.iter().copied().map(Accepted::all_spaces).collect());
-            }
-            let frontier = drafts.frontier(accepted);
-            acceptance.clone().map(|accepted| drafts.push(accepted));
-            for &invite in &invites {
-                drafts.push(StatementBody::CloseInvite(CloseInvite { invite }));
-            }
-            for (member, scope) in revoked.iter().cloned() {
-                drafts.push(StatementBody::Revoke(Revoke { member, scope, frontier }));
-            }
-            drafts.finish()
-        };
-        // Try the statements without a frontier first, to find out whose changes the frontier must list.
-        let after = self.charter.trial(draft(Vec::new())).map_err(|_| PlanError::NotAdmin)?;
-        self.check(removal, &after)?;
-        let is_reusable = |state: &&InviteState| state.invite().uses != Some(1) && self.is_usable(state);
-        let left_open = after.invites().filter(is_reusable).filter(|_| !removal.members.is_empty());
-        let is_equal =
-            |key: &AuthorKey| *key != self.issuer && self.charter.are_equal_admins(self.issuer, *key);
-        unordered.retain(|key| after.is_member(*key));
-        let left_open = Vec::from_iter(left_open.map(InviteState::statement));
-        let used = self.invites_used(removal);
-        let mut plan = Plan {
-            kept_open: left_open.iter().copied().filter(|id| used.contains(id)).collect(),
-            left_open,
-            equals: removal.members.iter().copied().filter(is_equal).collect(),
-            unordered,
-            ..self.plan(&after, reduced.as_ref(), draft)?
-        };
-        plan.removed.extend(retired);
-        plan.removed.sort();
-        Ok(plan)
+        Ok(Plan { drafts: vec![draft], granted: vec![member], ..Plan::default() })
     }
 
     /// Plans the issuer's succession by a new key.
@@ -326,39 +236,6 @@ impl<'a> Planner<'a> {
         self.plan(&after, None, draft)
     }
 
-    /// Returns the retired keys from which the members inherited their rights. Unless it is also revoked, such a key
-    /// can still discard accepted work with a rival succession or a fork.
-    fn retired_keys(&self, removal: &Removal) -> BTreeSet<AuthorKey> {
-        // Revoking a predecessor of the issuer would void the rest of the plan.
-        let issuer_lineage = self.charter.lineage(self.issuer);
-        let members = removal.members.iter().filter(|_| removal.scope.is_none());
-        let keys = members.flat_map(|key| self.charter.original_keys(*key));
-        keys.filter(|key| !issuer_lineage.contains(key) && !removal.members.contains(key)).collect()
-    }
-
-    /// Checks that the removal takes full effect in `after`, the charter with the plan applied, and leaves an admin.
-    fn check(&self, removal: &Removal, after: &Charter) -> Result<(), PlanError> {
-        let has_right = |charter: &Charter, key| {
-            charter.rights_of(key).iter().any(|right| removal.covers(right.prefix.as_ref()))
-        };
-        for &key in &removal.members {
-            // A removed key may be revoked again: to reject its statements, or to stop it rejoining if it was removed
-            // only because the member that witnessed its join was revoked.
-            if !has_right(&self.charter, key) && !self.charter.is_removed(key) {
-                return Err(PlanError::NothingToRevoke(key));
-            }
-            if has_right(after, key) {
-                return Err(PlanError::Senior(key));
-            }
-        }
-        if let Some(open) =
-            removal.invites.iter().filter_map(|id| after.invite(*id)).find(|state| !state.is_closed())
-        {
-            return Err(PlanError::Senior(open.issuer()));
-        }
-        if after.admins().next().is_some() { Ok(()) } else { Err(PlanError::LastAdmin) }
-    }
-
     /// Builds the plan. `after` is the charter with the plan applied, and `draft` builds the statements for a given
     /// frontier. `reduced` is the charter without the statements that the plan rejects, if it rejects any.
     fn plan(
@@ -367,77 +244,30 @@ impl<'a> Planner<'a> {
         reduced: Option<&Charter>,
         draft: impl Fn(Vec<Accepted>) -> Vec<Draft>,
     ) -> Result<Plan, PlanError> {
-        let removed = self.charter.with_more_rights_than(after);
+        let effect = self.effect(after);
         let mut frontier =
-            frontier::accepted(self.store, self.index, after, reduced, self.charter.len(), &removed)?;
+            frontier::accepted(self.store, self.index, after, reduced, self.charter.len(), &effect.removed)?;
         frontier.entries.extend(self.baseline_marker(after)?);
-        let closed = after
-            .closed_since(&self.charter)
-            .filter(|state| self.is_usable(state))
-            .map(InviteState::statement);
         Ok(Plan {
             drafts: draft(frontier.entries),
-            removed,
-            granted: after.with_more_rights_than(&self.charter),
-            closed: closed.collect(),
             changes: frontier.changes,
             documents: frontier.documents,
-            ..Plan::default()
+            ..effect
         })
+    }
+
+    /// The rights and invites in which `after` differs from the charter.
+    fn effect(&self, after: &Charter) -> Plan {
+        let closed = after.closed_since(&self.charter).filter(|state| self.is_usable(state));
+        Plan {
+            removed: self.charter.with_more_rights_than(after),
+            granted: after.with_more_rights_than(&self.charter),
+            closed: closed.map(InviteState::statement).collect(),
+            ..Plan::default()
+        }
     }
 
     fn is_usable(&self, state: &InviteState) -> bool {
         !state.is_closed() && !state.is_used_up() && !state.is_expired(self.time)
-    }
-
-    /// Returns the named invites and, unless they are to be kept, those in scope that the members or their earlier keys
-    /// joined by and whose secret still works.
-    fn invites_to_close(&self, base: &Charter, removal: &Removal) -> BTreeSet<StatementId> {
-        let invites = self.invites_used(removal).into_iter();
-        let is_live =
-            |state: &&InviteState| self.is_usable(state) || base.is_member(state.invite().invite_key);
-        invites
-            .filter_map(|id| base.invite(id))
-            .filter(is_live)
-            .filter(|state| !removal.keep_invites && removal.covers(state.invite().prefix.as_ref()))
-            .map(InviteState::statement)
-            .chain(removal.invites.iter().copied())
-            .collect()
-    }
-
-    /// The invites by which the members of a removal have joined, under any of their keys.
-    pub(super) fn invites_used(&self, removal: &Removal) -> BTreeSet<StatementId> {
-        let keys = removal.members.iter().flat_map(|key| self.charter.lineage(*key));
-        keys.flat_map(|key| Vec::from_iter(self.charter.invites_used_by(key))).collect()
-    }
-
-    /// Returns the charter without the statements that a removal rejects, starting with `from`. Also returns the keys
-    /// that joined by an invite that it closes, at an unknown time relative to `from`.
-    fn reject(&self, from: StatementId, removal: &Removal) -> Result<(Charter, Vec<AuthorKey>), PlanError> {
-        self.charter.statement(from).ok_or(PlanError::UnknownStatement(from))?;
-        let seen = first_seen(self.store, self.index)?;
-        let closed = self.invites_to_close(&self.charter, removal);
-        let arrival = |id| seen.get(&id).map(|seen| seen.commit);
-        let concurrent = BTreeSet::from_iter(self.charter.beyond(&[from]).map(|statement| statement.id()));
-        let named: BTreeSet<_> = removal.members.iter().flat_map(|key| self.charter.lineage(*key)).collect();
-        let mut charter = Charter::new(self.charter.genesis().clone());
-        let mut unordered = Vec::new();
-        for statement in self.charter.statements().filter(|statement| statement.id() != from) {
-            if let StatementBody::Join(join) = &statement.body
-                && closed.contains(&join.invite)
-                && concurrent.contains(&statement.id())
-                && !named.contains(&join.member)
-            {
-                // Concurrent statements have no causal order, so the commit in which each reached this node decides.
-                match arrival(statement.id()).cmp(&arrival(from)) {
-                    Ordering::Greater => continue,
-                    Ordering::Equal => unordered.push(join.member),
-                    Ordering::Less => {}
-                }
-            }
-            // This skips a statement that cites a missing one, which drops the descendants of the rejected ones too.
-            charter.restore(statement.clone());
-        }
-        Ok((charter, unordered))
     }
 }

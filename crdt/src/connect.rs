@@ -393,9 +393,7 @@ impl ConnectPolicy {
             self.last_loss = Some(now);
         }
         let stable = now.since(connection.since) >= STABLE_AGE;
-        let retries = self.seeds.values_mut().filter(|seed| seed.peer == Some(peer));
-        let retries = retries.map(|seed| &mut seed.retry).chain(self.known.retry_mut(peer));
-        for retry in retries {
+        for retry in self.retries(peer) {
             if pruned {
                 retry.pause_for(now, PRUNE_AGE_MIN);
             } else {
@@ -403,6 +401,17 @@ impl ConnectPolicy {
             }
         }
         self.wake(now);
+    }
+
+    /// Postpones the next dial to a peer, unless it becomes wanted before then.
+    pub(crate) fn pause(&mut self, now: Moment, peer: AuthorKey, pause: Duration) {
+        self.retries(peer).for_each(|retry| retry.pause_for(now, pause));
+    }
+
+    /// The redial schedules of a peer, and of the seeds at which it was reached.
+    fn retries(&mut self, peer: AuthorKey) -> impl Iterator<Item = &mut Retry> {
+        let seeds = self.seeds.values_mut().filter(move |seed| seed.peer == Some(peer));
+        seeds.map(|seed| &mut seed.retry).chain(self.known.retry_mut(peer))
     }
 
     /// Records the source address of a direct inbound connection. That of a WebSocket is usually a reverse proxy's.
@@ -472,6 +481,9 @@ impl ConnectPolicy {
         }
         self.gone.may_run.remove(&peer);
         let has_changed = self.wanted.contains(peer) && self.wanted.is_present(peer) == away;
+        if !self.wanted.contains(peer) {
+            self.retries(peer).for_each(|retry| retry.end_pause(now));
+        }
         if self.wanted.insert(peer, away) {
             self.wake(now);
         }

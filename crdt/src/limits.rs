@@ -156,8 +156,7 @@ pub const ADDRESS_BYTES_MAX: usize = 256;
 /// **P** Longest encoded statement, in bytes: [`TIPS_MAX`] tips of 34 bytes each and a body well
 /// below 1 KiB.
 pub const STATEMENT_BYTES_MAX: usize = 10 * 1024;
-/// Effective statements in one space. Beyond it further ones are rejected with an error. Only admins and witnesses can
-/// issue them.
+/// Effective statements in one space, beyond which a node issues no more. Only admins and witnesses can issue them.
 pub const STATEMENTS_MAX: usize = 65_536;
 /// A lower limit for joins, so that a ticket holder who invents members cannot stop admins from issuing statements.
 pub const STATEMENTS_JOINS_MAX: usize = STATEMENTS_MAX * 3 / 4;

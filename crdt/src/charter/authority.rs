@@ -86,6 +86,8 @@ pub(super) enum Act {
     Revoke {
         member: AuthorKey,
         scope: Option<Prefix>,
+        /// If the member is a bootstrap secret's key, the joins by that secret that end with it.
+        joins: Vec<usize>,
     },
     Succession {
         from: AuthorKey,
@@ -140,6 +142,8 @@ pub(super) struct Authority {
     removals_naming: SharedMap<AuthorKey, Vec<usize>>,
     /// The closes of each invite.
     closes: SharedMap<usize, Vec<usize>>,
+    /// The revocations of a bootstrap secret's key that end each join.
+    join_endings: SharedMap<usize, Vec<usize>>,
     /// For each removal, the statements that are neither its ancestors nor its descendants.
     concurrent: BTreeMap<usize, Bits>,
     /// The statements that can retroactively change whether another stands: removals, and the links of every title
@@ -188,11 +192,17 @@ impl Authority {
             self.concurrent.insert(at, graph.closure_bits(&[at]).complement(at));
             self.pivots.insert(at);
         }
+        if let Act::Revoke { joins, .. } = &act {
+            joins.iter().for_each(|join| self.join_endings.get_or_default(*join).push(at));
+        }
         self.give_titles(at, graph.rank(at), act);
-        // A removal that cites everything strikes nothing. Unless its key was rotated, it ends no other key's title.
-        let keeps_outcome = match self.statements[at].act {
+        // A removal that cites everything strikes nothing. Unless its key was rotated or it lists joins, it ends no
+        // other key's title.
+        let keeps_outcome = match &self.statements[at].act {
             Act::Close { .. } => graph.cites_all(at),
-            Act::Revoke { member, .. } => graph.cites_all(at) && self.successions_of(member) == 0,
+            Act::Revoke { member, joins, .. } => {
+                graph.cites_all(at) && self.successions_of(*member) == 0 && joins.is_empty()
+            }
             _ => self.revision() == revision,
         };
         if keeps_outcome { self.extend(at) } else { self.evaluate() }
@@ -417,10 +427,15 @@ impl Authority {
         Cow::Owned(strata::decide(self, Outcome::default(), relevant))
     }
 
-    /// The links of a title, and the revocations and successions that name one of its keys.
+    /// The links of a title, and the revocations and successions that name one of its keys or its join.
     fn statements_affecting(&self, title: TitleId) -> impl Iterator<Item = usize> {
-        let chain = self.title(title).chain.iter();
-        chain.flat_map(|holder| self.removals_naming(holder.key).chain(holder.link))
+        let title = self.title(title);
+        let chain = title.chain.iter().flat_map(|holder| self.removals_naming(holder.key).chain(holder.link));
+        chain.chain(self.join_endings(title))
+    }
+
+    fn join_endings(&self, title: &Title) -> impl Iterator<Item = usize> {
+        title.chain[0].link.and_then(|join| self.join_endings.get(&join)).into_iter().flatten().copied()
     }
 
     /// The statements that gave `key` a title.
@@ -471,7 +486,7 @@ impl Authority {
 
     /// The revocations and successions that can end a title, ignoring seniority and whether they stand (rule 2).
     fn applicable_removals(&self, title: &Title) -> impl Iterator<Item = usize> {
-        title.chain.iter().flat_map(move |holder| {
+        let by_key = title.chain.iter().flat_map(move |holder| {
             self.removals_naming(holder.key).filter(move |&removal| {
                 // A link that has the removal in its past readmits the key, unless the link is a join.
                 let readmits = |link: usize| {
@@ -485,7 +500,8 @@ impl Authority {
                 };
                 applies && !holder.link.is_some_and(readmits)
             })
-        })
+        });
+        by_key.chain(self.join_endings(title))
     }
 
     /// Returns true if a removal decided at `level` is senior enough to end a title whose holder acts at `acting_level`. A

@@ -1,6 +1,8 @@
 //! Size limits of a charter, designed so that filling it cannot block a revocation.
 //!
-//! Beyond the ordinary bounds, each admin has a *reserve* for revocations, invite closes and their frontier parts.
+//! A node issues statements up to the ordinary bounds. It accepts more from others, because members that are apart
+//! can each use the last room. Beyond that, each admin has a *reserve* for revocations, invite closes and their frontier
+//! parts.
 //!
 //! A removal also needs every statement that it cites, and nodes can fill up with different statements. A full node
 //! therefore records the missing ancestors of an admin's waiting removal, and admits exactly those IDs when a sync
@@ -21,6 +23,9 @@ use crate::limits::{
 
 /// Multiple of the ordinary bounds that admins' removals and their past may reach.
 const ADMIN_FACTOR: usize = 3;
+/// Percentage of the ordinary bounds up to which statements are accepted. It is half of [`ADMIN_FACTOR`], so that this
+/// node's charter and the past of a removal fit together, even if they were filled with different statements.
+pub(super) const ACCEPTED_PERCENT: usize = 100 * ADMIN_FACTOR / 2;
 /// Multiple of the ordinary bounds that the past of founders' removals may reach. It fits both this node's charter and
 /// the founder's, even if admins have filled both.
 const FOUNDER_FACTOR: usize = 8;
@@ -109,18 +114,22 @@ impl Charter {
 
     /// Returns true for a valid join of `member` that only the limits keep out.
     pub(crate) fn has_no_room_for_join(&self, member: AuthorKey, statement: &VerifiedStatement) -> bool {
-        statement.is_join_of(member)
-            && self.check_capacity(statement).is_err()
-            && !self.graph.is_known(statement.id())
-            && self.check(statement).is_ok()
+        statement.is_join_of(member) && !self.may_issue(statement) && self.check(statement).is_ok()
     }
 
-    /// Checks that the charter has capacity for a statement.
-    pub(super) fn check_capacity(&self, statement: &VerifiedStatement) -> Result<(), InsertError> {
-        let is_in = |past: &MissingAncestors| past.0.contains(&statement.id());
-        if self.fits(statement)
+    /// Returns true unless the statement is new, and beyond the ordinary bounds and its issuer's reserve.
+    pub(crate) fn may_issue(&self, statement: &VerifiedStatement) -> bool {
+        self.fits(statement, 100)
+            || self.graph.is_known(statement.id())
             || self.has_reserve(statement)
             || self.release_min.is_first_of_issuer(statement)
+    }
+
+    /// Checks that the charter has capacity for a statement that was issued elsewhere.
+    pub(super) fn check_capacity(&self, statement: &VerifiedStatement) -> Result<(), InsertError> {
+        let is_in = |past: &MissingAncestors| past.0.contains(&statement.id());
+        if self.fits(statement, ACCEPTED_PERCENT)
+            || self.may_issue(statement)
             || (is_in(&self.needed.by_admins) && self.is_below(ADMIN_FACTOR))
             || (is_in(&self.needed.by_founders) && self.is_below(FOUNDER_FACTOR))
         {
@@ -135,20 +144,21 @@ impl Charter {
         self.needed.by_admins.0.remove(&statement.id());
         self.needed.by_founders.0.remove(&statement.id());
         // A ticket holder can make an admin witness joins, so joins must not consume the admin's reserve.
-        if !self.fits(statement) && may_use_reserve(statement) {
+        if !self.fits(statement, 100) && may_use_reserve(statement) {
             *self.reserve_used.entry(statement.issuer).or_default() += 1;
         }
         self.joins += usize::from(self.counts_as_join(statement));
     }
 
-    /// Returns true if the statement is within the ordinary bounds.
-    fn fits(&self, statement: &VerifiedStatement) -> bool {
+    /// Returns true if the statement is within this percentage of the ordinary bounds.
+    fn fits(&self, statement: &VerifiedStatement, percent: usize) -> bool {
+        let is_below = |count: usize, max: usize| count * 100 < max * percent;
         let kind_fits = if is_removal(statement) {
-            self.authority.removals().len() < REMOVALS_MAX
+            is_below(self.authority.removals().len(), REMOVALS_MAX)
         } else {
-            self.joins < STATEMENTS_JOINS_MAX || !self.counts_as_join(statement)
+            is_below(self.joins, STATEMENTS_JOINS_MAX) || !self.counts_as_join(statement)
         };
-        kind_fits && self.len() < STATEMENTS_MAX
+        kind_fits && is_below(self.len(), STATEMENTS_MAX)
     }
 
     /// The used share of the ordinary bound that is nearest, in percent.

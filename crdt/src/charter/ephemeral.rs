@@ -2,12 +2,16 @@
 //!
 //! Such hosts join with a *bootstrap secret*, a ticket that lets its holder approve its own join. An admin can mark a
 //! secret as *ephemeral*. That changes no right: it only lets nodes stop waiting for its hosts.
+//!
+//! Closing a secret revokes its key. That revocation can list hosts whose joins end with it, so that any number of them
+//! take one removal. Their keys are not revoked, and can join with another secret.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::{Accepted, Charter, Draft, Drafts, InviteState, StatementBody};
-use crate::id::AuthorKey;
+use super::graph::Closure;
+use super::{Accepted, Charter, Draft, Drafts, InviteState, Revoke, StatementBody};
+use crate::id::{AuthorKey, StatementId};
 use crate::limits::TIPS_MAX;
 use crate::time::WallTime;
 
@@ -102,6 +106,35 @@ pub fn charter_for_secret(charter: &Charter, admin: AuthorKey) -> Charter {
 }
 
 impl Charter {
+    /// The joins that a revocation ends: those by the revoked secret, in its causal past, whose key its frontier lists.
+    pub(super) fn joins_ended_by(&self, revoke: &Revoke, cited: &Closure) -> Vec<usize> {
+        let secrets = self.invites().filter(|state| state.invite().invite_key == revoke.member);
+        let mut joins = Vec::from_iter(secrets.flat_map(InviteState::joins));
+        if joins.is_empty() || revoke.scope.is_some() {
+            return Vec::new();
+        }
+        let entries = self.parts_from(revoke.frontier).flat_map(|part| self.entries(part));
+        let listed = BTreeSet::from_iter(entries.map(|entry| entry.item));
+        joins.retain(|(at, member)| {
+            cited.contains(*at) && listed.contains(&Accepted::ended_join(*member).item)
+        });
+        joins.into_iter().map(|(at, _)| at).collect()
+    }
+
+    /// The keys under which a member has joined by an invite, if it still has a right from that.
+    pub(crate) fn joined_as(
+        &self,
+        member: AuthorKey,
+        invite: StatementId,
+    ) -> impl Iterator<Item = AuthorKey> {
+        self.authority.live(member).iter().filter_map(move |title| {
+            match &self.graph.statement(self.authority.title(*title).chain[0].link?).body {
+                StatementBody::Join(join) if join.invite == invite => Some(join.member),
+                _ => None,
+            }
+        })
+    }
+
     /// Drafts anchors that cite the tips, once there are more than one statement can cite.
     ///
     /// No join with a secret cites another, so each stays a tip. Peers compare charters by their tips, and beyond the

@@ -50,6 +50,11 @@ impl InviteState {
         self.joins.iter().map(|(_, member)| *member).collect()
     }
 
+    /// The position and member of each join.
+    pub(super) fn joins(&self) -> impl Iterator<Item = (usize, AuthorKey)> {
+        self.joins.iter().copied()
+    }
+
     /// Returns true if the invite was closed or its issuer was removed.
     pub fn is_closed(&self) -> bool {
         self.closed

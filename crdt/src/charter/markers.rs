@@ -28,6 +28,7 @@ use crate::time::WallTime;
 
 const WRITE_OFF: &str = "starling/write-off";
 const EPHEMERAL: &str = "starling/ephemeral";
+const ENDED_JOIN: &str = "starling/ended-join";
 const ALL_SPACES: &str = "starling/all-spaces";
 /// It sorts last, because a part that starts with a marker is read as a list of markers.
 const ISSUER_BASELINE: ItemKey = ItemKey([0xff; 16]);
@@ -103,6 +104,12 @@ impl Accepted {
             hash: u128::from(gone_after.as_secs()).to_be_bytes(),
             ..Self::marker(marker_id(EPHEMERAL, secret))
         }
+    }
+
+    /// The entry with which the revocation of a secret's key ends the joins of `member` by that secret. It is no marker,
+    /// because its sequence number is 1: there can be thousands, and every marker is read after each removal.
+    pub(crate) fn ended_join(member: AuthorKey) -> Self {
+        Self { seq: 1, ..Self::marker(marker_id(ENDED_JOIN, member)) }
     }
 
     pub(crate) fn all_spaces(member: AuthorKey) -> Self {
@@ -215,6 +222,18 @@ impl Charter {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_bytes_of_an_ended_join_are_fixed() {
+        let bytes = [
+            &[0x83, 0x50][..],
+            &0x33da_953d_0caa_13c6_90f2_efd3_580e_b7be_u128.to_be_bytes(),
+            &[0x01, 0x50],
+            &[0; 16],
+        ]
+        .concat();
+        assert_eq!(crate::codec::encode(&Accepted::ended_join(AuthorKey([7; 32]))), bytes);
+    }
 
     /// The values follow `docs/internals/protocol.md`. A difference is a protocol change: stored markers would lose their effect.
     #[test]

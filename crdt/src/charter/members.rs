@@ -8,7 +8,7 @@
 use super::authority::TitleId;
 use super::{Charter, Label, Right, StatementBody, covers};
 use crate::codec::Signable;
-use crate::id::{AuthorKey, StatementId};
+use crate::id::{AuthorKey, DocumentName, StatementId};
 use crate::time::WallTime;
 use std::collections::BTreeSet;
 
@@ -84,6 +84,13 @@ impl Charter {
             }
         }
         found
+    }
+
+    /// Returns true if `key`, or a key to which it has passed its rights, may write `document`.
+    #[must_use]
+    pub fn may_write_after_rotation(&self, key: AuthorKey, document: &DocumentName) -> bool {
+        let mut heirs = self.with_successors([key]).into_iter();
+        heirs.any(|heir| self.may_write(heir, document) && self.lineage(heir).contains(&key))
     }
 
     /// Returns true if a succession by `key` stands.

@@ -165,7 +165,7 @@ impl Charter {
     }
 
     /// The admin keys that run no node.
-    pub(crate) fn offline_admins(&self) -> impl Iterator<Item = AuthorKey> {
+    pub fn offline_admins(&self) -> impl Iterator<Item = AuthorKey> {
         self.offline_keys.iter().map(|(key, _)| *key).filter(|key| self.is_admin(*key))
     }
 
@@ -173,6 +173,11 @@ impl Charter {
     #[must_use]
     pub fn is_removed(&self, key: AuthorKey) -> bool {
         !self.is_member(key) && !self.authority.given(key).is_empty()
+    }
+
+    /// Returns true if a removal has ended any right of `key`, even if it has been readmitted since.
+    pub(crate) fn has_lost_title(&self, key: AuthorKey) -> bool {
+        self.authority.live(key).len() < self.authority.given(key).len()
     }
 
     /// Returns true if documents may be synced with `peer`.
@@ -245,9 +250,14 @@ impl Charter {
         ) {
             return;
         }
-        let previous = |at: &usize| self.graph.position(self.graph.statement(*at).body.part()?);
-        let parts = std::iter::successors(previous(&at), previous).collect();
+        let parts = self.parts_from(self.graph.statement(at).body.part()).collect();
         self.frontiers.insert(at, parts);
+    }
+
+    /// The parts of the frontier that ends with `last`, last first.
+    pub(super) fn parts_from(&self, last: Option<StatementId>) -> impl Iterator<Item = usize> {
+        let previous = |at: &usize| self.graph.position(self.graph.statement(*at).body.part()?);
+        std::iter::successors(last.and_then(|last| self.graph.position(last)), previous)
     }
 
     /// The entries of a frontier part; none for any other statement.

@@ -248,11 +248,30 @@ fn waiting_and_void_statements_are_bounded() {
     assert!(charter.is_empty());
 }
 
+const JOINS_ACCEPTED_MAX: usize = STATEMENTS_JOINS_MAX * capacity::ACCEPTED_PERCENT / 100;
+
+#[test]
+fn nodes_that_each_use_the_last_room_issue_no_more_and_accept_the_other_join() {
+    let mut east = charter();
+    let id = add(&mut east, 1, invite(50, Role::Reader, "", None));
+    east.joins = STATEMENTS_JOINS_MAX - 1;
+    let mut west = east.clone();
+    let joins = [3, 4].map(|member| sign_unchecked(&east, 1, join(&east, id, 50, member)));
+    for (node, [own, other]) in [(&mut east, [&joins[0], &joins[1]]), (&mut west, [&joins[1], &joins[0]])] {
+        assert!(node.may_issue(own));
+        node.insert(own.clone()).unwrap();
+        assert!(!node.may_issue(other));
+        node.insert(other.clone()).unwrap();
+        assert!(node.is_member(who(3).key()) && node.is_member(who(4).key()));
+    }
+    assert_eq!(east.fingerprint(), west.fingerprint());
+}
+
 #[test]
 fn a_charter_full_of_joins_still_accepts_admin_statements() {
     let mut charter = charter();
     let id = add(&mut charter, 1, invite(50, Role::Reader, "", None));
-    charter.joins = STATEMENTS_JOINS_MAX;
+    charter.joins = JOINS_ACCEPTED_MAX;
     let late = sign_unchecked(&charter, 1, join(&charter, id, 50, 3));
     let before = charter.fingerprint();
     assert_eq!(charter.insert(late), Err(InsertError::Full(1)));

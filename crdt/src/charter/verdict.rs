@@ -77,8 +77,9 @@ impl Charter {
                 (Act::Close { invite }, &state.invite().prefix)
             }
             StatementBody::Join(join) => return self.authorise_join(issuer, join, &cited),
-            StatementBody::Revoke(Revoke { member, scope, .. }) => {
-                (Act::Revoke { member: *member, scope: scope.clone() }, scope)
+            StatementBody::Revoke(revoke @ Revoke { member, scope, .. }) => {
+                let joins = self.joins_ended_by(revoke, &cited);
+                (Act::Revoke { member: *member, scope: scope.clone(), joins }, scope)
             }
             StatementBody::Succession(succession) => {
                 return self.authorise_succession(issuer, succession, &cited);

@@ -83,6 +83,13 @@ impl Retry {
         self.stranded_due = None;
     }
 
+    /// Ends a pause, but not a backoff.
+    pub(super) fn end_pause(&mut self, now: Moment) {
+        if self.failures == 0 {
+            self.due = self.due.min(now);
+        }
+    }
+
     /// Resets the backoff and schedules an attempt within `spread`, unless it was reset recently.
     pub(super) fn reset_soon(&mut self, now: Moment, rng: &mut ChaCha8Rng, spread: Duration) {
         let too_soon = self.last_reset.is_some_and(|last| now.since(last) < RESET_SPACING_MIN);

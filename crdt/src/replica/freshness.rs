@@ -490,6 +490,7 @@ pub(super) fn tick(
                 space.retention.on_checked(now);
             }
         }
+        space.freshness.copy.is_revoked = space.charter.is_removed(own);
         must_greet.extend(space.freshness.report(step, space.id).then_some(space.id));
     });
     must_greet

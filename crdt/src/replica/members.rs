@@ -5,5 +5,6 @@ pub(super) mod heartbeats;
 pub(super) mod leaves;
 pub(super) mod peers;
 pub(super) mod raising;
+pub(super) mod removed;
 pub(super) mod stored;
 pub(super) mod views;

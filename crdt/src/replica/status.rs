@@ -45,7 +45,7 @@ impl Reporter<'_> {
             name: self.options.name.as_str().to_owned(),
             addresses: self.peers.listening().to_vec(),
             spaces: self.spaces.values().map(|space| self.space_report(space)).collect(),
-            peers: self.connected.len(),
+            peers: self.peers.removed.count_others(self.connected),
             position,
             orphans: self.documents.orphans().len(),
             built: self.documents.built(),
@@ -261,6 +261,7 @@ impl Reporter<'_> {
             .connected
             .keys()
             .copied()
+            .filter(|key| !self.peers.removed.is_connected(*key))
             .chain(blocked.iter().map(|(key, _)| *key))
             .chain(charged)
             .collect();

@@ -128,7 +128,7 @@ fn a_known_member_keeps_a_new_fleet_waiting_but_does_not_block_its_own_revocatio
     mesh.connect(0, 1);
     mesh.run(SETTLE);
     assert_eq!(mesh.recovery(0, space).awaited_members, [mesh.nodes[2].key]);
-    let tickets = [&[][..], &[1], &[2]].map(|revoked| check(&mut mesh, space, Need::Current, revoked));
+    let tickets = [&[][..], &[1], &[2]].map(|revoked| check(&mut mesh, space, Need::Synced, revoked));
     assert_eq!(results(&mut mesh, tickets), [Err(Shortfall::Waiting), Err(Shortfall::Waiting), Ok(())]);
 }
 
@@ -160,6 +160,21 @@ fn neither_silence_nor_a_disconnect_passes_a_check() {
         }
         assert_eq!(results(&mut mesh, tickets), [Err(Shortfall::Unanswered(vec![peer])), Ok(())]);
     }
+}
+
+#[test]
+fn one_of_the_named_members_must_sync_now_and_the_others_may_be_silent() {
+    let (mut mesh, space) = fleet(4);
+    mesh.partition(&[0], &[3]);
+    mesh.silence(0, 2);
+    let silent = mesh.nodes[2].key;
+    let tickets = [&[1, 2, 3][..], &[2], &[3]].map(|named| {
+        let one_of = named.iter().map(|node| mesh.nodes[*node].key).collect();
+        let check = CheckRequest { one_of, ..Need::Synced.into() };
+        mesh.start_request(0, LocalRequest::Check { space, check })
+    });
+    let expected = [Ok(()), Err(Shortfall::Unanswered(vec![silent])), Err(Shortfall::Unreachable)];
+    assert_eq!(results(&mut mesh, tickets), expected);
 }
 
 #[test]

@@ -101,12 +101,14 @@ fn a_senior_admin_reinforces_a_revocation_between_equals() {
         assert_eq!(mesh.revoke(1, space, 2).unwrap().equals, [thief]);
         mesh.run(SETTLE);
         let is_revoked = |mesh: &mut Mesh, admin| {
-            let mut answer = false;
+            let mut removal = Removal::default();
+            removal.members.insert(thief);
+            let mut is_empty = false;
             let plan = mesh.administer(admin, space, |planner| {
-                answer = planner.is_revoked(thief);
+                is_empty = planner.remove(&removal)?.drafts.is_empty();
                 planner.dismiss([])
             });
-            plan.is_ok() && answer
+            plan.is_ok() && is_empty
         };
         assert_eq!([is_revoked(&mut mesh, 0), is_revoked(&mut mesh, 1)], [false, true]);
         if is_reinforced {

@@ -134,6 +134,8 @@ fn only_a_grant_brings_a_revoked_key_back_and_its_late_work_stays_out() {
     let (mut mesh, space) = stolen();
     heal(&mut mesh);
     let ticket = mesh.invite(0, space, Role::Writer);
+    // The mesh's tickets have no address to dial.
+    mesh.connect(2, 0);
     join(&mut mesh, 2, &ticket);
     assert!(mesh.nodes[2].effects.iter().any(|effect| effect.contains("this key was revoked")));
     mesh.grant(0, space, 2, Role::Writer);

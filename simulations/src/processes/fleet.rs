@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use starling_api::address::SOCKET_FILE;
 use starling_api::client::WriteOptions;
 use starling_api::document::ListQuery;
-use starling_api::space::{self, CreateInvite};
+use starling_api::space::{self, CreateInvite, USES_UNLIMITED};
 use starling_api::{Client, NodeAddress};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep};
@@ -181,7 +181,10 @@ impl<'a> Fleet<'a> {
                 Role::Admin => space::Role::Admin,
             };
             let invite = admin
-                .invite(SPACE, &CreateInvite { role, prefix: None, uses: None, expires_in_s: None })
+                .invite(
+                    SPACE,
+                    &CreateInvite { role, prefix: None, uses: Some(USES_UNLIMITED), expires_in_s: None },
+                )
                 .await?;
             self.client(node).join(&invite.ticket).await?;
         }

@@ -136,8 +136,8 @@ impl Run<'_> {
         // Erasing, or revoking a keeper, could destroy what a keeper has pruned. It therefore needs a member's
         // confirmation as well as a current copy.
         let need = match revoked {
-            Some(_) if keepers.is_empty() => Need::Current,
-            None if matches!(command, Guarded::Command(_)) => Need::Current,
+            Some(_) if keepers.is_empty() => Need::Synced,
+            None if matches!(command, Guarded::Command(_)) => Need::Synced,
             _ => Need::of_keepers(&keepers, self.world.node(admin).key),
         };
         let check = CheckRequest { revoked: revoked.into_iter().collect(), ..need.into() };

@@ -43,7 +43,7 @@ fn a_concurrent_revocation_of_its_issuer_does_not_lower_it() {
 #[test]
 fn a_full_log_admits_one_from_each_writer() {
     let mut charter = with_members();
-    charter.joins = STATEMENTS_JOINS_MAX;
+    charter.joins = JOINS_ACCEPTED_MAX;
     add(&mut charter, 2, StatementBody::release_min());
     add(&mut charter, 3, StatementBody::release_min());
     let repeat = sign_unchecked(&charter, 2, StatementBody::release_min());

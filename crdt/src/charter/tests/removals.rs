@@ -79,8 +79,8 @@ fn nodes_filled_with_different_joins_still_apply_a_revocation() {
     let mut other = admin.clone();
     let puppet = join(&admin, id, 50, 3);
     add(&mut admin, 2, puppet);
-    admin.joins = STATEMENTS_JOINS_MAX;
-    other.joins = STATEMENTS_JOINS_MAX;
+    admin.joins = JOINS_ACCEPTED_MAX;
+    other.joins = JOINS_ACCEPTED_MAX;
     for statement in revocation(admin.space(), admin.tips(), 30) {
         admin.insert(statement).unwrap();
     }
@@ -114,7 +114,7 @@ fn a_full_charter_admits_the_past_of_a_revocation_and_nothing_else() {
         let mut forged = Drafts::new(node.space(), who(2).key(), vec![filler.id()], TIME);
         forged.push(StatementBody::CloseInvite(CloseInvite { invite: id }));
         let forged = forged.finish().remove(0).sign(&who(2)).unwrap();
-        node.joins = STATEMENTS_JOINS_MAX;
+        node.joins = JOINS_ACCEPTED_MAX;
         for _ in 0..syncs {
             node.insert(forged.clone()).unwrap();
             assert!(matches!(node.insert(filler.clone()), Err(InsertError::Full(_))));

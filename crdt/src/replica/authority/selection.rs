@@ -12,7 +12,10 @@ use crate::replica::state::spaces::Spaces;
 impl Selection {
     /// The selected keys. Some may never have been members of `space`.
     pub(crate) fn keys_in(self, space: &Space, spaces: &Spaces) -> BTreeSet<AuthorKey> {
-        let Self { mut keys, texts, gone } = self;
+        let Self { mut keys, texts, gone, remaining } = self;
+        if remaining {
+            keys.extend(space.presence.remaining());
+        }
         if gone {
             keys.extend(
                 space.presence.all_members().map(|(key, _)| key).filter(|key| space.presence.is_gone(*key)),

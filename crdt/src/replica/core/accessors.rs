@@ -116,6 +116,16 @@ impl<S: Store> Replica<S> {
         Some(self.core.spaces.get(&space)?.presence.held(self.core.now, member)?.0)
     }
 
+    /// The number of connected peers, without removed nodes that are about to be disconnected.
+    pub fn peer_count(&self) -> usize {
+        self.core.peers.removed.count_others(self.core.anti_entropy.peers())
+    }
+
+    /// The spaces from which this node was removed.
+    pub fn revoked_spaces(&self) -> impl Iterator<Item = SpaceId> {
+        self.core.spaces.values().filter(|space| space.charter.is_removed(self.key())).map(|space| space.id)
+    }
+
     /// This node's key.
     pub fn key(&self) -> AuthorKey {
         self.core.identity.key()

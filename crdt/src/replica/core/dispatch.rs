@@ -288,6 +288,9 @@ impl Core {
         if self.peers.policy().is_trying(peer) {
             self.sessions().mark_stranger(peer);
         }
+        if self.peers.removed.has_proof(peer) {
+            self.sessions().skip_removal_proofs(peer);
+        }
         self.set_memberships(peer, self.spaces.of_member(peer).count());
     }
 
@@ -295,11 +298,18 @@ impl Core {
     pub(crate) fn set_memberships(&mut self, peer: AuthorKey, count: usize) {
         self.sessions().set_memberships(peer, count);
         self.notices.set_spaces(peer, count);
+        self.peers.removed.set_memberships(self.now, &self.spaces, peer, count);
     }
 
     pub(super) fn peer_down(&mut self, step: &mut Step<'_>, peer: AuthorKey) {
         let now = step.now.monotonic;
         self.peers.on_peer_down(now, &mut self.rng, peer);
+        if let Some(state) = self.anti_entropy.peers().get(&peer)
+            && let Some(pause) =
+                self.peers.removed.on_peer_down(&self.spaces, self.identity.key(), peer, state)
+        {
+            self.peers.pause_dials(now, peer, pause);
+        }
         self.server.on_peer_down(peer);
         self.waits.on_peer_down(peer);
         self.entries.on_peer_down(peer);

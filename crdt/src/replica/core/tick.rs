@@ -30,6 +30,7 @@ impl Core {
             memberships.into_iter().for_each(|(peer, count)| self.set_memberships(peer, count));
         }
         self.peers.tick(step, &mut self.rng, &self.spaces);
+        self.peers.removed.tick(step, &self.spaces, self.anti_entropy.peers());
         self.server.tick(step, &self.spaces, &mut self.peers);
         let changed = freshness::tick(
             step,

@@ -2,7 +2,7 @@
 //!
 //! A *check* passes when the copy meets its [`Need`]. From [`Need::Recent`] on, each member that is connected at any
 //! time during the check must also answer a sync that began after the request. A timeout or a disconnect only makes it
-//! fail.
+//! fail. A request that only names members, of which one must answer, gives the others a short time.
 //!
 //! A complete sync with a member that is up to date *confirms* the copy.
 
@@ -50,6 +50,8 @@ pub(crate) struct Check {
     /// The members whose last sync another baseline blocked.
     blocked: BTreeSet<AuthorKey>,
     is_confirmed: bool,
+    /// True once one of the request's named members has completed a sync.
+    has_named_answer: bool,
     is_partial: bool,
     /// The documents of which a member has changes that this node could not store, by [`ItemKey::document`].
     unfetched: BTreeSet<[u8; 8]>,
@@ -83,6 +85,10 @@ impl Check {
                     .then_some(peer),
             );
             self.is_confirmed |= answer.is_current();
+            self.has_named_answer |= self.request.one_of.contains(&peer)
+                && answer.theirs.is_some()
+                && !answer.is_partial
+                && !is_blocked;
             self.is_partial |= answer.is_partial;
             self.unfetched.extend(ahead);
         }
@@ -90,15 +96,27 @@ impl Check {
 
     pub(super) fn forget_answers(&mut self) {
         self.unanswered.append(&mut self.answered);
+        self.has_named_answer = false;
+    }
+
+    fn asks_members(&self) -> bool {
+        self.request.need >= Need::Recent || !self.request.one_of.is_empty()
+    }
+
+    fn lacks_named_answer(&self) -> bool {
+        !self.request.one_of.is_empty() && !self.has_named_answer
     }
 
     /// Returns the members to sync with now.
     pub(super) fn ask(&mut self, now: Moment, situation: &Situation) -> Vec<AuthorKey> {
         let mut asked = Vec::new();
-        if self.request.need >= Need::Recent && !self.request.is_instant {
+        if self.asks_members() && !self.request.is_instant {
             self.unanswered.extend(situation.connected.difference(&self.answered));
             asked.extend(situation.connected.iter().filter(|key| {
-                !self.is_confirmed || self.unanswered.contains(key) || self.blocked.contains(key)
+                !self.is_confirmed
+                    || self.lacks_named_answer()
+                    || self.unanswered.contains(key)
+                    || self.blocked.contains(key)
             }));
         }
         // The first request goes out at once. Each one counts as a failure, so that the next waits longer.
@@ -115,7 +133,7 @@ impl Check {
     }
 
     fn connected_by(&self, situation: &Situation) -> Moment {
-        let waits = self.request.need >= Need::Recent && !situation.is_everyone_connected;
+        let waits = self.asks_members() && !situation.is_everyone_connected;
         if waits { situation.first_connected.unwrap_or(self.began) + CONNECT_TIME } else { self.began }
     }
 
@@ -140,23 +158,26 @@ impl Check {
     }
 
     fn judge(&self, situation: &Situation) -> Result<(), Shortfall> {
-        let CheckRequest { need, revoked, .. } = &self.request;
+        let CheckRequest { need, revoked, one_of, .. } = &self.request;
         let Situation { state, uncompared, .. } = situation;
-        let unanswered = Vec::from_iter(self.unanswered.difference(revoked).copied());
+        let must_answer =
+            |key: &AuthorKey| *need >= Need::Recent || (self.lacks_named_answer() && one_of.contains(key));
+        let unanswered = Vec::from_iter(self.unanswered.difference(revoked).copied().filter(must_answer));
+        let blocked = || Shortfall::OtherBaseline(self.blocked.iter().copied().collect());
         let is_recent = situation.age.is_some_and(|age| age <= CONFIRMATION_AGE_MAX);
         // A member that keeps a new fleet waiting must not block its own revocation.
         let awaits_only_revoked = *state == CopyState::Waiting(WaitReason::Founding)
             && !uncompared.is_empty()
             && uncompared.is_subset(revoked);
-        match (state, need) {
+        match state {
             _ if !unanswered.is_empty() => Err(Shortfall::Unanswered(unanswered)),
-            (CopyState::Waiting(_), _) if !awaits_only_revoked => Err(Shortfall::Waiting),
+            CopyState::Waiting(_) if !awaits_only_revoked => Err(Shortfall::Waiting),
+            _ if self.lacks_named_answer() && !self.blocked.is_disjoint(one_of) => Err(blocked()),
+            _ if self.lacks_named_answer() && self.is_partial => Err(Shortfall::KeptOut),
+            _ if self.lacks_named_answer() => Err(Shortfall::Unreachable),
             _ if *need == Need::Synced || situation.is_sole => Ok(()),
-            (_, Need::Current) => Ok(()),
             _ if !(self.is_confirmed || (*need == Need::Recent && is_recent)) => Err(Shortfall::Unconfirmed),
-            _ if !self.blocked.is_empty() => {
-                Err(Shortfall::OtherBaseline(self.blocked.iter().copied().collect()))
-            }
+            _ if !self.blocked.is_empty() => Err(blocked()),
             _ if self.is_partial || situation.has_kept_out => Err(Shortfall::KeptOut),
             _ => Ok(()),
         }

@@ -18,8 +18,6 @@ pub const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(5 * 60);
 pub enum Need {
     /// The node does not wait.
     Synced,
-    /// Its copy is current.
-    Current,
     /// A member has confirmed it in this run, within [`CONFIRMATION_AGE_MAX`].
     Recent,
     /// A member confirms it during the check.
@@ -42,6 +40,8 @@ pub struct CheckRequest {
     pub need: Need,
     /// The members that the step revokes. They need not answer.
     pub revoked: BTreeSet<AuthorKey>,
+    /// If there are any, one of these members must complete a sync during the check.
+    pub one_of: BTreeSet<AuthorKey>,
     /// Replies at once, and asks no member.
     pub is_instant: bool,
     /// The step names keepers, which is a repair for differing baselines, so those do not fail the check.
@@ -63,6 +63,8 @@ pub enum Shortfall {
     Waiting,
     /// These members were connected, and did not finish a sync.
     Unanswered(Vec<AuthorKey>),
+    /// None of the members that the request names could be reached.
+    Unreachable,
     /// These members have another baseline, and changes that this node therefore cannot store.
     OtherBaseline(Vec<AuthorKey>),
     /// The quota has kept out changes.

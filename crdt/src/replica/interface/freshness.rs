@@ -20,6 +20,8 @@ pub struct FreshnessReport {
     pub is_created: bool,
     /// True if the join was refused, or the node is revoked.
     pub is_refused: bool,
+    /// True if the node knows that it has lost its rights. Its copy is then no longer updated.
+    pub is_revoked: bool,
     /// The member and the end of the last complete sync with a current member.
     pub confirmed: Option<(AuthorKey, WallTime)>,
     /// True once the node has synced with any member or needs no sync, and does not wait.

@@ -16,6 +16,8 @@ pub struct Selection {
     pub texts: Vec<String>,
     /// The ephemeral members that are gone.
     pub gone: bool,
+    /// The other members that are not written off or gone, and have not left the space.
+    pub remaining: bool,
 }
 
 /// A charter, with reports on the selected members.

@@ -16,6 +16,7 @@ use rand_chacha::ChaCha8Rng;
 
 use self::persist::WriteSchedule;
 use super::raising::Raising;
+use super::removed::RemovedPeers;
 use crate::address::Address;
 use crate::budget::{Budget, Offence, OffenceAction, OverBudget, Usage};
 use crate::connect::{AddressSource, BlockError, ConnectAction, ConnectPolicy, DialTarget, Direction};
@@ -58,6 +59,7 @@ pub(crate) struct Peers {
     reports_single_members: bool,
     writes: WriteSchedule,
     pub(crate) raising: Raising,
+    pub(crate) removed: RemovedPeers,
 }
 
 impl Peers {
@@ -72,6 +74,7 @@ impl Peers {
             reports_single_members: false,
             writes: WriteSchedule::new(now),
             raising: Raising::default(),
+            removed: RemovedPeers::default(),
         }
     }
 
@@ -135,6 +138,11 @@ impl Peers {
 
     pub(crate) fn on_peer_down(&mut self, now: Moment, rng: &mut ChaCha8Rng, peer: AuthorKey) {
         self.connect.on_peer_down(now, rng, peer);
+    }
+
+    /// Postpones the next dial to a peer, unless it becomes a member before then.
+    pub(crate) fn pause_dials(&mut self, now: Moment, peer: AuthorKey, pause: Duration) {
+        self.connect.pause(now, peer, pause);
     }
 
     pub(crate) fn on_dialled(&mut self, now: Now, rng: &mut ChaCha8Rng, peer: AuthorKey, target: DialTarget) {

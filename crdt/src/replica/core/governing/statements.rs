@@ -4,6 +4,7 @@
 //! A correctly signed statement is *void* if the charter's rules give it no effect.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::admin::FirstSeen;
 use crate::budget::{Offence, Usage};
@@ -41,6 +42,9 @@ impl Core {
                 return Err(IssueError::Void(VoidReason::CitesVoid).into());
             }
             charter.check(&statement).map_err(IssueError::from)?;
+            if !charter.may_issue(&statement) {
+                return Err(Refusal::CharterFull);
+            }
             // An *offline key* has rights but runs no node. Once replaced, it may have leaked, and one backdated
             // removal by it would void its replacement.
             if charter.is_retired_offline_key(statement.issuer)
@@ -133,7 +137,10 @@ impl Core {
         let is_member =
             self.spaces.get(&space).is_some_and(|space_state| space_state.charter.is_member(peer));
         let usage = Usage::Statements(statements.len() as u64);
-        if !is_member && let Err(over) = self.peers.charge(step.now.monotonic, peer, usage) {
+        let charged = if is_member { Ok(()) } else { self.peers.charge(step.now.monotonic, peer, usage) };
+        let response_delay = charged.as_ref().map_or_else(|over| over.retry_after, |()| Duration::ZERO);
+        self.peers.removed.on_push(step.now.monotonic + response_delay, peer);
+        if let Err(over) = charged {
             return busy(over);
         }
         for statement in statements {
@@ -231,6 +238,7 @@ impl Core {
         }
         space.earlier_charters.note(fingerprint, removes);
         if removes {
+            self.peers.removed.on_removal();
             space.refresh_key(&mut self.rng, &self.screener);
             space.review.restart_for(|author| is_reevaluated || revoked.contains(author));
         }

@@ -94,7 +94,7 @@ impl Peers {
 
     pub(crate) fn wakeup(&self, spaces: &Spaces) -> Option<Moment> {
         let write = self.has_unstored(spaces).then_some(self.writes.peers_at);
-        self.connect.next_wakeup().into_iter().chain(write).min()
+        self.connect.next_wakeup().into_iter().chain(write).chain(self.removed.wakeup()).min()
     }
 
     fn has_unstored(&self, spaces: &Spaces) -> bool {

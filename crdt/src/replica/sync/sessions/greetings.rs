@@ -19,6 +19,7 @@ use crate::jitter::between;
 use crate::replica::freshness::check::CONNECT_TIME;
 use crate::replica::freshness::{Answer, Claim, Claimed, fetching};
 use crate::replica::members::leaves;
+use crate::replica::members::removed::removed_side;
 use crate::replica::state::space::Space;
 use crate::time::Moment;
 
@@ -35,8 +36,9 @@ impl Sessions<'_> {
         for space in self.context.spaces.values().filter(|space| !space.presence.refuses(key)) {
             // A removed node cannot sync, so the proof of its removal is pushed instead: to the peer if the peer was
             // removed, or to a member if this node was.
-            let removed = if space.charter.is_member(key) { own } else { key };
-            if space.charter.is_removed(removed) && peer.pushed.insert(space.id) {
+            if let Some(removed) = removed_side(space, own, key)
+                && (peer.pushed.insert(space.id) || (peer.is_first_session && theirs.contains_key(&space.id)))
+            {
                 let ids = space.charter.proof_of_removal(removed).collect();
                 peer.tasks.push_back(Task::Push { space: space.id, ids });
                 continue;
@@ -52,7 +54,10 @@ impl Sessions<'_> {
                     && !peer.pushed.contains(&space.id) =>
                 {
                     let mut ids = VecDeque::from_iter(space.charter.proof_of_membership(own, key));
-                    if peer.pulls_for_itself(self.context.now, ids.len()) {
+                    // A readmitted peer pulls nothing while it takes itself for removed.
+                    if peer.pulls_for_itself(self.context.now, ids.len())
+                        && !space.charter.has_lost_title(key)
+                    {
                         // One statement shows whether the peer holds the space at all.
                         ids.truncate(usize::from(peer.awaits_pull.insert(space.id)));
                         peer.due = peer
@@ -107,6 +112,14 @@ impl Sessions<'_> {
             }
         }
         peer.tasks.extend(must_greet.then_some(Task::Hello));
+    }
+
+    /// Leaves out the proofs of removal that a peer got on an earlier connection. It still gets one in a space in which it
+    /// greets, because it has then forgotten.
+    pub(crate) fn skip_removal_proofs(&mut self, key: AuthorKey) {
+        let own = self.context.identity.key();
+        let proven = self.context.spaces.values().filter(|space| removed_side(space, own, key).is_some());
+        self.state.peers.entry(key).and_modify(|peer| peer.pushed.extend(proven.map(|space| space.id)));
     }
 
     /// Schedules a sync with the peers whose membership may have changed, and allows another push of statements to

@@ -229,6 +229,11 @@ impl Peer {
         self.deferred.retain(|_, since| self.session_started_at < *since + DEFERRAL_TIMEOUT);
     }
 
+    /// Returns true if a session has ended that pushed a proof in this space.
+    pub(crate) fn has_pushed(&self, space: SpaceId) -> bool {
+        self.pushed.contains(&space) && !self.is_first_session && !self.running && self.failures == 0
+    }
+
     /// Lets the next session prove this node's membership of a space again.
     pub(super) fn forget_pushes(&mut self, space: SpaceId) {
         self.pushed.remove(&space);

@@ -134,7 +134,11 @@ impl Evidence {
         for (member, _) in
             space.presence.members().filter(|(member, seen)| is_present(seen) && is_asked(*member))
         {
-            if self.checks.get(&member).is_some_and(Inclusion::is_done) {
+            // Members answer no question of a node that has revoked itself, but they take the proof of that.
+            let has_proof = self.part.direction() == Some(Direction::Statements)
+                && !space.presence.belongs()
+                && peers.get(&member).is_some_and(|peer| peer.has_pushed(space.id));
+            if has_proof || self.checks.get(&member).is_some_and(Inclusion::is_done) {
                 self.holders.entry(member).or_insert(now);
             } else if !self.holds(member) && !self.unable.contains(&member) {
                 self.missing.insert(member);
