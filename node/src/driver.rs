@@ -148,6 +148,7 @@ impl<S: Store> Driver<S> {
     fn report_size(&self) {
         let (documents, changes) = self.replica.held();
         self.metrics.held(documents, changes);
+        self.metrics.peers_connected(self.replica.peer_count());
         self.metrics.set_index_bytes(self.replica.index_bytes());
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use starling_api::member::{Nodes, Wait};
 use starling_api::peer::BlockPeer;
-use starling_api::space::{CreateInvite, JoinState, Role};
+use starling_api::space::{CreateInvite, JoinState, Role, USES_UNLIMITED};
 use starling_api::{ClientError, SpaceClient};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
@@ -210,7 +210,12 @@ impl Fleet {
         let space = match self.members.first() {
             None => node.open_or_create("test").await?,
             Some(Member { space, .. }) => {
-                let invite = CreateInvite { role: Role::Admin, prefix: None, uses: None, expires_in_s: None };
+                let invite = CreateInvite {
+                    role: Role::Admin,
+                    prefix: None,
+                    uses: Some(USES_UNLIMITED),
+                    expires_in_s: None,
+                };
                 node.join(&space.client().invite(space.space(), &invite).await?.ticket).await?
             }
         };

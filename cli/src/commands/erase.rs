@@ -44,7 +44,7 @@ pub(crate) struct EraseArgs {
     /// The document's name. It may be deleted.
     #[arg(required_unless_present = "prefix", conflicts_with = "prefix")]
     doc: Option<String>,
-    /// Erase the history of every document whose name starts with this.
+    /// Erase the history of every document under this prefix, which ends in `/`, or in `*` for plain text.
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
     /// After this node has erased, wait this long for the members that are alive. The rest erase later.
@@ -72,7 +72,7 @@ struct Report {
 }
 
 pub(crate) async fn run(global: &Global, args: EraseArgs, out: &mut Output) -> Outcome {
-    bulk::check_prefix(args.prefix.as_deref())?;
+    bulk::parse_prefix(args.prefix.as_deref())?;
     let session = Session::open(global)?;
     let space = session.space().await?;
     let timeout = args.timeout;

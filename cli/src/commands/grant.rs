@@ -3,6 +3,7 @@
 use clap::Args;
 use starling_api::ExitCode as Exit;
 use starling_api::charter::Grant;
+use starling_api::prefix;
 use starling_api::space::Role;
 
 use crate::fleet::admin_key::{AdminKeyArgs, Intent};
@@ -10,11 +11,12 @@ use crate::fleet::role::{RoleArg, warn_of_reader_prefix};
 use crate::remote::connect::Session;
 use crate::terminal::args::Global;
 use crate::terminal::failure::Outcome;
-use crate::terminal::output::{Output, hint};
+use crate::terminal::output::Output;
 
 /// Give a member a role, or readmit a revoked key.
 ///
-/// A grant only adds rights. To lower a role, revoke the member and then grant the lower one.
+/// A grant only adds rights, and exits with 5 if the member has more. To lower a role, revoke the member with
+/// --keep-invite, and then grant the lower one.
 #[derive(Debug, Args)]
 pub(crate) struct GrantArgs {
     /// Name, key or key prefix. With --admin-key, the full key.
@@ -22,7 +24,7 @@ pub(crate) struct GrantArgs {
     /// The role to give.
     #[arg(long, value_enum, default_value_t = RoleArg::Writer)]
     role: RoleArg,
-    /// Limit the role to documents whose names start with this. Every member can read the whole space.
+    /// Limit the role to this prefix, which ends in `/`, or in `*` for plain text. Every member can read the whole space.
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
     /// What to call a key that has no name yet.
@@ -36,6 +38,7 @@ pub(crate) struct GrantArgs {
 }
 
 pub(crate) async fn run(global: &Global, args: GrantArgs, out: &mut Output) -> Outcome {
+    let stored_prefix = prefix::parse_optional(args.prefix.as_deref())?;
     let key = args.key.load()?;
     let role = Role::from(args.role);
     let session = Session::open(global)?;
@@ -53,21 +56,17 @@ pub(crate) async fn run(global: &Global, args: GrantArgs, out: &mut Output) -> O
         change.applied = key.submit(&session, &space, change.drafts.take(), Intent::Grant(&request)).await?;
     }
     if change.statements.is_empty() {
-        out.nothing_done("nothing was granted: the member already has this role or a higher one");
+        out.nothing_done("nothing was granted: the member already has this role");
     }
     if out.is_json() {
         out.json(&change)?;
         return Ok(Exit::Done);
     }
-    let right = request.prefix.map_or_else(|| role.to_string(), |prefix| format!("{role} under {prefix}"));
+    let right = stored_prefix.map_or_else(|| role.to_string(), |prefix| format!("{role} under {prefix}"));
     for member in &change.members {
         let who = format!("{} ({})", member.name, out.id(&member.key));
         if change.statements.is_empty() {
-            out.sentence(&format!("{who} is already {right} or more"))?;
-            out.flush()?;
-            hint(
-                "next: to lower its role, wait until it has synced, then revoke it with --keep-invite and grant again",
-            );
+            out.sentence(&format!("{who} is already {right}"))?;
         } else {
             out.sentence(&format!(
                 "{} {right} to {who}",

@@ -2,12 +2,11 @@
 
 mod manage;
 
-use std::time::Duration;
-
 use clap::Args;
 use starling_api::ExitCode as Exit;
 use starling_api::duration::told;
-use starling_api::space::CreateInvite;
+use starling_api::prefix;
+use starling_api::space::{CreateInvite, EXPIRES_NEVER, USES_UNLIMITED};
 
 use crate::fleet::admin_key;
 use crate::fleet::admin_key::AdminKeyArgs;
@@ -20,8 +19,7 @@ use crate::terminal::output::{Output, hint};
 /// Print a ticket that lets other hosts join the space.
 ///
 /// Treat the ticket like a password. The member that approves a join checks expiry by its own clock. During a
-/// partition, more hosts can join than `--uses` allows. With `--admin-key`, even a revoked node issues one from its
-/// outdated copy, so use a current member.
+/// partition, more hosts can join than `--uses` allows.
 #[derive(Debug, Args)]
 pub(crate) struct InviteArgs {
     #[command(subcommand)]
@@ -29,36 +27,36 @@ pub(crate) struct InviteArgs {
     /// Role of the nodes that join.
     #[arg(long, value_enum, default_value_t = RoleArg::Writer)]
     role: RoleArg,
-    /// Limit the role to documents whose names start with this. Every member can read the whole space.
+    /// Limit the role to this prefix, which ends in `/`, or in `*` for plain text. Every member can read the whole space.
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
-    /// Maximum number of nodes that can join (default: unlimited).
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-    uses: Option<u32>,
+    /// Maximum number of hosts that can join, or `unlimited`.
+    #[arg(long, value_name = "N|unlimited", default_value = "1", value_parser = uses)]
+    uses: u32,
     /// How long the ticket is valid, such as 90m, 24h, 7d or `never`.
-    #[arg(long, value_name = "TIME|never", default_value = "24h", value_parser = lifetime)]
-    expires: Lifetime,
+    #[arg(long, value_name = "TIME|never", default_value = "24h", value_parser = lifetime_s)]
+    expires: u64,
     #[command(flatten)]
     key: AdminKeyArgs,
 }
 
-/// A ticket's validity period.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Lifetime {
-    /// Counted from the ticket's creation.
-    For(Duration),
-    Endless,
+fn uses(text: &str) -> Result<u32, String> {
+    if text == "unlimited" {
+        return Ok(USES_UNLIMITED);
+    }
+    text.parse()
+        .ok()
+        .filter(|uses| *uses > 0)
+        .ok_or_else(|| "expected a number from 1, or `unlimited`".to_owned())
 }
 
-fn lifetime(text: &str) -> Result<Lifetime, String> {
+fn lifetime_s(text: &str) -> Result<u64, String> {
     if text == "never" {
-        return Ok(Lifetime::Endless);
+        return Ok(EXPIRES_NEVER);
     }
-    match duration(text).map_err(|error| error.to_string())? {
-        time if time.as_secs() == 0 => {
-            Err("a ticket must be valid for at least a second; try 24h".to_owned())
-        }
-        time => Ok(Lifetime::For(time)),
+    match duration(text).map_err(|error| error.to_string())?.as_secs() {
+        0 => Err("a ticket must be valid for at least a second; try 24h".to_owned()),
+        seconds => Ok(seconds),
     }
 }
 
@@ -66,17 +64,15 @@ pub(crate) async fn run(global: &Global, args: InviteArgs, out: &mut Output) -> 
     if let Some(command) = args.command {
         return manage::run(global, command, out).await;
     }
+    prefix::parse_optional(args.prefix.as_deref())?;
     let session = Session::open(global)?;
     let space = session.space().await?;
     warn_of_reader_prefix(args.role.into(), args.prefix.as_deref());
     let wanted = CreateInvite {
         role: args.role.into(),
         prefix: args.prefix,
-        uses: args.uses,
-        expires_in_s: match args.expires {
-            Lifetime::For(time) => Some(time.as_secs()),
-            Lifetime::Endless => None,
-        },
+        uses: Some(args.uses),
+        expires_in_s: Some(args.expires),
     };
     let invite = match args.key.load()? {
         Some(key) => admin_key::invite(&session, &space, &key, &wanted).await?,
@@ -97,13 +93,13 @@ pub(crate) async fn run(global: &Global, args: InviteArgs, out: &mut Output) -> 
 
 /// Describes a ticket's role, number of uses and expiry.
 fn reach(invite: &CreateInvite) -> String {
-    let hosts = match invite.uses {
+    let hosts = match invite.uses_max() {
         Some(1) => "one host".to_owned(),
         Some(uses) => format!("{uses} hosts"),
         None => "any number of hosts".to_owned(),
     };
-    let until = match invite.expires_in_s {
-        Some(seconds) => format!("within {}", told(Duration::from_secs(seconds))),
+    let until = match invite.lifetime() {
+        Some(time) => format!("within {}", told(time)),
         None => "no expiry".to_owned(),
     };
     format!("anyone with this ticket can join as {}: {hosts}, {until}", invite.role)
@@ -120,10 +116,12 @@ mod tests {
         let invite =
             |uses, expires_in_s| CreateInvite { role: Role::Writer, prefix: None, uses, expires_in_s };
         let expected = "anyone with this ticket can join as writer: any number of hosts, within 1 d 0 h";
-        assert_eq!(reach(&invite(None, Some(86_400))), expected);
-        assert!(reach(&invite(Some(1), None)).ends_with("one host, no expiry"));
-        assert_eq!(lifetime("never"), Ok(Lifetime::Endless));
-        assert_eq!(lifetime("90m"), Ok(Lifetime::For(Duration::from_secs(5_400))));
-        assert!(lifetime("10ms").is_err() && lifetime("tomorrow").is_err());
+        assert_eq!(reach(&invite(Some(USES_UNLIMITED), None)), expected);
+        assert!(reach(&invite(None, Some(EXPIRES_NEVER))).ends_with("one host, no expiry"));
+        assert_eq!(lifetime_s("never"), Ok(EXPIRES_NEVER));
+        assert_eq!(lifetime_s("90m"), Ok(5_400));
+        assert!(lifetime_s("10ms").is_err() && lifetime_s("tomorrow").is_err());
+        assert_eq!(uses("unlimited"), Ok(USES_UNLIMITED));
+        assert!(uses("0").is_err() && uses("all").is_err());
     }
 }

@@ -1,10 +1,11 @@
 //! `starling readmit`: restores changes that a removal or a fork hides.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{ArgGroup, Args};
 use starling_api::ExitCode as Exit;
 use starling_api::charter::{LateQuery, Readmit};
+use starling_api::command::suggest;
 use starling_api::recovery::{ReadmitAll, ReadmitPage, Readmitted};
 use starling_api::undo::DocumentDiff;
 
@@ -25,7 +26,8 @@ const ERRORS_MAX: usize = 10;
 ///
 /// They return on every node, together with the changes they depend on, and merge with what was written since. Their
 /// authors stay revoked. Running it again changes nothing more. `starling get DOC --at CHANGE` shows beforehand what a
-/// change contains.
+/// change contains. The changes of a member that was removed, other than by a key rotation, return only if you name the
+/// change or its author.
 ///
 /// A change is overdue if the history that it needs was pruned or erased. Only a member that holds it can restore it;
 /// `starling status` names them, and `starling quarantine` there shows its values. If it clashes with the present value,
@@ -40,13 +42,13 @@ pub(crate) struct ReadmitArgs {
     doc: Option<String>,
     /// The change's hash or its first digits, from `starling quarantine`.
     change: Option<String>,
-    /// Restore every hidden change, including any that a thief made.
+    /// Restore the hidden changes, except those of removed members.
     #[arg(long, group = "many", conflicts_with_all = ["author", "prefix"])]
     all: bool,
     /// Restore the changes by this current or former member (name, key or key prefix).
     #[arg(long, group = "many", value_name = "MEMBER")]
     author: Option<String>,
-    /// Restore the changes to documents whose names start with this.
+    /// Restore only the changes to documents whose names start with this.
     #[arg(long, group = "many", value_name = "PREFIX")]
     prefix: Option<String>,
     /// Let overdue edits replace the values that they clash with.
@@ -114,16 +116,19 @@ async fn many(session: &Session, args: ReadmitArgs, out: &mut Output) -> Outcome
     }
     drop(working);
     let restored = Vec::from_iter(all.items.iter().filter(|item| item.restored > 0));
+    let listed =
+        Vec::from_iter(all.items.iter().filter(|item| item.restored > 0 || (args.dry_run && item.left_out)));
     if out.is_json() {
         out.json(&all)?;
-    } else if !restored.is_empty() {
+    } else if !listed.is_empty() {
         let row = |item: &&Readmitted| {
             let Readmitted { doc, author_name, cause, .. } = (*item).clone();
-            vec![doc, author_name, out.id(&item.author), cause, item.restored.to_string()]
+            let changes = if item.left_out { item.remaining } else { item.restored };
+            vec![doc, author_name, out.id(&item.author), cause, changes.to_string()]
         };
         out.rows(
             &["document", "author", "key", "hidden by", "changes"],
-            Vec::from_iter(restored.iter().map(row)),
+            Vec::from_iter(listed.iter().map(row)),
         )?;
     }
     out.flush()?;
@@ -134,7 +139,8 @@ async fn many(session: &Session, args: ReadmitArgs, out: &mut Output) -> Outcome
     let changes = counted(restored.iter().map(|item| item.restored).sum(), "change");
     let verb = if args.dry_run { "would restore" } else { "restored" };
     out.summary(&format!("{verb} {changes} in {}", counted(documents, "document")));
-    let remaining = all.items.iter().map(|item| item.remaining).sum();
+    report_left_out(&all.items, out);
+    let remaining = all.items.iter().filter(|item| !item.left_out).map(|item| item.remaining).sum();
     if args.dry_run && remaining > 0 {
         note(&format!("{} would stay hidden; `starling quarantine` shows why", counted(remaining, "change")));
     }
@@ -147,6 +153,20 @@ async fn many(session: &Session, args: ReadmitArgs, out: &mut Output) -> Outcome
         note("no hidden change matches; `starling readmit --all --dry-run` lists them all");
     }
     report_failures(&all.items)
+}
+
+fn report_left_out(items: &[Readmitted], out: &Output) {
+    let mut by_author = BTreeMap::<_, u64>::new();
+    for item in items.iter().filter(|item| item.left_out) {
+        *by_author.entry((&item.author_name, &item.author)).or_default() += item.remaining;
+    }
+    for ((name, key), changes) in by_author {
+        note(&format!(
+            "left out {} by {name}, which was removed; `{}` restores its changes",
+            counted(changes, "change"),
+            suggest("readmit").option("--author", out.id(key))
+        ));
+    }
 }
 
 /// In a pipe, standard output has only the rows.

@@ -32,7 +32,7 @@ pub(crate) struct RevertArgs {
     /// The document's name.
     #[arg(required_unless_present = "prefix")]
     doc: Option<String>,
-    /// Revert every document whose name starts with this. --to must be a time or an age.
+    /// Revert every document under this prefix, which ends in `/`, or in `*` for plain text. --to must be a time or an age.
     #[arg(long, value_name = "PREFIX", conflicts_with_all = ["doc", "if_heads", "if_absent", "request_id"])]
     prefix: Option<String>,
     /// Version to restore: heads, unique prefixes of heads, a time, or an age such as 24h.
@@ -52,7 +52,7 @@ pub(crate) struct RevertArgs {
 }
 
 pub(crate) async fn run(global: &Global, args: RevertArgs, out: &mut Output) -> Outcome {
-    bulk::check_prefix(args.prefix.as_deref())?;
+    bulk::parse_prefix(args.prefix.as_deref())?;
     if moment::is_in_future(&args.to) {
         note(&format!("warning: {} is in the future, so every change until then is kept", args.to));
     }

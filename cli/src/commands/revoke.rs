@@ -24,6 +24,9 @@ use crate::terminal::output::Output;
 /// already built on them. The gossip key is replaced, and the reusable ticket or bootstrap secret that they joined
 /// with is closed. Run it again later to see what became of their late changes. From a more senior admin, that also
 /// reinforces the revocation.
+///
+/// The node first syncs with a permanent member that remains, if there is one, and then waits until one has the
+/// revocation. It exits with 6 if none confirms, and with 5 if it cannot close their ticket. They are revoked in both cases.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RevokeArgs {
     /// Name, key or key prefix.

@@ -30,7 +30,7 @@ pub(crate) struct RmArgs {
     /// Succeed even if the document does not exist.
     #[arg(long, conflicts_with = "many")]
     if_exists: bool,
-    /// Delete every document whose name starts with this.
+    /// Delete every document under this prefix, which ends in `/`, or in `*` for plain text.
     #[arg(long, value_name = "PREFIX", group = "many")]
     prefix: Option<String>,
     /// Delete every document in the space.
@@ -61,6 +61,7 @@ pub(crate) async fn run(global: &Global, args: RmArgs, out: &mut Output) -> Outc
             .because("this often means that a shell variable is unset")
             .next("give a prefix, or use --all to delete every document"));
     }
+    let below = below.map(starling_api::prefix::parse).transpose()?;
     let mut session = Session::open_to_write(global, &args.message)?;
     let space = session.space().await?;
     match (below, &args.doc) {

@@ -8,6 +8,7 @@ use std::io::{self, BufRead, IsTerminal, Write};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use starling_api::ExitCode as Exit;
+use starling_api::command::suggest;
 use starling_api::member::{MemberState, Right};
 use starling_api::space::{LeaveQuery, Space};
 
@@ -38,8 +39,6 @@ enum SpaceCommand {
     /// Create a space without a node: an admin key to keep offline, and a secret for `up --bootstrap`.
     Init(bootstrap::InitArgs),
     /// Issue a new bootstrap secret for an existing space.
-    ///
-    /// A revoked node does not refuse this, although its copy is out of date. Use a current member.
     Bootstrap(bootstrap::BootstrapArgs),
     /// Replace an offline admin key with a new one.
     ///
@@ -56,8 +55,8 @@ enum SpaceCommand {
     },
     /// Leave a space: notify its members and delete this node's copy.
     ///
-    /// Other members keep their copies, and this node stays on the member list. To return, join again with a
-    /// ticket.
+    /// Other members keep their copies, and this node's key keeps its rights until an admin revokes it. To return, join
+    /// again with a ticket.
     Leave(LeaveArgs),
 }
 
@@ -81,7 +80,7 @@ struct LeaveArgs {
     /// Do not ask before removing.
     #[arg(long)]
     yes: bool,
-    /// Leave even if no other node confirms that it has all of this node's changes.
+    /// Leave even if no other node confirms that it has all of this node's changes, or this node is the last admin.
     #[arg(long)]
     force: bool,
     /// Only print what would be removed.
@@ -182,7 +181,16 @@ async fn leave(session: &Session, args: &LeaveArgs, out: &mut Output) -> Result<
     if !args.yes {
         ask(&format!("remove from this node: {removed}? Other members keep theirs."))?;
     }
+    let members = session.client.members(&space.id).await?.items;
+    let own = members.iter().find(|member| member.state == MemberState::Own);
     let left = session.client.leave_space(&space.id, LeaveQuery { force: args.force }).await?;
+    if let Some(own) = own.filter(|_| members.len() > 1) {
+        crate::terminal::suggest::select_space(Some(&format!("{:.12}", space.id)));
+        note(&format!(
+            "this node's key keeps its rights; to end them, an admin runs `{}`",
+            suggest("revoke").operand(format!("{:.12}", own.key)).flag("--keep-invite")
+        ));
+    }
     if out.is_json() {
         out.json(&left)?;
         return Ok(());

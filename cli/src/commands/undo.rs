@@ -52,7 +52,7 @@ pub(crate) struct UndoArgs {
     /// Only in this document.
     #[arg(long, value_name = "DOC", conflicts_with = "prefix")]
     doc: Option<String>,
-    /// Only in documents whose name starts with this.
+    /// Only in the documents under this prefix, which ends in `/`, or in `*` for plain text.
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
     /// Only print what would change.
@@ -93,7 +93,7 @@ pub(crate) async fn run(global: &Global, mut args: UndoArgs, out: &mut Output) -
 }
 
 async fn run_in_one(global: &Global, args: UndoArgs, out: &mut Output) -> Outcome {
-    bulk::check_prefix(args.prefix.as_deref())?;
+    bulk::parse_prefix(args.prefix.as_deref())?;
     let mut session = Session::open(global)?;
     let space = session.space().await?;
     let own_writes = write::OwnWrites::begin(&session, &space, &args.confirm).await?;
@@ -181,7 +181,8 @@ async fn find_changes(
     let _searching = activity_indicator("searching");
     query.changes = Some(prefixes.join(","));
     // The node narrows an empty prefix to that of the caller's token.
-    query.prefix = args.doc.is_none().then(|| args.prefix.clone().unwrap_or_default());
+    let prefix = bulk::parse_prefix(args.prefix.as_deref())?;
+    query.prefix = args.doc.is_none().then(|| prefix.unwrap_or_default());
     let is_pruned = loop {
         let page =
             or_stale(client, async |client| client.history(space, args.doc.as_deref(), &query).await).await?;

@@ -11,10 +11,10 @@ use std::sync::OnceLock;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
-use starling_api::charter::{CharterChange, Grant, Revoke, Statements};
+use starling_api::charter::{CharterChange, Grant, Revoke, Statements, Submitted};
 use starling_api::retention::{Erase, SetRetention};
 use starling_api::space::{CreateInvite, Invite};
-use starling_api::{Code, Problem};
+use starling_api::{Code, Problem, prefix};
 use starling_crdt::admin::Erased;
 use starling_crdt::charter::{Charter, Draft, Prefix, RetentionPolicy, StatementBody, VerifiedStatement};
 use starling_crdt::identity::Identity;
@@ -112,7 +112,10 @@ impl AdminKey {
         allowed
             .check_effect([before, &charter], &signed, request, change)
             .map_err(|why| unverified().because(why))?;
-        change.applied = submit(session, space, &signed).await?;
+        change.applied = !signed.is_empty();
+        if change.applied {
+            change.unconfirmed = submit(session, space, &signed).await?.unconfirmed;
+        }
         Ok(())
     }
 
@@ -142,7 +145,9 @@ impl AdminKey {
         drafts: Option<Vec<String>>,
         intent: Intent<'_>,
     ) -> Result<bool, Failure> {
-        submit(session, space, &self.sign_all(drafts, intent)?).await
+        let signed = self.sign_all(drafts, intent)?;
+        submit(session, space, &signed).await?;
+        Ok(!signed.is_empty())
     }
 
     fn sign_all(
@@ -160,7 +165,7 @@ impl AdminKey {
     }
 }
 
-async fn submit(session: &Session, space: &str, signed: &[VerifiedStatement]) -> Result<bool, Failure> {
+async fn submit(session: &Session, space: &str, signed: &[VerifiedStatement]) -> Result<Submitted, Failure> {
     submit_encoded(
         session,
         space,
@@ -169,17 +174,19 @@ async fn submit(session: &Session, space: &str, signed: &[VerifiedStatement]) ->
     .await
 }
 
+/// Returns the answer to the last request, which has the removals.
 pub(crate) async fn submit_encoded(
     session: &Session,
     space: &str,
     signed: &[String],
-) -> Result<bool, Failure> {
+) -> Result<Submitted, Failure> {
+    let mut last = Submitted::default();
     for chunk in signed.rchunks(REQUEST_STATEMENTS).rev() {
         let mut request = Statements::default();
         request.statements = chunk.to_vec();
-        session.client.submit(space, &request).await?;
+        last = session.client.submit(space, &request).await?;
     }
-    Ok(!signed.is_empty())
+    Ok(last)
 }
 
 fn unverified() -> Failure {
@@ -201,7 +208,10 @@ impl Intent<'_> {
                         request.doc.as_ref().and_then(|name| name.parse().ok()).map(Erased::Document);
                     let names = Vec::from_iter(names.iter().filter_map(|name| name.parse().ok()));
                     document
-                        .or(request.prefix.clone().map(Erased::Prefix))
+                        .or(prefix::parse_optional(request.prefix.as_deref())
+                            .ok()
+                            .flatten()
+                            .map(Erased::Prefix))
                         .is_some_and(|asked| asked.permits(signed, &names))
                 }
                 Self::Retention(_) => {
@@ -233,7 +243,8 @@ impl Intent<'_> {
             (Self::Grant(asked), StatementBody::Grant(grant)) => {
                 asked.member.parse() == Ok(grant.member)
                     && asked.role.is_some_and(|role| role.to_string() == grant.role.name())
-                    && asked.prefix.as_deref() == grant.prefix.as_ref().map(Prefix::as_str)
+                    && asked.prefix.as_deref().map(prefix::parse).transpose()
+                        == Ok(grant.prefix.as_ref().map(Prefix::as_str))
             }
             _ => false,
         }

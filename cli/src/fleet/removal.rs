@@ -28,7 +28,7 @@ pub(crate) struct RemovalArgs {
     /// Only show the effect.
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Proceed although this node may be out of date.
+    /// Proceed although this node cannot sync with a member that remains.
     #[arg(long)]
     pub(crate) allow_stale: bool,
     #[command(flatten)]
@@ -118,7 +118,33 @@ pub(crate) async fn remove(
             advise(!change.members.is_empty());
         }
     }
+    check_complete(&change, out)?;
     Ok(Exit::Done)
+}
+
+/// Fails if a revoked host's ticket still works, or no other member has the removal.
+fn check_complete(change: &CharterChange, out: &Output) -> Result<(), Failure> {
+    let unconfirmed = "no other permanent member has confirmed the removal";
+    if !change.unclosed_invites.is_empty() {
+        if change.unconfirmed {
+            note(unconfirmed);
+        }
+        let close =
+            change.unclosed_invites.iter().fold(suggest("invite close"), |all, id| all.operand(out.id(id)));
+        return Err(Failure::new(Exit::Precondition, "invite-open", "the host's ticket still admits hosts")
+            .because(
+                "a more senior admin issued it, so this key revokes the host but cannot close the ticket",
+            )
+            .next(format!("have that admin run `{close}`, or pass --keep-invite if the ticket is safe")));
+    }
+    if change.unconfirmed {
+        return Err(Failure::new(Exit::Unconfirmed, "unconfirmed", unconfirmed)
+            .because("it is in force on this node only, and the others still trust what it removes")
+            .next(
+                "keep this node running, and repeat the command once `starling members` shows another alive",
+            ));
+    }
+    Ok(())
 }
 
 pub(crate) fn advise(has_revoked: bool) {
@@ -132,18 +158,34 @@ pub(crate) fn advise(has_revoked: bool) {
 
 fn lines(change: &CharterChange, keeps_invites: bool, out: &Output) -> Vec<String> {
     let who = |member: &Holder| format!("{} ({})", member.name, out.id(&member.key));
+    let gone = BTreeSet::from_iter(&change.gone);
+    let ended = change.revoked.iter().filter(|member| gone.contains(member)).count();
+    let hosts = |count: usize| counted(count as u64, "short-lived host");
+    let not_ended = (ended < gone.len()).then(|| {
+        format!(
+            "could not end the rights of {} counted as gone; upgrade every member, and then close the secret again",
+            hosts(gone.len() - ended)
+        )
+    });
     if change.statements.is_empty() {
         let revoked = change.members.iter().map(|member| format!("{} is already revoked", who(member)));
         return revoked
             .chain(change.members.is_empty().then(|| "nothing to revoke or close".to_owned()))
+            .chain(not_ended)
             .collect();
     }
-    let [revoke, restore, close, keep] = match change.applied {
-        true => ["revoked", "restored", "closed", "kept"],
-        false => ["would revoke", "would restore", "would close", "would keep"],
+    let [revoke, end, restore, close, keep] = match change.applied {
+        true => ["revoked", "ended", "restored", "closed", "kept"],
+        false => ["would revoke", "would end", "would restore", "would close", "would keep"],
     };
-    let revoked = std::collections::BTreeSet::from_iter(change.members.iter().chain(&change.revoked));
-    let mut lines: Vec<_> = revoked.into_iter().map(|member| format!("{revoke} {}", who(member))).collect();
+    let others =
+        change.revoked.iter().filter(|member| !gone.contains(member) && !change.members.contains(member));
+    let mut lines =
+        Vec::from_iter(change.members.iter().chain(others).map(|member| format!("{revoke} {}", who(member))));
+    if ended > 0 {
+        lines.push(format!("{end} the rights of {} counted as gone", hosts(ended)));
+    }
+    lines.extend(not_ended);
     lines.extend(change.granted.iter().map(|member| format!("{restore} {}", who(member))));
     if !change.members.is_empty() {
         let changes = counted(change.accepted_changes, "change");

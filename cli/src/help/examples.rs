@@ -50,7 +50,7 @@ pub(super) const EXAMPLES: &[&str] = &[
     "import prices.csv --key-field sku --prefix prices/ --dry-run --diff",
     "inc stats /visits 1",
     r#"insert config/web /hosts/- '"web-3"'"#,
-    "invite --role writer --uses 1 --expires 24h",
+    "invite --role writer --uses 3 --expires 2h",
     "invite list",
     "invite close 8f30c1d9 --dry-run",
     r#"join "$TICKET""#,

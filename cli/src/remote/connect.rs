@@ -72,9 +72,8 @@ impl Session {
         let mut spaces = self.client.spaces().await?.items;
         match spaces.len() {
             1 => {
-                if spaces[0].is_revoked() {
-                    note("this node was revoked: its copy of the space is no longer updated");
-                } else if spaces[0].state == JoinState::Joining && spaces[0].documents > 0 {
+                if spaces[0].state == JoinState::Joining && spaces[0].documents > 0 && !spaces[0].is_revoked()
+                {
                     note("not joined yet: this node's key is not a member; `starling status` says why");
                 }
                 Ok(spaces.remove(0).id)

@@ -228,6 +228,12 @@ pub(crate) fn warnings(item: &DocumentDiff) -> Vec<String> {
     others.into_iter().chain(same_second).collect()
 }
 
+/// Returns the text of a `--prefix` that deletes or overwrites. It must not be empty, and must end in `/` or `*`.
+pub(crate) fn parse_prefix(written: Option<&str>) -> Result<Option<String>, Failure> {
+    check_prefix(written)?;
+    Ok(starling_api::prefix::parse_optional(written)?)
+}
+
 /// Refuses an empty `--prefix`.
 pub(crate) fn check_prefix(prefix: Option<&str>) -> Result<(), Failure> {
     if prefix != Some("") {

@@ -25,7 +25,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         None => {
             let shop = node.open_or_create("shop").await?;
             let invite =
-                CreateInvite { role: Role::Writer, prefix: None, uses: None, expires_in_s: Some(3600) };
+                CreateInvite { role: Role::Writer, prefix: None, uses: Some(10), expires_in_s: Some(3600) };
             println!("{}", shop.client().invite(shop.space(), &invite).await?.ticket);
             shop
         }

@@ -39,7 +39,7 @@ pub struct Revoke {
     /// Do not accept this statement, later ones by the revoked members, or later joins by the closed invites.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub reject_from: Option<String>,
-    /// Proceed although this node may be out of date.
+    /// Proceed although this node cannot sync with a member that remains.
     #[serde(skip_serializing_if = "std::ops::Not::not", default)]
     pub allow_stale: bool,
     // Only for 0.8.0: its clients always send this field.
@@ -65,7 +65,7 @@ pub struct Grant {
     /// The role; writer if absent.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub role: Option<Role>,
-    /// Limit the role to documents under this prefix.
+    /// Limit the role to documents under this prefix. It ends in `/`, or in `*` for plain text.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub prefix: Option<String>,
     /// A name for a new member.
@@ -108,6 +108,16 @@ pub struct CharterChange {
     /// Those of them by which a revoked host has joined, as with `keep_invites`. Absent if none is open.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub kept_invites: Option<Vec<String>>,
+    /// The revoked members' usable invites that stay open, because only a more senior admin can close them.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub unclosed_invites: Vec<String>,
+    /// The short-lived hosts of the closed secrets that are gone. They are also in `revoked`, unless the space's level is
+    /// too low for that.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub gone: Vec<Holder>,
+    /// True if no other permanent member confirmed the removal in time. It stays, and spreads once one is reached.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub unconfirmed: bool,
     /// Remaining members that a revoked one granted, invited or approved.
     pub admitted: Vec<Holder>,
     /// Number of changes by the revoked keys that are kept.
@@ -155,6 +165,9 @@ pub struct Statements {
 pub struct Submitted {
     /// The IDs of the statements, which are committed on this node.
     pub statements: Vec<String>,
+    /// True if they revoke a member or close an invite, and no other permanent member confirmed that in time.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub unconfirmed: bool,
 }
 
 /// Query of `GET /v1/spaces/{space}/charter`.

@@ -54,6 +54,8 @@ pub mod member;
 #[doc(alias = "history")]
 pub mod past;
 pub mod peer;
+#[doc(hidden)]
+pub mod prefix;
 pub mod problem;
 pub mod recovery;
 pub mod retention;

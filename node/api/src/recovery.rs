@@ -48,6 +48,9 @@ pub struct Readmitted {
     pub restored: u64,
     /// Number of changes that stay hidden, or would.
     pub remaining: u64,
+    /// True if they stay hidden because their author was removed, and the request does not name it.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub left_out: bool,
     /// The reason why the document could not be written.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub error: Option<Problem>,

@@ -1,5 +1,7 @@
 //! Request and response types for spaces, invites and joining.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use crate::member::Holder;
@@ -148,7 +150,7 @@ pub struct SpaceLeft {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct LeaveQuery {
-    /// Leave even if no other node confirms having this node's data.
+    /// Leave even if no other node confirms having this node's data, or this node is the last admin.
     #[serde(default)]
     pub force: bool,
 }
@@ -160,15 +162,41 @@ pub struct LeaveQuery {
 pub struct CreateInvite {
     /// The role of members that join with the invite.
     pub role: Role,
-    /// The document prefix that the role is limited to; absent if unlimited.
+    /// The document prefix that the role is limited to; absent if unlimited. It ends in `/`, or in `*` for plain text.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub prefix: Option<String>,
-    /// Maximum number of joins; absent if unlimited.
+    /// Maximum number of joins: 1 if absent, and unlimited if 4294967295.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub uses: Option<u32>,
-    /// Seconds until it expires, by the clock of the member that approves a join; absent if it never expires.
+    /// Seconds until it expires, by the clock of the member that approves a join: a day if absent, and never from
+    /// 4294967295 on.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub expires_in_s: Option<u64>,
+}
+
+/// The value of `uses` for a ticket that admits any number of hosts.
+pub const USES_UNLIMITED: u32 = u32::MAX;
+/// The value of `expires_in_s` for a ticket or a token that never expires.
+pub const EXPIRES_NEVER: u64 = u32::MAX as u64;
+
+impl CreateInvite {
+    const LIFETIME_DEFAULT: Duration = Duration::from_hours(24);
+
+    /// The number of joins that the ticket allows, unless it is unlimited.
+    #[must_use]
+    pub fn uses_max(&self) -> Option<u32> {
+        Some(self.uses.unwrap_or(1)).filter(|uses| *uses != USES_UNLIMITED)
+    }
+
+    /// The time for which the ticket is valid, unless it never expires.
+    #[must_use]
+    pub fn lifetime(&self) -> Option<Duration> {
+        match self.expires_in_s {
+            None => Some(Self::LIFETIME_DEFAULT),
+            Some(EXPIRES_NEVER..) => None,
+            Some(seconds) => Some(Duration::from_secs(seconds)),
+        }
+    }
 }
 
 /// Response of `POST /v1/spaces/{space}/invites`.

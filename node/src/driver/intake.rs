@@ -26,7 +26,6 @@ pub(crate) struct Intake {
     pub(crate) advertise: Vec<String>,
     pub(crate) link: Link,
     pub(crate) own: AuthorKey,
-    pub(crate) peer_count: usize,
 }
 
 impl Intake {
@@ -72,16 +71,12 @@ impl Intake {
     fn input(&mut self, event: &Event) -> Option<Input> {
         match event {
             Event::PeerUp { peer, address, inbound } => {
-                self.peer_count += 1;
-                self.metrics.peers_connected(self.peer_count);
                 tracing::info!(event = "peer_up", %peer, address, inbound, "connected");
                 let address = Address::new(address.clone()).ok()?;
                 Some(Input::PeerUp { peer: *peer, address, inbound: *inbound })
             }
             Event::Identified { peer, version } => Some(Input::identified(*peer, version)),
             Event::PeerDown { peer } => {
-                self.peer_count = self.peer_count.saturating_sub(1);
-                self.metrics.peers_connected(self.peer_count);
                 tracing::info!(event = "peer_down", %peer, "disconnected");
                 Some(Input::PeerDown { peer: *peer })
             }
@@ -251,7 +246,6 @@ mod tests {
             advertise: Vec::new(),
             link: Link::default(),
             own,
-            peer_count: 0,
         }
     }
 

@@ -219,6 +219,12 @@ impl NodeBuilder {
         let handle =
             NodeHandle::new(replica.key(), inbox.clone(), shared.clone(), reader, metrics.clone(), clock)
                 .with_link(link);
+        // No read may come before the replica's first report.
+        for space in replica.revoked_spaces() {
+            let mut report = sync_record.entry(space).report();
+            report.is_revoked = true;
+            handle.recovery().set_freshness(space, report);
+        }
         let network = start_network(config, seed, &replica.screener(), &handle, &inbox, &shared)?;
         let outlet =
             Outlet { network: network.clone(), shared, inbox: inbox.clone(), handle: handle.clone() };
@@ -352,7 +358,6 @@ fn start_network(
         advertise: config.advertise.clone(),
         link: handle.link().clone(),
         own: handle.key(),
-        peer_count: 0,
     };
     let mut network = NetworkConfig {
         listen: config.listen.clone(),

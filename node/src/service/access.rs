@@ -155,8 +155,8 @@ impl Service {
         Ok(Self { backend: self.backend.for_token(found), scope: Arc::new(scope) })
     }
 
-    /// Returns a service that reads what the node has before a space's first sync, where this one fails with
-    /// `Code::Joining` or holds back a feed's marker.
+    /// Returns a service that reads what the node has before a space's first sync or after its revocation, where this
+    /// one fails with `Code::Joining` or holds back a feed's marker.
     #[must_use]
     pub fn allow_stale(&self) -> Self {
         Self { backend: self.backend.allow_stale(), scope: self.scope.clone() }
@@ -228,6 +228,9 @@ impl Service {
             if !is_covered {
                 return Err(outside_spaces(pattern));
             }
+        }
+        if let (Role::Reader, Target::Space(space, Part::Named(_) | Part::Whole)) = (role, target) {
+            self.backend.freshness().require_membership(space)?;
         }
         Ok(&self.backend)
     }

@@ -40,6 +40,10 @@ impl Service {
     /// Exports the data needed to issue tickets with an admin key: see [`crate::bootstrap::Issuer`].
     pub async fn export_charter(&self, space: &str) -> Result<CharterExport, ServiceError> {
         let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
+        // What this node issued would never reach the fleet, which could then not withdraw it.
+        if node.freshness().of(space).is_revoked {
+            return Err(super::charter::not_member());
+        }
         let mut addresses = node.status().await?.addresses;
         addresses.iter_mut().for_each(Address::strip_circuit);
         let checked = node.check(space, CheckRequest { is_instant: true, ..Need::Recent.into() }).await?;

@@ -90,14 +90,16 @@ impl Service {
         space: &str,
         query: QuarantineQuery,
     ) -> Result<QuarantinePage, ServiceError> {
-        let (node, space) = self.authorize_space(Role::Reader, space, Part::Whole)?;
+        let caller = self.allow_stale();
+        let (node, space) = caller.authorize_space(Role::Reader, space, Part::Whole)?;
         let names = member_names(node, space).await?;
         node.inspect((space, None), names, move |inspector| inspector.quarantine(&query)).await
     }
 
     /// One page of proven forks.
     pub async fn forks(&self, space: &str, query: ForksQuery) -> Result<ForksPage, ServiceError> {
-        let (node, space) = self.authorize_space(Role::Reader, space, Part::Whole)?;
+        let caller = self.allow_stale();
+        let (node, space) = caller.authorize_space(Role::Reader, space, Part::Whole)?;
         let names = member_names(node, space).await?;
         node.inspect((space, None), names, move |inspector| inspector.forks(&query)).await
     }

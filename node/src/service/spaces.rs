@@ -1,11 +1,11 @@
 //! Creating, listing, joining and leaving spaces; invites, members and waiting for replication.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use starling_api::{
-    Code,
+    Code, Problem,
     member::{Member, MemberList, MemberQuery},
+    prefix,
     space::{
         CreateInvite, CreateSpace, Invite, Join, JoinState, Joined, LeaveQuery, Role, Space, SpaceLeft,
         SpaceList,
@@ -14,7 +14,7 @@ use starling_api::{
 use starling_crdt::{
     charter::{Label, Prefix, Ticket},
     id::{AuthorKey, SpaceId},
-    internal::Selection,
+    internal::{Selected, Selection},
     replica::MemberReport,
 };
 
@@ -57,12 +57,24 @@ impl Service {
         Ok(space)
     }
 
-    /// Removes a space from this node. Unless forced, another member must confirm that it holds all the data.
+    /// Removes a space from this node. Unless forced, another member must confirm that it holds all the data, and the
+    /// members that remain must have another admin.
     pub async fn leave_space(&self, space: &str, query: LeaveQuery) -> Result<SpaceLeft, ServiceError> {
         let (node, id) = self.authorize_space(Role::Admin, space, Part::Whole)?;
         let report = node.space_report(id).await?;
         let members = node.members(id).await?;
-        let holders = node.leave_space(id, (!query.force).then_some(LEAVE_TIME_MAX)).await?;
+        let is_last_admin = node.is_last_admin(id).await?;
+        if is_last_admin && !query.force {
+            let detail = "this node is the last admin, so nobody could invite or revoke a host afterwards";
+            let hint = "appoint another with `starling grant MEMBER --role admin`, or pass --force";
+            return Err(Problem::new(Code::PreconditionFailed, detail).with_hint(hint).into());
+        }
+        // The last admin has to force, and still hands its data over if it can.
+        let timeout = (!query.force || is_last_admin).then_some(LEAVE_TIME_MAX);
+        let holders = match node.leave_space(id, timeout).await {
+            Err(_) if query.force && is_last_admin => node.leave_space(id, None).await?,
+            left => left?,
+        };
         node.freshness().leave(id).await;
         let holders = holders.into_iter().map(|key| report::holder(key, &members)).collect();
         let left = SpaceLeft {
@@ -78,11 +90,10 @@ impl Service {
     /// Creates an invite and its ticket.
     pub async fn invite(&self, space: &str, request: CreateInvite) -> Result<Invite, ServiceError> {
         let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
-        let prefix = request.prefix.map(Prefix::new).transpose();
+        let prefix = prefix::parse_optional(request.prefix.as_deref())?.map(Prefix::new).transpose();
         let prefix = prefix.map_err(|error| refused(Code::BadRequest, error.to_string()))?;
-        let expires_in = request.expires_in_s.map(Duration::from_secs);
         let role = report::role_for_core(request.role);
-        let ticket = node.invite(space, role, prefix, request.uses, expires_in).await?;
+        let ticket = node.invite(space, role, prefix, request.uses_max(), request.lifetime()).await?;
         let invite = Invite { ticket: ticket.to_text().to_string(), invite: ticket.invite.to_string() };
         Ok(invite)
     }
@@ -141,6 +152,16 @@ impl Service {
 }
 
 impl Backend {
+    /// Returns true if other members remain, and neither they nor an offline key could administer the space.
+    async fn is_last_admin(&self, space: SpaceId) -> Result<bool, ServiceError> {
+        let Selected { charter, reports, .. } =
+            self.select(space, Selection { remaining: true, ..Selection::default() }).await?;
+        Ok(charter.is_admin(self.key())
+            && !reports.is_empty()
+            && !reports.iter().any(|report| charter.is_admin(report.member.key))
+            && charter.offline_admins().next().is_none())
+    }
+
     /// The ephemeral members that are gone, which [`Self::members`] omits.
     pub(super) async fn gone_members(&self, space: SpaceId) -> Result<Vec<MemberReport>, ServiceError> {
         Ok(self.select(space, Selection { gone: true, ..Selection::default() }).await?.reports)

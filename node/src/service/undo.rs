@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use starling_api::{
-    Code,
+    Code, prefix,
     space::Role,
     undo::{DiffPage, Revert, SpaceDiffQuery, Undo},
 };
@@ -37,6 +37,7 @@ impl Service {
         mut request: Undo,
         annotation: Annotation,
     ) -> Result<DiffPage, ServiceError> {
+        request.prefix = prefix::parse_optional(request.prefix.as_deref())?;
         let (node, space) =
             self.authorize_bulk(space, request.doc.as_deref(), &mut request.prefix, request.dry_run)?;
         if !request.dry_run && !request.allow_stale {
@@ -67,6 +68,7 @@ impl Service {
                 "give doc or prefix; an empty prefix selects every document",
             ));
         }
+        request.prefix = prefix::parse_optional(request.prefix.as_deref())?;
         let (node, space) =
             self.authorize_bulk(space, request.doc.as_deref(), &mut request.prefix, request.dry_run)?;
         let names = Roster::load(node, space).await?.names();

@@ -178,13 +178,28 @@ impl Watch {
         self.began
     }
 
-    /// Waits for the next change. Returns `None` when the node stops, leaves the space or cannot read its store,
-    /// and when the caller's token is no longer valid. Cancelling the call loses no event.
+    /// Waits for the next change. Returns `None` when the node stops, leaves the space, is revoked or cannot read its
+    /// store, and when the caller's token is no longer valid. Cancelling the call loses no event.
     pub async fn next(&mut self) -> Option<Event> {
         let caller = self.caller.clone();
+        let ended = self.ended();
         tokio::select! {
             event = self.next_change() => event.filter(|_| caller.check_token().is_ok()),
-            () = caller.ended() => None,
+            () = ended => None,
+        }
+    }
+
+    /// Completes when the caller may read no further.
+    fn ended(&self) -> impl Future<Output = ()> + use<> {
+        let caller = self.caller.clone();
+        let node = self.node.clone();
+        let space = self.spaces.single();
+        async move {
+            let Some(space) = space else { return caller.ended().await };
+            tokio::select! {
+                () = caller.ended() => {}
+                () = node.freshness().revoked(space) => {}
+            }
         }
     }
 

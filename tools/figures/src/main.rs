@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use starling_api::address::SOCKET_FILE;
 use starling_api::document::BatchLine;
-use starling_api::space::{CreateInvite, JoinState, Role};
+use starling_api::space::{CreateInvite, JoinState, Role, USES_UNLIMITED};
 use starling_api::{Client, NodeAddress};
 use tokio::time::{sleep, timeout};
 
@@ -129,7 +129,7 @@ async fn batch(client: &Client, lines: Vec<BatchLine>) -> Outcome<()> {
 async fn join_all(nodes: &[Node]) -> Outcome<()> {
     let first = nodes[0].client();
     first.create_space(SPACE).await?;
-    let invite = CreateInvite { role: Role::Writer, prefix: None, uses: None, expires_in_s: None };
+    let invite = CreateInvite { role: Role::Writer, prefix: None, uses: Some(USES_UNLIMITED), expires_in_s: None };
     let ticket = first.invite(SPACE, &invite).await?.ticket;
     for node in &nodes[1..] {
         node.client().join(&ticket).await?;

@@ -20,8 +20,10 @@ pub(super) enum InviteCommand {
     List,
     /// Withdraw a ticket or bootstrap secret.
     ///
-    /// The hosts that this node knows to have joined with it stay, and any others lose their membership. The gossip key
-    /// is replaced.
+    /// The hosts that this node knows to have joined with it stay, except short-lived ones that are gone. Any others lose
+    /// their membership. The gossip key is replaced.
+    ///
+    /// The node first syncs with a permanent member, if there is one, and exits with 6 unless one confirms the close.
     Close {
         /// The invite's ID or its first digits, from `starling invite list`.
         #[arg(value_name = "INVITE", required = true)]

@@ -15,9 +15,10 @@ use starling_api::ExitCode as Exit;
 use starling_api::charter::CharterExport;
 use starling_api::charter::Revoke;
 use starling_api::command::suggest;
+use starling_api::prefix;
 use starling_api::retention::{ExpiryRule, SetRetention};
 use starling_api::space::Role;
-use starling_crdt::charter::Draft;
+use starling_crdt::charter::{self, Draft};
 use starling_crdt::identity::Identity;
 use starling_node::bootstrap::{Bootstrap, Issuer};
 use starling_node::identity;
@@ -62,10 +63,11 @@ pub(crate) struct InitArgs {
 /// The right that a secret gives.
 #[derive(Debug, Args)]
 struct RightArgs {
-    /// The role of the hosts that use the secret.
-    #[arg(long, value_enum, default_value_t = SecretRole::Writer)]
-    role: SecretRole,
-    /// Let them write only documents whose names start with this. Every member can read the whole space.
+    /// The role of the hosts that use the secret. Default: writer, or that of the secret in --from.
+    #[arg(long, value_enum)]
+    role: Option<SecretRole>,
+    /// Let them write only under this prefix, which ends in `/`, or in `*` for plain text. Every member can read the
+    /// whole space.
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
 }
@@ -80,11 +82,22 @@ enum SecretRole {
 
 impl RightArgs {
     fn issue(&self, issuer: &mut Issuer<'_>, gone_after: Option<Duration>) -> Result<Bootstrap, Failure> {
-        let role = if self.role == SecretRole::Reader { Role::Reader } else { Role::Writer };
-        warn_of_reader_prefix(role, self.prefix.as_deref());
+        let old = issuer.replaced_invite();
+        let role = match self.role {
+            Some(SecretRole::Reader) => Role::Reader,
+            None if old.is_some_and(|old| old.role == charter::Role::Reader) => Role::Reader,
+            Some(SecretRole::Writer) | None => Role::Writer,
+        };
+        let inherited = old.and_then(|old| Some(old.prefix.as_ref()?.as_str()));
+        let prefix = match self.prefix.as_deref() {
+            Some("*") if old.is_some() => None,
+            Some(written) if Some(written) != inherited => Some(prefix::parse(written)?.to_owned()),
+            Some(_) | None => inherited.map(str::to_owned),
+        };
+        warn_of_reader_prefix(role, prefix.as_deref());
         Ok(match gone_after {
-            Some(time) => issuer.bootstrap_ephemeral(role, self.prefix.as_deref(), time)?,
-            None => issuer.bootstrap_as(role, self.prefix.as_deref())?,
+            Some(time) => issuer.bootstrap_ephemeral(role, prefix.as_deref(), time)?,
+            None => issuer.bootstrap_as(role, prefix.as_deref())?,
         })
     }
 }
@@ -96,7 +109,8 @@ pub(crate) struct BootstrapArgs {
     out: PathBuf,
     /// Issue it from this earlier secret, without a node. Give the newest that you have, even if it is closed.
     ///
-    /// The fleet cannot withdraw the new secret until a host has used it.
+    /// The new secret has the same role and prefix, unless you give others; `--prefix '*'` drops the prefix. The fleet
+    /// cannot withdraw it until a host has used it.
     #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
     /// Make a secret for short-lived hosts. Nothing waits for one that has stopped with its writes delivered, or has been
@@ -140,7 +154,7 @@ pub(crate) fn init(args: &InitArgs, out: &mut Output) -> Outcome {
     let admin = load_or_generate(args.admin_key.as_deref())?;
     let mut issuer = Issuer::found(&args.name, &admin)?;
     if let Some(period) = args.retention {
-        if args.right.role == SecretRole::Reader || args.right.prefix.is_some() {
+        if args.right.role == Some(SecretRole::Reader) || args.right.prefix.is_some() {
             note(
                 "warning: a keeper prunes only as a writer of the whole space, which this secret does not make it",
             );

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use starling_api::charter::{CharterChange, Revoke};
+use starling_api::prefix;
 use starling_crdt::charter::{self, Charter, InviteState, Member, Prefix, StatementBody, VerifiedStatement};
 use starling_crdt::id::{AuthorKey, StatementId};
 
@@ -41,7 +42,8 @@ impl Removable {
                 .members
                 .iter()
                 .all(|text| charter.members().filter(|member| is_named(member, text)).count() <= 1);
-        Self { members, scope: request.prefix.clone(), secrets, invites, is_by_name }
+        let scope = request.prefix.as_deref().map(|text| prefix::stored(text).to_owned());
+        Self { members, scope, secrets, invites, is_by_name }
     }
 
     pub(super) fn permits(&self, revoke: &charter::Revoke) -> bool {
@@ -75,8 +77,10 @@ impl Removable {
         if request.reject_from.is_none() && signed.iter().filter(is_removal).any(omits) {
             return Err("it does not accept every statement that the node knows");
         }
-        let is_reported =
-            |key: AuthorKey| reported.revoked.iter().any(|member| member.key == key.to_string());
+        let listed = BTreeSet::<AuthorKey>::from_iter(
+            reported.revoked.iter().filter_map(|member| member.key.parse().ok()),
+        );
+        let is_reported = |key: AuthorKey| listed.contains(&key);
         let is_expected =
             |key| self.members.contains(&key) || self.secrets.contains(&key) || is_reported(key);
         // A restored node syncs before it prepares a removal, and may learn of other removals then.

@@ -226,7 +226,7 @@ fn readiness_outlives_a_restart_but_not_the_store() {
 fn a_node_that_missed_a_prune_refuses_to_end_it_and_the_warning_repairs_a_forced_end() {
     let (fleet, hub, till) = Fleet::new();
     (0..2).for_each(|_| drop(text(&hub, "inc s/a /n 1 --confirm 1")));
-    let rules = "space retention 5s --expire s/=1d --expire s/a=2d --dry-run --output json";
+    let rules = "space retention 5s --expire s/=1d --expire s/a*=2d --dry-run --output json";
     assert_eq!(fleet.admin(&hub, rules).expect(0).json()["covered"], serde_json::json!({"s/": 0, "s/a": 1}));
     // A node refuses the first policy until it has heard every member's version.
     until("the till has heard from the hub", TIMEOUT, || {
@@ -241,12 +241,7 @@ fn a_node_that_missed_a_prune_refuses_to_end_it_and_the_warning_repairs_a_forced
     until("the policy arrives", TIMEOUT, || json(&hub, "space retention")["policy"].is_object());
     text(&till, "peers block hub");
     fleet.admin(&hub, "space retention 5s --yes").expect(0);
-    for line in [
-        "erase s/a --yes",
-        "revoke hub --yes",
-        "space retention off --yes",
-        "space retention 1h --keeper till --yes",
-    ] {
+    for line in ["erase s/a --yes", "space retention off --yes", "space retention 1h --keeper till --yes"] {
         assert!(fleet.admin(&till, line).expect(5).stderr.contains("--allow-stale"), "{line}");
     }
     until("a prune", TIMEOUT, || json(&hub, "space retention")["last_prune"].is_object());

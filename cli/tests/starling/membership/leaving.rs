@@ -21,7 +21,7 @@ fn a_space_is_left_only_when_asked_for_and_held_elsewhere_or_forced() {
     assert_eq!(alone.failure()["code"], "only-copy");
     a.run(&["get", "x"]).expect(0);
 
-    let ticket = a.run(&["invite"]).expect(0).line().to_owned();
+    let ticket = a.run(&["invite", "--role", "admin"]).expect(0).line().to_owned();
     let b = Node::start(&directory.path().join("b"), &["--name", "b", "--join", &ticket]);
     crate::support::until("b holds it", std::time::Duration::from_secs(30), || {
         b.run(&["get", "x"]).code == Some(0)

@@ -112,6 +112,6 @@ fn a_revoked_host_reports_the_unsent_writes_that_it_hides() {
         warning(&till, "revoked")
             .is_some_and(|message| message.contains(r#"unsent writes are now hidden: 1 change to "sales/1""#))
     });
-    ask(&till, "get sales/1").expect(3);
+    ask(&till, "get sales/1 --allow-stale").expect(3);
     assert!(ask(&till, "quarantine").expect(0).stdout.contains("sales/1"));
 }

@@ -27,7 +27,7 @@ fn address(node: &Node) -> String {
 fn hub(home: &Path) -> (Node, String) {
     let hub = Node::start(&home.join("hub"), &["--name", "hub"]);
     hub.run(&["space", "create", "shops"]).expect(0);
-    let ticket = hub.run(&["invite"]).expect(0).line().to_owned();
+    let ticket = hub.run(&["invite", "--uses", "unlimited"]).expect(0).line().to_owned();
     (hub, ticket)
 }
 
@@ -61,7 +61,8 @@ fn a_stolen_host_stops_writing_and_reading_although_it_reached_an_uninformed_mem
     assert!(hub.run(&["revoke", "stolen"]).expect(2).stderr.contains("--yes"));
     assert!(hub.run(&["revoke", "hub", "--yes"]).stderr.contains("last admin"));
     assert!(shop.run(&["revoke", "stolen", "--yes"]).stderr.contains("not an admin"));
-    let change = json(&hub, &["revoke", "stolen", "--yes"]);
+    let change =
+        hub.run(&["revoke", "stolen", "--yes", "--allow-stale", "--output", "json"]).expect(6).json();
     fits("charter-change", &change);
     assert_eq!((&change["applied"], &change["accepted_changes"]), (&true.into(), &1.into()));
 
@@ -206,7 +207,7 @@ fn a_restarted_shop_finds_the_new_hub_at_the_address_of_the_revoked_one() {
     shop.kill();
     old.kill();
 
-    admin.run(&["revoke", "old", "--yes", "--keep-invite"]).expect(0);
+    admin.run(&["revoke", "old", "--yes", "--keep-invite", "--allow-stale"]).expect(6);
     let new = Node::start(&home.path().join("new"), &["--name", "new", "--listen", &place]);
     join(&new, &ticket);
     new.run(&["put", "price", r#"{"eur":5}"#]).expect(0);
@@ -245,7 +246,7 @@ fn an_admin_key_extends_a_local_dismissal_to_every_node() {
         hub.run(&["peers", "block", &key(node)]).expect(0);
     }
     until("the hub is cut off", TIMEOUT, || json(&hub, &["status"])["peers"] == 0);
-    hub.run(&["revoke", "stolen", "--yes"]).expect(0);
+    hub.run(&["revoke", "stolen", "--yes", "--allow-stale"]).expect(6);
     stolen.run(&["put", "late", "{}", "--confirm", "1", "--timeout", "50s"]).expect(0);
     hub.run(&["peers", "unblock", "shop"]).expect(0);
     hub.run(&["peers", "add", &address(&shop)]).expect(0);

@@ -170,7 +170,7 @@ fn rights_lag_and_other_spaces_are_shown_truthfully() {
     let home = tempfile::tempdir().unwrap();
     let hub = hub(home.path());
     let till = Node::start(&home.path().join("till"), &["--name", "till"]);
-    for (space, right) in [("prices", "reader --prefix a"), ("shop-1", "writer --prefix a")] {
+    for (space, right) in [("prices", "reader --prefix a*"), ("shop-1", "writer --prefix a*")] {
         let invite = hub.run(&words(&format!("--space {space} invite --uses 1 --role {right}"))).expect(0);
         assert_eq!(invite.stderr.contains("does not limit reads"), space == "prices");
         till.run(&["join", invite.line()]).expect(0);

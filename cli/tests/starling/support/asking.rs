@@ -46,7 +46,7 @@ pub fn key(node: &Node) -> String {
 /// Creates a ticket for a role, once the node knows its addresses.
 pub fn ticket(node: &Node, role: &str) -> String {
     listening(node);
-    node.run(&["invite", "--role", role]).expect(0).line().to_owned()
+    node.run(&["invite", "--role", role, "--uses", "unlimited"]).expect(0).line().to_owned()
 }
 
 /// Waits until a node is a member of the space it joined.

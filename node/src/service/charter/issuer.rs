@@ -10,6 +10,7 @@ use std::{path::Path, time::Duration};
 use starling_api::{
     Code, Problem,
     charter::{CharterExport, Statements},
+    prefix,
     retention::SetRetention,
     space::{CreateInvite, Role},
 };
@@ -155,16 +156,26 @@ impl<'a> Issuer<'a> {
 
     /// Issues a ticket. It works once a node has the [issued](Self::issued) statements.
     pub fn invite(&mut self, asked: &CreateInvite) -> Result<Ticket, ServiceError> {
+        let prefix = prefix::parse_optional(asked.prefix.as_deref())?;
+        self.ticket(asked.role, prefix.as_deref(), asked.uses_max(), asked.lifetime())
+    }
+
+    fn ticket(
+        &mut self,
+        role: Role,
+        prefix: Option<&str>,
+        uses: Option<u32>,
+        lifetime: Option<Duration>,
+    ) -> Result<Ticket, ServiceError> {
         let secret = identity::generate().map_err(internal)?;
-        let prefix = asked.prefix.clone().map(Prefix::new).transpose();
-        let after =
-            |seconds: u64| WallTime(self.now.0.saturating_add_unsigned(seconds.saturating_mul(1_000)));
+        let prefix = prefix.map(Prefix::new).transpose();
+        let after = |time: Duration| WallTime(self.now.0.saturating_add_unsigned(time.as_secs() * 1_000));
         let invite = Invite {
             invite_key: secret.key(),
-            role: role_for_core(asked.role),
+            role: role_for_core(role),
             prefix: prefix.map_err(|error| refused(Code::BadRequest, error.to_string()))?,
-            uses: asked.uses,
-            expires: asked.expires_in_s.map(after),
+            uses,
+            expires: lifetime.map(after),
         };
         let id = self.issue(StatementBody::Invite(invite))?;
         Ok(Ticket::new(
@@ -240,12 +251,7 @@ impl<'a> Issuer<'a> {
                 "a bootstrap secret admits readers or writers, not admins",
             ));
         }
-        let ticket = self.invite(&CreateInvite {
-            role,
-            prefix: prefix.map(str::to_owned),
-            uses: None,
-            expires_in_s: None,
-        })?;
+        let ticket = self.ticket(role, prefix, None, None)?;
         let member = ticket.invite_identity().key();
         let prefix = prefix.map(Prefix::new).transpose().map_err(internal)?;
         // Only a grant on the whole space marks a key as offline. Every member reads all of it anyway.
@@ -272,6 +278,12 @@ impl<'a> Issuer<'a> {
         let keeper = |text: &str| text.parse().map_err(|_| ServiceError::from(invalid(text)));
         let first = keeper(request.keepers.first().map_or("", String::as_str))?;
         self.amend(StatementBody::Retention(requested_policy(&self.charter, request, first, keeper)?))
+    }
+
+    /// The terms of the secret that the charter was read from.
+    #[must_use]
+    pub fn replaced_invite(&self) -> Option<&Invite> {
+        self.charter.invite(self.replaces?).map(InviteState::invite)
     }
 
     /// The space's charter, with every signature checked.

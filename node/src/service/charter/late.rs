@@ -21,7 +21,8 @@ const RUNS_MAX: usize = 1_000;
 impl Service {
     /// Counts the changes that removals did not accept, and lists those that stay because a member built on them.
     pub async fn late_changes(&self, space: &str, query: LateQuery) -> Result<LateChanges, ServiceError> {
-        let (node, space) = self.authorize_space(Role::Reader, space, Part::of(query.doc.as_deref()))?;
+        let caller = self.allow_stale();
+        let (node, space) = caller.authorize_space(Role::Reader, space, Part::of(query.doc.as_deref()))?;
         node.run_blocking(move |reader| late_changes(reader, space, &query)).await?
     }
 }

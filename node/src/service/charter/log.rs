@@ -18,7 +18,7 @@ use starling_crdt::{
     time::WallTime,
 };
 
-use super::find_statement;
+use super::removal::find_statement;
 use crate::service::{Service, ServiceError, access::Part, limits::PAGE_ITEMS_MAX, report, roster::Roster};
 
 impl Service {
@@ -28,7 +28,8 @@ impl Service {
         let after = query.after.map(|text| find_statement(charter.ids(), "statement", &text)).transpose()?;
         let log = charter.log();
         let start = log.iter().position(|statement| Some(statement.id()) == after).map_or(0, |at| at + 1);
-        let (node, space) = self.authorize_space(Role::Reader, space, Part::Whole)?;
+        let caller = self.allow_stale();
+        let (node, space) = caller.authorize_space(Role::Reader, space, Part::Whole)?;
         let seen = node.run_blocking(move |reader| -> Result<_, ServiceError> {
             Ok(first_seen(reader.store(), reader.space(space)?.index)?)
         });
@@ -55,7 +56,8 @@ impl Service {
     }
 
     async fn load_charter(&self, space: &str) -> Result<(Arc<Charter>, Roster, WallTime), ServiceError> {
-        let (node, space) = self.authorize_space(Role::Reader, space, Part::Whole)?;
+        let caller = self.allow_stale();
+        let (node, space) = caller.authorize_space(Role::Reader, space, Part::Whole)?;
         Ok((node.charter(space).await?, Roster::load(node, space).await?, node.handle.clock().now().wall))
     }
 }

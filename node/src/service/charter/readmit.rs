@@ -15,6 +15,7 @@ use starling_api::{
     undo::{DocumentDiff, Effect},
 };
 use starling_crdt::{
+    charter::Charter,
     id::{AuthorKey, ChangeHash, DocumentName, SpaceId},
     internal::Need,
     replica::LocalRequest,
@@ -43,8 +44,15 @@ impl Service {
         let holders = Holders::load(node, space).await?;
         let found = node.run_blocking(move |reader| find_quarantined(reader, space, &document, &text));
         let change = found.await?.map_err(|error| holders.add_hint(error))?;
-        let selection =
-            Selection { node, space, name: &name, authors: None, holders: &holders, force: request.force };
+        let selection = Selection {
+            node,
+            space,
+            name: &name,
+            authors: None,
+            charter: None,
+            holders: &holders,
+            force: request.force,
+        };
         let mut hidden = selection.hidden().await?;
         let is_overdue = hidden.iter().any(|hidden| hidden.change == change && hidden.is_overdue);
         request.change = change.to_string();
@@ -84,7 +92,8 @@ impl Service {
         }
     }
 
-    /// Restores the selected hidden changes in one page of documents. Repeating it changes nothing more.
+    /// Restores the selected hidden changes in one page of documents. Repeating it changes nothing more. An author that was
+    /// removed, other than by a key rotation, is left out unless the request names it.
     pub async fn readmit_all(&self, space: &str, request: ReadmitAll) -> Result<ReadmitPage, ServiceError> {
         let (node, space) = self.authorize_space(Role::Admin, space, Part::of(request.prefix.as_deref()))?;
         let holders = &Holders::load(node, space).await?;
@@ -93,6 +102,8 @@ impl Service {
             None => None,
         };
         let authors = authors.as_ref();
+        let charter = node.charter(space).await?;
+        let charter = authors.is_none().then_some(&*charter);
         let after = request.after.as_deref().map(read::document_name).transpose()?;
         let prefix = request.prefix.unwrap_or_default();
         let names = node.run_blocking(move |reader| -> Result<_, ServiceError> {
@@ -112,6 +123,7 @@ impl Service {
             space,
             name,
             authors,
+            charter,
             holders,
             force: request.force,
         }));
@@ -150,12 +162,26 @@ struct Selection<'a> {
     space: SpaceId,
     name: &'a DocumentName,
     authors: Option<&'a BTreeSet<AuthorKey>>,
+    /// If set, authors that may no longer write the document are left out.
+    charter: Option<&'a Charter>,
     holders: &'a Holders,
     force: bool,
 }
 
 impl Selection<'_> {
+    fn leaves_out(&self, author: AuthorKey) -> bool {
+        self.charter.is_some_and(|charter| !charter.may_write_after_rotation(author, self.name))
+    }
+
+    /// The changes to restore.
     async fn hidden(&self) -> Result<Vec<HiddenChange>, ServiceError> {
+        let mut hidden = self.listed().await?;
+        hidden.retain(|hidden| !self.leaves_out(hidden.author));
+        Ok(hidden)
+    }
+
+    /// The changes to report.
+    async fn listed(&self) -> Result<Vec<HiddenChange>, ServiceError> {
         let space = self.space;
         let name = self.name.clone();
         let authors = self.authors.cloned();
@@ -204,30 +230,34 @@ impl Selection<'_> {
     async fn report(&self, dry_run: bool) -> (Vec<Readmitted>, Option<DocumentDiff>) {
         let mut blank = Readmitted::default();
         blank.doc = self.name.to_string();
-        let before = match self.hidden().await {
+        let before = match self.listed().await {
             Ok(hidden) => hidden,
             Err(error) => {
                 blank.error = Some(error.into_problem());
                 return (vec![blank], None);
             }
         };
-        let mut remaining = before.clone();
+        let (mut left_out, mut remaining): (Vec<_>, Vec<_>) =
+            before.iter().cloned().partition(|hidden| self.leaves_out(hidden.author));
         let outcome = match dry_run {
+            _ if remaining.is_empty() => Ok(None),
             true => self.preview(&mut remaining).await,
             false => self.restore(&mut remaining).await.map(|()| None),
         };
         let (difference, error) =
             outcome.map_or_else(|error| (None, Some(error.into_problem())), |found| (found, None));
+        remaining.append(&mut left_out);
         let remaining = count(&remaining);
         let item = |(group @ (author, cause), changes): ((AuthorKey, &'static str), u64)| {
             let mut item = blank.clone();
+            item.left_out = self.leaves_out(author);
             let author = self.holders.roster.holder(author);
             item.author = author.key;
             item.author_name = author.name;
             item.cause = cause.to_owned();
             item.remaining = remaining.get(&group).copied().unwrap_or(0);
             item.restored = changes.saturating_sub(item.remaining);
-            item.error = error.clone().filter(|_| item.remaining > 0);
+            item.error = error.clone().filter(|_| item.remaining > 0 && !item.left_out);
             item
         };
         (count(&before).into_iter().map(item).collect(), difference)

@@ -10,6 +10,7 @@ use std::time::Duration;
 use starling_api::{
     Code, Problem,
     member::Holder,
+    prefix,
     retention::{
         Awaited, Erase, Erasure, ErasureProgress, ExpiryRule, GRACE_DEFAULT_S, Policy, Prune, Retention,
         RetentionChange, SetRetention, Usage,
@@ -45,7 +46,8 @@ const COUNT_PAGE: usize = 1_000;
 impl Service {
     /// The retention policy, and the progress of pruning and of the last erasure.
     pub async fn retention(&self, space: &str) -> Result<Retention, ServiceError> {
-        let (node, space) = self.authorize_space(Role::Reader, space, Part::Whole)?;
+        let caller = self.allow_stale();
+        let (node, space) = caller.authorize_space(Role::Reader, space, Part::Whole)?;
         let (status, roster) = tokio::try_join!(node.retention(space), Roster::load(node, space))?;
         Ok(describe(space, status, &roster))
     }
@@ -122,7 +124,9 @@ impl Service {
         let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
         let erased = match (&request.doc, request.prefix) {
             (Some(doc), None) => Erased::Document(read::document_name(doc)?),
-            (None, Some(prefix)) if !prefix.is_empty() => Erased::Prefix(prefix),
+            (None, Some(written)) if !written.is_empty() => {
+                Erased::Prefix(prefix::parse(&written)?.to_owned())
+            }
             _ => return Err(malformed("give either doc or a prefix that is not empty")),
         };
         let signing =
@@ -275,10 +279,15 @@ pub fn requested_policy(
         keepers.push(node);
     }
     let grace = request.grace_s.or(current.map(|policy| policy.grace().as_secs())).unwrap_or(GRACE_DEFAULT_S);
-    let rule =
-        |rule: &ExpiryRule| Prefix::new(&rule.prefix).map(|prefix| (prefix, Duration::from_secs(rule.age_s)));
+    let is_stored = |text: &str| {
+        current.into_iter().flat_map(RetentionPolicy::expiry).any(|(stored, _)| stored.as_str() == text)
+    };
+    let rule = |rule: &ExpiryRule| -> Result<_, ServiceError> {
+        let text = if is_stored(&rule.prefix) { &rule.prefix } else { prefix::parse(&rule.prefix)? };
+        Ok((Prefix::new(text).map_err(malformed)?, Duration::from_secs(rule.age_s)))
+    };
     let expiry = match &request.expire {
-        Some(rules) => rules.iter().map(rule).collect::<Result<_, _>>().map_err(malformed)?,
+        Some(rules) => rules.iter().map(rule).collect::<Result<_, _>>()?,
         None => current
             .into_iter()
             .flat_map(RetentionPolicy::expiry)

@@ -31,6 +31,11 @@ impl Freshness<'_> {
                 "has not synced with a current member since it started"
             }
             Shortfall::Unconfirmed => "cannot sync with a current member now",
+            Shortfall::Unreachable => {
+                advice =
+                    "start or reconnect one, write the lost ones off with `starling dismiss members-away`";
+                "reaches no permanent member that would remain"
+            }
             Shortfall::Unanswered(keys) => {
                 advice = "try again once `starling members` shows it in sync";
                 &format!("could not finish a sync with {}", self.names(space, &keys).await?)

@@ -1,7 +1,8 @@
 //! Keeps a node from claiming data before a space's first sync.
 //!
 //! Until then, the readiness check fails, and listings and "not found" become `Code::Joining`. Reads depend on their own
-//! space alone. Writes, and reads of documents that the node has, are not affected.
+//! space alone. Writes, and reads of documents that the node has, are not affected. A node that knows that it is revoked
+//! refuses every read in that way, because a grant may end that too.
 
 use starling_api::{Code, Problem};
 use starling_crdt::{
@@ -16,6 +17,7 @@ use crate::service::warnings::join_names;
 
 const HINT: &str = "wait and try again; `starling status` shows what the node is waiting for";
 const REFUSED_HINT: &str = "this node was refused or revoked; `starling status` shows why and what to do";
+const STALE_HINT: &str = "to read what this node has, pass --allow-stale or allow_stale=true";
 const QUOTA_HINT: &str = "restart the node with a larger --space-quota";
 const NEW_FLEET_HINT: &str = "wait and try again, or run `starling dismiss not-synced` once if the fleet is new and no other host has data";
 const NO_MEMBER_HINT: &str =
@@ -24,11 +26,30 @@ const NO_MEMBER_HINT: &str =
 impl Freshness<'_> {
     /// Fails until the space's first sync has ended, unless the caller allows stale reads.
     pub(in crate::service) async fn require_first_sync(self, space: SpaceId) -> Result<(), ServiceError> {
+        self.require_membership(space)?;
         let copy = self.of(space);
         if self.node.allows_stale || !copy.awaits_first_sync() {
             return Ok(());
         }
         Err(refusal(&copy, &self.node.recovery(space).await))
+    }
+
+    /// Fails if this node knows that it is revoked, unless the caller allows stale reads.
+    pub(in crate::service) fn require_membership(self, space: SpaceId) -> Result<(), ServiceError> {
+        let is_revoked = || self.node.handle.recovery().freshness(space).is_some_and(|copy| copy.is_revoked);
+        if self.node.allows_stale || !is_revoked() {
+            return Ok(());
+        }
+        let detail = "this node was revoked, so its copy of the space is no longer updated";
+        let mut problem = Problem::new(Code::Joining, detail);
+        "no longer synced".clone_into(&mut problem.title);
+        Err(problem.with_hint(format!("use another node; {STALE_HINT}")).into())
+    }
+
+    /// Completes once [`Self::require_membership`] fails.
+    pub(in crate::service) async fn revoked(self, space: SpaceId) {
+        let mut reports = self.node.handle.recovery().all_freshness().subscribe();
+        while self.require_membership(space).is_ok() && reports.changed().await.is_ok() {}
     }
 
     /// The reason why this node may not know every member, if it awaits a sync.
@@ -102,7 +123,7 @@ impl JoinProgress {
 }
 
 fn refusal(copy: &FreshnessReport, recovery: &Recovery) -> ServiceError {
-    let hint = format!("{}; to read what this node has, pass --allow-stale or allow_stale=true", hint(copy));
+    let hint = format!("{}; {STALE_HINT}", hint(copy));
     Problem::new(Code::Joining, cause(copy, recovery)).with_hint(hint).into()
 }
 

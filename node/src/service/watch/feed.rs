@@ -155,6 +155,7 @@ impl Service {
         let positions = Positions { state };
         let node = watch.node.key();
         let is_correcting = watch.is_correcting;
+        let ended = watch.ended();
         let source = Source {
             watch,
             states,
@@ -178,14 +179,13 @@ impl Service {
             source.watch.caller.check_token().ok()?;
             Some((update, source))
         });
-        let caller = self.clone();
         Ok(TextFeed {
             node,
             is_correcting,
             began,
             progress,
             positions,
-            updates: updates.take_until(async move { caller.ended().await }).boxed(),
+            updates: updates.take_until(ended).boxed(),
         })
     }
 }

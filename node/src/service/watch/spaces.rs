@@ -55,7 +55,10 @@ impl Followed {
     }
 
     fn selects(&self, space: SpaceId, name: &str) -> bool {
-        matches!(self, Self::Matching { caller, pattern, .. } if fleet::matches(pattern, name) && caller.may_see(space, name))
+        let Self::Matching { caller, node, pattern } = self else { return false };
+        fleet::matches(pattern, name)
+            && caller.may_see(space, name)
+            && node.freshness().require_membership(space).is_ok()
     }
 
     /// The name to report with a space's changes. A watch of one space has none.

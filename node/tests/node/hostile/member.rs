@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use minicbor::bytes::ByteVec;
 use starling_api::Client;
-use starling_api::space::{CreateInvite, Role};
+use starling_api::space::{CreateInvite, Role, USES_UNLIMITED};
 use starling_crdt::charter::{JoinRequest, Label, StatementBody, Ticket, VerifiedStatement};
 use starling_crdt::codec;
 use starling_crdt::exchange::{OfferedItem, Request, Response, decode_message, encode_message};
@@ -155,7 +155,7 @@ pub async fn address(node: &Client) -> String {
 
 /// Returns a new ticket for the space `shop` of a node.
 pub async fn ticket(node: &Client, role: Role) -> Ticket {
-    let invite = CreateInvite { role, prefix: None, uses: None, expires_in_s: None };
+    let invite = CreateInvite { role, prefix: None, uses: Some(USES_UNLIMITED), expires_in_s: None };
     let ticket = node.invite("shop", &invite).await.expect("an invite").ticket;
     Ticket::parse(&ticket).expect("a ticket")
 }

@@ -3,9 +3,11 @@
 # needs: curl
 start a
 start b
+start c
 #: settles starling members
 await 'on b compare a'
 #: before space init
+stop c
 stop b
 stop a
 #: before systemctl start

@@ -3,7 +3,7 @@
 
 fleet prod b
 start c
-starling invite --role writer | on c join --wait -
+starling invite --role writer --uses 5 | on c join --wait -
 
 #: before systemctl stop
 await "starling compare c"

@@ -54,15 +54,22 @@ await "on hub compare shop-7 && on hub compare shop-2"
 
 # The thief's last write reaches shop-2 alone, which goes on selling.
 on shop-7 peers add "$(address shop-2)"
-starling peers block shop-2
-starling peers block shop-7
-await "starling --output json status | grep -E '\"peers\": ?0'"
+# The hub syncs with shop-4, which has not heard of it either.
+enrol shop-4 bootstrap
+for name in hub shop-4; do
+    await "((\$(on $name members | wc -l) == 4))"
+    on "$name" peers block shop-2
+    on "$name" peers block shop-7
+done
+await "starling --output json status | grep -E '\"peers\": ?1'"
+await "on shop-4 --output json status | grep -E '\"peers\": ?1'"
 on shop-7 put refunds/1 '{"amount": 900}'
 await "on shop-2 get refunds/1"
 on shop-2 put sales/1 '{}'
 stop shop-7
 
 #: before starling wait
+on shop-4 peers unblock shop-2
 starling peers unblock shop-2
 starling peers add "$(address shop-2)"
 await "starling quarantine | grep refunds/1"
@@ -88,8 +95,9 @@ fits 'dismissed' dismiss struck --admin-key admin.pem
 
 enrol shop-9 bootstrap-2
 await "on shop-9 get sales/1"
+starling --output json readmit --all | grep -E '"left_out": ?true'
 for restored in 1 0; do
-    starling --output json readmit --all >readmitted.json
+    starling --output json readmit --author shop-7 >readmitted.json
     (($(grep -o '"doc":' readmitted.json | wc -l) == restored))
 done
 await "on shop-2 get refunds/1"
@@ -106,7 +114,7 @@ await "starling charter | grep intruder"
 
 #: before revoke new
 # The third fleet has a space for each site.
-for name in hub shop-2 shop-9; do
+for name in hub shop-2 shop-4 shop-9; do
     stop "$name"
 done
 rm -r "$ROOT"/hosts/{office,shop-7,shop-9}
@@ -161,7 +169,7 @@ starling --space prices wait --timeout 50s
 starling --space prices put coffee '{}'
 await "on shop-9 --space prices get coffee"
 await "((\$(on shop-7 status | grep -c warning.revoked) == 2))"
-exits 3 on shop-7 --space prices get coffee
+exits 3 on shop-7 --space prices get coffee --allow-stale
 # The shop has the name of the other's host, and nothing of its space.
 exits 1 grep -rqa only-in-shop-9 "$ROOT/hosts/shop-7"
 grep -rqa only-in-shop-9 "$ROOT/hosts/shop-9"
