@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use starling_api::undo::Effect;
 
 /// Largest document, as JSON. Any write of it then fits one change.
@@ -132,6 +132,39 @@ impl Bundle {
         });
         diffs.collect()
     }
+}
+
+/// Returns true if a document has a bundle's private file, even if the bundle is invalid in another way.
+pub(crate) fn has_private_file(document: &Value) -> bool {
+    stored_files(document).is_some_and(|files| files.values().any(is_private))
+}
+
+/// Removes the contents of a bundle's private files, and keeps their paths and modes. Any other document is unchanged.
+pub(crate) fn omit_private_contents(document: &mut Value) {
+    let Some(mut files) = stored_files(document).filter(|files| files.values().any(is_private)) else {
+        return;
+    };
+    for fields in files.values_mut().filter(|file| is_private(file)).filter_map(Value::as_object_mut) {
+        fields.retain(|field, _| ["executable", "private"].contains(&field.as_str()));
+    }
+    document["bundle"] = Value::Object(files).to_string().into();
+}
+
+/// Returns true if the uncompressed bytes of a history may include a private file, which a later version may lack.
+pub(crate) fn may_hold_private_file(bytes: &[u8]) -> bool {
+    const FIELD: &[u8] = b"\"private\"";
+    bytes.windows(FIELD.len()).any(|window| window == FIELD)
+}
+
+fn stored_files(document: &Value) -> Option<Map<String, Value>> {
+    match starling_api::internal::json::parse(document.pointer(POINTER)?.as_str()?) {
+        Ok(Value::Object(files)) => Some(files),
+        _ => None,
+    }
+}
+
+fn is_private(file: &Value) -> bool {
+    file["private"] == true
 }
 
 fn decode(file: &Value) -> Option<Content> {

@@ -26,7 +26,7 @@ use crate::stopped::{directory_or_own, id, is_at, node};
 use crate::terminal::args::Global;
 use crate::terminal::failure::{Failure, Outcome};
 use crate::terminal::format::counted;
-use crate::terminal::output::{Output, activity_indicator, note};
+use crate::terminal::output::{Output, activity_indicator, make_stdout_private, note};
 
 /// The file name that means standard output.
 const STDOUT: &str = "-";
@@ -208,6 +208,7 @@ impl BackupFile {
             return Err(Failure::usage("refusing to write a binary backup to a terminal")
                 .next("name a file, or redirect standard output"));
         }
+        make_stdout_private()?;
         let file =
             stdout.as_fd().try_clone_to_owned().map_err(|error| not_written(Path::new(STDOUT), &error))?;
         Ok(Self::new(file.into(), None))

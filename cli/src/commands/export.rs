@@ -15,6 +15,7 @@ use starling_api::document::BatchLine;
 use starling_api::internal::json::Plain;
 use starling_api::listing::ListingQuery;
 
+use crate::bundle;
 use crate::import::rules::RULES_DOCUMENT;
 use crate::remote::reader::Reader;
 use crate::remote::{across, first_sync};
@@ -23,7 +24,7 @@ use crate::terminal::args::Global;
 use crate::terminal::failure::{Failure, Outcome};
 use crate::terminal::hold::HoldArg;
 use crate::terminal::moment;
-use crate::terminal::output::{Output, Printed, SpaceLabel, note, progress};
+use crate::terminal::output::{Output, Printed, SpaceLabel, make_stdout_private, note, progress};
 use csv::Table;
 use files::Directory;
 use spool::{Rows, Spool};
@@ -37,6 +38,8 @@ use state::StateReader;
 ///
 /// Each space is exported as of one moment, with all or none of each transaction. To keep members and signed history as
 /// well, use `starling backup`.
+///
+/// A file that gets a bundle's private file is made readable only by its owner.
 ///
 /// In CSV, the column of names is `doc`, or `_doc` if a document has a field `doc`.
 #[derive(Debug, Args)]
@@ -191,6 +194,18 @@ pub(crate) enum Content {
     Automerge(Vec<u8>),
 }
 
+impl Content {
+    /// Returns true if it holds a bundle's private file, also one that only its history has.
+    fn is_private(&self) -> bool {
+        match self {
+            Self::Value(value) => bundle::has_private_file(value),
+            Self::Automerge(file) => {
+                portable::uncompressed(file).is_none_or(|bytes| bundle::may_hold_private_file(&bytes))
+            }
+        }
+    }
+}
+
 /// The destination of an export, written one document at a time.
 pub(crate) struct Sink {
     format: ExportFormat,
@@ -229,6 +244,10 @@ impl Sink {
             .map(|space| format!("{}/{name}", space.text.replace('%', "%25").replace('/', "%2F")));
         let plain = name;
         let name = qualified.as_deref().unwrap_or(name);
+        let is_private = content.is_private();
+        if is_private && self.directory.is_none() {
+            make_stdout_private()?;
+        }
         match (&mut self.directory, &mut self.table, content) {
             (Some(directory), _, content) => {
                 let (extension, bytes) = match content {
@@ -243,7 +262,11 @@ impl Sink {
                         ("automerge", bytes)
                     }
                 };
-                let path = directory.write(name, extension, &bytes)?;
+                let path = directory.write(
+                    name,
+                    extension,
+                    &bundle::Content { bytes, is_private, is_executable: false },
+                )?;
                 self.printed.print(|| match out.is_json() {
                     true => out.json_line(&json!({ "doc": name, "file": path })),
                     false => out.rows(&[], [vec![name.to_owned(), path]]),

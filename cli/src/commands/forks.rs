@@ -2,6 +2,7 @@
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -132,7 +133,9 @@ impl<'a> Printer<'a> {
         })?;
         let failed =
             |error: io::Error| Failure::failed(format!("cannot write {}", path.display())).caused_by(&error);
-        let mut file = OpenOptions::new().write(true).create_new(true).open(path).map_err(failed)?;
+        // A proof holds two changes, which may include a bundle's private files.
+        let mut file =
+            OpenOptions::new().write(true).create_new(true).mode(0o600).open(path).map_err(failed)?;
         file.write_all(&bytes).and_then(|()| file.sync_all()).map_err(failed)?;
         let verify = suggest("verify").option("--proof", path.display());
         note(&format!("proof written to {}; check it with `{verify}`", path.display()));

@@ -60,6 +60,7 @@ const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(
 /// Jinja template in which `docs` maps each name to its value. Names lose the prefix up to its last `/`.
 ///
 /// With --sqlite, PATH is a SQLite file with the table docs(space, name, heads, value), and `--space` may be a pattern.
+/// Its rows omit the contents of a bundle's private files.
 ///
 /// Files are replaced atomically, and only once the node has sent the complete state. Files that this command did not make
 /// are left alone. It keeps running through restarts and restores of the node, and retries what fails.

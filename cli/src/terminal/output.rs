@@ -7,8 +7,10 @@ mod colour;
 mod spaces;
 
 use std::borrow::Cow;
+use std::fs::{File, Permissions};
 use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::time::Duration;
 
 use clap::ValueEnum;
@@ -18,6 +20,7 @@ use serde::Serialize;
 use starling_api::Heads;
 
 use crate::terminal::escape;
+use crate::terminal::failure::Failure;
 use crate::terminal::heads::HASH_DIGITS;
 use crate::terminal::suggest;
 use crate::terminal::wrap::{hanging, width, wrapped};
@@ -437,6 +440,23 @@ pub(crate) fn labelled_note(label: &str, text: &str) {
     let text = hanging(label, &suggest::message(text), Stderr::detect().columns);
     // There is nowhere to report a closed stderr.
     let _ = writeln!(io::stderr(), "{text}");
+}
+
+/// If standard output is redirected to a file, lets only its owner use that file.
+pub(crate) fn make_stdout_private() -> Result<(), Failure> {
+    let restrict = || {
+        let file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+        let found = file.metadata()?;
+        if found.is_file() && found.mode() & 0o077 != 0 {
+            file.set_permissions(Permissions::from_mode(found.mode() & 0o700))?;
+        }
+        Ok(())
+    };
+    restrict().map_err(|error: io::Error| {
+        Failure::failed("cannot make the output file private")
+            .caused_by(&error)
+            .next("redirect the output to a file of your own, or through a pipe")
+    })
 }
 
 /// Prints a message on stderr if that is a terminal.

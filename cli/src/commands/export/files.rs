@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{CWD, Mode, OFlags, mkdirat, openat};
 use rustix::io::Errno;
 
+use crate::bundle::Content;
 use crate::copies::paths::components;
 use crate::copies::spelling::Spellings;
 use crate::import::EXPORT_MARKER;
@@ -45,7 +46,12 @@ impl Directory {
     }
 
     /// Writes one document's file and returns its path for display.
-    pub(super) fn write(&mut self, document: &str, extension: &str, bytes: &[u8]) -> Result<String, Failure> {
+    pub(super) fn write(
+        &mut self,
+        document: &str,
+        extension: &str,
+        content: &Content,
+    ) -> Result<String, Failure> {
         let components = components(document, extension);
         let relative = components.join("/");
         let shown = format!("{}/{relative}", self.shown.trim_end_matches('/'));
@@ -55,7 +61,7 @@ impl Directory {
                 .next("export to one file, without --dir")
         })?;
         self.written.add(&relative);
-        self.write_at(&components, bytes).map_err(|error| {
+        self.write_at(&components, content).map_err(|error| {
             let failure = failed(&shown, error);
             match error {
                 Errno::LOOP | Errno::NOTDIR => {
@@ -67,7 +73,7 @@ impl Directory {
         Ok(shown)
     }
 
-    fn write_at(&self, components: &[String], bytes: &[u8]) -> Result<(), Errno> {
+    fn write_at(&self, components: &[String], content: &Content) -> Result<(), Errno> {
         let Some((file, directories)) = components.split_last() else {
             return Err(Errno::INVAL);
         };
@@ -82,10 +88,9 @@ impl Directory {
             at = openat(&at, directory.as_str(), inner, Mode::empty())?;
         }
         let part = format!("{PART_PREFIX}{}", std::process::id());
-        replace_file(&at, (part.as_ref(), file.as_ref()), Mode::from_raw_mode(0o666), |file| {
-            file.write_all(bytes)
-        })
-        .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))
+        let mode = Mode::from_raw_mode(if content.is_private { 0o600 } else { 0o666 });
+        replace_file(&at, (part.as_ref(), file.as_ref()), mode, |file| file.write_all(&content.bytes))
+            .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))
     }
 }
 
@@ -179,20 +184,20 @@ mod tests {
         let mut directory = Directory::open(&inside.path().join("new/deep")).unwrap();
         let root = inside.path().join("new/deep");
         for text in ["first", "2nd"] {
-            let written = directory.write("a/b", "json", text.as_bytes()).unwrap();
+            let written = directory.write("a/b", "json", &text.to_owned().into()).unwrap();
             assert_eq!(fs::read_to_string(written).unwrap(), text);
         }
         // A file does not replace a directory.
         fs::create_dir(root.join("a/c.json")).unwrap();
-        assert!(directory.write("a/c", "json", b"x").is_err());
+        assert!(directory.write("a/c", "json", &"x".to_owned().into()).is_err());
         assert_eq!(fs::read_dir(root.join("a")).unwrap().count(), 2, "nothing else is left there");
 
         symlink(outside.path(), root.join("link")).unwrap();
-        assert!(directory.write("link/c", "json", b"x").is_err());
+        assert!(directory.write("link/c", "json", &"x".to_owned().into()).is_err());
         let victim = outside.path().join("victim");
         fs::write(&victim, "kept").unwrap();
         symlink(&victim, root.join("d.json")).unwrap();
-        directory.write("d", "json", b"x").unwrap();
+        directory.write("d", "json", &"x".to_owned().into()).unwrap();
         assert_eq!(fs::read_to_string(&victim).unwrap(), "kept");
         assert_eq!(fs::read_to_string(root.join("d.json")).unwrap(), "x");
         assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 1);

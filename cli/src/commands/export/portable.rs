@@ -18,6 +18,11 @@ pub(super) fn warning(name: &str, file: &[u8]) -> Option<String> {
     }
 }
 
+/// The file's whole history, with each string as plain bytes.
+pub(super) fn uncompressed(file: &[u8]) -> Option<Vec<u8>> {
+    Some(Automerge::load(file).ok()?.save_nocompress())
+}
+
 fn first_difference(file: &[u8]) -> Result<Option<String>, Box<dyn std::error::Error>> {
     let document = Automerge::load(file)?;
     // The rules apply only to concurrent changes.

@@ -22,7 +22,7 @@ use starling_api::{Client, Code};
 use super::access::with_execute_bits;
 use super::files::{Files, Wanted};
 use super::template::Template;
-use crate::bundle::{Bundle, Content};
+use crate::bundle::{Bundle, Content, has_private_file};
 use crate::copies::paths::components;
 use crate::terminal::failure::Failure;
 use crate::terminal::output::note;
@@ -216,8 +216,7 @@ impl Mirror {
             let path = path_of(name);
             match self.values.get(name) {
                 Some(Some(value)) => {
-                    let is_private = Bundle::of_document(value)
-                        .is_ok_and(|bundle| bundle.0.values().any(|file| file.is_private));
+                    let is_private = has_private_file(value);
                     wanted.insert(path, Some(Content { is_private, ..format!("{value:#}\n").into() }))
                 }
                 // The file keeps its last value until the new one can be read.

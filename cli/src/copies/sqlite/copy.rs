@@ -18,6 +18,7 @@ use starling_api::listing::ListingQuery;
 use tokio::sync::mpsc;
 
 use super::database::{Database, Key};
+use crate::bundle::omit_private_contents;
 use crate::plain::make_plain;
 use crate::remote::backoff::{RECONNECT, past_outage, past_proxy, random};
 use crate::remote::connect::Session;
@@ -331,6 +332,9 @@ impl<'a> Copy<'a> {
         };
         let row = row.map(|(heads, mut value)| {
             make_plain(&mut value);
+            if self.database.is_shared() {
+                omit_private_contents(&mut value);
+            }
             (heads.to_string(), value.to_string())
         });
         let row = row.as_ref().map(|(heads, value)| (heads.as_str(), value.as_str()));

@@ -16,10 +16,12 @@ use starling_api::internal::failover::{DELETIONS_MAX, Failover};
 
 use super::index::{self, Index};
 use super::lock::Lock;
+use crate::bundle::omit_private_contents;
 use crate::terminal::failure::Failure;
 
-/// A file without this setting is from release 0.4.0, and is loaded again.
-const FORMAT: &str = "2";
+/// A file without this setting is from release 0.4.0, and is loaded again. In format 2, rows may have the contents of a
+/// bundle's private files.
+const FORMAT: &str = "3";
 
 const SCHEMA: &str = "
     CREATE TABLE IF NOT EXISTS starling_deleted(space TEXT NOT NULL, name TEXT NOT NULL, heads TEXT NOT NULL, UNIQUE (space, name));
@@ -177,7 +179,11 @@ impl Database {
         let has_docs = self.has_table("docs")?;
         let has_load = self.has_table("starling_load")?;
         self.is_loading = has_load;
-        let is_old = self.setting("format")?.is_none();
+        let format = self.setting("format")?;
+        let is_old = format.is_none();
+        if format.as_deref() != Some(FORMAT) {
+            self.omit_stored_private_contents()?;
+        }
         self.set("format", FORMAT)?;
         if is_old && has_docs {
             index::upgrade(&self.connection)?;
@@ -212,6 +218,32 @@ impl Database {
         self.spaces =
             spaces.query_map([], |row| Ok((row.get(0)?, row.get(1)?)))?.collect::<Result<_, _>>()?;
         Ok(())
+    }
+
+    fn omit_stored_private_contents(&self) -> rusqlite::Result<()> {
+        for table in ["docs", "starling_load"] {
+            if !self.has_table(table)? {
+                continue;
+            }
+            let bundles = format!("SELECT space, name FROM {table} WHERE value LIKE '%\"bundle\":%private%'");
+            let mut bundles = self.connection.prepare(&bundles)?;
+            let keys = bundles.query_map([], |row| Ok((row.get(0)?, row.get(1)?)))?;
+            for (space, name) in keys.collect::<Result<Vec<Key>, _>>()? {
+                let read = format!("SELECT value FROM {table} WHERE space = ?1 AND name = ?2");
+                let text: String = self.connection.query_row(&read, [&space, &name], |row| row.get(0))?;
+                let Ok(mut value) = starling_api::internal::json::parse(&text) else { continue };
+                omit_private_contents(&mut value);
+                let write =
+                    format!("UPDATE {table} SET value = ?3 WHERE space = ?1 AND name = ?2 AND value != ?3");
+                self.connection.execute(&write, [space, name, value.to_string()])?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns true for a file that other users may read, and false for a temporary database.
+    pub(super) fn is_shared(&self) -> bool {
+        self.lock.is_some()
     }
 
     fn has_table(&self, name: &str) -> rusqlite::Result<bool> {

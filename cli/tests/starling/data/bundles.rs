@@ -2,9 +2,12 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::process::Command;
 
 use crate::support::json_schema::fits;
 use crate::support::spaces::node_with_shop;
+use crate::support::{Node, run_with_input};
 
 #[test]
 fn files_change_together_or_not_at_all() {
@@ -102,4 +105,75 @@ fn a_key_in_a_closed_directory_stays_private_and_a_failed_write_changes_no_file(
     assert_eq!((listing(), fs::read(path("out/a")).expect("a file")), (before, b"old".into()));
     node.run(&sync).expect(0);
     assert_eq!(fs::read(path("out/a")).expect("a file"), b"new");
+}
+
+const KEY: &str = "the-private-key";
+
+/// Deploys the bundle `web`, whose `key` has these contents and this mode.
+fn apply_key(node: &Node, home: &Path, key: &str, mode: u32) {
+    let source = home.join("source");
+    fs::create_dir_all(&source).expect("a directory");
+    for (name, text, mode) in [("conf", "public", 0o644), ("key", key, mode)] {
+        fs::write(source.join(name), text).expect("a file");
+        fs::set_permissions(source.join(name), fs::Permissions::from_mode(mode)).expect("a mode");
+    }
+    node.run(&["apply", &source.display().to_string(), "--bundle", "web"]).expect(0);
+}
+
+#[test]
+fn an_exported_file_is_private_if_it_holds_a_private_file() {
+    let (home, node) = node_with_shop("one");
+    node.run(&["put", "plain", "{}"]).expect(0);
+    let is_private = |line: &str, file: &str| {
+        let mut shell = Command::new("sh");
+        let script = format!("umask 022; \"$0\" --data-dir . {line}");
+        shell.args(["-c", &script, env!("CARGO_BIN_EXE_starling")]).current_dir(&node.directory);
+        run_with_input(shell, "").expect(0);
+        fs::metadata(node.directory.join(file)).expect("a file").permissions().mode() & 0o077 == 0
+    };
+    apply_key(&node, home.path(), &KEY.repeat(100), 0o600);
+    for format in ["json", "automerge"] {
+        let line = format!("export --format {format} --dir out");
+        assert!(is_private(&line, &format!("out/web.{format}")), "{format}");
+        assert!(!is_private(&line, &format!("out/plain.{format}")), "{format}");
+    }
+    for format in ["json", "ndjson", "csv"] {
+        assert!(!is_private(&format!("export plain --format {format} > {format}"), format), "{format}");
+        assert!(is_private(&format!("export --format {format} > {format}"), format), "{format}");
+    }
+    assert!(is_private("backup --without-identity - > backup", "backup"));
+
+    apply_key(&node, home.path(), "public now", 0o644);
+    assert!(!is_private("export --dir out", "out/web.json"));
+    assert!(
+        is_private("export --format automerge --dir out", "out/web.automerge"),
+        "its history has the key"
+    );
+}
+
+#[test]
+fn a_sqlite_file_never_keeps_a_private_file() {
+    let (home, node) = node_with_shop("one");
+    let file = home.path().join("copy.db").display().to_string();
+    let sync = || node.run(&["sync", "web", "--sqlite", "--once", "--to", &file]).expect(0);
+    let holds_key = || {
+        let bytes = ["", "-wal"].map(|suffix| fs::read(format!("{file}{suffix}")).unwrap_or_default());
+        String::from_utf8_lossy(&bytes.concat()).contains(KEY)
+    };
+    let open = || rusqlite::Connection::open(&file).expect("a database");
+    let files = || open().query_one("SELECT value ->> 'bundle' FROM docs", [], |row| row.get::<_, String>(0));
+    let omitted = Ok(r#"{"conf":{"text":"public"},"key":{"private":true}}"#.to_owned());
+    apply_key(&node, home.path(), "none yet", 0o644);
+    sync();
+    apply_key(&node, home.path(), KEY, 0o600);
+    sync();
+    assert_eq!((holds_key(), &files()), (false, &omitted));
+
+    // A file of 0.8.0 has the whole document.
+    let whole = node.run(&["get", "web"]).expect(0).stdout;
+    open().execute("UPDATE docs SET value = json(?1)", [whole]).expect("a row");
+    open().execute("UPDATE starling_sync SET value = '2' WHERE key = 'format'", []).expect("a row");
+    assert!(holds_key());
+    sync();
+    assert_eq!((holds_key(), &files()), (false, &omitted));
 }
