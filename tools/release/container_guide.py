@@ -24,6 +24,7 @@ ROOT = Path(__file__).resolve().parents[2]
 APPLY = "kubectl apply --server-side"
 ROLLOUT = "kubectl rollout status statefulset/starling --timeout 5m"
 DOWN = "docker compose --profile app down --volumes"
+PLAIN_CHART = "chart --set allowPlainHttp=true"
 # The CLI's exit codes.
 DENIED = 4
 UNHEALTHY = 8
@@ -169,14 +170,14 @@ def check_compose_upgrade() -> None:
 
 
 def check_chart() -> None:
-    shell("helm lint --strict chart")
+    shell(f"helm lint --strict {PLAIN_CHART}")
     # Versions of Helm differ in their blank lines.
-    shell("helm template starling chart | diff -uB kubernetes.yaml - >&2")
+    shell(f"helm template starling {PLAIN_CHART} | diff -uB kubernetes.yaml - >&2")
     check_chart_names()
     check_chart_images()
     check_chart_pod_values()
     check_chart_env()
-    check_chart_warnings()
+    check_chart_refusals()
     check_chart_as_dependency()
 
 
@@ -184,10 +185,17 @@ def render(arguments: str) -> list[Any]:
     return list(yaml.safe_load_all(shell(f"helm template {arguments}")))
 
 
+def refusal(arguments: str) -> str:
+    done = attempt(f"helm template {arguments}")
+    assert done.returncode, arguments
+    return done.stderr
+
+
 def render_with(values: object) -> dict[str, Any]:
     """Returns the chart's objects by kind. The application's Service stands for both."""
     Path("values.json").write_text(json.dumps(values))
-    return {x["kind"]: x["spec"] for x in render("starling chart -f values.json")}
+    objects = render(f"starling {PLAIN_CHART} -f values.json")
+    return {x["kind"]: x["spec"] for x in objects}
 
 
 def pod_with(values: object) -> Any:
@@ -197,15 +205,15 @@ def pod_with(values: object) -> Any:
 def check_chart_names() -> None:
     # YAML reads an unquoted `no` as false.
     for name in ["west-1", "no", "x" * 52]:
-        objects = render(f"{name} chart")
+        objects = render(f"{name} {PLAIN_CHART}")
         assert {x["metadata"]["name"] for x in objects} == {name, f"{name}-peers"}
         labels = re.findall(r'"app.kubernetes.io/name": (.*?)}', json.dumps(objects))
         assert set(labels) == {f'"{name}"'}
-        assert render(f"other chart --set fullnameOverride={name}") == objects
-    assert "52 characters" in attempt(f"helm template {'x' * 53} chart").stderr
+        assert render(f"other {PLAIN_CHART} --set fullnameOverride={name}") == objects
+    assert "52 characters" in refusal(f"{'x' * 53} {PLAIN_CHART}")
     overrides = [f"west --set fullnameOverride={x}" for x in ["West", "a_b", "a-"]]
     for arguments in ["a.b", "2024", *overrides]:
-        assert "refuses the name" in attempt(f"helm template {arguments} chart").stderr
+        assert "refuses the name" in refusal(f"{arguments} {PLAIN_CHART}")
 
 
 def check_chart_images() -> None:
@@ -214,8 +222,8 @@ def check_chart_images() -> None:
         ("image.tag=20240101", "starling:20240101"),
         ("image.repository=example.org/s,image.tag=1.10", "example.org/s:1.10"),
     ]:
-        assert f'image: "{image}"' in shell(f"helm template chart --set {values}")
-    unquoted = attempt("echo 'image: {tag: 1.10}' | helm template chart -f -")
+        assert f'image: "{image}"' in shell(f"helm template {PLAIN_CHART},{values}")
+    unquoted = attempt(f"echo 'image: {{tag: 1.10}}' | helm template {PLAIN_CHART} -f -")
     assert "put it in quotes" in unquoted.stderr
 
 
@@ -259,30 +267,32 @@ def check_chart_env() -> None:
     source = {"configMapKeyRef": {"name": "settings", "key": "value"}}
     env = [{"name": x["name"], "valueFrom": source} for x in variables(values)]
     assert variables({**values, "env": env}) == env
-    assert "must be a list" in attempt("helm template chart --set env.A=b").stderr
 
 
-def check_chart_warnings() -> None:
-    install = "helm install --dry-run=client starling chart"
-    assert "WARNING" not in shell(install)
-    for key in ["replicaCount", "image.digest"]:
-        warning = f"WARNING: {key} is ignored"
-        assert warning in shell(f"{install} --set {key}=5").partition("NOTES:")[2]
-        assert warning in shell(f"helm template starling chart --set {key}=5")
-        assert render(f"starling chart --set {key}=5") == render("starling chart")
+def check_chart_refusals() -> None:
+    for values in ["replicas=3", "allowPlainHttp=false", "secrets.tls=null"]:
+        assert "allowPlainHttp=true" in refusal(f"chart --set {values}")
+    assert "allowPlainHttp" in refusal("chart --set-string allowPlainHttp=false")
+    for key in ["replicaCount", "image.digest", "secrets.tsl", "storage.class"]:
+        assert key.split(".")[-1] in refusal(f"{PLAIN_CHART},{key}=a")
+    assert "env" in refusal(f"{PLAIN_CHART},env.A=b")
+    for chart in ["chart", PLAIN_CHART]:
+        encrypted = shell(f"helm template {chart} --set secrets.tls=api")
+        assert "STARLING_TLS_CERT" in encrypted and "BEHIND_PROXY" not in encrypted
 
 
 def check_chart_as_dependency() -> None:
     shell("helm create shop; cp -r chart shop/charts/starling")
     Path("shop.yaml").write_text(blocks("The chart as a dependency")[0])
-    objects = render("shop shop -f shop.yaml")
-    assert all(x in objects for x in render("shop-starling chart"))
+    objects = render("shop shop -f shop.yaml --set global.team=a,starling.enabled=true")
+    alone = render("shop-starling chart --set secrets.tls=starling-tls")
+    assert all(x in objects for x in alone)
     # Helm would merge a default context from the chart's values into the parent's.
     openshift = yaml.safe_load(blocks("OpenShift")[0])
     Path("shop/values.yaml").write_text(
         Path("shop/values.yaml").read_text() + yaml.safe_dump({"starling": openshift})
     )
-    [fleet] = (x for x in render("shop shop") if x["kind"] == "StatefulSet")
+    [fleet] = (x for x in render("shop shop -f shop.yaml") if x["kind"] == "StatefulSet")
     context = fleet["spec"]["template"]["spec"]["securityContext"]
     assert context == openshift["podSecurityContext"]
 
@@ -363,7 +373,7 @@ def check_kubernetes_upgrade() -> None:
 def install_second_release() -> None:
     """Installs the chart with other values, and the first fleet as its seed."""
     shell("""helm install west chart --set replicas=1,resources.limits.memory=1Gi \
-            --set storage.size=1Gi,storage.className=fast \
+            --set storage.size=1Gi,storage.className=fast,allowPlainHttp=true \
             --set 'seeds={starling-0.starling-peers}'""")
     prints("kubectl exec west-0 -- starling get visits /count --raw", "1")
     spec = stateful_set("west")

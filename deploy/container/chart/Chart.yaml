@@ -1,4 +1,4 @@
-# After a change, run in deploy/container: helm template starling chart > kubernetes.yaml
+# After a change, run in deploy/container: helm template starling chart --set allowPlainHttp=true > kubernetes.yaml
 apiVersion: v2
 name: starling
 description: A fleet of Starling nodes in one space

@@ -25,8 +25,11 @@ secrets:
   bootstrap: starling-bootstrap
   # Has the key `tokens.json`. While it is missing, no token is declared.
   tokens: starling-tokens
-  # Has the keys `tls.crt` and `tls.key`. Without a name, the API is not encrypted.
+  # Has the keys `tls.crt` and `tls.key`. It is required, unless allowPlainHttp is true.
   tls: ""
+
+# Without secrets.tls, serve the API unencrypted. Anyone who can watch the cluster's network then sees tokens and documents.
+allowPlainHttp: false
 
 # Addresses of nodes in another cluster with the same bootstrap secret. They also select the profile `wan`.
 seeds: []

@@ -3,8 +3,6 @@
   {{- $defaults := include "starling.defaultEnv" . -}}
   {{- if not .Values.env -}}
     {{- $defaults -}}
-  {{- else if not (kindIs "slice" .Values.env) -}}
-    {{- fail "env must be a list, such as [{name: STARLING_PROFILE, value: wan}]" -}}
   {{- else -}}
     {{- $replaced := list -}}
     {{- range .Values.env -}}
@@ -38,8 +36,10 @@
 {{- if .Values.secrets.tls }}
 - {name: STARLING_TLS_CERT, value: /run/secrets/tls/tls.crt}
 - {name: STARLING_TLS_KEY, value: /run/secrets/tls/tls.key}
-{{- else }}
+{{- else if .Values.allowPlainHttp }}
 # Every request needs a token, but is not encrypted.
 - {name: STARLING_BEHIND_PROXY, value: "true"}
+{{- else }}
+{{- fail "the API has no certificate: set secrets.tls to the name of a TLS Secret, or allowPlainHttp=true to send tokens and documents unencrypted" }}
 {{- end }}
 {{- end -}}

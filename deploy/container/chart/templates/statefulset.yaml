@@ -1,6 +1,4 @@
 {{- $name := include "starling.fullname" . -}}
-{{- /* `helm template` prints no notes, and neither does a dependency. */ -}}
-{{- include "starling.warnings" . -}}
 # Use `kubectl apply --server-side`: a client-side apply confuses the TCP and UDP entries of port 4710.
 # serviceName, podManagementPolicy, selector and volumeClaimTemplates cannot change in an existing fleet.
 apiVersion: apps/v1
