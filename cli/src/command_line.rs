@@ -14,6 +14,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command as ClapCommand, CommandFactory, FromArgMatches, Parser};
 use starling_api::command::is_terminal_control;
+use starling_api::internal::secrets::redact;
 
 use crate::dispatch::Command;
 use crate::help;
@@ -121,10 +122,11 @@ pub(crate) fn parse() -> Result<Cli, clap::Error> {
 
 /// Prints a usage error, the help or the version. A closed pipe is ignored.
 pub(crate) fn print(error: &clap::Error) {
-    let text = error.to_string();
-    // clap quotes the argument at fault, and removes only some controls from it.
+    let quoting = error.to_string();
+    // clap quotes the argument at fault, which may be a secret, and removes only some controls from it.
+    let text = redact(&quoting);
     let has_control = |word: std::ffi::OsString| word.to_string_lossy().contains(is_terminal_control);
-    if error.use_stderr() && std::env::args_os().any(has_control) {
+    if error.use_stderr() && (text != quoting || std::env::args_os().any(has_control)) {
         let _ = std::io::Write::write_all(
             &mut std::io::stderr(),
             crate::terminal::escape::lines(&text).as_bytes(),

@@ -13,6 +13,7 @@ mod sources;
 use std::{fs::File, io::Read as _, path::Path};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use starling_api::internal::secrets::shown_path;
 use starling_crdt::{
     charter::{Charter, InviteState, JoinRequest, Label, Role, Ticket, VerifiedStatement},
     id::{AuthorKey, StatementId},
@@ -48,7 +49,7 @@ impl Bootstrap {
         File::open(path)
             .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
             .and_then(|_| crate::process::pipe::check(path, &bytes))
-            .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+            .map_err(|error| format!("cannot read {}: {error}", shown_path(path)))?;
         let text = Zeroizing::new(starling_api::text::decode(bytes).unwrap_or_default());
         Self::parse(&text).map_err(|why| format!("{} {why}", path.display()))
     }

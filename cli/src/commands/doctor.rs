@@ -112,10 +112,13 @@ pub(crate) async fn run(global: &Global, args: DoctorArgs, out: &mut Output) -> 
 fn targets(addresses: &[String]) -> Result<Vec<Target>, Failure> {
     let mut targets = Vec::new();
     for text in addresses {
-        targets
-            .extend(targets::join_targets(text).map_err(|reason| {
-                Failure::usage(format!("invalid node address `{text}`")).because(reason)
-            })?);
+        // A user name and a password precede the `@`.
+        let shown = text.rsplit('@').next().unwrap_or_default();
+        targets.extend(
+            targets::join_targets(text).map_err(|reason| {
+                Failure::usage(format!("invalid node address `{shown}`")).because(reason)
+            })?,
+        );
     }
     Ok(targets)
 }

@@ -12,6 +12,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use starling_api::charter::{CharterChange, Grant, Revoke, Statements};
+use starling_api::internal::secrets::{is_secret, shown_path};
 use starling_api::retention::{Erase, SetRetention};
 use starling_api::space::{CreateInvite, Invite};
 use starling_api::{Code, Problem};
@@ -63,7 +64,7 @@ impl AdminKeyArgs {
 
 impl AdminKey {
     pub(crate) fn load(path: &Path) -> Result<Self, Failure> {
-        let unusable = Failure::usage(format!("cannot use the admin key {}", path.display()));
+        let unusable = Failure::usage(format!("cannot use the admin key {}", shown_path(path)));
         if path == Path::new("-") {
             // A command for several spaces loads the key for each.
             static PIPED: OnceLock<String> = OnceLock::new();
@@ -84,6 +85,8 @@ impl AdminKey {
             Ok(Some(identity)) => Ok(Self(identity)),
             Ok(None) => Err(unusable.because("the file does not exist")),
             Err(identity::IdentityError::Damaged { what, .. }) => Err(unusable.because(what)),
+            // The error quotes the path.
+            Err(_) if is_secret(path) => Err(unusable.because("the file does not exist")),
             Err(error) => Err(unusable.caused_by(&error)),
         }
     }

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use starling_api::address::{SOCKET_FILE, default_addresses};
 use starling_api::changes::AnnotationQuery;
+use starling_api::internal::secrets::shown_path;
 use starling_api::space::JoinState;
 use starling_api::{Client, ExitCode as Exit, NodeAddress};
 
@@ -129,7 +130,7 @@ fn named_node(global: &Global, text: &str) -> Result<Client, Failure> {
 
 pub(crate) fn read_token(path: &Path) -> Result<String, Failure> {
     starling_api::text::read_file(path, starling_api::text::TOKEN_BYTES_MAX).map_err(|error| {
-        Failure::usage(format!("cannot read the token file {}", path.display())).caused_by(&error)
+        Failure::usage(format!("cannot read the token file {}", shown_path(path))).caused_by(&error)
     })
 }
 

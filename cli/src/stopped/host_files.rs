@@ -9,6 +9,7 @@ mod restore;
 
 use std::path::{Path, PathBuf};
 
+use starling_api::internal::secrets::is_secret;
 use starling_node::config::{ConfigOverrides, Explained, Origin};
 use starling_node::identity::IDENTITY_FILE;
 
@@ -50,7 +51,8 @@ fn configured(directory: &Path) -> Result<Vec<Configured>, Failure> {
         (DECLARED_TOKENS, config.declared_tokens),
     ]);
     let named = |(setting, path): (&str, _)| Some(Configured { setting: setting.to_owned(), path: path? });
-    Ok(settings.filter_map(named).collect())
+    // A backup and a restore print these paths. A secret in the place of one names no file.
+    Ok(settings.filter_map(named).filter(|file| !is_secret(&file.path)).collect())
 }
 
 /// Returns true if `name` stays inside the data directory and is none of the store's or the key's files.

@@ -1,13 +1,14 @@
 //! The error type of all commands, and its text and JSON output.
 //!
 //! A failure has a message, its causes, an exit code and, where possible, a next step. A closed output pipe ends the
-//! command quietly. Logging is separate, and only `up` does it.
+//! command quietly. Logging is separate, and only `up` does it. The message and causes lose any secret that they quote.
 
 use std::error::Error;
 use std::io::{self, Write};
 
 use serde::Serialize;
 use starling_api::client::ClientError;
+use starling_api::internal::secrets::redact;
 use starling_api::{Code, ExitCode as Exit, NodeAddress, Problem};
 
 use crate::terminal::output::{Format, Stderr};
@@ -44,7 +45,7 @@ impl Failure {
             exit,
             code: code.to_owned(),
             exit_code: exit.number(),
-            what: what.into(),
+            what: redact(&what.into()).into_owned(),
             why: Vec::new(),
             advice: None,
             quiet: false,
@@ -68,7 +69,7 @@ impl Failure {
 
     /// Adds one reason.
     pub(crate) fn because(mut self, why: impl Into<String>) -> Self {
-        self.why.push(why.into());
+        self.why.push(redact(&why.into()).into_owned());
         self
     }
 
@@ -76,7 +77,7 @@ impl Failure {
     pub(crate) fn caused_by(mut self, error: &dyn Error) -> Self {
         let mut cause = Some(error);
         while let Some(error) = cause {
-            let text = error.to_string();
+            let text = redact(&error.to_string()).into_owned();
             if self.why.last() != Some(&text) {
                 self.why.push(text);
             }

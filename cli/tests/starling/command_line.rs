@@ -7,4 +7,5 @@ pub mod man;
 mod refusals;
 pub mod routes;
 mod screens;
+mod secrets;
 mod usage;

@@ -1,13 +1,12 @@
 // Requests from a browser, with `fetch`.
 
 import { connectionLost } from "./errors.js";
-import type { Incoming, Outgoing, Platform } from "./platform.js";
+import { type Incoming, type Outgoing, parseUrl, type Platform } from "./platform.js";
 
 export const fetchPlatform: Platform = {
   open(node, ca) {
-    if (!/^https?:\/\/./.test(node)) throw new TypeError(`invalid node address "${node}": a browser needs http:// or https://`);
+    const { origin, pathname } = parseUrl(node, "a browser needs http:// or https://");
     if (ca) throw new TypeError('a browser cannot use the option "ca": add the certificate to its trust store');
-    const { origin, pathname } = new URL(node);
     return (request) => exchange(origin + pathname.replace(/\/$/, ""), request);
   },
   // `randomUUID` is missing on pages without TLS.

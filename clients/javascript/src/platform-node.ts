@@ -5,7 +5,7 @@ import http from "node:http";
 import https from "node:https";
 import { urlToHttpOptions } from "node:url";
 import { connectionLost, unsent } from "./errors.js";
-import { type Exchange, FIRST_CONNECT_MAX_MS, type Platform, SILENCE_MAX_MS } from "./platform.js";
+import { type Exchange, FIRST_CONNECT_MAX_MS, parseUrl, type Platform, SILENCE_MAX_MS } from "./platform.js";
 
 /** Time after which a name's next address is tried (RFC 8305, section 5). It grows with the limit for connecting. */
 const FIRST_ADDRESS_MAX_MS = 250;
@@ -13,10 +13,7 @@ const FIRST_ADDRESS_MAX_MS = 250;
 export const nodePlatform: Platform = {
   open(node, ca) {
     if (/^unix:./.test(node)) return exchange({ socketPath: node.slice("unix:".length) }, "");
-    if (!/^https?:\/\/./.test(node)) {
-      throw new TypeError(`invalid node address "${node}": use unix:PATH, http://HOST:PORT or https://HOST:PORT`);
-    }
-    const url = new URL(node);
+    const url = parseUrl(node, "use unix:PATH, http://HOST:PORT or https://HOST:PORT");
     return exchange({ ...urlToHttpOptions(url), ca: ca && Buffer.from(ca) }, url.pathname.replace(/\/$/, ""));
   },
   randomId: () => randomUUID(),

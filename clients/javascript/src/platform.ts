@@ -39,3 +39,10 @@ export interface Platform {
   open(node: string, ca?: string | Uint8Array): Exchange;
   randomId(): string;
 }
+
+/** Parses an HTTP address. The error does not quote it, because it may hold a password. */
+export function parseUrl(node: string, forms: string): URL {
+  const url = /^https?:\/\/./.test(node) ? URL.parse(node) : null;
+  if (!url || url.username || url.password) throw new TypeError(`invalid node address: ${forms}, without a user name or password`);
+  return url;
+}

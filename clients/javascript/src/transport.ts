@@ -78,14 +78,15 @@ export class Transport {
   #outage: { failedAt: number; why: Error } | undefined;
 
   constructor(platform: Platform, node: string, { token, ca, retryMs = 60_000, atMostOnce = true, onRetry }: Options) {
-    this.#node = node;
+    // For messages. A password with a slash reads as a host and a path, and ends at the last `@`.
+    this.#node = node.startsWith("unix:") ? node : redact(node.replace(/:\/\/.*@/, "://(hidden)@"));
     this.#exchange = platform.open(node, ca);
     this.#token = token;
     this.#atMostOnce = atMostOnce;
     this.#waits = new Slots(token ? TOKEN_WAITS_MAX : LOCAL_WAITS_MAX);
     this.randomId = platform.randomId;
     this.retryMs = retryMs;
-    this.onRetry = onRetry ?? ((error) => console.warn(`${node}: ${describe(error)}${error instanceof Waiting ? "" : "; retrying"}`));
+    this.onRetry = onRetry ?? ((error) => console.warn(`${this.#node}: ${describe(error)}${error instanceof Waiting ? "" : "; retrying"}`));
   }
 
   get isSocket(): boolean {
@@ -200,11 +201,14 @@ export class Transport {
       if (typeof token === "function") token = await token();
     } catch (error) {
       // The token's source can be away for a while, as the node can.
-      throw unsent(connectionLost(`the token function failed: ${error}`));
+      throw unsent(connectionLost(redact(`the token function failed: ${error}`)));
     }
     return token ? { Authorization: `Bearer ${token.trim()}` } : {};
   }
 }
+
+/** Hides a token, such as one that was given in place of its file's path. */
+const redact = (message: string): string => message.replace(/(starling-token-)[\w-]{43}/g, "$1(hidden)");
 
 async function text(pieces: AsyncIterable<string>): Promise<string> {
   let whole = "";

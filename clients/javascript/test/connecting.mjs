@@ -1,4 +1,4 @@
-// Connection attempts that get no answer. `clients/check.sh` runs this.
+// Connection attempts that get no answer, and credentials in the wrong place. `clients/check.sh` runs this.
 
 import assert from "node:assert/strict";
 import dns from "node:dns";
@@ -9,6 +9,7 @@ import net from "node:net";
 import process from "node:process";
 import { describe, it } from "node:test";
 import { setImmediate } from "node:timers";
+import { inspect } from "node:util";
 import { Space } from "starling-client";
 import { follow, QUIET, shop, startProxy } from "./fixtures.mjs";
 
@@ -72,5 +73,26 @@ describe("connecting", { timeout: 300_000 }, () => {
     test.after(() => balancer.close());
     await new Space(`https://127.0.0.1:${balancer.address().port}`, "shop", { ...RETRIES, ca: cert }).put("doc", {});
     assert.deepEqual(limits, [5000, 10_000]);
+  });
+});
+
+describe("credentials", () => {
+  async function failure(node, token) {
+    const get = async () => new Space(node, "shop", { ...QUIET, token, retryMs: 0 }).get("doc");
+    return inspect(await get().then(assert.fail, (error) => error), { depth: null });
+  }
+
+  it("keeps the password of a URL out of errors", async () => {
+    for (const start of ["http://app:", "https://app:a/", "app:", "http://[app:", "http://127.0.0.1:1/"]) {
+      assert.doesNotMatch(await failure(`${start}hunter2@127.0.0.1:1`), /hunter2/);
+    }
+  });
+
+  it("keeps a token that was given as a path out of errors", async (test) => {
+    const { node } = await shop(test);
+    const read = (path) => failure(`unix:${node.directory}/api.sock`, () => readFileSync(path, "utf8"));
+    const token = node.run("token", "create", "web").trim();
+    assert(!(await read(token)).includes(token));
+    assert.match(await read("mistyped.token"), /mistyped\.token/);
   });
 });

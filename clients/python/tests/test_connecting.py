@@ -1,12 +1,14 @@
-"""Connection attempts that get no answer. `clients/check.sh` runs this."""
+"""Connection attempts that get no answer, and credentials in the wrong place. `clients/check.sh` runs this."""
 
 import socket
+import traceback
 from itertools import count
+from pathlib import Path
 from unittest.mock import patch
 
 from fixtures import NodeTest, Proxy
 
-from starling_client import Space
+from starling_client import Space, Unavailable
 
 
 class Connecting(NodeTest):
@@ -65,3 +67,19 @@ class Connecting(NodeTest):
         with patch("socket.getaddrinfo", return_value=addresses):
             Space(self.proxy.url, "shop").put("doc", {})
         self.assertEqual(limits, [5, 5])
+
+
+class Credentials(NodeTest):
+    def failure(self, node: str, token_file: str | None = None) -> str:
+        with self.assertRaises((ValueError, Unavailable)) as caught:
+            Space(node, "shop", token=Path(token_file).read_text if token_file else None, retry_s=0).get("doc")
+        return "".join(traceback.format_exception(caught.exception))
+
+    def test_no_error_has_the_password_of_a_url(self) -> None:
+        for start in ["http://app:", "https://app:a/", "app:", "http://[app:", "http://127.0.0.1:1/"]:
+            self.assertNotIn("hunter2", self.failure(start + "hunter2@127.0.0.1:1"))
+
+    def test_no_error_has_a_token_that_was_given_as_a_path(self) -> None:
+        token = self.node.run("token", "create", "web").strip()
+        self.assertNotIn(token, self.failure(self.address, token))
+        self.assertIn("mistyped.token", self.failure(self.address, "mistyped.token"))

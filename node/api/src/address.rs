@@ -5,6 +5,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use crate::internal::secrets::redact;
+
 /// File name of the API's socket in a data directory.
 pub const SOCKET_FILE: &str = "api.sock";
 
@@ -77,9 +79,12 @@ pub enum AddressError {
     /// The port is missing or not a number from 1 to 65535.
     #[error("{0:?} needs a port, as in http://127.0.0.1:4711")]
     NoPort(String),
-    /// The address has a path, query, fragment or user name.
+    /// The address has a path, query or fragment.
     #[error("{0:?} has a path; an address ends after the port")]
     HasPath(String),
+    /// The address has a user name. It is not quoted, because a password may follow.
+    #[error("the address has a user name or a password; remove them, and pass a token instead")]
+    HasUser,
 }
 
 impl std::str::FromStr for NodeAddress {
@@ -94,27 +99,28 @@ impl std::str::FromStr for NodeAddress {
                 Ok(Self::Unix(PathBuf::from(path)))
             };
         }
+        if text.contains('@') {
+            return Err(AddressError::HasUser);
+        }
+        let quoted = || redact(text).into_owned();
         let Some(rest) = text.strip_prefix("http://") else {
-            return Err(AddressError::UnknownScheme(text.to_owned()));
+            return Err(AddressError::UnknownScheme(quoted()));
         };
         let authority = rest.strip_suffix('/').unwrap_or(rest);
-        if authority.contains(['/', '?', '#', '@']) {
-            return Err(AddressError::HasPath(text.to_owned()));
+        if authority.contains(['/', '?', '#']) {
+            return Err(AddressError::HasPath(quoted()));
         }
-        let (host, port) = authority.rsplit_once(':').ok_or_else(|| AddressError::NoPort(text.to_owned()))?;
-        let port = port
-            .parse()
-            .ok()
-            .filter(|port| *port != 0)
-            .ok_or_else(|| AddressError::NoPort(text.to_owned()))?;
+        let (host, port) = authority.rsplit_once(':').ok_or_else(|| AddressError::NoPort(quoted()))?;
+        let port =
+            port.parse().ok().filter(|port| *port != 0).ok_or_else(|| AddressError::NoPort(quoted()))?;
         let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
         let host = match bare {
             Some(host) => host,
-            None if host.contains(':') => return Err(AddressError::NoPort(text.to_owned())),
+            None if host.contains(':') => return Err(AddressError::NoPort(quoted())),
             None => host,
         };
         if host.is_empty() {
-            return Err(AddressError::NoHost(text.to_owned()));
+            return Err(AddressError::NoHost(quoted()));
         }
         Ok(Self::Http { host: host.to_owned(), port })
     }
@@ -180,6 +186,8 @@ mod tests {
             ("http://localhost", AddressError::NoPort("http://localhost".into())),
             ("http://localhost:0", AddressError::NoPort("http://localhost:0".into())),
             ("http://::1:80", AddressError::NoPort("http://::1:80".into())),
+            ("http://app:password@a:80", AddressError::HasUser),
+            ("app:password@a:80", AddressError::HasUser),
             ("http://:80", AddressError::NoHost("http://:80".into())),
             ("http://a:80/v1", AddressError::HasPath("http://a:80/v1".into())),
         ];

@@ -4,6 +4,7 @@ pub mod backoff;
 pub mod failover;
 pub mod follow;
 pub mod json;
+pub mod secrets;
 pub mod versions;
 
 pub use crate::typed::SharedClient;

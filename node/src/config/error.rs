@@ -2,11 +2,13 @@
 
 use std::{io, path::PathBuf};
 
+use starling_api::internal::secrets::{redact, shown_path};
+
 /// Error from loading the configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// The file could not be read.
-    #[error("cannot read the configuration file {}", path.display())]
+    #[error("cannot read the configuration file {}", shown_path(path))]
     Unreadable {
         /// The file.
         path: PathBuf,
@@ -67,6 +69,6 @@ pub enum ConfigError {
 
 impl ConfigError {
     pub(super) fn variable(name: &'static str, message: impl std::fmt::Display) -> Self {
-        Self::Variable { name, message: message.to_string() }
+        Self::Variable { name, message: redact(&message.to_string()).into_owned() }
     }
 }

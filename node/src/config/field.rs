@@ -11,6 +11,7 @@ use std::str::FromStr;
 
 use serde::Deserialize as _;
 use serde::de::{DeserializeOwned, Error as _};
+use starling_api::internal::secrets::is_secret;
 use toml::Spanned;
 use toml::de::{DeValue, Error as TomlError, ValueDeserializer};
 
@@ -216,7 +217,12 @@ impl FromText for bool {
 
 impl FromText for Vec<PathBuf> {
     fn from_text(text: &str) -> Result<Self, String> {
-        Ok(text.split(SEPARATOR).map(PathBuf::from).collect())
+        let paths = Self::from_iter(text.split(SEPARATOR).map(PathBuf::from));
+        // Each line of a secret would otherwise get an error of its own.
+        if paths.iter().any(|path| is_secret(path)) {
+            return Err("put the secret into a file, and give that file's path".to_owned());
+        }
+        Ok(paths)
     }
 }
 

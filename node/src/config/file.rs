@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fs::File, io::Read as _, path::Path};
 
+use starling_api::internal::secrets::redact;
 use toml::de::DeTable;
 
 use super::{ConfigError, ConfigOverrides, KEYS, Key};
@@ -32,7 +33,7 @@ impl ConfigFile {
         let wrong = |line, message: &str| ConfigError::Wrong {
             path: path.to_owned(),
             line,
-            message: message.to_owned(),
+            message: redact(message).into_owned(),
         };
         let text =
             &starling_api::text::decode(bytes).map_err(|error| wrong(error.line, &error.to_string()))?;

@@ -9,6 +9,7 @@ use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 
 use starling_api::address::SOCKET_FILE;
+use starling_api::internal::secrets::{redact, shown_path};
 
 use super::field::{Field, Resolve, Unparsed};
 use super::{
@@ -76,7 +77,7 @@ impl Key {
     /// The effective value as text, without secrets. `None` if there is none.
     pub(super) fn show(&self, given: &ConfigOverrides, config: &Config) -> Option<String> {
         let texts = Vec::from_iter((self.texts)(given, config).iter().map(|text| (self.redact)(text)));
-        (!texts.is_empty()).then(|| texts.join(" "))
+        (!texts.is_empty()).then(|| redact(&texts.join(" ")).into_owned())
     }
 }
 
@@ -231,19 +232,23 @@ settings! {
 
     /// Join the space of this secret file from `starling space init`, or those of all files in this directory, which
     /// SIGHUP reads again. Needs no other node. Repeatable.
-    bootstrap: Unparsed => Vec<PathBuf>, "STARLING_BOOTSTRAP", Flag::Repeatable("FILE");
+    bootstrap: Unparsed => Vec<PathBuf>, "STARLING_BOOTSTRAP", Flag::Repeatable("FILE"),
+        redact = redact_path;
 
     /// Serve --http with TLS, using this PEM certificate chain. A change reloads it. Requests then need a token.
-    tls_cert: Unparsed => Option<PathBuf>, "STARLING_TLS_CERT", Flag::Value("FILE");
+    tls_cert: Unparsed => Option<PathBuf>, "STARLING_TLS_CERT", Flag::Value("FILE"),
+        redact = redact_path;
 
     /// The PEM private key for --tls-cert.
-    tls_key: Unparsed => Option<PathBuf>, "STARLING_TLS_KEY", Flag::Value("FILE");
+    tls_key: Unparsed => Option<PathBuf>, "STARLING_TLS_KEY", Flag::Value("FILE"),
+        redact = redact_path;
 
     /// A proxy terminates TLS: serve --http unencrypted on any address. Requests then need a token.
     behind_proxy: Unparsed => bool, "STARLING_BEHIND_PROXY", Flag::Boolean;
 
     /// Also accept the tokens in this file from `starling token create --file`. A change reloads it.
-    declared_tokens: Unparsed => Option<PathBuf>, "STARLING_DECLARED_TOKENS", Flag::Value("FILE");
+    declared_tokens: Unparsed => Option<PathBuf>, "STARLING_DECLARED_TOKENS", Flag::Value("FILE"),
+        redact = redact_path;
 
     /// Let web pages of this exact origin call --http, such as `https://app.example.org`. It needs a listener that
     /// requires tokens. Repeatable.
@@ -277,6 +282,10 @@ settings! {
 
     /// At a stop, wait up to this long for a reachable member to confirm this node's writes; 0 turns it off (default: 5s).
     drain_timeout: Unparsed => Option<DrainTimeout>, "STARLING_DRAIN_TIMEOUT", Flag::Value("TIME");
+}
+
+fn redact_path(text: &str) -> String {
+    shown_path(Path::new(text)).into_owned()
 }
 
 /// Hides a ticket, with which any holder can join, and an address with credentials.

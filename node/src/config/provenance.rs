@@ -7,6 +7,8 @@ use std::ffi::OsString;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use starling_api::internal::secrets::redact;
+
 use super::keys::Basis;
 use super::{
     CONFIG_FILE, Config, ConfigError, ConfigOverrides, KEYS, Key, Unparsed, check_socket_length,
@@ -63,6 +65,13 @@ pub struct ConfigFault {
     pub origin: Origin,
     /// A description of the error.
     pub message: String,
+}
+
+impl ConfigFault {
+    /// Removes any secret that the message quotes.
+    pub(crate) fn new(key: &'static str, origin: Origin, message: &str) -> Self {
+        Self { key, origin, message: redact(message).into_owned() }
+    }
 }
 
 /// A configuration with the origin of each value.
@@ -126,7 +135,7 @@ impl Explained {
             {
                 let message =
                     format!("invalid value {:?}: {reason}", key.show(&given, &config).unwrap_or_default());
-                unparsable.push(ConfigFault { key: key.name, origin: origin.clone(), message });
+                unparsable.push(ConfigFault::new(key.name, origin.clone(), &message));
             }
         }
         unparsable.sort_by_key(|fault| fault.key);

@@ -92,7 +92,7 @@ fn origin(_key: &str) -> Origin {
 }
 
 fn fault(key: &'static str, origin: Origin, message: &str) -> EmbeddedError {
-    EmbeddedError::Settings(vec![ConfigFault { key, origin, message: message.to_owned() }])
+    EmbeddedError::Settings(vec![ConfigFault::new(key, origin, message)])
 }
 
 #[cfg(test)]

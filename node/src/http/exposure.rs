@@ -13,7 +13,7 @@ use rustls::{
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
 };
 use sha2::{Digest as _, Sha256};
-use starling_api::text;
+use starling_api::{internal::secrets::shown_path, text};
 use starling_crdt::internal::lock;
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -198,7 +198,7 @@ fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
 fn read_pem(path: &Path) -> Result<Vec<u8>, String> {
     text::read_pem(path)
         .and_then(|bytes| crate::process::pipe::check(path, &bytes).map(|()| bytes))
-        .map_err(|error| format!("cannot read {}: {error}", path.display()))
+        .map_err(|error| format!("cannot read {}: {error}", shown_path(path)))
 }
 
 fn unusable(chain: &Path, key: &Path, error: &rustls::Error) -> Fault {

@@ -21,7 +21,7 @@ impl Explained {
         let mut faults = Vec::new();
         let mut fault = |key, message: Option<String>| {
             if let Some(message) = message {
-                faults.push(ConfigFault { key, origin: self.origin(key), message });
+                faults.push(ConfigFault::new(key, self.origin(key), &message));
             }
         };
         for text in &config.listen {

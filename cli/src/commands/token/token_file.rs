@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use starling_api::internal::secrets::shown_path;
 use starling_api::token::{CreateToken, Token, TokenList};
 use starling_crdt::id::SpaceId;
 use starling_node::internal::{TokenFile, declare_token, read_bootstrap};
@@ -14,7 +15,7 @@ pub(crate) fn create(file: &Path, request: CreateToken) -> Result<Token, Failure
 
 pub(crate) fn list(file: &Path) -> Result<TokenList, Failure> {
     file.metadata()
-        .map_err(|error| Failure::usage(format!("cannot read {}", file.display())).caused_by(&error))?;
+        .map_err(|error| Failure::usage(format!("cannot read {}", shown_path(file))).caused_by(&error))?;
     let mut list = TokenList::default();
     list.items = TokenFile(file).list()?;
     Ok(list)

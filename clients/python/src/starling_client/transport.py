@@ -4,14 +4,15 @@ import http.client
 import json
 import math
 import os
+import re
 import socket
 import ssl
 import time
 from collections.abc import Callable, Mapping
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
 from typing import Any, TypeVar
-from urllib.parse import urlencode, urlsplit
+from urllib.parse import SplitResult, urlencode, urlsplit
 
 from .backoff import pauses, requested_pause_s
 from .encoding import encode
@@ -97,6 +98,21 @@ def next_connect_max_s(last_s: float, error: Exception) -> float:
     return min(2 * last_s, SILENCE_MAX_S) if isinstance(error, TimeoutError) else last_s
 
 
+def parse_url(node: str) -> SplitResult:
+    """The error does not quote the address, which may hold a password."""
+    with suppress(ValueError):
+        url = urlsplit(node)
+        if url.scheme in ("http", "https") and url.hostname and url.username is None and url.port != 0:
+            return url
+    raise ValueError(
+        "invalid node address: use unix:PATH, http://HOST:PORT or https://HOST:PORT, without a user name or password"
+    )
+
+
+def redact(message: str) -> str:
+    return re.sub(r"(starling-token-)[\w-]{43}", r"\1(hidden)", message)
+
+
 class Transport:
     def __init__(
         self,
@@ -107,13 +123,12 @@ class Transport:
         *,
         at_most_once: bool = True,
     ) -> None:
-        self.node = node
         self.retry_s = retry_s
         self._at_most_once = at_most_once
-        self._url = urlsplit(node)
         self._socket = node.removeprefix("unix:") if node.startswith("unix:") else None
-        if not (self._socket or self._url.scheme in ("http", "https") and self._url.hostname):
-            raise ValueError(f"invalid node address {node!r}: use unix:PATH, http://HOST:PORT or https://HOST:PORT")
+        self._url = urlsplit("") if self._socket else parse_url(node)
+        # For messages. A password with a slash reads as a host and a path, and ends at the last `@`.
+        self.node = node if self._socket else redact(re.sub(r"://.*@", "://(hidden)@", node))
         self._tls = ssl.create_default_context(cafile=ca_cert) if self._url.scheme == "https" else None
         self._token = token
         self._calls = Slots(CALLS_MAX)
@@ -227,5 +242,9 @@ class Transport:
             token = self._token() if callable(self._token) else self._token
         except Exception as error:
             # The token's source can be away for a while, as the node can.
-            raise ConnectionError(f"the token function failed: {error!r}") from error
+            failure = ConnectionError(redact(f"the token function failed: {error!r}"))
+            # A traceback prints the cause, which quotes a token that was given in place of its file's path.
+            if redact(str(error)) != str(error):
+                raise failure from None
+            raise failure from error
         return {"Authorization": f"Bearer {token.strip()}"} if token else {}

@@ -12,6 +12,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use super::{Client, ClientError};
+use crate::address::AddressError;
+use crate::internal::secrets::{redact, shown_path};
 use crate::{NodeAddress, text};
 
 /// A TLS connector that explains a failed handshake.
@@ -32,8 +34,12 @@ impl Client {
     /// # Errors
     /// [`ClientError::BadRequest`] if the URL or the certificates are unusable.
     pub fn https(url: &str, ca: Option<&Path>) -> Result<Self, ClientError> {
-        let invalid =
-            || ClientError::BadRequest(format!("invalid URL {url:?}: expected https://HOST[:PORT][/PATH]"));
+        let invalid = || {
+            ClientError::BadRequest(match url.contains('@') {
+                true => AddressError::HasUser.to_string(),
+                false => format!("invalid URL {:?}: expected https://HOST[:PORT][/PATH]", redact(url)),
+            })
+        };
         let (origin, base_path) = super::url::split(url);
         let mut client = Self::new(address(origin).ok_or_else(invalid)?);
         base_path.clone_into(&mut client.base_path);
@@ -54,7 +60,7 @@ fn address(url: &str) -> Option<NodeAddress> {
 }
 
 fn roots(ca: Option<&Path>) -> Result<RootCertStore, String> {
-    let source = ca.map_or("the system's trust store".to_owned(), |path| path.display().to_string());
+    let source = ca.map_or("the system's trust store".into(), shown_path);
     let certificates: Vec<CertificateDer<'_>> = match ca {
         Some(path) => {
             let pem = text::read_pem(path).map_err(|error| format!("cannot read {source}: {error}"))?;

@@ -15,7 +15,10 @@ impl Client {
         let address = origin.parse().or_else(|error| match error {
             AddressError::NoPort(_) if !base_path.is_empty() => format!("{origin}:80").parse().or(Err(error)),
             error => Err(error),
-        })?;
+        });
+        // A slash in a password ends the origin early.
+        let address =
+            address.map_err(|error| if url.contains('@') { AddressError::HasUser } else { error })?;
         Ok(Self { base_path: base_path.to_owned(), ..Self::new(address) })
     }
 }
@@ -39,6 +42,7 @@ mod tests {
             ("http://hub:81/", "http://hub:81", "/v1"),
             ("http://hub:81/a/b/", "http://hub:81", "/a/b/v1"),
             ("http://[::1]/starling", "http://[::1]:80", "/starling/v1"),
+            ("http://hub:81/@a", "http://hub:81", "/@a/v1"),
             ("unix:///run/api.sock", "unix:/run/api.sock", "/v1"),
         ] {
             let client = Client::from_url(url).expect(url);
@@ -50,5 +54,6 @@ mod tests {
         {
             assert!(Client::from_url(url).is_err(), "{url}");
         }
+        assert_eq!(Client::from_url("http://app:pass/word@hub:1").err(), Some(AddressError::HasUser));
     }
 }

@@ -12,6 +12,7 @@ use std::{
 };
 
 use serde_json::{Value, json};
+use starling_api::internal::secrets::shown_path;
 use starling_api::warning::{BAD_TOKEN_FILE, DUPLICATE_TOKEN, NO_TOKEN_FILE};
 use starling_api::{Code, Problem, status::Warning, text, token::Token};
 use starling_crdt::internal::lock;
@@ -88,7 +89,7 @@ impl DeclaredTokens {
             Err(why) => Some(BAD_TOKEN_FILE.warn(why)),
             Ok(_) if self.path.exists() => None,
             Ok(_) => {
-                Some(NO_TOKEN_FILE.warn(format!("the token file {} does not exist", self.path.display())))
+                Some(NO_TOKEN_FILE.warn(format!("the token file {} does not exist", shown_path(&self.path))))
             }
         };
         let Ok(mut found) = found else { return };
@@ -116,7 +117,7 @@ impl DeclaredTokens {
 /// A missing or empty file declares no token. The error quotes only names: the file may be a secret given by mistake.
 fn read(path: &Path) -> Result<Credentials, String> {
     let unusable =
-        |why: &dyn std::fmt::Display| format!("cannot use the token file {}: {why}", path.display());
+        |why: &dyn std::fmt::Display| format!("cannot use the token file {}: {why}", shown_path(path));
     let text = match text::read_file(path, FILE_BYTES_MAX) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
         text => text.map_err(|error| unusable(&error))?,
@@ -189,7 +190,7 @@ impl TokenFile<'_> {
             let found = all.values().find(|known| known.token.name == name).map(|known| known.token.clone());
             all.retain(|_, known| known.token.name != name);
             found.ok_or_else(|| {
-                refused(Code::WithoutEffect, format!("no token in {} has this name", self.0.display()))
+                refused(Code::WithoutEffect, format!("no token in {} has this name", shown_path(self.0)))
             })
         })
     }
@@ -235,7 +236,7 @@ impl TokenFile<'_> {
     }
 
     fn unsaved(&self, error: io::Error) -> ServiceError {
-        let problem = Problem::new(Code::BadRequest, format!("cannot write {}: {error}", self.0.display()));
+        let problem = Problem::new(Code::BadRequest, format!("cannot write {}: {error}", shown_path(self.0)));
         problem.with_hint("name a file in a directory that you can write").into()
     }
 }
