@@ -12,6 +12,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO, Any
 
+# A wrapper whose node needs no token on `--http`. It sets the variable, because 0.8.0 would refuse the flag.
+WITHOUT_TOKEN = ("env", "STARLING_HTTP_WITHOUT_TOKEN=true")
 ANY_LOOPBACK_PORT = "/ip4/127.0.0.1/tcp/0"
 
 

@@ -138,15 +138,15 @@ impl Http {
 
     /// Serves a service, and runs its warning monitor, until both are stopped.
     pub(crate) async fn run(self, service: Service, metrics: Metrics, shutdown: Shutdown) {
-        let unix = routes::routes().layer(Extension(service.clone()));
-        let tcp = match self.exposure {
-            Exposure::Loopback => unix.clone(),
-            Exposure::BehindProxy | Exposure::Tls(_) => {
-                routes::routes().layer(middleware::from_fn_with_state(service.clone(), tokens::authenticate))
-            }
+        let authenticated = |without_token| {
+            let state = (service.clone(), without_token);
+            routes::routes().layer(middleware::from_fn_with_state(state, tokens::authenticate))
         };
-        let routes =
-            Routers { unix, tcp, monitoring: routes::monitoring().layer(Extension(service.read_only())) };
+        let routes = Routers {
+            unix: authenticated(tokens::WithoutToken::Everything),
+            tcp: authenticated(self.exposure.serves()),
+            monitoring: routes::monitoring().layer(Extension(service.read_only())),
+        };
         tokio::join!(service.monitor(), self.serve_routes(routes, metrics, shutdown));
     }
 
@@ -175,15 +175,15 @@ impl Http {
 
     async fn serve_tcp(&self, routes: Router, metrics: &Metrics, shutdown: Shutdown) {
         let Some(listener) = &self.tcp else { return };
-        if !matches!(self.exposure, Exposure::Loopback) {
+        if !matches!(self.exposure, Exposure::LoopbackWithoutToken) {
             listen::close_stalled_connections(listener);
         }
         match &self.exposure {
-            Exposure::Loopback => {
+            Exposure::LoopbackWithoutToken => {
                 let routes = routes.layer(middleware::from_fn(guard::reject_cross_origin));
                 serve::serve(listener, routes, shutdown).await;
             }
-            Exposure::BehindProxy => serve::serve(listener, routes, shutdown).await,
+            Exposure::Loopback | Exposure::BehindProxy => serve::serve(listener, routes, shutdown).await,
             Exposure::Tls(certificate) => {
                 let listener = exposure::TlsListener(listener, certificate);
                 tokio::select! {

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import etcd
-from nodes import Node, until
+from nodes import WITHOUT_TOKEN, Node, until
 
 TIMEOUT = 60
 CLIENT_PORTS = range(7000, 7100)
@@ -55,7 +55,7 @@ class Starling:
     def __init__(self, stack: ExitStack, root: Path, number: int, binary: str) -> None:
         flags = [f"--listen=/ip4/127.0.0.1/tcp/{PEER_PORTS[number]}", f"--http=127.0.0.1:{CLIENT_PORTS[number]}"]
         name = f"node-{number}"
-        self.server = Node(binary, root / name, [f"--name={name}", *flags], timeout=TIMEOUT).start_in(stack)
+        self.server = Node(binary, root / name, [f"--name={name}", *flags], WITHOUT_TOKEN, TIMEOUT).start_in(stack)
         self.client = Client(stack, CLIENT_PORTS[number])
 
     def restart(self) -> None:

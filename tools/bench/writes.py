@@ -19,6 +19,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 import etcd
 from nodes import (
     ANY_LOOPBACK_PORT,
+    WITHOUT_TOKEN,
     Node,
     cpu_seconds,
     cpu_seconds_once_idle,
@@ -82,7 +83,7 @@ def starling(binary: str, flags: Sequence[str]) -> dict[str, object]:
     with ExitStack() as stack:
         root, address = Path(stack.enter_context(tempfile.TemporaryDirectory())), f"127.0.0.1:{free_loopback_port()}"
         flags = ["--listen", ANY_LOOPBACK_PORT, *flags]
-        first = Node(binary, root / "a", [*flags, "--http", address]).start_in(stack)
+        first = Node(binary, root / "a", [*flags, "--http", address], WITHOUT_TOKEN).start_in(stack)
         others = [Node(binary, root / name, flags).start_in(stack) for name in "bc"]
         first.run("space", "create", "s")
         ticket = first.run("invite", "--uses", "2")

@@ -51,8 +51,9 @@ const READ_BYTES: usize = 256 * 1024;
 /// The directory must be missing, empty, or contain only starling.toml. Damaged data is repaired as by
 /// `starling verify --repair`. Exits with 8 if data was lost or damage remains.
 ///
-/// A backup made with --with-identity also restores the configuration, API tokens, bootstrap secret and TLS
-/// files, all inside the directory. Files that the configuration needs and that are missing are listed.
+/// A backup made with --with-identity also restores the configuration, bootstrap secret and TLS files, all
+/// inside the directory. Its API tokens go into tokens.json.restored, where they have no effect. Files that the
+/// configuration needs and that are missing are listed.
 ///
 /// The restored node is the same member if the backup includes its identity or you copy identity.pem into the
 /// directory. Otherwise it is a new node and needs a ticket. Do not run the original and the restored node at

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand, ValueEnum};
 use starling_api::ExitCode as Exit;
 use starling_api::space::Role;
-use starling_api::token::{CreateToken, Token};
+use starling_api::token::{CreateToken, NEVER_EXPIRES, Token};
 
 use crate::remote::connect::{Session, read_token};
 use crate::terminal::args::{Global, duration};
@@ -18,8 +18,8 @@ use crate::terminal::output::{Output, hint, note};
 
 /// Manage bearer tokens for the remote API.
 ///
-/// A token is valid only on the nodes where it was created, or whose `declared_tokens` file has it. The API socket and
-/// a plain loopback listener do not check tokens.
+/// A token is valid only on the nodes where it was created, or whose `declared_tokens` file has it. Requests over TCP
+/// need one. The API socket needs none, but a token that is sent limits the request there too.
 #[derive(Debug, Args)]
 pub(crate) struct TokenArgs {
     #[command(subcommand)]
@@ -67,7 +67,7 @@ struct CreateArgs {
     spaces: Option<String>,
     /// Its lifetime, such as 12h or 30d, or `never`.
     #[arg(long, value_name = "TIME|never", default_value = "90d", value_parser = lifetime)]
-    expires: Lifetime,
+    expires: u64,
     /// Use the token in this file (`-`: standard input), which another node created, so that both accept it. It is not printed.
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
@@ -88,18 +88,14 @@ enum TokenRole {
     Admin,
 }
 
-#[derive(Debug, Clone, Copy)]
-struct Lifetime {
-    seconds: Option<u64>,
-}
-
-fn lifetime(text: &str) -> Result<Lifetime, String> {
+/// Parses a value for [`CreateToken::expires_in_s`].
+fn lifetime(text: &str) -> Result<u64, String> {
     if text == "never" {
-        return Ok(Lifetime { seconds: None });
+        return Ok(NEVER_EXPIRES);
     }
     match duration(text).map_err(|error| error.to_string())?.as_secs() {
         0 => Err("the minimum is 1s; use `never` for no expiry".to_owned()),
-        seconds => Ok(Lifetime { seconds: Some(seconds) }),
+        seconds => Ok(seconds),
     }
 }
 
@@ -178,20 +174,20 @@ async fn create(global: &Global, file: Option<&Path>, args: CreateArgs) -> Resul
         TokenRole::Admin => Role::Admin,
     };
     let mut asked = CreateToken::new(args.name, role);
-    let is_for_one_space = !args.whole_node && args.spaces.is_none();
+    asked.whole_node = args.whole_node;
     asked.spaces = args.spaces;
     asked.prefix = args.prefix;
-    asked.expires_in_s = args.expires.seconds;
+    asked.expires_in_s = Some(args.expires);
     asked.secret =
         args.secret_file.as_deref().map(read_secret).transpose()?.map(|text| text.trim().to_owned());
     let mut token = if let Some(file) = file {
-        if is_for_one_space {
+        if !asked.has_scope() {
             asked.space = Some(token_file::space_id(global.space.as_deref(), args.bootstrap.as_deref())?);
         }
         token_file::create(file, asked.clone())?
     } else {
         let session = Session::open(global)?;
-        if is_for_one_space {
+        if !asked.has_scope() {
             asked.space = Some(session.space().await?);
         }
         session.client.create_token(&asked).await?

@@ -45,6 +45,7 @@ impl Session {
             Some(text) => named_node(global, text)?,
             None => Client::new(NodeAddress::Unix(find_socket(&candidates(global)?)?)),
         };
+        let client = with_token(client, global)?;
         let client = if global.allow_stale { client.allow_stale() } else { client };
         Ok(Self { address: client.address().clone(), client, space: global.space.clone() })
     }
@@ -103,29 +104,27 @@ impl Session {
     }
 }
 
-/// A client for `--node`, with the token if the node is on TCP.
+/// A client for `--node`.
 fn named_node(global: &Global, text: &str) -> Result<Client, Failure> {
-    let client = if text.starts_with("https://") {
-        Client::https(text, global.ca_cert.as_deref())?
-    } else {
-        Client::from_url(text).map_err(|error| {
-            Failure::usage(format!("invalid node address `{text}`"))
-                .caused_by(&error)
-                .next("use `--node unix:/path/to/api.sock` or `--node http://127.0.0.1:4711`")
-        })?
-    };
-    if let NodeAddress::Unix(_) = client.address() {
-        return Ok(client);
+    if text.starts_with("https://") {
+        return Ok(Client::https(text, global.ca_cert.as_deref())?);
     }
-    let token = match &global.token_file {
-        Some(path) => read_token(path)?,
-        None => std::env::var("STARLING_TOKEN").unwrap_or_default(),
-    };
-    let client = if token.is_empty() { client } else { client.with_token(&token)? };
-    Ok(match &global.token_file {
-        Some(path) => client.renewing_token_from(path),
-        None => client,
+    Client::from_url(text).map_err(|error| {
+        Failure::usage("invalid node address")
+            .caused_by(&error)
+            .next("use `--node unix:/path/to/api.sock` or `--node http://127.0.0.1:4711`")
     })
+}
+
+/// An empty file is sent as an invalid token, because a request without one may get full access.
+fn with_token(client: Client, global: &Global) -> Result<Client, Failure> {
+    if let Some(path) = &global.token_file {
+        return Ok(client.with_token(&read_token(path)?)?.renewing_token_from(path));
+    }
+    match std::env::var_os("STARLING_TOKEN").filter(|token| !token.is_empty()) {
+        Some(token) => Ok(client.with_token(&token.to_string_lossy())?),
+        None => Ok(client),
+    }
 }
 
 pub(crate) fn read_token(path: &Path) -> Result<String, Failure> {

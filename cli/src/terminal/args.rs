@@ -20,7 +20,7 @@ pub(crate) struct Global {
     /// then in /run/starling, then in /var/lib/starling.
     #[arg(long, global = true, value_name = "ADDRESS")]
     pub(crate) node: Option<String>,
-    /// Read the API token for a remote node from this file. Default: the value of STARLING_TOKEN.
+    /// Read the API token from this file. Default: the value of STARLING_TOKEN.
     #[arg(long, global = true, value_name = "FILE", hide_short_help = true)]
     pub(crate) token_file: Option<PathBuf>,
     /// Trust the PEM certificates in this file for an https node, instead of the system's.

@@ -25,7 +25,7 @@ export async function shop(test, ...flags) {
 /** Like `shop`, with a `url` that requires a token. */
 export async function remoteShop(test) {
   const host = `127.0.0.1:${await freePort()}`;
-  return { ...(await shop(test, `--http=${host}`, "--behind-proxy")), url: `http://${host}` };
+  return { ...(await shop(test, `--http=${host}`)), url: `http://${host}` };
 }
 
 export async function follow(test, space, options) {

@@ -4,6 +4,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::space::Role;
 
+/// The lifetime of a token whose request states none: 90 days.
+pub const LIFETIME_DEFAULT_S: u64 = 90 * 24 * 60 * 60;
+
+/// The value of [`CreateToken::expires_in_s`] for a token that never expires.
+pub const NEVER_EXPIRES: u64 = 0;
+
 /// A request for a new token. Its `Debug` form omits the secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -14,16 +20,21 @@ pub struct CreateToken {
     pub name: String,
     /// The holder's role.
     pub role: Role,
-    /// Limits it to one space, by name or ID. Default: the whole node.
+    /// Limits it to one space, by name or ID. Default: the node's only space. A node with none or several needs
+    /// this, `spaces` or `whole_node`.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub space: Option<String>,
     /// Limits it to the spaces whose names match this pattern, such as `shop-*`, also those added later.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub spaces: Option<String>,
+    /// Covers all spaces, and node-wide requests such as the status and backups.
+    // Only for 0.8.0: it is sent even if false, so that such a node refuses the request and does not misread it.
+    #[serde(default)]
+    pub whole_node: bool,
     /// Limits it to documents whose names start with this.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub prefix: Option<String>,
-    /// Its lifetime in seconds. Default: it never expires.
+    /// Its lifetime in seconds, or 0 if it never expires. Default: 90 days.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub expires_in_s: Option<u64>,
     /// A secret that another node generated, so that both accept it. Default: a new one.
@@ -41,7 +52,7 @@ impl std::fmt::Debug for CreateToken {
 }
 
 impl CreateToken {
-    /// A token for the whole node that never expires.
+    /// A token for the node's only space that expires in 90 days.
     #[must_use]
     pub fn new(name: impl Into<String>, role: Role) -> Self {
         Self {
@@ -49,10 +60,17 @@ impl CreateToken {
             role,
             space: None,
             spaces: None,
+            whole_node: false,
             prefix: None,
             expires_in_s: None,
             secret: None,
         }
+    }
+
+    /// Returns true if it names a space, a pattern or the whole node.
+    #[must_use]
+    pub fn has_scope(&self) -> bool {
+        self.space.is_some() || self.spaces.is_some() || self.whole_node
     }
 }
 

@@ -340,10 +340,6 @@ warnings! {
         "The node refuses every token that it was meant to declare. Correct the path, or create the file; an empty \
          one declares none.",
         "starling config show";
-    DUPLICATE_TOKEN "duplicate-token" Notice
-        "A declared token is also one of this node's own.",
-        "Removing it from the file does not revoke it here. Remove the node's copy with `starling token revoke NAME`.",
-        "starling token list";
     INVALID_PATTERN "invalid-pattern" Notice
         "A validation rule has an invalid regular expression.",
         "The pattern matches nothing, so the rule refuses good values or passes bad ones. Correct it.",

@@ -8,7 +8,7 @@ use std::{
 
 use serde::Deserialize;
 
-/// An address for the API on TCP. A node serves one that is not loopback only with tokens.
+/// An address for the API on TCP. One that is not loopback needs TLS, from the node or from a proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 pub struct HttpAddress(SocketAddr);

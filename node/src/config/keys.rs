@@ -182,8 +182,8 @@ settings! {
     join: Vec<String> => Vec<String>, "STARLING_JOIN", Flag::Repeatable("TICKET|MULTIADDR|HOST[:PORT]"),
         redact = redact_join;
 
-    /// Also serve the HTTP API on this address, such as 127.0.0.1:4711. Beyond loopback it needs --tls-cert or
-    /// --behind-proxy.
+    /// Also serve the HTTP API on this address, such as 127.0.0.1:4711. Requests need a token. Beyond loopback it needs
+    /// --tls-cert or --behind-proxy.
     http: Option<HttpAddress> => Option<HttpAddress>, "STARLING_HTTP", Flag::Value("ADDR");
 
     /// API socket path (default: api.sock in the data directory).
@@ -235,7 +235,7 @@ settings! {
     bootstrap: Unparsed => Vec<PathBuf>, "STARLING_BOOTSTRAP", Flag::Repeatable("FILE"),
         redact = redact_path;
 
-    /// Serve --http with TLS, using this PEM certificate chain. A change reloads it. Requests then need a token.
+    /// Serve --http with TLS, using this PEM certificate chain. A change reloads it.
     tls_cert: Unparsed => Option<PathBuf>, "STARLING_TLS_CERT", Flag::Value("FILE"),
         redact = redact_path;
 
@@ -243,15 +243,18 @@ settings! {
     tls_key: Unparsed => Option<PathBuf>, "STARLING_TLS_KEY", Flag::Value("FILE"),
         redact = redact_path;
 
-    /// A proxy terminates TLS: serve --http unencrypted on any address. Requests then need a token.
+    /// A proxy terminates TLS: serve --http unencrypted on any address.
     behind_proxy: Unparsed => bool, "STARLING_BEHIND_PROXY", Flag::Boolean;
+
+    /// Give requests to --http full access without a token. Only for a loopback that no other user shares, such as a
+    /// pod's.
+    http_without_token: Unparsed => bool, "STARLING_HTTP_WITHOUT_TOKEN", Flag::Boolean;
 
     /// Also accept the tokens in this file from `starling token create --file`. A change reloads it.
     declared_tokens: Unparsed => Option<PathBuf>, "STARLING_DECLARED_TOKENS", Flag::Value("FILE"),
         redact = redact_path;
 
-    /// Let web pages of this exact origin call --http, such as `https://app.example.org`. It needs a listener that
-    /// requires tokens. Repeatable.
+    /// Let web pages of this exact origin call --http, such as `https://app.example.org`. Repeatable.
     allow_origin: Unparsed => Option<Origins>, "STARLING_ALLOW_ORIGIN", Flag::Repeatable("ORIGIN");
 
     /// Serve only /metrics, /healthz and /readyz on this address, without TLS or tokens, such as 0.0.0.0:4712.

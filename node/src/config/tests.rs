@@ -50,6 +50,7 @@ fn a_file_can_set_every_key_and_flags_override_it() {
         tls_cert = "chain.pem"
         tls_key = "key.pem"
         behind_proxy = true
+        http_without_token = true
         declared_tokens = "tokens"
         allow_origin = ["https://app.example.org"]
         metrics_listen = "127.0.0.1:4712"
@@ -74,7 +75,8 @@ fn a_file_can_set_every_key_and_flags_override_it() {
     assert_eq!(config.tls_cert, Some("chain.pem".into()));
     assert_eq!(config.tls_key, Some("key.pem".into()));
     assert_eq!(config.declared_tokens, Some("tokens".into()));
-    assert!(config.behind_proxy && config.metrics_hosts && config.ignore_certificate_dates);
+    assert!(config.behind_proxy && config.http_without_token);
+    assert!(config.metrics_hosts && config.ignore_certificate_dates);
     assert_eq!(config.allow_origin, Some(Origins(vec!["https://app.example.org".to_owned()])));
     assert_eq!(config.metrics_listen.map(|address| address.port()), Some(4712));
     assert_eq!(config.max_connections.map(u32::from), Some(9));
@@ -158,6 +160,24 @@ fn a_socket_path_the_kernel_would_cut_is_refused_and_one_that_fits_is_not() {
     assert!(Config::load(long(SOCKET_PATH_BYTES_MAX), nothing_set).is_ok());
     let error = Config::load(long(SOCKET_PATH_BYTES_MAX + 1), nothing_set).expect_err("too long").to_string();
     assert!(error.contains("108 bytes") && error.contains("--api-socket"), "{error}");
+}
+
+#[test]
+fn tokens_can_be_waived_only_on_a_port_for_this_hosts_programs() {
+    let faults = |lines: &str| load(&format!("http_without_token = true\n{lines}"), "").faults();
+    for good in ["http = '127.0.0.1:1'", "http = '[::1]:1'\ndeclared_tokens = 'a'"] {
+        assert_eq!(faults(good), [], "{good}");
+    }
+    for (bad, reason) in [
+        ("", "http must also be set"),
+        ("http = '0.0.0.0:1'", "0.0.0.0:1 is not loopback"),
+        ("http = '[::]:1'\nbehind_proxy = true", "[::]:1 is not loopback"),
+        ("http = '127.0.0.1:1'\nbehind_proxy = true", "behind_proxy opens"),
+        ("http = '127.0.0.1:1'\nallow_origin = 'https://example.org'", "allow_origin opens"),
+    ] {
+        let [fault] = faults(bad).try_into().expect(bad);
+        assert!(fault.key == "http_without_token" && fault.message.contains(reason), "{fault}");
+    }
 }
 
 #[test]

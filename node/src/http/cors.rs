@@ -1,4 +1,4 @@
-//! Cross-origin access for web pages (CORS), on a listener that requires tokens.
+//! Cross-origin access for web pages (CORS).
 
 use std::time::Duration;
 

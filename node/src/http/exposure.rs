@@ -2,6 +2,7 @@
 
 use std::{
     io,
+    net::SocketAddr,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
@@ -22,13 +23,14 @@ use tokio::{
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 use super::serve::{Handshake, Listener};
+use super::tokens::WithoutToken;
 use crate::config::{Config, HttpAddressError};
 use crate::monitoring::certificate_expiry::ChainStatus;
 use crate::monitoring::metrics::Metrics;
 use crate::process::Owner;
 use crate::service::TokenStore;
 
-const NEEDS_TOKENS: &str = "it needs a listener that requires tokens; set http, and tls_cert or behind_proxy";
+const WITHOUT_TOKEN: &str = "http_without_token";
 /// Interval at which the TLS files are compared with those that were loaded.
 const POLL_PERIOD: Duration = Duration::from_secs(2);
 
@@ -36,9 +38,11 @@ const POLL_PERIOD: Duration = Duration::from_secs(2);
 type Fault = (&'static str, String);
 
 pub(crate) enum Exposure {
-    /// No tokens; only this host can connect.
+    /// Plain HTTP on loopback, with tokens.
     Loopback,
-    /// Tokens over plain HTTP.
+    /// Plain HTTP on loopback, where a request needs no token.
+    LoopbackWithoutToken,
+    /// Plain HTTP on any address, with tokens.
     BehindProxy,
     /// Tokens over TLS.
     Tls(Box<Certificate>),
@@ -47,31 +51,56 @@ pub(crate) enum Exposure {
 impl Exposure {
     /// Checks the settings and reads the files they name. Writes nothing.
     pub(crate) fn of(config: &Config) -> Result<Self, Fault> {
-        let address = config.http.map(|http| http.socket_addr());
-        let (key, exposure) = match (&config.tls_cert, &config.tls_key) {
-            (Some(chain), Some(key)) => ("tls_cert", Self::Tls(Box::new(Certificate::load(chain, key)?))),
+        let certificate = match (&config.tls_cert, &config.tls_key) {
+            (Some(chain), Some(key)) => Some(Certificate::load(chain, key)?),
             (Some(_), None) => return Err(("tls_cert", "tls_key must also be set".to_owned())),
             (None, Some(_)) => return Err(("tls_key", "tls_cert must also be set".to_owned())),
-            (None, None) if config.behind_proxy => ("behind_proxy", Self::BehindProxy),
-            (None, None) if config.allow_origin.as_ref().is_some_and(|origins| !origins.0.is_empty()) => {
-                return Err(("allow_origin", NEEDS_TOKENS.to_owned()));
-            }
-            (None, None) if config.declared_tokens.is_some() => {
-                return Err(("declared_tokens", NEEDS_TOKENS.to_owned()));
-            }
-            (None, None) => {
-                return match address.filter(|address| !address.ip().is_loopback()) {
-                    Some(address) => Err(("http", HttpAddressError::NotLoopback(address).to_string())),
-                    None => Ok(Self::Loopback),
-                };
-            }
+            (None, None) => None,
         };
-        if address.is_none() {
-            return Err((key, "http must also be set".to_owned()));
+        let Some(address) = config.http.map(|http| http.socket_addr()) else {
+            let key = key_for_other_hosts(config).or(config.http_without_token.then_some(WITHOUT_TOKEN));
+            return key.map_or(Ok(Self::Loopback), |key| Err((key, "http must also be set".to_owned())));
+        };
+        if config.http_without_token {
+            return Self::without_token(config, address);
         }
         TokenStore::open(&config.data_dir).list().map_err(|error| ("http", error.into_problem().detail))?;
-        Ok(exposure)
+        match certificate {
+            Some(certificate) => Ok(Self::Tls(Box::new(certificate))),
+            None if config.behind_proxy => Ok(Self::BehindProxy),
+            None if address.ip().is_loopback() => Ok(Self::Loopback),
+            None => Err(("http", HttpAddressError::NotLoopback(address).to_string())),
+        }
     }
+
+    fn without_token(config: &Config, address: SocketAddr) -> Result<Self, Fault> {
+        let conflict = match key_for_other_hosts(config) {
+            _ if !address.ip().is_loopback() => format!("{address} is not loopback"),
+            Some(key) => format!("{key} opens the port to other hosts or to web pages"),
+            None => return Ok(Self::LoopbackWithoutToken),
+        };
+        let advice = "remove this setting, and give clients a token from `starling token create`";
+        Err((WITHOUT_TOKEN, format!("it gives every client full access, and {conflict}; {advice}")))
+    }
+
+    /// What the listener serves to a request that has no token.
+    pub(super) fn serves(&self) -> WithoutToken {
+        match self {
+            Self::LoopbackWithoutToken => WithoutToken::Everything,
+            Self::Loopback => WithoutToken::Probes,
+            Self::BehindProxy | Self::Tls(_) => WithoutToken::Nothing,
+        }
+    }
+}
+
+/// Returns a key that is set, and that opens the listener to other hosts or to web pages.
+fn key_for_other_hosts(config: &Config) -> Option<&'static str> {
+    let keys = [
+        ("tls_cert", config.tls_cert.is_some()),
+        ("behind_proxy", config.behind_proxy),
+        ("allow_origin", config.allow_origin.as_ref().is_some_and(|origins| !origins.0.is_empty())),
+    ];
+    keys.into_iter().find_map(|(key, is_set)| is_set.then_some(key))
 }
 
 pub(crate) struct Certificate {

@@ -99,8 +99,8 @@ fn known_route(matched: Option<&str>) -> &'static str {
     route::ALL.iter().find(|known| Some(**known) == matched).copied().unwrap_or("other")
 }
 
-/// Rejects cross-origin requests from web pages. A browser can reach loopback TCP, and no page of another origin may
-/// use the API, even one served from another local port.
+/// Rejects cross-origin requests from web pages, on the port that needs no token. A browser can reach loopback TCP, and
+/// no page of another origin may use that port, even one served from another local port.
 pub(super) async fn reject_cross_origin(request: Request, next: Next) -> Response {
     match check_origin(request.uri(), request.headers()) {
         Ok(()) => next.run(request).await,

@@ -33,6 +33,7 @@ async fn run(routes: Router) -> Running {
     let overrides = ConfigOverrides {
         data_dir: Some(directory.path().to_owned()),
         http: "127.0.0.1:0".parse().ok(),
+        http_without_token: "true".into(),
         ..ConfigOverrides::default()
     };
     let config = Config::load(overrides, |_| None).expect("a configuration");

@@ -2,11 +2,14 @@
 
 use axum::{
     extract::{Request, State},
-    http::{StatusCode, header},
+    http::{HeaderMap, StatusCode, header},
     middleware::Next,
     response::Response,
 };
-use starling_api::token::{CreateToken, Token, TokenList};
+use starling_api::{
+    Code, route,
+    token::{CreateToken, Token, TokenList},
+};
 use tokio::{sync::watch, time::sleep};
 
 use super::{
@@ -16,13 +19,18 @@ use super::{
 };
 use crate::service::{Service, ServiceError, unauthenticated};
 
-/// The caller of the latest authenticated request on a connection. A proxy may use one connection for many tokens.
+/// The caller of the latest request on a connection, if it had a token. A proxy may use one connection for many tokens.
 #[derive(Clone)]
 pub(super) struct LatestCaller(watch::Sender<Option<Service>>);
 
 impl LatestCaller {
     pub(super) fn none() -> Self {
         Self(watch::Sender::new(None))
+    }
+
+    fn set(&self, caller: Option<Service>) {
+        let has_token = caller.is_some();
+        self.0.send_if_modified(|latest| std::mem::replace(latest, caller).is_some() || has_token);
     }
 
     /// Completes when the connection must be closed, because the caller's token lapsed a grace period ago. This ends
@@ -45,24 +53,39 @@ impl LatestCaller {
     }
 }
 
-/// Gives the request a service that is limited to its token's scope, and counts it against the token's allowance.
+/// What a listener serves to a request that has no token.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum WithoutToken {
+    Everything,
+    /// `/healthz` and `/readyz`, as on the monitoring listener.
+    Probes,
+    Nothing,
+}
+
+/// Gives the request the service of its caller. A token limits it to that token's scope and allowance, on every listener.
 pub(super) async fn authenticate(
-    State(service): State<Service>,
+    State((service, without_token)): State<(Service, WithoutToken)>,
     mut request: Request,
     next: Next,
 ) -> Result<Response, ServiceError> {
-    let header = request.headers_mut().remove(header::AUTHORIZATION);
-    let caller = header
-        .as_ref()
-        .and_then(|value| value.to_str().ok()?.split_once(' '))
-        .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
-        .ok_or_else(|| unauthenticated("this listener requires a bearer token"))
-        .and_then(|(_, secret)| service.authenticate(secret.trim()));
-    let admitted = caller.and_then(|caller| {
-        if let Some(LatestCaller(latest)) = request.extensions().get() {
-            latest.send_replace(Some(caller.clone()));
+    let token = bearer_token(request.headers());
+    let has_token = token.is_some();
+    let caller = match (token, without_token) {
+        (Some(secret), WithoutToken::Everything) => service.authenticate(secret).map_err(needless_token),
+        (Some(secret), _) => service.authenticate(secret),
+        (None, WithoutToken::Everything) => Ok(service),
+        (None, WithoutToken::Probes) if [route::HEALTH, route::READY].contains(&request.uri().path()) => {
+            Ok(service.read_only())
         }
-        Ok((guard::is_limited(&request).then(|| caller.begin_request()).transpose()?, caller))
+        (None, _) => Err(unauthenticated("this listener requires a bearer token")),
+    };
+    request.headers_mut().remove(header::AUTHORIZATION);
+    let admitted = caller.and_then(|caller| {
+        if let Some(latest) = request.extensions().get::<LatestCaller>() {
+            latest.set(has_token.then(|| caller.clone()));
+        }
+        let is_counted = has_token && guard::is_limited(&request);
+        Ok((is_counted.then(|| caller.begin_request()).transpose()?, caller))
     });
     let (_permits, caller) = match admitted {
         Ok(admitted) => admitted,
@@ -73,6 +96,28 @@ pub(super) async fn authenticate(
     };
     request.extensions_mut().insert(caller);
     Ok(next.run(request).await)
+}
+
+/// Returns the token that a request sends. A malformed one is returned as empty, so that it never counts as no token.
+/// Basic credentials are for a proxy in front of the node.
+fn bearer_token(headers: &HeaderMap) -> Option<&str> {
+    headers.get_all(header::AUTHORIZATION).iter().find_map(|value| {
+        match value.to_str().unwrap_or_default().split_once(' ') {
+            Some((scheme, _)) if scheme.eq_ignore_ascii_case("basic") => None,
+            Some((scheme, secret)) if scheme.eq_ignore_ascii_case("bearer") => Some(secret.trim()),
+            _ => Some(""),
+        }
+    })
+}
+
+/// The caller may not know that its environment holds a token, such as one for another node.
+fn needless_token(error: ServiceError) -> ServiceError {
+    let hint =
+        "pass a token of this node, or none: check --token-file, STARLING_TOKEN_FILE and STARLING_TOKEN";
+    match error.into_problem() {
+        problem if problem.code == Code::NotAllowed => problem.with_hint(hint).into(),
+        problem => problem.into(),
+    }
 }
 
 pub(super) async fn create(service: Service, JsonBody(asked): JsonBody<CreateToken>) -> JsonResult<Token> {

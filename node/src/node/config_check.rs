@@ -12,6 +12,7 @@ use crate::http::{Exposure, socket_group_exists};
 use crate::monitoring::logging;
 use crate::network::address;
 use crate::process::clock::Clock;
+use crate::service::TokenStore;
 
 impl Explained {
     /// Returns the invalid settings that can be detected without starting the node.
@@ -43,6 +44,11 @@ impl Explained {
         }
         if let Err((key, message)) = Exposure::of(config) {
             fault(key, Some(message));
+        }
+        if config.declared_tokens.as_ref().is_some_and(|path| TokenStore::is_own_file(&config.data_dir, path))
+        {
+            let message = "the node keeps its own tokens in this file; give the declared ones another path";
+            fault("declared_tokens", Some(message.to_owned()));
         }
         let is_blocked = config.proxy.is_some() && config.egress().dials_nothing();
         fault(

@@ -46,10 +46,8 @@ impl Host {
     ) -> Self {
         Self {
             advertise: config.advertise.clone(),
-            tokens: Arc::new(
-                TokenStore::open(&config.data_dir)
-                    .with_declared(config.declared_tokens.clone(), stopping.clone()),
-            ),
+            tokens: TokenStore::open(&config.data_dir)
+                .with_declared(config.declared_tokens.clone(), stopping.clone()),
             sync_record,
             bad_secrets: watch::Sender::default(),
 

@@ -20,7 +20,6 @@ use starling_crdt::{
 };
 
 pub use super::charter::late::late_changes;
-pub use super::tokens::stored_tokens;
 pub(super) use current::{Access, CurrentValues};
 pub(super) use names::SpaceNames;
 pub use names::{find_space, space_names};

@@ -44,6 +44,9 @@ const TOKENS_MAX: usize = 1_024;
 /// Interval at which an open request checks its token's expiry. Polling also notices a clock step.
 const EXPIRY_CHECK_PERIOD: Duration = Duration::from_secs(1);
 
+/// Interval at which the file of declared tokens is read.
+const RELOAD_PERIOD: Duration = Duration::from_secs(2);
+
 /// Replaces the first character of a revoked token's hash. No hash contains it.
 const REVOKED_MARK: &str = "!";
 
@@ -135,7 +138,7 @@ pub(crate) struct TokenStore {
     current: Mutex<Result<Arc<Credentials>, ServiceError>>,
     /// Serializes changes, so that authentication never waits for the disk.
     writing: Mutex<()>,
-    declared: Option<Arc<DeclaredTokens>>,
+    declared: Option<DeclaredTokens>,
 }
 
 impl TokenStore {
@@ -153,20 +156,51 @@ impl TokenStore {
         }
     }
 
-    /// Also accepts the tokens that a file declares.
-    pub(super) fn with_declared(self, path: Option<PathBuf>, stopping: Shutdown) -> Self {
-        Self { declared: path.map(|path| DeclaredTokens::follow(path, stopping)), ..self }
+    /// Also accepts the tokens that a file declares. It reads that now, and then periodically until the node stops.
+    pub(super) fn with_declared(self, path: Option<PathBuf>, mut stopping: Shutdown) -> Arc<Self> {
+        let Some(path) = path else { return Arc::new(self) };
+        let store = Arc::new(Self { declared: Some(DeclaredTokens::new(path)), ..self });
+        store.reload_declared(&stopping);
+        let followed = Arc::downgrade(&store);
+        tokio::spawn(async move {
+            while timeout(RELOAD_PERIOD, stopping.requested()).await.is_err()
+                && let Some(store) = followed.upgrade()
+            {
+                let stopping = stopping.clone();
+                spawn_blocking(move || store.reload_declared(&stopping)).await.ok();
+            }
+        });
+        store
+    }
+
+    /// Also deletes the node's own copy of each declared token, which would outlive a revocation in the file.
+    fn reload_declared(self: &Arc<Self>, stopping: &Shutdown) {
+        let Some(file) = &self.declared else { return };
+        file.reload();
+        if Self::is_own_file(&self.directory, &file.path) {
+            return;
+        }
+        let declared = file.tokens();
+        for (hash, own) in self.current().unwrap_or_default().iter() {
+            if declared.contains_key(hash) && !own.is_revoked() {
+                // A failure is logged and retried.
+                self.remove(own, stopping.clone()).ok();
+            }
+        }
+    }
+
+    /// Returns true if `path` leads to the file in which the node of `directory` keeps its own tokens.
+    pub(crate) fn is_own_file(directory: &Path, path: &Path) -> bool {
+        let resolved = |path: &Path| path.canonicalize().or_else(|_| std::path::absolute(path)).ok();
+        resolved(path) == resolved(&directory.join(FILE))
     }
 
     fn declared(&self) -> Arc<Credentials> {
-        self.declared.as_ref().map(|declared| declared.tokens()).unwrap_or_default()
+        self.declared.as_ref().map(DeclaredTokens::tokens).unwrap_or_default()
     }
 
     pub(super) fn warnings(&self) -> Vec<Warning> {
-        self.declared
-            .iter()
-            .flat_map(|declared| declared.warnings(&self.current().unwrap_or_default()))
-            .collect()
+        self.declared.iter().filter_map(DeclaredTokens::warning).collect()
     }
 
     /// Fails if a declared token has this name or hash, because only its file can revoke it.
@@ -214,33 +248,35 @@ impl TokenStore {
         Ok(self.save(all).map_err(|error| unsaved(&error))?)
     }
 
-    /// Disables a token, and blocks until that is durable. If it cannot be stored, a task retries until `stopping`.
+    /// Revokes one of the node's own tokens, as [`Self::remove`] does.
     pub(super) fn revoke(self: &Arc<Self>, name: &str, stopping: Shutdown) -> Result<Token, ServiceError> {
         let all = self.current()?;
-        let found = all.values().find(|known| known.token.name == name).cloned();
-        if found.is_none() {
-            self.refuse_declared(name, None)?;
+        let found = all.values().find(|known| known.token.name == name);
+        if found.is_none_or(|found| self.declared().contains_key(&*found.hash)) {
+            self.refuse_declared(name, found.map(|found| &*found.hash))?;
         }
         // The error omits the name, because it is logged and the name may be a secret pasted by mistake.
         let found = found.ok_or_else(|| {
             Problem::new(Code::WithoutEffect, "no token has this name")
                 .with_hint("`starling token list` shows the names")
         })?;
-        let is_first_attempt = found.revoke();
-        if let Err(error) = self.store_revocation(&found) {
-            if is_first_attempt {
-                tracing::error!(event = "token_revocation_unsaved", name, %error, "cannot store the revocation of an API token; retrying");
-                tokio::spawn(self.clone().retry_revocation(found, stopping));
-            }
+        self.remove(found, stopping).map_err(|error| {
             let hint = "the token is disabled, but a restart would enable it again; free disk space or fix the \
                         disk, and the node stores the revocation and drops the token from `starling token list`";
-            return Err(unsaved(&error).with_hint(hint).into());
-        }
-        self.refuse_declared(name, Some(&found.hash)).map_err(|mut error| {
-            error.0.detail.insert_str(0, "this node's own copy is removed, but ");
-            error
+            unsaved(&error).with_hint(hint)
         })?;
         Ok(found.token.clone())
+    }
+
+    /// Disables a token, and blocks until that is durable. If it cannot be stored, a task retries until `stopping`.
+    fn remove(self: &Arc<Self>, own: &Arc<Credential>, stopping: Shutdown) -> io::Result<()> {
+        let is_first_attempt = own.revoke();
+        self.store_revocation(own).inspect_err(|error| {
+            if is_first_attempt {
+                tracing::error!(event = "token_revocation_unsaved", name = own.token.name, %error, "cannot store the revocation of an API token; retrying");
+                tokio::spawn(self.clone().retry_revocation(own.clone(), stopping));
+            }
+        })
     }
 
     /// Retries with backoff until the revocation is stored, and once more when the node stops.

@@ -1,34 +1,35 @@
 //! Creating, listing and revoking API tokens.
 
-use std::{path::Path, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use jiff::Timestamp;
 use starling_api::{
     Code, Problem,
     space::Role,
-    token::{CreateToken, Token, TokenList},
+    token::{CreateToken, LIFETIME_DEFAULT_S, NEVER_EXPIRES, Token, TokenList},
 };
-use starling_crdt::charter::{Label, Prefix};
+use starling_crdt::{
+    charter::{Label, Prefix},
+    id::SpaceId,
+};
 
 use super::token_store::declared::TokenFile;
-use super::{Service, ServiceError, TokenStore, access::Target, backend::random, refused};
+use super::{Service, ServiceError, access::Target, backend::random, refused};
 
 const NAME_BYTES_MAX: usize = 64;
 const SECRET_PREFIX: &str = "starling-token-";
 const SECRET_BYTES: usize = 32;
 
-/// Lists the API tokens in a stopped node's data directory, without their secrets.
-pub fn stored_tokens(directory: &Path) -> Result<Vec<Token>, ServiceError> {
-    TokenStore::open(directory).list()
-}
-
 impl Service {
     /// Creates a token. Only this result contains its secret.
-    pub async fn create_token(&self, request: CreateToken) -> Result<Token, ServiceError> {
+    pub async fn create_token(&self, mut request: CreateToken) -> Result<Token, ServiceError> {
         let node = self.authorize(Role::Admin, Target::Node)?;
-        let (mut token, secret) = prepare(request)?;
         let names = node.space_names()?;
+        if !request.has_scope() {
+            request.space = Some(only_space(&names)?.to_string());
+        }
+        let (mut token, secret) = prepare(request)?;
         let exact = token.spaces.take_if(|pattern| names.values().any(|name| name == pattern));
         if let Some(space) = token.space.take().or(exact) {
             token.space = Some(self.space(&space).await?.id);
@@ -60,7 +61,8 @@ impl Service {
     }
 }
 
-/// Adds a token to a file, and returns it with its secret. The request must name its space by the whole ID.
+/// Adds a token to a file, and returns it with its secret. The request must have a scope, and name a
+/// space by its whole ID.
 pub fn declare_token(file: &TokenFile<'_>, request: CreateToken) -> Result<Token, ServiceError> {
     let (mut token, secret) = prepare(request)?;
     file.insert(token.clone(), &secret)?;
@@ -68,13 +70,22 @@ pub fn declare_token(file: &TokenFile<'_>, request: CreateToken) -> Result<Token
     Ok(token)
 }
 
+fn only_space(names: &BTreeMap<SpaceId, String>) -> Result<SpaceId, ServiceError> {
+    if let [only] = Vec::from_iter(names.keys())[..] {
+        return Ok(*only);
+    }
+    let detail = format!("the token needs a scope, because this node has {} spaces", names.len());
+    Err(Problem::new(Code::BadRequest, detail).with_hint("set `space`, `spaces` or `whole_node`").into())
+}
+
 /// Validates a request, and returns the token and its secret. The space is not resolved.
 fn prepare(request: CreateToken) -> Result<(Token, String), ServiceError> {
     let mut token = Token::new(valid_name(request.name)?, request.role);
+    let scopes = [request.space.is_some(), request.spaces.is_some(), request.whole_node];
+    if scopes.into_iter().filter(|is_given| *is_given).count() != 1 {
+        return Err(refused(Code::BadRequest, "a token has only one of `space`, `spaces` and `whole_node`"));
+    }
     if let Some(pattern) = &request.spaces {
-        if request.space.is_some() {
-            return Err(refused(Code::BadRequest, "a token is limited by `space` or by `spaces`, not both"));
-        }
         Label::new(pattern).map_err(|error| refused(Code::BadSpaceName, error.to_string()))?;
     }
     if let Some(prefix) = &request.prefix {
@@ -83,7 +94,10 @@ fn prepare(request: CreateToken) -> Result<(Token, String), ServiceError> {
     token.space = request.space;
     token.spaces = request.spaces;
     token.prefix = request.prefix;
-    token.expires = request.expires_in_s.map(expiry).transpose()?;
+    token.expires = match request.expires_in_s.unwrap_or(LIFETIME_DEFAULT_S) {
+        NEVER_EXPIRES => None,
+        seconds => Some(expiry(seconds)?),
+    };
     Ok((token, request.secret.map_or_else(new_secret, valid_secret)?))
 }
 

@@ -41,7 +41,7 @@ async function serve(directory) {
 const site = install(new Node("example").directory);
 const [listed, unlisted] = [await serve(site), await serve(site)];
 const host = `127.0.0.1:${await freePort()}`;
-const flags = [`--http=${host}`, "--behind-proxy", `--allow-origin=${listed}`];
+const flags = [`--http=${host}`, `--allow-origin=${listed}`];
 const node = await new Node("hub").start(...flags);
 node.run("space", "create", "shop");
 node.run("put", "notes/0", '{"text": "Order tea"}');

@@ -11,7 +11,8 @@ const SALE = [
 /** Starts a hub and a shop with a conflict, so that few lists are empty. Returns the hub's URL and the calls, in order. */
 export async function prepare(name) {
   const [http, peer] = [`127.0.0.1:${await freePort()}`, `/ip4/127.0.0.1/tcp/${await freePort()}`];
-  const [hub, till] = [await new Node(`${name}-hub`).start(`--http=${http}`), await new Node(`${name}-till`).start()];
+  const hub = await new Node(`${name}-hub`).start(`--http=${http}`, "--http-without-token");
+  const till = await new Node(`${name}-till`).start();
   hub.run("space", "create", "shop");
   till.pipe(hub.run("invite", "--role", "writer"), "join", "-");
   const [base] = JSON.parse(hub.run("put", "web", '{"port":80,"note":{"$text":""}}', "--output=json")).heads;
@@ -31,7 +32,7 @@ export async function prepare(name) {
     ...plain.split(/\s+/).map((id) => ({ id })),
     { id: "verify", body: { repair: false } },
     { id: "set_log_level", body: { filter: "info" } },
-    { id: "create_token", body: { name: "till", role: "writer" } },
+    { id: "create_token", body: { name: "till", role: "writer", space: "shop" } },
     { id: "list_tokens" },
     { id: "revoke_token", path: { token: "till" } },
     { id: "compare", body: { nodes: [till.name] } },

@@ -9,6 +9,9 @@ use super::report::Report;
 use crate::terminal::failure::{Failure, Outcome};
 use crate::terminal::output::Output;
 
+/// The caller's token is for a node outside the lab, and the lab's nodes would refuse it.
+pub(super) const TOKEN_VARIABLES: [&str; 2] = ["STARLING_TOKEN", "STARLING_TOKEN_FILE"];
+
 /// The variables of a lab. `STARLING_NODE` is the address of the node `chosen`, or of the first.
 pub(super) fn variables(report: &Report, chosen: Option<&str>) -> Result<BTreeMap<String, String>, Failure> {
     let nodes = &report.status.nodes;
@@ -20,6 +23,9 @@ pub(super) fn variables(report: &Report, chosen: Option<&str>) -> Result<BTreeMa
         ("STARLING_NODE".to_owned(), chosen.api.clone()),
         ("STARLING_SPACE".to_owned(), report.status.space.clone()),
     ]);
+    for name in TOKEN_VARIABLES.into_iter().filter(|name| std::env::var_os(name).is_some()) {
+        variables.insert(name.to_owned(), String::new());
+    }
     for node in nodes {
         let suffix = node.name.replace(|c: char| !c.is_ascii_alphanumeric(), "_").to_ascii_uppercase();
         if variables.insert(format!("STARLING_LAB_NODE_{suffix}"), node.api.clone()).is_some() {

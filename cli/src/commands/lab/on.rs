@@ -67,6 +67,9 @@ fn command(global: &Global, node: &NodeStatus, words: &[OsString], out: &Output)
     let mut command = Command::new(super::program()?);
     // The caller's variables may name a node and a space outside the lab.
     command.env("STARLING_DATA_DIR", &node.data_dir).env_remove("STARLING_NODE").env_remove("STARLING_SPACE");
+    for name in super::environment::TOKEN_VARIABLES {
+        command.env_remove(name);
+    }
     if let Some(space) = global.typed_space() {
         command.env("STARLING_SPACE", space);
     }

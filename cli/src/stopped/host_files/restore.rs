@@ -13,7 +13,7 @@ use std::path::Path;
 
 use starling_crdt::backup::HostFile;
 use starling_node::config::CONFIG_FILE;
-use starling_node::service::read::stored_tokens;
+use starling_node::internal::TokenFile;
 
 use super::{Configured, DECLARED_TOKENS, DISPLACED, TOKENS_FILE, configured};
 use crate::stopped::give_to_owner;
@@ -24,7 +24,8 @@ use crate::terminal::output::note;
 const NAMES_MAX: usize = 8;
 
 /// Writes files with safe names into the staging directory of `directory`, readable only by their owner. If another
-/// configuration file was installed in advance, it stays, and the backup's is renamed.
+/// configuration file was installed in advance, it stays, and the backup's is renamed. Files of tokens are always
+/// renamed, because a token in them may have been revoked since the backup.
 pub(crate) fn write(files: &mut [HostFile], staging: &Path, directory: &Path) -> io::Result<()> {
     let mut written = BTreeSet::new();
     for file in files {
@@ -35,12 +36,21 @@ pub(crate) fn write(files: &mut [HostFile], staging: &Path, directory: &Path) ->
             }
             file.name.push_str(DISPLACED);
         }
+        if would_admit_tokens(file) {
+            file.name.push_str(DISPLACED);
+        }
         // Two settings may name one file.
         if written.insert(file.name.clone()) {
             write_file(file, staging, directory)?;
         }
     }
     Ok(())
+}
+
+/// Returns true for a file of tokens that has the place in the data directory from which the node read it.
+fn would_admit_tokens(file: &HostFile) -> bool {
+    let is_declared = file.setting.as_deref() == Some(DECLARED_TOKENS);
+    file.name == TOKENS_FILE || is_declared && Path::new(&file.origin).ends_with(&file.name)
 }
 
 fn write_file(file: &HostFile, staging: &Path, directory: &Path) -> io::Result<()> {
@@ -63,7 +73,7 @@ pub(crate) struct Restored {
     pub(crate) files: BTreeSet<String>,
     /// Paths that the configuration names and that do not exist.
     pub(crate) missing: Vec<String>,
-    /// Names of the restored API tokens.
+    /// Names of the backup's own API tokens, which have no effect.
     pub(crate) tokens: Vec<String>,
     /// Messages for the operator.
     notes: Vec<String>,
@@ -76,7 +86,7 @@ impl Restored {
         if files.is_none() {
             restored.notes.push(format!(
                 "the backup has no {CONFIG_FILE}, {TOKENS_FILE}, bootstrap secret or TLS files: copy back \
-                 those that the node used, then run `starling config check`"
+                 the current ones that the node used, then run `starling config check`"
             ));
         }
         let files = files.unwrap_or_default();
@@ -94,9 +104,7 @@ impl Restored {
         for needed in needed {
             restored.check(directory, &needed, files);
         }
-        if restored.files.contains(TOKENS_FILE) {
-            restored.list_tokens(directory);
-        }
+        restored.list_tokens(directory);
         restored
     }
 
@@ -164,15 +172,17 @@ impl Restored {
     }
 
     fn list_tokens(&mut self, directory: &Path) {
-        match stored_tokens(directory) {
+        let path = directory.join(format!("{TOKENS_FILE}{DISPLACED}"));
+        match TokenFile(&path).list() {
             Ok(tokens) => self.tokens = tokens.into_iter().map(|token| token.name).collect(),
             Err(error) => self.notes.push(Failure::from(error).summary()),
         }
         if !self.tokens.is_empty() {
             self.notes.push(format!(
-                "restored API tokens: {}; any that was revoked after the backup works again: repeat \
-                 `starling token revoke NAME`, or delete {TOKENS_FILE} before the start to revoke all",
-                self.tokens.join(", ")
+                "API tokens not in effect: {}; create new ones, or remove the revoked ones from {} and rename it to \
+                 {TOKENS_FILE} before the start",
+                self.tokens.join(", "),
+                path.display()
             ));
         }
     }

@@ -96,9 +96,9 @@ fn a_backup_restores_whole_and_its_credentials_work() {
         let files = files(&release);
         on(&files.join("restored"), &["restore", &file(&files, "backup")]).expect(0);
         // Backups before 0.3.0 leave tokens out.
-        if !files.join("restored/tokens.json").exists() {
-            fs::copy(files.join("stopped/tokens.json"), files.join("restored/tokens.json")).unwrap();
-        }
+        let set_aside = files.join("restored/tokens.json.restored");
+        let tokens = if set_aside.exists() { set_aside } else { files.join("stopped/tokens.json") };
+        fs::copy(tokens, files.join("restored/tokens.json")).unwrap();
         assert_all(release.path(), "restored");
     }
 }

@@ -93,8 +93,9 @@ fn assert_stores_and_backups_are_whole(files: &Path) {
         }
     }
     for name in HOST_FILES {
-        let read = |directory| fs::read_to_string(files.join(directory).join(name)).expect(name);
-        assert_eq!(read("hub-restored"), read("host-files"), "{name}");
+        let read = |directory, name| fs::read_to_string(files.join(directory).join(name)).expect(name);
+        let restored = if name == "tokens.json" { "tokens.json.restored" } else { name };
+        assert_eq!(read("hub-restored", restored), read("host-files", name), "{name}");
     }
 }
 

@@ -39,6 +39,7 @@ bootstrap = "/etc/starling/bootstrap"
 tls_cert = "/etc/starling/api.crt"
 tls_key = "/etc/starling/api.key"
 behind_proxy = true
+http_without_token = false
 declared_tokens = "/etc/starling/app-tokens.json"
 allow_origin = ["https://app.example.org"]
 metrics_listen = "127.0.0.1:4712"

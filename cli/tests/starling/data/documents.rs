@@ -310,7 +310,7 @@ fn a_stopped_node_is_read_from_its_directory() {
 #[test]
 fn the_api_on_loopback_tcp_is_announced_and_serves_every_command() {
     let directory = tempfile::tempdir().expect("a directory");
-    let node = Node::start(directory.path(), &["--http", "127.0.0.1:0"]);
+    let node = Node::start(directory.path(), &["--http", "127.0.0.1:0", "--http-without-token"]);
     let mut address = None;
     until("the address is announced", Duration::from_secs(30), || {
         let log = node.log();

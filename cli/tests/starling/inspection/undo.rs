@@ -249,7 +249,7 @@ fn a_save_from_the_returned_base_keeps_other_writes_and_is_undone_by_its_heads()
 #[test]
 fn a_token_is_named_in_the_history_and_undoes_only_under_its_prefix() {
     let home = tempfile::tempdir().expect("a directory");
-    let node = Node::start(&home.path().join("data"), &["--http", "127.0.0.1:0", "--behind-proxy"]);
+    let node = Node::start(&home.path().join("data"), &["--http", "127.0.0.1:0"]);
     ok(&node, "space create shop");
     until("it prints its URL", TIMEOUT, || node.log().contains("http://"));
     let url =

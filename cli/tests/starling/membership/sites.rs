@@ -21,7 +21,7 @@ fn hang_up(node: &mut Node) {
 
 /// A node with the spaces `prices`, `shop-1` and `shop-2`, each with the document `a`.
 fn hub(home: &Path) -> Node {
-    let hub = Node::start(&home.join("hub"), &["--name", "hub", "--http", "127.0.0.1:0", "--behind-proxy"]);
+    let hub = Node::start(&home.join("hub"), &["--name", "hub", "--http", "127.0.0.1:0"]);
     for space in ["prices", "shop-1", "shop-2"] {
         hub.run(&["space", "create", space]).expect(0);
         hub.run(&["--space", space, "put", "a", &json!({ "in": space }).to_string()]).expect(0);

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use crate::support::spaces::node_with_shop;
 use crate::support::{Node, Ran, run_with_input, starling, until, wait_for};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -60,7 +61,7 @@ fn a_token_works_over_tls_and_a_renewed_certificate_needs_no_signal() {
 #[test]
 fn a_watch_continues_with_a_renewed_token_and_ends_with_a_revoked_one() {
     let home = tempfile::tempdir().expect("a directory");
-    let node = Node::start(&home.path().join("data"), &["--http", "127.0.0.1:0", "--behind-proxy"]);
+    let node = Node::start(&home.path().join("data"), &["--http", "127.0.0.1:0"]);
     node.run(&["space", "create", "shop"]).expect(0);
     until("it prints its URL", TIMEOUT, || node.log().contains("http://127.0.0.1:"));
     let log = node.log();
@@ -88,6 +89,26 @@ fn a_watch_continues_with_a_renewed_token_and_ends_with_a_revoked_one() {
 }
 
 #[test]
+fn a_token_limits_a_command_on_the_socket() {
+    let (home, node) = node_with_shop("one");
+    let token = node.run(&["token", "create", "oncall", "--role", "writer", "--prefix", "routes/"]).expect(0);
+    let file = home.path().join("token").display().to_string();
+    fs::write(&file, &token.stdout).expect("a file");
+    let put = |variable: &str, value: &str, name: &str| {
+        let mut command = node.command(&["put", name, "{}"]);
+        command.env(variable, value);
+        run_with_input(command, "")
+    };
+    for (variable, value) in [("STARLING_TOKEN", token.line()), ("STARLING_TOKEN_FILE", &file)] {
+        put(variable, value, "switches/a").expect(4);
+        put(variable, value, "routes/a").expect(0);
+    }
+    assert!(node.run(&["--output", "json", "history", "routes/a"]).expect(0).stdout.contains("oncall"));
+    fs::write(&file, "").expect("a file");
+    assert!(put("STARLING_TOKEN_FILE", &file, "routes/a").expect(4).stderr.contains("or none"));
+}
+
+#[test]
 fn a_bad_setting_stops_the_start_and_writes_nothing() {
     let home = tempfile::tempdir().expect("a directory");
     write_certificate(home.path(), "a");
@@ -107,6 +128,8 @@ fn a_bad_setting_stops_the_start_and_writes_nothing() {
         ("--bootstrap a.key", 2, "a.key is not a bootstrap secret"),
         (&format!("--listen /ip4/127.0.0.1/tcp/{}", taken.port()), 1, "in use"),
         ("--behind-proxy", 2, "http must also be set"),
+        ("--http 127.0.0.1:0 --http-without-token --tls-cert a.crt --tls-key a.key", 2, "tls_cert opens"),
+        ("--declared-tokens data/tokens.json", 2, "keeps its own tokens in this file"),
         ("--metrics-listen 4712", 2, "--metrics-listen"),
         (&format!("--metrics-listen {taken}"), 1, "already in use"),
         (&format!("--http {taken}"), 1, "already in use"),

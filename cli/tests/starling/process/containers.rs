@@ -42,14 +42,8 @@ fn declared_tokens_follow_their_file() {
     };
     declare("first");
     assert!(!text(path("declared")).contains(text(path("first")).trim()));
-    let flags = [
-        "--http=127.0.0.1:0",
-        "--behind-proxy",
-        "--bootstrap",
-        &path("bootstrap"),
-        "--declared-tokens",
-        &path("declared"),
-    ];
+    let flags =
+        ["--http=127.0.0.1:0", "--bootstrap", &path("bootstrap"), "--declared-tokens", &path("declared")];
     let node = Node::start(&home.join("data"), &flags);
     until("it prints its URL", TIMEOUT, || node.log().contains("http://127.0.0.1:"));
     let log = node.log();
@@ -64,8 +58,10 @@ fn declared_tokens_follow_their_file() {
     node.run(&["token", "create", "own", "--whole-node"]).expect(0);
     assert!(!text(path("data/tokens.json")).contains("first"));
 
+    let admin = node.run(&["token", "create", "admin", "--role", "admin", "--whole-node"]).expect(0);
+    fs::write(path("admin"), admin.stdout).expect("a file");
     let mut list = node.command(&["token", "list"]);
-    list.env("STARLING_TOKEN_FILE", path("first"));
+    list.env("STARLING_TOKEN_FILE", path("admin"));
     assert!(run_with_input(list, "").expect(0).stdout.contains("own"));
 
     let output = File::create(path("output")).expect("a file");
@@ -115,12 +111,12 @@ fn declared_tokens_follow_their_file() {
     fs::write(path("own"), node.run(&["token", "create", "moved", "--whole-node"]).expect(0).stdout)
         .expect("a file");
     run(home, "token create declared --whole-node --file declared --secret-file own").expect(0);
-    until("it finds both copies", TIMEOUT, || warning(&node, "duplicate-token").is_some());
+    until("the node's own copy is deleted", TIMEOUT, || !text(path("data/tokens.json")).contains("moved"));
+    run(home, &remote("own --space shop get a/1")).expect(0);
     run(home, "token revoke declared --file declared").expect(0);
     until("the declared copy is gone", TIMEOUT, || !is_listed("declared"));
-    assert!(warning(&node, "duplicate-token").is_some());
-    node.run(&["token", "revoke", "moved"]).expect(0);
-    assert_eq!(warning(&node, "duplicate-token"), None);
+    run(home, &remote("own --space shop get a/1")).expect(4);
+    assert!(is_listed("own"));
 }
 
 #[test]

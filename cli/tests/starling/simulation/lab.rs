@@ -181,6 +181,16 @@ fn the_api_applies_faults_and_writes_and_refuses_bad_requests() {
 }
 
 #[test]
+fn a_token_for_another_node_does_not_reach_the_lab() {
+    let home = Home::new();
+    let script = r#"until "$BINARY" lab status | grep -q '1 cut'; do sleep 0.05; done
+                    "$BINARY" put a {} && STARLING_TOKEN=other "$BINARY" lab on n-0 get a"#;
+    let mut command = home.script("", script);
+    command.env("STARLING_TOKEN", "other").env("STARLING_TOKEN_FILE", "missing");
+    run_with_input(command, "").expect(0);
+}
+
+#[test]
 fn run_plays_the_faults_and_passes_on_the_exit_code() {
     let home = Home::new();
     let diverge = r#"until "$BINARY" lab status | grep -q '1 cut'; do sleep 0.05; done; "$BINARY" put a {}"#;

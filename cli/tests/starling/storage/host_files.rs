@@ -57,12 +57,12 @@ fn a_backup_with_the_identity_restores_the_whole_host() {
     fs::remove_file(host.path("api.key")).unwrap();
 
     let ran = host.run("node", &["restore", &host.path("running")]).expect(0);
-    let files = ["bootstrap", "starling.toml", "tls/api.crt", "tls_key.restored", "tokens.json"];
+    let files = ["bootstrap", "starling.toml", "tls/api.crt", "tls_key.restored", "tokens.json.restored"];
     let report = ran.json();
     fits("restored", &report);
     assert_eq!(report["files"], json!(files));
     assert_eq!((&report["missing"], &report["tokens"]), (&json!([host.path("api.key")]), &json!(["till"])));
-    assert!(ran.stderr.contains("tls_key.restored there") && ran.stderr.contains("works again"), "{ran:?}");
+    assert!(ran.stderr.contains("tls_key.restored there") && ran.stderr.contains("not in effect"), "{ran:?}");
     for name in files.into_iter().chain(["tls"]) {
         let mode = fs::metadata(host.path(&format!("node/{name}"))).unwrap().permissions().mode();
         assert_eq!(mode & 0o077, 0, "{name}");
@@ -70,6 +70,10 @@ fn a_backup_with_the_identity_restores_the_whole_host() {
     fs::rename(host.path("node/tls_key.restored"), host.path("api.key")).unwrap();
     let node = Node::start(host.path("node").as_ref(), &[]);
     node.run(&["put", "b", "{}"]).expect(0);
+    assert_eq!(node.run(&["token", "list"]).expect(0).stdout, "");
+    stop(node);
+    fs::rename(host.path("node/tokens.json.restored"), host.path("node/tokens.json")).unwrap();
+    let node = Node::start(host.path("node").as_ref(), &[]);
     assert!(node.run(&["token", "list"]).expect(0).stdout.contains("till"));
 
     fs::create_dir(host.path("configured")).unwrap();
@@ -77,6 +81,33 @@ fn a_backup_with_the_identity_restores_the_whole_host() {
     host.run("configured", &["restore", &host.path("stopped")]).expect(0);
     assert_eq!(fs::read(host.path("configured/starling.toml")).unwrap(), b"# mine");
     assert!(Path::new(&host.path("configured/starling.toml.restored")).exists());
+}
+
+#[test]
+fn a_restore_revives_no_declared_token_and_replaces_no_current_one() {
+    let host = Host(tempfile::tempdir().unwrap());
+    let declared = host.path("node/declared");
+    fs::create_dir(host.path("node")).unwrap();
+    fs::write(host.path("node/starling.toml"), format!("declared_tokens = {declared:?}")).unwrap();
+    run(["token", "create", "till", "--whole-node", "--file", &declared]).expect(0);
+    let node = Node::start(host.path("node").as_ref(), &[]);
+    node.run(&["space", "create", "shop"]).expect(0);
+    node.run(&["token", "create", "own"]).expect(0);
+    node.run(&["backup", "--with-identity", &host.path("backup")]).expect(0);
+    stop(node);
+    fs::rename(host.path("node"), host.path("lost")).unwrap();
+
+    fs::create_dir(host.path("node")).unwrap();
+    fs::write(host.path("node/tokens.json"), "current").unwrap();
+    host.run("node", &["restore", &host.path("backup")]).expect(5);
+    assert_eq!(fs::read(host.path("node/tokens.json")).unwrap(), b"current");
+    fs::remove_file(host.path("node/tokens.json")).unwrap();
+
+    let ran = host.run("node", &["restore", &host.path("backup")]).expect(0);
+    assert_eq!(ran.json()["files"], json!(["declared.restored", "starling.toml", "tokens.json.restored"]));
+    assert!(ran.stderr.contains("no token is declared"), "{ran:?}");
+    let node = Node::start(host.path("node").as_ref(), &[]);
+    assert_eq!(node.run(&["token", "list"]).expect(0).stdout, "");
 }
 
 #[test]

@@ -7,7 +7,7 @@ use hyper::{Method, header::HeaderValue};
 use super::{Client, ClientError};
 use crate::{
     route, text,
-    token::{CreateToken, Token, TokenList},
+    token::{CreateToken, LIFETIME_DEFAULT_S, NEVER_EXPIRES, Token, TokenList},
 };
 
 #[derive(Clone, Debug)]
@@ -32,6 +32,15 @@ fn bearer(secret: &str) -> Result<HeaderValue, ClientError> {
         .map_err(|_| ClientError::BadRequest("the token must be a single line of text".to_owned()))?;
     value.set_sensitive(true);
     Ok(value)
+}
+
+// Only for 0.8.0: there, no scope means the whole node, no lifetime means never, and 0 means expired.
+fn for_last_release(token: &CreateToken) -> serde_json::Value {
+    let lifetime = token.expires_in_s.unwrap_or(LIFETIME_DEFAULT_S);
+    serde_json::json!({
+        "name": token.name, "role": token.role, "space": token.space, "spaces": token.spaces, "prefix": token.prefix,
+        "expires_in_s": (lifetime != NEVER_EXPIRES).then_some(lifetime), "secret": token.secret,
+    })
 }
 
 impl Client {
@@ -62,7 +71,14 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn create_token(&self, token: &CreateToken) -> Result<Token, ClientError> {
-        self.send_json(Method::POST, route::TOKENS, token).await
+        match self.send_json(Method::POST, route::TOKENS, token).await {
+            Err(ClientError::Refused(problem))
+                if problem.unknown_field() == Some("whole_node") && token.has_scope() =>
+            {
+                self.send_json(Method::POST, route::TOKENS, &for_last_release(token)).await
+            }
+            answer => answer,
+        }
     }
 
     /// Lists the node's tokens.

@@ -482,3 +482,33 @@ async fn a_batch_for_an_unknown_space_is_refused_as_a_whole() {
     let error = server.client().batch("s").await.err().expect("a refusal");
     assert_eq!(error.exit_code(), ExitCode::NotFound);
 }
+
+// Only for 0.8.0: it has no `whole_node`, and other meanings for an absent or zero lifetime.
+#[tokio::test]
+async fn a_node_of_the_last_release_makes_the_token_that_was_asked_for_or_none() {
+    use starling_api::{space::Role, token::CreateToken};
+
+    let server = Server::start(|request: Request<Incoming>| async move {
+        let body = request.into_body().collect().await.expect("a body").to_bytes();
+        let mut asked: serde_json::Value = serde_json::from_slice(&body).expect("JSON");
+        if asked.get("whole_node").is_some() {
+            return whole(
+                400,
+                json!(Problem::new(Code::BadRequest, "unknown field `whole_node`")).to_string(),
+            );
+        }
+        asked["expires"] = json!(asked["expires_in_s"].as_u64().map(|seconds| seconds.to_string()));
+        whole(201, asked.to_string())
+    });
+    let mut asked = CreateToken::new("a", Role::Reader);
+    server.client().create_token(&asked).await.expect_err("it would cover the whole node");
+    for (space, lifetime, expires) in
+        [(None, Some(0), None), (Some("s"), Some(0), None), (Some("s"), None, Some("7776000"))]
+    {
+        asked.space = space.map(str::to_owned);
+        asked.whole_node = space.is_none();
+        asked.expires_in_s = lifetime;
+        let token = server.client().create_token(&asked).await.expect("a token");
+        assert_eq!((token.space.as_deref(), token.expires.as_deref()), (space, expires));
+    }
+}

@@ -20,11 +20,10 @@ fn is_incident(warning: &Warning) -> bool {
 }
 
 /// The kinds whose message changes only with the files, hosts or spaces that it is about. The others have ages or sizes.
-const KINDS_WITH_FIXED_MESSAGE: [WarningKind; 11] = [
+const KINDS_WITH_FIXED_MESSAGE: [WarningKind; 10] = [
     warning::BAD_BOOTSTRAP,
     warning::BAD_TOKEN_FILE,
     warning::CERTIFICATE_NOT_RELOADED,
-    warning::DUPLICATE_TOKEN,
     warning::INVALID_PATTERN,
     warning::MEMBERS_AWAY,
     warning::NOT_LISTENING,

@@ -2,29 +2,24 @@
 //! nodes the same tokens. The CLI edits it without a node.
 
 use std::{
-    collections::VecDeque,
     fs::{self, File, Permissions},
     io::{self, Write as _},
     os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown},
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
-    time::Duration,
 };
 
 use serde_json::{Value, json};
 use starling_api::internal::secrets::shown_path;
-use starling_api::warning::{BAD_TOKEN_FILE, DUPLICATE_TOKEN, NO_TOKEN_FILE};
+use starling_api::warning::{BAD_TOKEN_FILE, NO_TOKEN_FILE};
 use starling_api::{Code, Problem, status::Warning, text, token::Token};
 use starling_crdt::internal::lock;
-use tokio::{task::spawn_blocking, time::timeout};
 
 use super::{Credential, Credentials, TOKENS_MAX, check_new, decode, encode, hash, sorted};
 use crate::process::pipe;
-use crate::process::shutdown::Shutdown;
 use crate::service::{ServiceError, refused};
 use crate::storage::data_dir;
 
-const RELOAD_PERIOD: Duration = Duration::from_secs(2);
 const FILE_BYTES_MAX: u64 = 4 << 20;
 /// A new file holds only hashes, and a container's user must be able to read it.
 const NEW_FILE_MODE: u32 = 0o644;
@@ -32,58 +27,29 @@ const NEW_FILE_MODE: u32 = 0o644;
 const FIELDS: [&str; 6] = ["name", "role", "space", "spaces", "prefix", "expires"];
 
 /// A node's copy of the file.
-pub(crate) struct DeclaredTokens {
+pub(super) struct DeclaredTokens {
     pub(super) path: PathBuf,
     /// The tokens of the last good file.
     tokens: Mutex<Arc<Credentials>>,
     fault: Mutex<Option<Warning>>,
-    /// The hashes of the latest tokens that have left the file.
-    removed: Mutex<VecDeque<String>>,
 }
 
 impl DeclaredTokens {
-    /// Reads the file now, and then periodically until the node stops.
-    pub(crate) fn follow(path: PathBuf, mut stopping: Shutdown) -> Arc<Self> {
-        let declared = Arc::new(Self {
-            path,
-            tokens: Mutex::default(),
-            fault: Mutex::default(),
-            removed: Mutex::default(),
-        });
-        declared.reload();
-        let followed = Arc::downgrade(&declared);
-        tokio::spawn(async move {
-            while timeout(RELOAD_PERIOD, stopping.requested()).await.is_err()
-                && let Some(declared) = followed.upgrade()
-            {
-                spawn_blocking(move || declared.reload()).await.ok();
-            }
-        });
-        declared
+    /// It has no token until the first [`Self::reload`].
+    pub(super) fn new(path: PathBuf) -> Self {
+        Self { path, tokens: Mutex::default(), fault: Mutex::default() }
     }
 
     pub(super) fn tokens(&self) -> Arc<Credentials> {
         lock(&self.tokens).clone()
     }
 
-    /// `own` are the tokens that the node stores itself.
-    pub(super) fn warnings(&self, own: &Credentials) -> Vec<Warning> {
-        let declared = self.tokens();
-        let twice =
-            own.iter().filter(|(hash, _)| declared.contains_key(*hash) || lock(&self.removed).contains(hash));
-        let mut warnings = Vec::from_iter(twice.map(|(_, own)| {
-            DUPLICATE_TOKEN.warn(format!(
-                "this node has its own copy of token {:?}, so {} cannot revoke it",
-                own.token.name,
-                self.path.display()
-            ))
-        }));
-        warnings.extend(lock(&self.fault).clone());
-        warnings
+    pub(super) fn warning(&self) -> Option<Warning> {
+        lock(&self.fault).clone()
     }
 
     /// An unchanged token keeps its requests. Those of a changed or removed one end.
-    fn reload(&self) {
+    pub(super) fn reload(&self) {
         let found = read(&self.path);
         *lock(&self.fault) = match &found {
             Err(why) => Some(BAD_TOKEN_FILE.warn(why)),
@@ -99,9 +65,6 @@ impl DeclaredTokens {
                 Some(same) => *same = old.clone(),
                 None => {
                     old.revoke();
-                    let mut removed = lock(&self.removed);
-                    removed.push_front(hash.clone());
-                    removed.truncate(TOKENS_MAX);
                     tracing::info!(
                         event = "token_revoked",
                         name = old.token.name,

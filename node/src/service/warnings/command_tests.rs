@@ -138,7 +138,7 @@ fn troubled_node() -> NodeSnapshot {
         erase_pending: true,
         memory_shortage: Some(Shortage { limit: 1, index: 2, needed: 3 }),
         bad_secrets: vec!["a file".to_owned()],
-        token_warnings: [warning::BAD_TOKEN_FILE, warning::NO_TOKEN_FILE, warning::DUPLICATE_TOKEN]
+        token_warnings: [warning::BAD_TOKEN_FILE, warning::NO_TOKEN_FILE]
             .map(|kind| kind.warn("a file"))
             .into(),
         time: WallTime(0),

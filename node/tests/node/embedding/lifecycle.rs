@@ -47,12 +47,11 @@ async fn a_setting_that_cannot_take_effect_is_refused() -> Outcome {
 }
 
 #[tokio::test]
-async fn a_remote_client_needs_the_token_that_the_file_asks_for() -> Outcome {
+async fn a_client_on_tcp_needs_a_token() -> Outcome {
     let home = tempfile::tempdir()?;
     // No other test binds this address, so the port stays free.
     let host = if cfg!(target_os = "linux") { "127.0.0.90:0" } else { "127.0.0.1:0" };
     let address = std::net::TcpListener::bind(host)?.local_addr()?;
-    std::fs::write(home.path().join("starling.toml"), "behind_proxy = true")?;
     let node = local(home.path()).set("http", address).start().await?;
     node.open_or_create("shop").await?;
     let client = Client::from_url(&format!("http://{address}"))?;

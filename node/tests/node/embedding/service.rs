@@ -114,12 +114,15 @@ async fn a_node_from_a_loaded_configuration_requires_the_tokens_and_tls_that_it_
         std::fs::write(directory.join("starling.toml"), file).expect("a file");
         let overrides =
             ConfigOverrides { data_dir: Some(directory.to_owned()), ..ConfigOverrides::default() };
-        Config::load(overrides, |name| (name == "STARLING_BEHIND_PROXY").then(|| variable.into()))
+        Config::load(overrides, |name| (name == "STARLING_HTTP_WITHOUT_TOKEN").then(|| variable.into()))
             .expect("it loads")
     };
-    for (line, variable, needs_token) in
-        [("behind_proxy = true", "", true), ("", "true", true), ("behind_proxy = false", "", false)]
-    {
+    for (line, variable, needs_token) in [
+        ("", "", true),
+        ("behind_proxy = true", "", true),
+        ("http_without_token = true", "", false),
+        ("", "true", false),
+    ] {
         let directory = tempfile::tempdir().expect("a directory");
         let node = Node::builder(load(directory.path(), line, variable)).start().await.expect("it starts");
         let client =

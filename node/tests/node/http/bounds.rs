@@ -43,7 +43,11 @@ async fn until_taken(node: &Running, request: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tcp_connections_over_the_limit_get_503_and_the_socket_still_works() {
-    let received = ConfigOverrides { http: "127.0.0.1:0".parse().ok(), ..ConfigOverrides::default() };
+    let received = ConfigOverrides {
+        http: "127.0.0.1:0".parse().ok(),
+        http_without_token: "true".into(),
+        ..ConfigOverrides::default()
+    };
     let node = start_with_overrides(tempfile::tempdir().expect("a directory"), received).await;
     let address = node.http.expect("it serves TCP");
     let client = Client::new(NodeAddress::Http { host: address.ip().to_string(), port: address.port() });

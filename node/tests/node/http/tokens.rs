@@ -31,9 +31,11 @@ async fn start_remote() -> Running {
     node
 }
 
+/// A token for the whole node, unless `limit` gives it a scope.
 async fn token(node: &Running, name: &str, role: Role, limit: impl FnOnce(&mut CreateToken)) -> String {
     let mut asked = CreateToken::new(name, role);
     limit(&mut asked);
+    asked.whole_node = !asked.has_scope();
     node.client.create_token(&asked).await.expect("a token").secret.expect("a secret")
 }
 
@@ -94,7 +96,10 @@ const WRITES: &str = "put_document patch_document delete_document operate batch 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_route_refuses_missing_wrong_expired_and_too_narrow_tokens() {
     let node = start_remote().await;
-    let expired = token(&node, "expired", Role::Admin, |token| token.expires_in_s = Some(0)).await;
+    let expired = token(&node, "expired", Role::Admin, |token| token.expires_in_s = Some(1)).await;
+    // A watch ends when its token expires.
+    let watching = async { client(&node, &expired).watch("shop", WatchQuery::default()).await?.next().await };
+    assert_eq!(code(timeout(DEADLINE, watching).await.expect("it ends")).1, 401);
     let elsewhere = token(&node, "space", Role::Admin, |token| token.space = Some("other".into())).await;
     let prefixed = token(&node, "prefix", Role::Admin, |token| token.prefix = Some("tmp/".into())).await;
     let sites = client(&node, &elsewhere).fleet().await.expect("the fleet").sites;
@@ -309,7 +314,6 @@ async fn a_token_at_its_limit_of_entries_leaves_names_for_others() {
 #[tokio::test]
 async fn only_a_listed_origin_passes_a_preflight_and_it_still_needs_a_token() {
     let given = ConfigOverrides {
-        behind_proxy: "true".into(),
         allow_origin: "https://app.example.org".into(),
         http: "127.0.0.1:0".parse().ok(),
         ..ConfigOverrides::default()
@@ -345,4 +349,94 @@ async fn a_batch_over_tcp_answers_every_line_of_several_requests() {
     let written =
         writer.batch_all("shop", lines, |result| names.extend(result.outcome.ok().and(result.doc))).await;
     assert_eq!((written.expect("results"), names.as_str()), (7, "d0d1d2d3d4d5d6"));
+}
+
+/// The status of a GET on the TCP port, with these header lines.
+async fn status_on_tcp(node: &Running, path: &str, headers: &str) -> u16 {
+    let mut stream = TcpStream::connect(node.http.expect("TCP")).await.expect("a connection");
+    let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n{headers}Connection: close\r\n\r\n");
+    stream.write_all(request.as_bytes()).await.expect("sent");
+    let mut response = String::new();
+    timeout(DEADLINE, stream.read_to_string(&mut response)).await.expect("in time").expect("a response");
+    response[9..12].parse().expect("a status")
+}
+
+async fn start_on_loopback(http_without_token: &str) -> Running {
+    let given = ConfigOverrides {
+        http: "127.0.0.1:0".parse().ok(),
+        http_without_token: http_without_token.into(),
+        ..ConfigOverrides::default()
+    };
+    let node = start_with_overrides(tempfile::tempdir().expect("a directory"), given).await;
+    node.client.create_space("shop").await.expect("a space");
+    node
+}
+
+#[tokio::test]
+async fn a_loopback_port_serves_only_the_probes_without_a_token() {
+    let node = start_on_loopback("false").await;
+    for (path, status) in [
+        (route::HEALTH, 200),
+        ("/readyz?synced", 200),
+        (route::METRICS, 401),
+        (route::STATUS, 401),
+        ("/v1/backup", 401),
+        ("/v1/spaces/shop/docs/healthz", 401),
+    ] {
+        assert_eq!(status_on_tcp(&node, path, "").await, status, "{path}");
+    }
+    let reader = token(&node, "reader", Role::Reader, |_| {}).await;
+    client(&node, &reader).status().await.expect("a token is enough");
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_token_that_is_sent_counts_where_none_is_needed() {
+    let node = start_on_loopback("true").await;
+    let secret = token(&node, "till", Role::Writer, |token| token.prefix = Some("tmp/".into())).await;
+    let callers = [client(&node, &secret), node.client.clone().with_token(&secret).expect("a token")];
+    let put = async |caller: &Client, name| caller.put("shop", name, "{}", &WriteOptions::default()).await;
+    for caller in &callers {
+        put(caller, "tmp/a").await.expect("within its prefix");
+        assert_eq!(code(put(caller, "other").await).1, 403);
+    }
+    for (headers, status) in [
+        ("", 200),
+        ("Authorization: Basic YTpi\r\n", 200),
+        ("Origin: https://example.org\r\n", 403),
+        ("Authorization: Bearer \r\n", 401),
+        (&format!("Authorization: {secret}\r\n"), 401),
+        (&format!("Authorization: Basic YTpi\r\nAuthorization: bearer {secret}\r\n"), 403),
+    ] {
+        assert_eq!(status_on_tcp(&node, route::TOKENS, headers).await, status, "{headers}");
+    }
+    node.client.revoke_token("till").await.expect("revoked");
+    for caller in &callers {
+        assert_eq!(code(put(caller, "tmp/a").await).1, 401);
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_token_covers_the_only_space_for_90_days_unless_its_request_says_otherwise() {
+    let node = start_in(tempfile::tempdir().expect("a directory")).await;
+    let mut asked = CreateToken::new("a", Role::Reader);
+    assert_eq!(code(node.client.create_token(&asked).await).0, Code::BadRequest);
+    let shop = node.client.create_space("shop").await.expect("a space");
+    let token = node.client.create_token(&asked).await.expect("a token");
+    let expires: jiff::Timestamp = token.expires.expect("an expiry").parse().expect("a time");
+    assert_eq!((expires.duration_since(jiff::Timestamp::now()).as_hours() + 1) / 24, 90);
+    assert_eq!(token.space, Some(shop.id));
+
+    node.client.create_space("other").await.expect("a space");
+    asked.name = "b".to_owned();
+    assert_eq!(code(node.client.create_token(&asked).await).0, Code::BadRequest);
+    asked.whole_node = true;
+    asked.expires_in_s = Some(0);
+    asked.space = Some("shop".to_owned());
+    assert_eq!(code(node.client.create_token(&asked).await).0, Code::BadRequest);
+    asked.space = None;
+    let token = node.client.create_token(&asked).await.expect("a token");
+    assert_eq!((token.space, token.spaces, token.expires), (None, None, None));
+    node.stop().await;
 }
