@@ -9,6 +9,7 @@ use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 
 use starling_api::address::SOCKET_FILE;
+use starling_api::internal::secrets::{redact, shown_path};
 
 use super::field::{Field, Resolve, Unparsed};
 use super::{
@@ -76,7 +77,7 @@ impl Key {
     /// The effective value as text, without secrets. `None` if there is none.
     pub(super) fn show(&self, given: &ConfigOverrides, config: &Config) -> Option<String> {
         let texts = Vec::from_iter((self.texts)(given, config).iter().map(|text| (self.redact)(text)));
-        (!texts.is_empty()).then(|| texts.join(" "))
+        (!texts.is_empty()).then(|| redact(&texts.join(" ")).into_owned())
     }
 }
 
@@ -181,8 +182,8 @@ settings! {
     join: Vec<String> => Vec<String>, "STARLING_JOIN", Flag::Repeatable("TICKET|MULTIADDR|HOST[:PORT]"),
         redact = redact_join;
 
-    /// Also serve the HTTP API on this address, such as 127.0.0.1:4711. Beyond loopback it needs --tls-cert or
-    /// --behind-proxy.
+    /// Also serve the HTTP API on this address, such as 127.0.0.1:4711. Requests need a token. Beyond loopback it needs
+    /// --tls-cert or --behind-proxy.
     http: Option<HttpAddress> => Option<HttpAddress>, "STARLING_HTTP", Flag::Value("ADDR");
 
     /// API socket path (default: api.sock in the data directory).
@@ -231,22 +232,29 @@ settings! {
 
     /// Join the space of this secret file from `starling space init`, or those of all files in this directory, which
     /// SIGHUP reads again. Needs no other node. Repeatable.
-    bootstrap: Unparsed => Vec<PathBuf>, "STARLING_BOOTSTRAP", Flag::Repeatable("FILE");
+    bootstrap: Unparsed => Vec<PathBuf>, "STARLING_BOOTSTRAP", Flag::Repeatable("FILE"),
+        redact = redact_path;
 
-    /// Serve --http with TLS, using this PEM certificate chain. A change reloads it. Requests then need a token.
-    tls_cert: Unparsed => Option<PathBuf>, "STARLING_TLS_CERT", Flag::Value("FILE");
+    /// Serve --http with TLS, using this PEM certificate chain. A change reloads it.
+    tls_cert: Unparsed => Option<PathBuf>, "STARLING_TLS_CERT", Flag::Value("FILE"),
+        redact = redact_path;
 
     /// The PEM private key for --tls-cert.
-    tls_key: Unparsed => Option<PathBuf>, "STARLING_TLS_KEY", Flag::Value("FILE");
+    tls_key: Unparsed => Option<PathBuf>, "STARLING_TLS_KEY", Flag::Value("FILE"),
+        redact = redact_path;
 
-    /// A proxy terminates TLS: serve --http unencrypted on any address. Requests then need a token.
+    /// A proxy terminates TLS: serve --http unencrypted on any address.
     behind_proxy: Unparsed => bool, "STARLING_BEHIND_PROXY", Flag::Boolean;
 
-    /// Also accept the tokens in this file from `starling token create --file`. A change reloads it.
-    declared_tokens: Unparsed => Option<PathBuf>, "STARLING_DECLARED_TOKENS", Flag::Value("FILE");
+    /// Give requests to --http full access without a token. Only for a loopback that no other user shares, such as a
+    /// pod's.
+    http_without_token: Unparsed => bool, "STARLING_HTTP_WITHOUT_TOKEN", Flag::Boolean;
 
-    /// Let web pages of this exact origin call --http, such as `https://app.example.org`. It needs a listener that
-    /// requires tokens. Repeatable.
+    /// Also accept the tokens in this file from `starling token create --file`. A change reloads it.
+    declared_tokens: Unparsed => Option<PathBuf>, "STARLING_DECLARED_TOKENS", Flag::Value("FILE"),
+        redact = redact_path;
+
+    /// Let web pages of this exact origin call --http, such as `https://app.example.org`. Repeatable.
     allow_origin: Unparsed => Option<Origins>, "STARLING_ALLOW_ORIGIN", Flag::Repeatable("ORIGIN");
 
     /// Serve only /metrics, /healthz and /readyz on this address, without TLS or tokens, such as 0.0.0.0:4712.
@@ -277,6 +285,10 @@ settings! {
 
     /// At a stop, wait up to this long for a reachable member to confirm this node's writes; 0 turns it off (default: 5s).
     drain_timeout: Unparsed => Option<DrainTimeout>, "STARLING_DRAIN_TIMEOUT", Flag::Value("TIME");
+}
+
+fn redact_path(text: &str) -> String {
+    shown_path(Path::new(text)).into_owned()
 }
 
 /// Hides a ticket, with which any holder can join, and an address with credentials.
