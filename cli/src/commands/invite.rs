@@ -6,13 +6,13 @@ use clap::Args;
 use starling_api::ExitCode as Exit;
 use starling_api::duration::told;
 use starling_api::prefix;
-use starling_api::space::{CreateInvite, EXPIRES_NEVER, USES_UNLIMITED};
+use starling_api::space::{CreateInvite, USES_UNLIMITED};
 
 use crate::fleet::admin_key;
 use crate::fleet::admin_key::AdminKeyArgs;
 use crate::fleet::role::{RoleArg, warn_of_reader_prefix};
 use crate::remote::connect::Session;
-use crate::terminal::args::{Global, duration};
+use crate::terminal::args::{Global, lifetime_s};
 use crate::terminal::failure::Outcome;
 use crate::terminal::output::{Output, hint};
 
@@ -48,16 +48,6 @@ fn uses(text: &str) -> Result<u32, String> {
         .ok()
         .filter(|uses| *uses > 0)
         .ok_or_else(|| "expected a number from 1, or `unlimited`".to_owned())
-}
-
-fn lifetime_s(text: &str) -> Result<u64, String> {
-    if text == "never" {
-        return Ok(EXPIRES_NEVER);
-    }
-    match duration(text).map_err(|error| error.to_string())?.as_secs() {
-        0 => Err("a ticket must be valid for at least a second; try 24h".to_owned()),
-        seconds => Ok(seconds),
-    }
 }
 
 pub(crate) async fn run(global: &Global, args: InviteArgs, out: &mut Output) -> Outcome {
@@ -108,6 +98,8 @@ fn reach(invite: &CreateInvite) -> String {
 #[cfg(test)]
 mod tests {
     use starling_api::space::Role;
+
+    use starling_api::space::EXPIRES_NEVER;
 
     use super::*;
 

@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, ValueEnum};
 use starling_api::ExitCode as Exit;
+use starling_api::prefix;
 use starling_api::space::Role;
-use starling_api::token::{CreateToken, NEVER_EXPIRES, Token};
+use starling_api::token::{CreateToken, Token};
 
 use crate::remote::connect::{Session, read_token};
-use crate::terminal::args::{Global, duration};
+use crate::terminal::args::{Global, lifetime_s};
 use crate::terminal::failure::{Failure, Outcome};
 use crate::terminal::format::when;
 use crate::terminal::input;
@@ -56,7 +57,7 @@ struct CreateArgs {
     /// What the token allows.
     #[arg(long, value_enum, default_value_t = TokenRole::Reader)]
     role: TokenRole,
-    /// Limit it to documents whose names start with this.
+    /// Limit it to this prefix, which ends in `/`, or in `*` for plain text.
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
     /// Cover all spaces, and node-wide commands such as `status` and `backup`.
@@ -66,7 +67,7 @@ struct CreateArgs {
     #[arg(long, value_name = "PATTERN", conflicts_with = "whole_node")]
     spaces: Option<String>,
     /// Its lifetime, such as 12h or 30d, or `never`.
-    #[arg(long, value_name = "TIME|never", default_value = "90d", value_parser = lifetime)]
+    #[arg(long, value_name = "TIME|never", default_value = "90d", value_parser = lifetime_s)]
     expires: u64,
     /// Use the token in this file (`-`: standard input), which another node created, so that both accept it. It is not printed.
     #[arg(long, value_name = "FILE")]
@@ -86,17 +87,6 @@ enum TokenRole {
     Writer,
     /// Also manage the space or, with --whole-node, the node and its tokens.
     Admin,
-}
-
-/// Parses a value for [`CreateToken::expires_in_s`].
-fn lifetime(text: &str) -> Result<u64, String> {
-    if text == "never" {
-        return Ok(NEVER_EXPIRES);
-    }
-    match duration(text).map_err(|error| error.to_string())?.as_secs() {
-        0 => Err("the minimum is 1s; use `never` for no expiry".to_owned()),
-        seconds => Ok(seconds),
-    }
 }
 
 pub(crate) async fn run(global: &Global, args: TokenArgs, out: &mut Output) -> Outcome {
@@ -173,6 +163,7 @@ async fn create(global: &Global, file: Option<&Path>, args: CreateArgs) -> Resul
         TokenRole::Writer => Role::Writer,
         TokenRole::Admin => Role::Admin,
     };
+    prefix::parse_optional(args.prefix.as_deref())?;
     let mut asked = CreateToken::new(args.name, role);
     asked.whole_node = args.whole_node;
     asked.spaces = args.spaces;

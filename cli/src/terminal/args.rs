@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 use starling_api::member::{Nodes, WAIT_TIME_MAX};
+use starling_api::space::EXPIRES_NEVER;
 
 use crate::terminal::heads::HeadsArg;
 use crate::terminal::output::Format;
@@ -112,4 +113,15 @@ pub(crate) fn confirm_time(text: &str) -> Result<Duration, String> {
         return Err(format!("the timeout can be {} minutes at most", WAIT_TIME_MAX.as_secs() / 60));
     }
     Ok(time)
+}
+
+/// Parses the lifetime of a ticket or a token, in seconds.
+pub(crate) fn lifetime_s(text: &str) -> Result<u64, String> {
+    if text == "never" {
+        return Ok(EXPIRES_NEVER);
+    }
+    match duration(text).map_err(|error| error.to_string())?.as_secs() {
+        0 => Err("the minimum is 1s; try 24h, or `never`".to_owned()),
+        seconds => Ok(seconds),
+    }
 }

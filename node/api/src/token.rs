@@ -7,9 +7,6 @@ use crate::space::Role;
 /// The lifetime of a token whose request states none: 90 days.
 pub const LIFETIME_DEFAULT_S: u64 = 90 * 24 * 60 * 60;
 
-/// The value of [`CreateToken::expires_in_s`] for a token that never expires.
-pub const NEVER_EXPIRES: u64 = 0;
-
 /// A request for a new token. Its `Debug` form omits the secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -31,10 +28,10 @@ pub struct CreateToken {
     // Only for 0.8.0: it is sent even if false, so that such a node refuses the request and does not misread it.
     #[serde(default)]
     pub whole_node: bool,
-    /// Limits it to documents whose names start with this.
+    /// Limits it to documents whose names start with this. It ends in `/`, or in `*` for plain text.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub prefix: Option<String>,
-    /// Its lifetime in seconds, or 0 if it never expires. Default: 90 days.
+    /// Its lifetime in seconds: 90 days if absent, and unlimited from 4294967295 on.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub expires_in_s: Option<u64>,
     /// A secret that another node generated, so that both accept it. Default: a new one.

@@ -5,9 +5,9 @@ use std::{collections::BTreeMap, time::Duration};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use jiff::Timestamp;
 use starling_api::{
-    Code, Problem,
-    space::Role,
-    token::{CreateToken, LIFETIME_DEFAULT_S, NEVER_EXPIRES, Token, TokenList},
+    Code, Problem, prefix,
+    space::{EXPIRES_NEVER, Role},
+    token::{CreateToken, LIFETIME_DEFAULT_S, Token, TokenList},
 };
 use starling_crdt::{
     charter::{Label, Prefix},
@@ -88,14 +88,14 @@ fn prepare(request: CreateToken) -> Result<(Token, String), ServiceError> {
     if let Some(pattern) = &request.spaces {
         Label::new(pattern).map_err(|error| refused(Code::BadSpaceName, error.to_string()))?;
     }
-    if let Some(prefix) = &request.prefix {
+    token.prefix = prefix::parse_optional(request.prefix.as_deref())?;
+    if let Some(prefix) = &token.prefix {
         Prefix::new(prefix).map_err(|error| refused(Code::BadRequest, error.to_string()))?;
     }
     token.space = request.space;
     token.spaces = request.spaces;
-    token.prefix = request.prefix;
     token.expires = match request.expires_in_s.unwrap_or(LIFETIME_DEFAULT_S) {
-        NEVER_EXPIRES => None,
+        EXPIRES_NEVER.. => None,
         seconds => Some(expiry(seconds)?),
     };
     Ok((token, request.secret.map_or_else(new_secret, valid_secret)?))

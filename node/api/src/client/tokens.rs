@@ -6,8 +6,10 @@ use hyper::{Method, header::HeaderValue};
 
 use super::{Client, ClientError};
 use crate::{
-    route, text,
-    token::{CreateToken, LIFETIME_DEFAULT_S, NEVER_EXPIRES, Token, TokenList},
+    route,
+    space::EXPIRES_NEVER,
+    text,
+    token::{CreateToken, LIFETIME_DEFAULT_S, Token, TokenList},
 };
 
 #[derive(Clone, Debug)]
@@ -34,12 +36,12 @@ fn bearer(secret: &str) -> Result<HeaderValue, ClientError> {
     Ok(value)
 }
 
-// Only for 0.8.0: there, no scope means the whole node, no lifetime means never, and 0 means expired.
+// Only for 0.8.0: there, no scope means the whole node, and no lifetime means never.
 fn for_last_release(token: &CreateToken) -> serde_json::Value {
     let lifetime = token.expires_in_s.unwrap_or(LIFETIME_DEFAULT_S);
     serde_json::json!({
         "name": token.name, "role": token.role, "space": token.space, "spaces": token.spaces, "prefix": token.prefix,
-        "expires_in_s": (lifetime != NEVER_EXPIRES).then_some(lifetime), "secret": token.secret,
+        "expires_in_s": (lifetime < EXPIRES_NEVER).then_some(lifetime), "secret": token.secret,
     })
 }
 

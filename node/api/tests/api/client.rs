@@ -486,7 +486,10 @@ async fn a_batch_for_an_unknown_space_is_refused_as_a_whole() {
 // Only for 0.8.0: it has no `whole_node`, and other meanings for an absent or zero lifetime.
 #[tokio::test]
 async fn a_node_of_the_last_release_makes_the_token_that_was_asked_for_or_none() {
-    use starling_api::{space::Role, token::CreateToken};
+    use starling_api::{
+        space::{EXPIRES_NEVER, Role},
+        token::CreateToken,
+    };
 
     let server = Server::start(|request: Request<Incoming>| async move {
         let body = request.into_body().collect().await.expect("a body").to_bytes();
@@ -502,9 +505,11 @@ async fn a_node_of_the_last_release_makes_the_token_that_was_asked_for_or_none()
     });
     let mut asked = CreateToken::new("a", Role::Reader);
     server.client().create_token(&asked).await.expect_err("it would cover the whole node");
-    for (space, lifetime, expires) in
-        [(None, Some(0), None), (Some("s"), Some(0), None), (Some("s"), None, Some("7776000"))]
-    {
+    for (space, lifetime, expires) in [
+        (None, Some(EXPIRES_NEVER), None),
+        (Some("s"), Some(EXPIRES_NEVER), None),
+        (Some("s"), None, Some("7776000")),
+    ] {
         asked.space = space.map(str::to_owned);
         asked.whole_node = space.is_none();
         asked.expires_in_s = lifetime;

@@ -432,7 +432,7 @@ async fn a_token_covers_the_only_space_for_90_days_unless_its_request_says_other
     asked.name = "b".to_owned();
     assert_eq!(code(node.client.create_token(&asked).await).0, Code::BadRequest);
     asked.whole_node = true;
-    asked.expires_in_s = Some(0);
+    asked.expires_in_s = Some(starling_api::space::EXPIRES_NEVER);
     asked.space = Some("shop".to_owned());
     assert_eq!(code(node.client.create_token(&asked).await).0, Code::BadRequest);
     asked.space = None;
