@@ -150,7 +150,7 @@ pub(super) const ALL: &[Act] = &[
     },
     Act {
         title: "A stolen node is revoked",
-        sentence: "The admin revokes it while cut off, so the thief still gets one write to the other nodes.",
+        sentence: "The admin revokes it during a partition, so the thief still gets one write to the other side.",
         claims: &[
             claim("revoked", "the admin revokes the node, which then makes a late write", 20, theft::revoked),
             claim("late-write-undone", "the remaining nodes quarantine that write", 30, theft::undone),

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use clap::builder::ArgPredicate;
 use clap::{Args, ValueEnum};
 use starling_api::ExitCode as Exit;
 use starling_api::charter::CharterExport;
@@ -63,8 +64,13 @@ pub(crate) struct InitArgs {
 /// The right that a secret gives.
 #[derive(Debug, Args)]
 struct RightArgs {
-    /// The role of the hosts that use the secret. Default: writer, or that of the secret in --from.
-    #[arg(long, value_enum)]
+    /// The role of the hosts that use the secret. With --from, the default is that of the earlier secret.
+    #[arg(
+        long,
+        value_enum,
+        default_value = "writer",
+        default_value_if("from", ArgPredicate::IsPresent, None)
+    )]
     role: Option<SecretRole>,
     /// Let them write only under this prefix, which ends in `/`, or in `*` for plain text. Every member can read the
     /// whole space.

@@ -46,7 +46,7 @@ const TALKING: &[&[&str]] = &[
     &["resolve", "a", "/n"],
     &["edit", "a"],
     &["revert", "a", "--to", "now"],
-    &["revert", "--prefix", "a", "--to", "1h", "--dry-run"],
+    &["revert", "--prefix", "a/", "--to", "1h", "--dry-run"],
     &["diff", "--prefix", "a", "1h"],
     &["undo", "u000000000000"],
     &["wait", "--timeout", "100ms"],

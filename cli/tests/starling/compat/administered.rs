@@ -73,8 +73,8 @@ fn assert_tokens_keep_their_scope(hub: &Node, files: &Path) {
 
 fn assert_admin_key_signs(hub: &Node, files: &Path) {
     let key = file(files, "secrets/admin.pem");
-    // No other recorded member runs, so a restored hub cannot sync.
-    hub.run(&["revoke", "till", "--yes", "--keep-invite", "--allow-stale", "--admin-key", &key]).expect(0);
+    // No other recorded member runs, so the hub can neither sync nor have the removal confirmed.
+    hub.run(&["revoke", "till", "--yes", "--keep-invite", "--allow-stale", "--admin-key", &key]).expect(6);
     let charter = ask(hub, "charter");
     let statements = charter["items"].as_array().unwrap();
     let revocation = statements.iter().find(|it| it["kind"] == "revoke" && it["member"]["name"] == "till");

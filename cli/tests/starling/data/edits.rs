@@ -259,7 +259,7 @@ fn a_write_that_too_few_confirm_is_durable_and_ends_with_6() {
     let path = file.display().to_string();
     node.run(&["import", &path, "--confirm", "1", "--timeout", "100ms"]).expect(6);
     assert_eq!(node.run(&["ls"]).expect(0).stdout, "x\n");
-    node.run(&["rm", "--prefix", "x", "--yes", "--confirm", "1", "--timeout", "100ms"]).expect(6);
+    node.run(&["rm", "--prefix", "x*", "--yes", "--confirm", "1", "--timeout", "100ms"]).expect(6);
     assert_eq!(node.run(&["ls"]).expect(0).stdout, "");
     let from_stdin = node.command(&["batch", "--confirm", "1", "--timeout", "100ms"]);
     run_with_input(from_stdin, "{\"op\":\"put\",\"doc\":\"y\",\"value\":{}}").expect(6);

@@ -142,7 +142,7 @@ fn deletions_are_restored_and_nothing_is_undone_twice() {
     ok(&node, "set c/1 /b 2");
     for effect in ["changed", "already-undone"] {
         let line =
-            diffs(&run(&node, &format!("--output json undo {mixed} --prefix c/1")).expect(5)).remove(0);
+            diffs(&run(&node, &format!("--output json undo {mixed} --prefix c/1*")).expect(5)).remove(0);
         assert_eq!((&line["effect"], &line["skipped"]), (&json!(effect), &json!(["/b"])));
     }
     let appended = ok(&node, "insert c/0 /log/- 1");

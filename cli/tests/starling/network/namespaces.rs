@@ -24,7 +24,7 @@ fn hosts_on_one_link_find_each_other_and_a_ticket_is_enough() {
     let nobody = format!("/ip4/{}/tcp/4710", address(99));
     let founder = link.start(0, directory.path(), &["--advertise", &nobody]);
     founder.run(&["space", "create", "nearby"]).expect(0);
-    let ticket = founder.run(&["invite"]).expect(0);
+    let ticket = founder.run(&["invite", "--uses", "2"]).expect(0);
     let mut nodes = vec![founder];
     for host in [1, 2] {
         let node = link.start(host, directory.path(), &[]);

@@ -39,7 +39,8 @@ pub fn record(recording: &Path) {
 fn credentials(hub: &Node, out: &Path) {
     let invite = ask(hub, "invite --expires never");
     fs::write(out.join("closed-ticket"), text(&invite["ticket"])).unwrap();
-    hub.run(&["invite", "close", text(&invite["invite"])]).expect(0);
+    // The other members have stopped.
+    hub.run(&["invite", "close", text(&invite["invite"]), "--allow-stale"]).expect(6);
     for token in ["reader", "revoked", "writer --role writer --prefix sales/"] {
         let token = ask(hub, &format!("token create {token} --expires never"));
         fs::write(out.join(format!("{}.token", text(&token["name"]))), text(&token["secret"])).unwrap();

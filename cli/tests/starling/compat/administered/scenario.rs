@@ -88,7 +88,8 @@ fn partition(hub: &Node, till: &Node, stolen: &Node) {
     }
     until("hub is cut off", TIMEOUT, || ask(hub, "status")["peers"] == 0);
 
-    all(hub, &["revoke stolen --yes", "rm merge/deleted", "rm merge/kept"]);
+    hub.run(&["revoke", "stolen", "--yes", "--allow-stale"]).expect(6);
+    all(hub, &["rm merge/deleted", "rm merge/kept"]);
     all(hub, &[r#"patch merge/discarded {"m":null}"#]);
     all(till, &["set merge/deleted /b 2", "set merge/kept /b 2", "set merge/discarded /m/a 2"]);
     for node in [hub, till] {
