@@ -214,7 +214,7 @@ impl Fleet {
                     role: Role::Admin,
                     prefix: None,
                     uses: Some(USES_UNLIMITED),
-                    expires_in_s: None,
+                    expires_in_s: Some(starling_api::space::EXPIRES_NEVER),
                 };
                 node.join(&space.client().invite(space.space(), &invite).await?.ticket).await?
             }
