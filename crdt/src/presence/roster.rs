@@ -6,11 +6,12 @@
 //! asks for the members' liveness only while it waits for confirmations.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use minicbor::{Decode, Decoder, Encode};
 
 use super::view::ENTRIES_MAX;
-use super::{Beacon, Hearsay, Liveness, Presence, Reason, ShortKey, State, StateChange, View};
+use super::{Beacon, Hearsay, Liveness, Presence, Reason, Seen, ShortKey, State, StateChange, View};
 use crate::bounded::decode_list;
 use crate::codec::Signable;
 use crate::id::AuthorKey;
@@ -146,6 +147,16 @@ impl Presence {
             }
             (Liveness::Down | Liveness::Unknown, _) => None,
         };
-        remote.into_iter().filter_map(adopt).collect()
+        let changes = remote.iter().copied().filter_map(adopt).collect();
+        // A view omits the members that are gone. The hub's last heartbeat then dates the absence.
+        for (key, _) in remote {
+            let is_gone = self.is_gone(key);
+            if let Some(seen) = self.members.get_mut(&key).filter(|seen| is_gone && !seen.has_left_for_good())
+            {
+                seen.since = Seen { at: now, before: Duration::ZERO };
+                self.update_gone(now, key);
+            }
+        }
+        changes
     }
 }

@@ -34,6 +34,8 @@ use crate::service::{
 
 /// Time for a member to confirm a removal. With the longest sync before it, a request stays below a client's 30 s.
 const DELIVERY_TIME_MAX: Duration = Duration::from_secs(9);
+/// Time for a leaf's hub to say which members are alive.
+const HUB_TIME_MAX: Duration = Duration::from_secs(2);
 
 impl Service {
     /// Revokes members and closes invites. Their changes that are visible on this node at this moment remain accepted.
@@ -83,10 +85,25 @@ async fn carry_out(
         let texts = Vec::from_iter(request.members.iter().chain(&request.issuer).cloned());
         Roster::select(node, space, &texts).await?
     };
-    removal.gone = node.gone_members(space).await?.iter().map(|report| report.member.key).collect();
+    removal.gone = gone(node, space).await?;
     let request = request.clone();
     let plan = move |planner: &Planner<'_>, roster: &Roster| plan_removal(planner, roster, &request, removal);
     signing.change(node, space, roster, plan).await
+}
+
+/// The short-lived hosts that are known to be gone. A leaf hears nothing of other leaves unless it asks its hub.
+async fn gone(node: &Backend, space: SpaceId) -> Result<BTreeSet<AuthorKey>, ServiceError> {
+    if node.handle.link().is_leaf && !node.gone_members(space).await?.is_empty() {
+        let wait = WaitRequest::new(
+            Subject::Statements(remaining(node, space).await?),
+            Nodes::Reachable,
+            HUB_TIME_MAX,
+        );
+        if !node.wait(space, wait).await.is_ok_and(|waited| !waited.holders.is_empty()) {
+            return Ok(BTreeSet::new());
+        }
+    }
+    Ok(node.gone_members(space).await?.iter().map(|report| report.member.key).collect())
 }
 
 /// The other permanent members that are not written off, and have not left the space.
@@ -203,7 +220,8 @@ fn plan_removal(planner: &Planner<'_>, roster: &Roster, request: &Revoke, mut re
     // A keeper's right covers the whole space, so a revocation within a prefix does not end it.
     let (kept, lost): (Vec<_>, Vec<_>) =
         charter.keepers().into_iter().partition(|key| removal.scope.is_some() || remains(key));
-    change.stops_pruning = kept.is_empty() && !lost.is_empty();
+    let prunes = charter.retention_policy().is_some_and(|policy| policy.period().is_some());
+    change.stops_pruning = prunes && kept.is_empty() && !lost.is_empty();
     change.keepers = roster.holders(lost);
     // Report the remaining members that a revoked one granted, invited or approved, for the operator to review.
     change.admitted = roster.holders(charter.admitted_through(&removal.members).into_iter().filter(remains));
