@@ -96,7 +96,7 @@ pub(crate) use saved::{
     Fit, Matching, NewerWrite, NotWritten, OnClash, Resolution, Rewrite, SavedEdit, Waiting,
 };
 pub(crate) use snapshot::SNAPSHOT_RULES;
-pub(crate) use snapshot::{Base, Compactor, Extent, Snapshot};
+pub(crate) use snapshot::{Base, Compactor, Extent, ScrubKey, Snapshot, Unscrubbed};
 pub(crate) use stale::merged_put;
 pub use stamp::Stamp;
 pub use timeline::{HeadsFault, PastChange};

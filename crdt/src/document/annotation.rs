@@ -162,6 +162,10 @@ impl Annotation {
         Self { priority: Some(priority), ..self.clone() }
     }
 
+    pub(super) fn with_priority(self, priority: Option<u64>) -> Self {
+        Self { priority, ..self }
+    }
+
     /// Gives the write its time, which orders its values among concurrent ones.
     #[must_use]
     pub fn with_stamp(self, stamp: Option<Stamp>) -> Self {

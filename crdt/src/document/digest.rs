@@ -25,6 +25,11 @@ pub(super) fn of_bytes(bytes: &[u8]) -> u64 {
     })
 }
 
+/// The word that an operation adds to the digest of each enclosing object that its change created.
+pub(super) fn of_member(name: &str, depth: u8, content: u64) -> u64 {
+    [u64::from(depth), content].into_iter().fold(of_bytes(name.as_bytes()), fold)
+}
+
 /// Comparable only with other results of this function.
 pub(super) fn of_json(value: &Json) -> u64 {
     of_bytes(value.to_text().as_bytes())

@@ -9,6 +9,7 @@ mod patch;
 mod repair;
 mod resolve;
 mod script;
+mod settle;
 mod steps;
 
 use automerge::ReadDoc;
@@ -401,7 +402,7 @@ impl Document {
                 return Ok(Edited::default());
             }
             changes = self.merge_heads(commit, edit)?;
-            match self.write_repair(commit, repairs, &mut changes) {
+            match self.write_repair(commit, (repairs, repair::MESSAGE), &mut changes) {
                 // A full document can still be deleted.
                 Err(EditError::Exhausted) if matches!(edit, Edit::Remove) => {}
                 written => written.inspect_err(|_| self.roll_back(&hashes(&changes)))?,

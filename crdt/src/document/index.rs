@@ -574,9 +574,7 @@ impl Index {
         while maker != NONE && self.op(maker).change == op.change {
             let word = *word.get_or_insert_with(|| {
                 let name = if holder.kind == Kind::Map { self.name(op.key) } else { "" };
-                [u64::from(holder.depth), op.content]
-                    .into_iter()
-                    .fold(digest::of_bytes(name.as_bytes()), digest::fold)
+                digest::of_member(name, holder.depth, op.content)
             });
             let made = &mut self.ops[maker as usize];
             made.content = digest::fold(made.content, word);

@@ -148,6 +148,12 @@ impl<R: ReadDoc> View<'_, R> {
         Ok(layout.elements.iter().filter_map(entry).collect())
     }
 
+    /// The elements of a list, each with its places.
+    pub(super) fn placed_elements(&self, lists: &[ObjId]) -> Result<Vec<(Vec<Place>, Entry)>, Crashed> {
+        let places = |ops: Vec<OpRef>| ops.into_iter().map(|op| self.scope.index.place(op)).collect();
+        Ok(self.insertions(lists)?.into_iter().map(places).zip(self.elements(lists)?).collect())
+    }
+
     /// One element of a list.
     pub(super) fn element(&self, lists: &[ObjId], position: usize) -> Result<Option<Entry>, Crashed> {
         if position >= self.length(lists)? {

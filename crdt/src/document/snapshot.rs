@@ -21,6 +21,7 @@ mod compactor;
 mod extract;
 mod prune;
 mod restore;
+mod scrub;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,6 +38,7 @@ use crate::store::tables::FrontierRecord;
 pub(crate) use base::Base;
 pub(crate) use compactor::Compactor;
 pub(super) use restore::Aliases;
+pub(crate) use scrub::{ScrubKey, Unscrubbed};
 
 /// Versions of the merge rules, in the upper half, and of the validation rules. A snapshot keeps only what its own merge
 /// rules need, so one from another version is rebuilt. So is a stored value.

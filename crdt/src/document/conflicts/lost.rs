@@ -63,8 +63,9 @@ impl<R: ReadDoc> View<'_, R> {
         let mut lost = Vec::new();
         for (value, removal, live) in removed.into_values() {
             // A visible tagged counter includes the increments of the counter that it replaced, so they are not lost.
+            // Nor are those of a discarded counter, which were meant for the one beside it.
             if index.op(value).effect == Effect::Counter
-                && merged.entry.as_ref().is_some_and(is_tagged_counter)
+                && (merged.entry.as_ref().is_some_and(is_tagged_counter) || scope.is_discarded_counter(value))
             {
                 continue;
             }
@@ -119,8 +120,15 @@ impl<R: ReadDoc> View<'_, R> {
         let others = scope.unseen(places, &scope.clock(scope.change(value))).into_iter();
         if index.op(value).effect == Effect::Counter {
             let repeats = scope.repeated_increments(places, &scope.clock(scope.change(value)));
-            let amounts = others
-                .filter(|op| index.op(*op).effect == Effect::Increment && !repeats.contains(op))
+            let (increments, mut writes): (Vec<_>, Vec<_>) =
+                others.partition(|op| index.op(*op).effect == Effect::Increment);
+            // A write that did not touch this counter has cancelled the increments of another.
+            writes.retain(|op| !scope.adds(*op) && !scope.op_has_seen(*op, value));
+            let amounts = increments
+                .into_iter()
+                .filter(|op| {
+                    !repeats.contains(op) && !writes.iter().any(|write| scope.op_has_seen(*write, *op))
+                })
                 .chain([value]);
             let sum = amounts.map(|op| index.op(op).content.cast_signed()).fold(0, i64::wrapping_add);
             return Some(Node::Scalar(Json::Counter(sum)));

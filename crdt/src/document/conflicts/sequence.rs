@@ -89,7 +89,7 @@ pub(in crate::document) struct SequenceConflicts {
     /// Lost values at the visible elements, by position.
     pub(in crate::document) lost: BTreeMap<usize, Vec<Lost>>,
     /// True if an alternative is not listed only because it equals what is shown.
-    pub(super) has_dormant: bool,
+    pub(in crate::document) has_dormant: bool,
 }
 
 impl<R: ReadDoc> View<'_, R> {

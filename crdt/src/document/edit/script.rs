@@ -42,6 +42,14 @@ impl Document {
     ) -> Result<Edited, EditError> {
         self.make(commit, (&script.outline(), Some(script)), Form::Current)
     }
+
+    /// Records a change that writes nothing. A deleted document stays so.
+    pub(crate) fn renew(&mut self, commit: Commit<'_>) -> Result<Edited, EditError> {
+        if !self.exists() {
+            return Ok(Edited::default());
+        }
+        self.run(commit, &Script { intent: Intent::Set, ..Script::default() })
+    }
 }
 
 impl Script {

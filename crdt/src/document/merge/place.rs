@@ -86,11 +86,8 @@ impl Scope<'_> {
         }
         let mut values: Vec<_> = values.into_iter().zip(ops).collect();
         let has_winner = values.iter().any(|(_, op)| self.priority(*op) > 0);
-        // An increment of a winning counter also applies to the discarded ones, which must not return for that.
         let is_discarded = |op| match self.index.op(op).effect {
-            Effect::Counter if has_winner => {
-                self.is_settled(Settlement::Discard(self.short_id(op)), &[self.change(op)])
-            }
+            Effect::Counter => self.is_discarded_counter(op),
             _ => self.is_discarded(op),
         };
         if values.len() > 1 && !values.iter().all(|(_, op)| is_discarded(*op)) {
@@ -188,6 +185,12 @@ impl Scope<'_> {
     pub(super) fn is_discarded(&self, value: OpRef) -> bool {
         let changes: Vec<_> = self.last_edits(value).chain([self.change(value)]).collect();
         self.is_settled(Settlement::Discard(self.short_id(value)), &changes)
+    }
+
+    /// Like [`Self::is_discarded`]. An increment of the shown counter also applies to a discarded one, which must not
+    /// return for that.
+    pub(in crate::document) fn is_discarded_counter(&self, value: OpRef) -> bool {
+        self.is_settled(Settlement::Discard(self.short_id(value)), &[self.change(value)])
     }
 
     /// Returns true if the value is a counter whose change has a merge tag. Such a counter also receives concurrent

@@ -109,6 +109,32 @@ impl Compactor {
         let mut upcoming = upcoming.peekable();
         let is_end_of_history = upcoming.peek().is_none();
         let newest = (0..index.changes() as ChangeRef).rev().take(recent + 1).map(|change| vec![change]);
+        let mut horizon = self.common_past(newest, upcoming);
+        // At the end of the history, move the horizon into any long branch left by a partition. Replaying the branch
+        // again later costs less than loading all of it into automerge.
+        for changes in index.changes_by_actor().filter(|_| is_end_of_history) {
+            if changes.iter().rev().nth(branch).is_some_and(|change| !index.covers(&horizon, *change)) {
+                has_branches = true;
+                horizon.merge(&index.clock([changes[changes.len() - 1 - recent]]));
+            }
+        }
+        Some(Snapshot { has_branches, ..self.extract(horizon)? })
+    }
+
+    /// Takes a snapshot whose horizon is everything that the upcoming changes have seen, on every branch.
+    pub(super) fn snapshot_of_all<'a>(
+        &self,
+        upcoming: impl Iterator<Item = &'a [ChangeHash]>,
+    ) -> Option<Snapshot> {
+        self.extract(self.common_past([self.index.head_changes().collect()].into_iter(), upcoming))
+    }
+
+    fn common_past<'a>(
+        &self,
+        versions: impl Iterator<Item = Vec<ChangeRef>>,
+        upcoming: impl Iterator<Item = &'a [ChangeHash]>,
+    ) -> Clock {
+        let index = &self.index;
         // Skip an upcoming change with an unknown dependency: it follows another upcoming change, which is counted.
         // A dependency on a *retired* actor, whose changes the snapshot dropped, is within the horizon and is ignored.
         let next = upcoming.filter_map(|hashes| {
@@ -118,24 +144,16 @@ impl Compactor {
                 .map(|hash| index.node_of(hash))
                 .collect()
         });
-        let mut horizon =
-            newest.chain(next).map(|changes| index.clock(changes)).reduce(Clock::meet).unwrap_or_default();
-        // At the end of the history, move the horizon into any long branch left by a partition. Replaying the branch
-        // again later costs less than loading all of it into automerge.
-        for changes in index.changes_by_actor().filter(|_| is_end_of_history) {
-            if changes.iter().rev().nth(branch).is_some_and(|change| !index.covers(&horizon, *change)) {
-                has_branches = true;
-                horizon.merge(&index.clock([changes[changes.len() - 1 - recent]]));
-            }
-        }
+        versions.chain(next).map(|changes| index.clock(changes)).reduce(Clock::meet).unwrap_or_default()
+    }
+
+    fn extract(&self, mut horizon: Clock) -> Option<Snapshot> {
+        let index = &self.index;
         if let Some(base) = index.base() {
             horizon.merge(&base.horizon);
         }
-        let snapshot =
-            extract::snapshot(index, &horizon, &prune(index, &horizon, &self.predecessor_pairs), |change| {
-                self.actions(change)
-            })?;
-        Some(Snapshot { has_branches, ..snapshot })
+        let pruned = prune(index, &horizon, &self.predecessor_pairs);
+        extract::snapshot(index, &horizon, &pruned, |change| self.actions(change))
     }
 
     /// The action of each operation of an indexed change.

@@ -11,6 +11,7 @@ use crate::document::{
     BlameRange, Commit, Conflict, Edit, Json, LocalChange, PlainDocument, Pointer, bridge, replayed_value,
 };
 
+mod scrub;
 mod shortcuts;
 
 const START: &str =
