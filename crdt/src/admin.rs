@@ -22,11 +22,12 @@ use std::sync::Arc;
 pub use first_seen::{FirstSeen, first_seen};
 pub use frontier::{LateRun, late_runs};
 pub use removal::Removal;
-pub use retention::Erased;
+pub use retention::{Erased, Settling};
 
 use crate::charter::{
     Accepted, Charter, Draft, Grant, InviteState, Right, StatementBody, Succession, covers,
 };
+use crate::feature::Release;
 use crate::id::DocumentName;
 use crate::id::{AuthorKey, StatementId};
 use crate::presence::SightingRecord;
@@ -64,11 +65,17 @@ pub enum PlanError {
     /// The key is not a node that may write the whole space.
     #[error("{0:.12} cannot be a keeper: it is not a node that may write the whole space")]
     NotKeeper(AuthorKey),
+    /// No member can carry out an erasure.
+    #[error("no keeper is left that could erase")]
+    NoKeeper,
+    /// Members of the previous release could not follow.
+    #[error("this needs the space's level to be {}", Release::CURRENT)]
+    BelowLevel,
     /// No document matches.
     #[error("this node has no such document")]
     NothingToErase,
-    /// This node cannot write the document's present value again.
-    #[error("this node may not write {0:?}, so it cannot keep its present value")]
+    /// This node cannot write a document that must be prepared for its erasure.
+    #[error("this node may not write {0:?}, so it cannot prepare it for the erasure")]
     NotWritable(DocumentName),
     /// The document's present value does not fit in one change.
     #[error("the value of {0:?} is too large to write as one change")]
@@ -184,7 +191,13 @@ impl<'a> Planner<'a> {
             // Without a readable heartbeat, only the time of the write-off shows whether the member has returned.
             let last = last
                 .and_then(|bytes| crate::codec::decode::<crate::presence::Beacon>(&bytes, "heartbeat").ok());
-            markers.push(Accepted::write_off(*member, last.map_or(0, |last| last.counter), is_forced));
+            let counter = last.map_or(0, |last| last.counter);
+            markers.push(Accepted::write_off(
+                *member,
+                counter,
+                is_forced,
+                self.charter.release_min() > Release::PREVIOUS,
+            ));
         }
         let mut drafts = self.drafts();
         drafts.frontier(markers);
@@ -224,7 +237,7 @@ impl<'a> Planner<'a> {
     /// # Errors
     /// [`PlanError::NoSuccession`], or an error of the store.
     pub fn rotate(&self, successor: AuthorKey) -> Result<Plan, PlanError> {
-        let acceptance = self.acceptance(|signer| signer == self.issuer)?;
+        let acceptance = self.acceptance(|header| header.author() == self.issuer)?;
         let draft = |accepted| {
             let mut drafts = self.charter.drafts_citing_all(self.issuer, self.time);
             let frontier = drafts.frontier(accepted);

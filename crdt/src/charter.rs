@@ -50,7 +50,7 @@ pub use label::{Label, LabelError};
 pub(crate) use markers::{IssuerBaseline, Revocation, WriteOff, WriteOffs};
 pub use members::{Admitted, Member};
 pub use offline::OFFLINE_KEY_NAME;
-pub use retention::{AcceptBaseline, Erasure, RetentionError, RetentionPolicy};
+pub use retention::{AcceptBaseline, Erasure, ErasureRequest, RetentionError, RetentionPolicy};
 pub use right::{Prefix, PrefixError, Right, Role, covers};
 pub use standing::{Cutoff, Warrant};
 pub use statement::{
@@ -301,6 +301,11 @@ impl Charter {
         self.rights_by(self.authority.live(author))
     }
 
+    /// Returns the rights that `author` has or has had, omitting those that other rights imply.
+    pub fn past_rights_of(&self, author: AuthorKey) -> Vec<Right> {
+        self.rights_by(self.authority.given(author))
+    }
+
     /// Returns the rights of `author` in the closure of `tips`, which apply to an incarnation that cites them.
     ///
     /// # Errors
@@ -500,7 +505,9 @@ impl Charter {
                 self.policies.insert(rank, at);
                 self.retention.insert(rank, at);
             }
-            StatementBody::Erasure(_) | StatementBody::AcceptBaseline(_) => self.retention.insert(rank, at),
+            StatementBody::Erasure(_)
+            | StatementBody::ErasureRequest(_)
+            | StatementBody::AcceptBaseline(_) => self.retention.insert(rank, at),
             StatementBody::Invite(_)
             | StatementBody::CloseInvite(_)
             | StatementBody::Revoke(_)

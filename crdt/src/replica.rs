@@ -56,7 +56,7 @@ pub use interface::options::Options;
 pub use interface::output::*;
 pub use interface::recovery::{Affected, AwaitedSync, Incident, IncidentKind, Recovery};
 pub use interface::request::{LocalRequest, Nodes, WriteOptions, WriteRequest};
-pub use interface::retention::{ErasureStatus, Prune, RetentionStatus, Usage};
+pub use interface::retention::{ErasureStatus, PendingErasure, Prune, RetentionStatus, Usage};
 pub use interface::status::*;
 pub use maintenance::purge::finish_leaving;
 pub(crate) use members::peers::seeds::added as added_seeds;
@@ -73,4 +73,6 @@ pub struct Replica<S: Store> {
     reloaded: bool,
     /// Earliest time for the next *probe*: an empty commit that tests whether a failed store has recovered.
     probe_at: Moment,
+    /// No timer runs before this, because the last step has failed.
+    timers_after: Moment,
 }

@@ -1,5 +1,5 @@
 //! History pruning and erasure: the stored formats, and the algorithms for one document. Pruning drops old changes to
-//! bound a space's size, and an erasure drops a document's whole history on request. Everything here only reads the
+//! bound a space's size, and an erasure is a prune of some documents' whole history, on request. Everything here only reads the
 //! store, so it can run beside the replica. `replica::retention` schedules it and writes the results.
 //!
 //! - A *keeper* is a member that the policy allows to prune. It sets a *mark* on the changes that it holds, and one
@@ -11,29 +11,41 @@
 //! - To *install* a baseline is to drop what its ledger lists. A remaining change that needs dropped history is
 //!   *overdue*: it is saved as an edit, which `readmit` can apply again.
 //!
-//! `prune` makes a baseline, `check` compares one with this node's history, and `plan` installs it or applies an erasure.
+//! `prune` makes a baseline, `check` compares one with this node's history, and `plan` installs it.
+//! `rewrites` has the erasures of earlier releases.
 //! See `docs/internals/decisions/0078-retention.md`.
 
 mod baseline;
 mod check;
-mod erasures;
 mod garbage;
 mod ledger;
 mod overdue;
 mod plan;
 mod prefix;
 mod prune;
+mod requests;
+mod rewrites;
+mod shares;
 mod walk;
 
 pub(crate) use baseline::{BLOB_BYTES_MAX, Baseline, Blobs, Header, Manifest};
 pub(crate) use check::{Check, Checked};
-pub(crate) use erasures::{Coverage, Erasures, check_rewrite, lists_unknown_change, original_entry};
 pub(crate) use garbage::Garbage;
 pub(crate) use ledger::Ledger;
-pub(crate) use overdue::{of_missed, of_missed_change};
 pub(crate) use plan::{Deleted, DocumentPrune, Plan, Rules};
-pub(crate) use prune::{Prune, PrunePage};
+pub(crate) use prune::{Cut, Erasing, Prune, PrunePage};
+pub(crate) use requests::{DocumentKey, Request, Requests, document_key, name_of, short_id};
+pub(crate) use rewrites::{
+    Coverage, Erasures, check_rewrite, lists_unknown_change, of_missed, of_missed_change, original_entry,
+};
+pub(crate) use shares::{NewShares, Sum};
 pub(crate) use walk::{Names, Page};
 
 /// The message of a deletion by an expiry rule.
 pub(crate) const EXPIRED_MESSAGE: &str = "expired";
+
+/// For this long after its own change, a node does not renew a document that expires at `age`. The keeper adds that to
+/// the age. It includes one second, because a change's time is rounded down.
+pub(crate) fn renewal_interval(age: std::time::Duration) -> std::time::Duration {
+    age / 16 + std::time::Duration::from_secs(1)
+}

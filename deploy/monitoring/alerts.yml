@@ -113,7 +113,7 @@ groups:
           summary: "{{ $labels.instance }} reports {{ $labels.code }} after a removal, a fork or a prune"
           runbook: docs/operate/monitoring.md#starlingrecoveryneeded
       - alert: StarlingNotForgetting
-        expr: starling_warnings{code=~"no-keeper|keeper-not-joined|keeper-away|erase-pending|expiry-waits"} > 0
+        expr: starling_warnings{code=~"no-keeper|keeper-not-joined|keeper-away|erase-pending|erasure-waits|expiry-waits"} > 0
         for: 1h
         labels: {severity: warning}
         annotations:

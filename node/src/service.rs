@@ -48,7 +48,7 @@ mod write;
 pub use access::{Scope, Service};
 pub use batch::{Batch, BatchItem, BatchOptions};
 pub(crate) use charter::issuer;
-pub use charter::retention::requested_policy;
+pub use charter::{requested_right, retention::requested_policy};
 pub use confirm::Confirm;
 pub use error::ServiceError;
 pub(crate) use error::refused;

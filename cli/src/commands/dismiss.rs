@@ -1,11 +1,10 @@
 //! `starling dismiss`: clears a warning that the operator has dealt with.
 
-use std::io::{self, IsTerminal as _};
-
 use clap::Args;
 use starling_api::ExitCode as Exit;
 use starling_api::member::{Member, MemberState};
 use starling_api::recovery::Dismiss;
+use starling_api::retention::Retention;
 use starling_api::space::Role;
 use starling_api::warning::MEMBERS_AWAY;
 use starling_api::warning::{
@@ -27,8 +26,8 @@ use crate::terminal::prompt;
 /// Clear a warning that you have reviewed.
 ///
 /// On an admin's node or with --admin-key, the warning clears on every node, and otherwise only on this one. It returns
-/// when more changes or statements are affected. Dismissing `hidden-changes` discards the overdue edits that it covers.
-/// Other hidden changes stay, so `starling readmit` still works for them until their history is pruned.
+/// when more changes or statements are affected. Dismissing `hidden-changes` discards the overdue edits that it covers,
+/// so it asks first, or needs --yes. Other hidden changes stay, so `starling readmit` still works for them until their history is pruned.
 ///
 /// `not-synced` applies only to this node. It declares the node's copy up to date, and the absent members' changes merge
 /// when they return. `--space` may be a pattern.
@@ -40,13 +39,13 @@ pub(crate) struct DismissArgs {
     #[arg(value_parser = [HIDDEN_CHANGES, LATE_CHANGES, STRUCK, PRUNE_REFUSED, PRUNE_WITHDRAWN, NOT_SYNCED, MEMBERS_AWAY].map(|kind| kind.code))]
     code: String,
     /// With members-away: write off this member (name, key or key prefix). It keeps its rights, and counts as having left
-    /// until it is heard from. Repeatable.
+    /// until it is heard from. Pruning and erasures no longer wait for it. Repeatable.
     #[arg(long, value_name = "MEMBER", required_if_eq("code", MEMBERS_AWAY.code))]
     member: Vec<String>,
     /// With members-away: also leave the member out of the warnings about versions and clocks.
     #[arg(long)]
     force: bool,
-    /// Do not ask on a terminal before overdue edits are discarded.
+    /// Discard overdue edits without asking.
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -61,11 +60,7 @@ async fn run_in_one(global: &Global, args: &DismissArgs, out: &mut Output) -> Ou
     let key = args.key.load()?;
     let session = Session::open(global)?;
     let space = session.space().await?;
-    if args.code == HIDDEN_CHANGES.code
-        && !args.yes
-        && io::stdin().is_terminal()
-        && io::stderr().is_terminal()
-    {
+    if args.code == HIDDEN_CHANGES.code && !args.yes {
         confirm_discarding(&session, &space, key.as_ref()).await?;
     }
     let mut request = Dismiss::default();
@@ -91,6 +86,9 @@ async fn run_in_one(global: &Global, args: &DismissArgs, out: &mut Output) -> Ou
         out.sentence(&format!("{code} is not raised on this node"))?;
     } else if dismissed.every_node {
         out.sentence(&format!("dismissed {code} on every node"))?;
+        if dismissed.ends_grace {
+            out.sentence("the grace period has ended: pruning and erasures no longer wait, and unsent edits can become overdue")?;
+        }
     } else {
         out.sentence(&format!("dismissed {code} on this node"))?;
         out.flush()?;
@@ -114,15 +112,17 @@ async fn confirm_discarding(session: &Session, space: &str, key: Option<&AdminKe
     if overdue.is_empty() || prompt::ask("discard these edits, which may exist nowhere else")? == Some(true) {
         return Ok(());
     }
-    Err(Failure::usage("nothing was dismissed").next("to keep an edit, run `starling readmit` on its host"))
+    Err(Failure::usage("nothing was dismissed")
+        .because("that would discard overdue edits")
+        .next("to keep an edit, run `starling readmit` on its host; to discard them, pass --yes"))
 }
 
 /// Warns of what is lost with the members that were written off.
 async fn report_write_off(session: &Session, space: &str, named: &[String]) -> Result<Overdue, Failure> {
     let members = session.client.members(space).await?.items;
-    let keepers = session.client.retention(space).await?.keepers;
+    let Retention { keepers, policy, .. } = session.client.retention(space).await?;
     let is_gone = |key: &String| members.iter().any(|member| member.key == *key && is_written_off(member));
-    if !keepers.is_empty() && keepers.iter().all(|keeper| is_gone(&keeper.key)) {
+    if policy.is_some() && !keepers.is_empty() && keepers.iter().all(|keeper| is_gone(&keeper.key)) {
         note(&format!(
             "warning: every keeper is written off, so nothing is pruned or expires; name another with the command \
              that `starling status` gives for {}",

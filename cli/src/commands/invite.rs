@@ -92,7 +92,8 @@ fn reach(invite: &CreateInvite) -> String {
         Some(time) => format!("within {}", told(time)),
         None => "no expiry".to_owned(),
     };
-    format!("anyone with this ticket can join as {}: {hosts}, {until}", invite.role)
+    let under = invite.prefix.as_ref().map(|prefix| format!(" under {prefix}")).unwrap_or_default();
+    format!("anyone with this ticket can join as {}{under}: {hosts}, {until}", invite.role)
 }
 
 #[cfg(test)]

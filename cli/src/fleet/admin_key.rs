@@ -17,11 +17,12 @@ use starling_api::retention::{Erase, SetRetention};
 use starling_api::space::{CreateInvite, Invite};
 use starling_api::{Code, Problem, prefix};
 use starling_crdt::admin::Erased;
-use starling_crdt::charter::{Charter, Draft, Prefix, RetentionPolicy, StatementBody, VerifiedStatement};
+use starling_crdt::charter::{Charter, Draft, RetentionPolicy, Right, StatementBody, VerifiedStatement};
+use starling_crdt::id::AuthorKey;
 use starling_crdt::identity::Identity;
 use starling_node::bootstrap::Issuer;
 use starling_node::identity;
-use starling_node::service::requested_policy;
+use starling_node::service::{requested_policy, requested_right};
 
 use self::removal::{Removable, is_named};
 use crate::remote::connect::Session;
@@ -46,7 +47,7 @@ pub(crate) struct AdminKey(pub(crate) Identity);
 pub(crate) enum Intent<'a> {
     /// The keys that may be revoked and the invites that may be closed.
     Remove(&'a Removable),
-    Grant(&'a Grant),
+    Grant(AuthorKey, &'a Right),
     /// The dismissal of a warning by `starling dismiss`, which is recorded in `Frontier` statements.
     Dismiss,
     /// The ID of the prune.
@@ -140,6 +141,22 @@ impl AdminKey {
         self.submit(session, space, drafts, Intent::Retention(&policy.map_err(|_| unverified())?)).await
     }
 
+    /// Signs and submits the drafts of a grant, if it gives the right that the request and the signed charter determine.
+    pub(crate) async fn grant(
+        &self,
+        (session, space): (&Session, &str),
+        request: &Grant,
+        drafts: Option<Vec<String>>,
+    ) -> Result<bool, Failure> {
+        if drafts.as_ref().is_none_or(Vec::is_empty) {
+            return Ok(false);
+        }
+        let member = request.member.parse().map_err(|_| unverified())?;
+        let right = requested_right(&self.charter(session, space).await?, member, request)
+            .map_err(|_| unverified())?;
+        self.submit(session, space, drafts, Intent::Grant(member, &right)).await
+    }
+
     /// Signs and submits drafts. Returns false if there are none.
     pub(crate) async fn submit(
         &self,
@@ -220,7 +237,7 @@ impl Intent<'_> {
                 Self::Retention(_) => {
                     signed.is_empty() || count(|body| matches!(body, StatementBody::Retention(_))) == 1
                 }
-                Self::Remove(_) | Self::Grant(_) | Self::Dismiss | Self::AcceptPrune(_) => true,
+                Self::Remove(_) | Self::Grant(..) | Self::Dismiss | Self::AcceptPrune(_) => true,
             }
     }
 
@@ -235,7 +252,7 @@ impl Intent<'_> {
             // valid after its signer stops being a keeper. `is_complete` checks the extent of an erasure.
             (Self::Remove(_) | Self::Dismiss | Self::Erase(..), StatementBody::Frontier(_))
             | (Self::Remove(_) | Self::Retention(_), StatementBody::AcceptBaseline(_))
-            | (Self::Erase(..), StatementBody::Erasure(_)) => true,
+            | (Self::Erase(..), StatementBody::ErasureRequest(_) | StatementBody::Erasure(_)) => true,
             (Self::AcceptPrune(asked), StatementBody::AcceptBaseline(accepted)) => {
                 asked.parse() == Ok(starling_crdt::id::StatementId(accepted.baseline()))
             }
@@ -243,11 +260,8 @@ impl Intent<'_> {
             (Self::Remove(allowed), StatementBody::CloseInvite(close)) => {
                 allowed.invites.contains(&close.invite)
             }
-            (Self::Grant(asked), StatementBody::Grant(grant)) => {
-                asked.member.parse() == Ok(grant.member)
-                    && asked.role.is_some_and(|role| role.to_string() == grant.role.name())
-                    && asked.prefix.as_deref().map(prefix::parse).transpose()
-                        == Ok(grant.prefix.as_ref().map(Prefix::as_str))
+            (Self::Grant(member, right), StatementBody::Grant(grant)) => {
+                (member, right.role, &right.prefix) == (grant.member, grant.role, &grant.prefix)
             }
             _ => false,
         }
@@ -268,9 +282,8 @@ pub(crate) async fn invite(
 
 #[cfg(test)]
 mod tests {
-    use starling_api::space::Role;
-    use starling_crdt::charter::{self, Drafts, StatementBody};
-    use starling_crdt::id::{AuthorKey, SpaceId};
+    use starling_crdt::charter::{self, Drafts, Prefix, StatementBody};
+    use starling_crdt::id::SpaceId;
     use starling_crdt::time::WallTime;
 
     use super::*;
@@ -288,12 +301,11 @@ mod tests {
             }));
             STANDARD.encode(drafts.finish()[0].to_bytes())
         };
-        let mut asked = Grant::default();
-        asked.member = AuthorKey([2; 32]).to_string();
-        asked.role = Some(Role::Writer);
-        assert!(key.sign(&draft(2, charter::Role::Writer), Intent::Grant(&asked)).is_some());
-        assert!(key.sign(&draft(3, charter::Role::Writer), Intent::Grant(&asked)).is_none());
-        assert!(key.sign(&draft(2, charter::Role::Admin), Intent::Grant(&asked)).is_none());
+        let right = Right { role: charter::Role::Writer, prefix: None };
+        let asked = Intent::Grant(AuthorKey([2; 32]), &right);
+        assert!(key.sign(&draft(2, charter::Role::Writer), asked).is_some());
+        assert!(key.sign(&draft(3, charter::Role::Writer), asked).is_none());
+        assert!(key.sign(&draft(2, charter::Role::Admin), asked).is_none());
         assert!(key.sign(&draft(2, charter::Role::Writer), Intent::Remove(&Removable::default())).is_none());
     }
 

@@ -1,7 +1,7 @@
 //! Describes a space's retention, and the progress of its prunes and erasures.
 
 use starling_api::member::Holder;
-use starling_api::retention::{ErasureProgress, ExpiryRule, Usage};
+use starling_api::retention::{ErasureProgress, ExpiryRule, PendingErasure, Usage};
 
 use crate::fleet::removal::names;
 use crate::terminal::args::duration;
@@ -49,6 +49,20 @@ pub(crate) fn progress_fields(progress: &ErasureProgress) -> [(&'static str, Opt
         ("not erased yet", listed(&progress.pending)),
         ("waits for", listed(&progress.awaited).map(awaited)),
     ]
+}
+
+/// Says what an erasure waits for.
+pub(crate) fn obstacle(request: &PendingErasure) -> String {
+    match (&request.keeper, listed(&request.awaited)) {
+        _ if !request.overdue.is_empty() => {
+            format!("overdue edits of {} on this node", request.overdue.join(", "))
+        }
+        _ if request.answered => "this node is erasing".to_owned(),
+        (None, _) => "no keeper is left".to_owned(),
+        (_, Some(members)) => format!("waiting for {members}"),
+        _ if !request.unsettled.is_empty() => format!("concurrent edits of {}", request.unsettled.join(", ")),
+        (Some(keeper), None) => format!("waiting for the keeper {}", keeper.name),
+    }
 }
 
 /// Describes the contents of a store.

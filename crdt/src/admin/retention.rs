@@ -6,24 +6,35 @@
 //! a chain of statements, its *parts*, that precedes the erasure. A *draft* is an unsigned statement, and a change is
 //! *shown* unless it is in quarantine.
 
-use std::collections::BTreeSet;
+mod rewrites;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::frontier::walk_documents;
 use super::{Plan, PlanError, Planner};
+use crate::charter::ephemeral::EphemeralSecrets;
 use crate::charter::{
-    AcceptBaseline, Accepted, Charter, Drafts, Erasure, IssuerBaseline, RetentionPolicy, Role, StatementBody,
-    VerifiedStatement, covers,
+    AcceptBaseline, Accepted, Charter, Drafts, ErasureRequest, IssuerBaseline, RetentionPolicy, Role,
+    StatementBody, VerifiedStatement, covers,
 };
-use crate::document::repeated_by;
+use crate::document::{EditError, Pointer};
 use crate::exchange::Signed;
-use crate::history::Stream;
-use crate::history::{Frontier, ItemKey, Source};
-use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName};
+use crate::feature::Release;
+use crate::history::{ItemKey, Source};
+use crate::id::{Actor, AuthorKey, DocumentName};
 use crate::retention::Header;
-use crate::retention::{check_rewrite, original_entry};
-use crate::store::StoreError;
-use crate::store::retention::{Kind, name_in};
-use crate::view::BuiltView;
+use crate::store::retention::{DormantRecord, Kind, name_in};
+use crate::store::tables::{delta_key, walk_prefix};
+use crate::store::{StoreError, Table};
+
+/// The change that a document needs before its erasure.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Settling {
+    /// The document. Its conflicts are resolved as they are shown.
+    pub document: DocumentName,
+    /// The values that are written afresh. That hides concurrent edits of them, so every writer must have answered.
+    pub afresh: Vec<Pointer>,
+}
 
 /// The documents whose history is erased.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,7 +64,11 @@ impl Erased {
             matches!(&statement.body, StatementBody::Frontier(part)
                 if part.previous == previous.replace(statement.id())
                     && part.entries.iter().all(|entry| asked.contains(&entry.item.document())))
-        }) && matches!(&last.body, StatementBody::Erasure(erasure) if Some(erasure.frontier) == previous)
+        }) && match &last.body {
+            StatementBody::ErasureRequest(request) => Some(request.frontier) == previous,
+            StatementBody::Erasure(erasure) => Some(erasure.frontier) == previous,
+            _ => false,
+        }
     }
 }
 
@@ -65,11 +80,9 @@ impl Planner<'_> {
     /// The statement that keeps this node's baseline valid, if its signer is a keeper that `may_lose_role`.
     pub(super) fn acceptance(
         &self,
-        may_lose_role: impl Fn(AuthorKey) -> bool,
+        may_lose_role: impl Fn(&Signed<Header>) -> bool,
     ) -> Result<Option<StatementBody>, StoreError> {
-        let is_needed = |header: &Signed<Header>| {
-            self.charter.keepers().contains(&header.author()) && may_lose_role(header.author())
-        };
+        let is_needed = |header: &Signed<Header>| header.is_by_keeper(&self.charter) && may_lose_role(header);
         Ok(self
             .installed()?
             .filter(is_needed)
@@ -78,14 +91,15 @@ impl Planner<'_> {
 
     /// The frontier entry that makes other nodes wait for this node's baseline, if that is still valid in `after`.
     pub(super) fn baseline_marker(&self, after: &Charter) -> Result<Option<Accepted>, StoreError> {
-        let stands = |header: &Signed<Header>| {
-            after.keepers().contains(&header.author())
-                || after.accepts_baseline(header.digest(), header.author())
-        };
-        let Some(header) = self.installed()?.filter(stands) else { return Ok(None) };
+        let Some(header) = self.installed()?.filter(|header| header.stands(after)) else { return Ok(None) };
         let ledger = header.read_ledger(self.store, self.index)?;
         Ok(ledger
             .map(|ledger| Accepted::issuer_baseline(IssuerBaseline::new(header.author(), ledger.changes()))))
+    }
+
+    /// Returns true for a node that may write the whole space.
+    fn may_keep(&self, key: AuthorKey) -> bool {
+        covers(&self.charter.rights_of(key), Role::Writer, None) && !self.charter.is_offline_key(key)
     }
 
     pub(super) fn drafts(&self) -> Drafts {
@@ -100,18 +114,22 @@ impl Planner<'_> {
         if !self.charter.is_admin(self.issuer) {
             return Err(PlanError::NotAdmin);
         }
-        let may_keep = |key| {
-            covers(&self.charter.rights_of(key), Role::Writer, None) && !self.charter.is_offline_key(key)
-        };
+        if policy.period().is_none() && !policy.keepers().is_empty() {
+            self.check_erasure()?;
+        }
         let unjoined = self.charter.unjoined_keepers();
-        if let Some(key) = policy.keepers().iter().find(|key| !may_keep(**key) && !unjoined.contains(key)) {
+        if let Some(key) =
+            policy.keepers().iter().find(|key| !self.may_keep(**key) && !unjoined.contains(key))
+        {
             return Err(PlanError::NotKeeper(*key));
         }
         if self.charter.retention_policy().cloned().unwrap_or_default() == policy {
             return Ok(Plan::default());
         }
         let mut drafts = self.drafts();
-        self.acceptance(|signer| !policy.keepers().contains(&signer))?.map(|accepted| drafts.push(accepted));
+        let is_withdrawn =
+            |header: &Signed<Header>| !header.is_lasting() && !policy.keepers().contains(&header.author());
+        self.acceptance(is_withdrawn)?.map(|accepted| drafts.push(accepted));
         drafts.push(StatementBody::Retention(policy));
         Ok(Plan { drafts: drafts.finish(), ..Plan::default() })
     }
@@ -130,18 +148,11 @@ impl Planner<'_> {
         Ok(Plan { drafts: drafts.finish(), ..Plan::default() })
     }
 
-    /// Plans the erasure of every change to some documents that this store holds. `node` is the key of the node that
-    /// owns the store. The plan must be submitted there, because that node writes the present values again.
-    ///
-    /// # Errors
-    /// [`PlanError::NotAdmin`], [`PlanError::NothingToErase`], [`PlanError::NotWritable`], [`PlanError::TooLarge`], or an
-    /// error of the store.
-    pub fn erase(&self, erased: &Erased, node: AuthorKey) -> Result<Plan, PlanError> {
-        if !self.charter.is_admin(self.issuer) {
-            return Err(PlanError::NotAdmin);
-        }
-        let mut plan = Plan::default();
-        let mut entries = Vec::new();
+    /// The documents that this store has, and those that may survive only in overdue edits or in unused pages of the file.
+    fn erased_names(
+        &self,
+        erased: &Erased,
+    ) -> Result<(Vec<DocumentName>, BTreeSet<DocumentName>), StoreError> {
         let mut names = Vec::new();
         let rows = match erased {
             Erased::Document(name) => self.index.document_rows(name),
@@ -151,17 +162,6 @@ impl Planner<'_> {
             names.push(name.clone());
             Ok(())
         })?;
-        for name in &names {
-            let source = Source { store: self.store, space: self.index, name };
-            plan.changes += source.record()?.map_or(0, |record| record.changes);
-            let tips = self.erased_tips(source, node)?;
-            entries.extend(tips.iter().map(|(actor, tip)| Accepted::new(name, *actor, tip.seq, tip.hash)));
-            entries.extend(tips.is_empty().then(|| entry_without_changes(name)));
-            // A backup, or a member that is away, may still hold the originals of the edits that were written again.
-            entries.extend(repeated(source, &tips)?.into_iter().map(|change| original_entry(name, change)));
-        }
-        // A document without rows may survive in overdue edits, and in the unused pages of a store file.
-        let installed = self.installed()?;
         let mut absent = BTreeSet::new();
         match erased {
             Erased::Document(name) => {
@@ -173,61 +173,121 @@ impl Planner<'_> {
             })?,
         }
         absent.retain(|name| names.binary_search(name).is_err());
-        entries.extend(absent.iter().map(entry_without_changes));
+        Ok((names, absent))
+    }
+
+    /// Finds the documents that `node`, which owns the store, must settle before they can be erased.
+    ///
+    /// # Errors
+    /// [`PlanError::NotAdmin`], [`PlanError::NotWritable`], [`PlanError::TooLarge`], or an error of the store.
+    pub fn settling(&self, erased: &Erased, node: AuthorKey) -> Result<Vec<Settling>, PlanError> {
+        self.check_erasure()?;
+        let mut found = Vec::new();
+        for document in self.erased_names(erased)?.0 {
+            let source = Source { store: self.store, space: self.index, name: &document };
+            let (shown, pruned) = (source.shown_frontier()?, source.pruned()?);
+            // One actor alone makes no conflict.
+            if (shown.len() < 2 && pruned.is_empty()) || source.record()?.is_none_or(|record| record.deleted)
+            {
+                continue;
+            }
+            let base = source.base()?.map(|base| base.snapshot);
+            let afresh =
+                match source.replay_on(base.as_ref(), [&pruned, &shown], &[])?.snapshot.plan_settling() {
+                    Ok(Some(afresh)) => afresh,
+                    Err(EditError::TooLarge) => return Err(PlanError::TooLarge(document)),
+                    // The keeper reports a document that it cannot erase.
+                    Ok(None) | Err(_) => continue,
+                };
+            if !self.charter.may_write(node, &document) {
+                return Err(PlanError::NotWritable(document));
+            }
+            found.push(Settling { document, afresh });
+        }
+        Ok(found)
+    }
+
+    fn check_erasure(&self) -> Result<(), PlanError> {
+        if !self.charter.is_admin(self.issuer) {
+            return Err(PlanError::NotAdmin);
+        }
+        if self.charter.release_min() > Release::PREVIOUS { Ok(()) } else { Err(PlanError::BelowLevel) }
+    }
+
+    /// Chooses the keeper for an erasure: the first current one that has not `departed`, or else the first of the
+    /// `candidates` that is a permanent host and may write the whole space.
+    ///
+    /// # Errors
+    /// [`PlanError::NoKeeper`], also if all keepers of the policy have departed: only a new policy replaces those.
+    pub fn erasing_keeper(
+        &self,
+        departed: &[AuthorKey],
+        candidates: &[AuthorKey],
+    ) -> Result<AuthorKey, PlanError> {
+        let ephemeral = EphemeralSecrets::of(&self.charter);
+        let may_appoint = self.charter.named_keepers().is_empty();
+        let is_fit = |key: &AuthorKey| {
+            may_appoint && self.may_keep(*key) && ephemeral.terms(&self.charter, *key).is_none()
+        };
+        let mut keepers = self.charter.keepers().into_iter().chain(candidates.iter().copied().filter(is_fit));
+        keepers.find(|keeper| !departed.contains(keeper)).ok_or(PlanError::NoKeeper)
+    }
+
+    /// Plans the request to erase the history of some documents. `node` owns the store, and `keeper` carries the request
+    /// out unless the policy has a keeper.
+    ///
+    /// # Errors
+    /// [`PlanError::NotAdmin`], [`PlanError::BelowLevel`], [`PlanError::NotKeeper`], [`PlanError::NothingToErase`], or an
+    /// error of the store.
+    pub fn erase(&self, erased: &Erased, node: AuthorKey, keeper: AuthorKey) -> Result<Plan, PlanError> {
+        self.check_erasure()?;
+        if !self.may_keep(keeper) {
+            return Err(PlanError::NotKeeper(keeper));
+        }
+        let (mut names, absent) = self.erased_names(erased)?;
+        let mut plan = Plan { documents: names.len() as u64, ..Plan::default() };
+        let mut entries = Vec::from_iter(absent.iter().map(entry_without_changes));
+        for name in &names {
+            let source = Source { store: self.store, space: self.index, name };
+            plan.changes += source.record()?.map_or(0, |record| record.changes);
+            let listed = unpruned_tips(source)?;
+            entries.extend(listed.is_empty().then(|| entry_without_changes(name)));
+            entries.extend(listed);
+        }
         let mut drafts = self.drafts();
         let frontier = drafts.frontier(entries).ok_or(PlanError::NothingToErase)?;
-        // The height increases with each baseline. It is recorded because the frontier omits what was already pruned.
-        let height = installed.map_or(0, |header| header.height);
-        drafts.push(StatementBody::Erasure(Erasure { frontier, height, writer: node }));
-        plan.documents = names.len() as u64;
+        drafts.push(StatementBody::ErasureRequest(ErasureRequest { frontier, node, keeper }));
         names.extend(absent);
         Ok(Plan { drafts: drafts.finish(), erased: names, ..plan })
     }
-
-    /// The tips that an erasure lists for a document. Checks that `node` can write its value as one change.
-    fn erased_tips(&self, source: Source<'_>, node: AuthorKey) -> Result<Frontier, PlanError> {
-        let name = source.name;
-        let mut tips = source.frontier()?;
-        if source.record()?.is_none_or(|record| record.deleted) {
-            return Ok(tips);
-        }
-        if !self.charter.may_write(node, name) {
-            return Err(PlanError::NotWritable(name.clone()));
-        }
-        let unreadable = || StoreError::Corrupt(format!("document {name:?} cannot be built"));
-        let shown = source.shown_frontier()?;
-        let document = BuiltView::valid_part(source, shown.clone())?.ok_or_else(unreadable)?;
-        check_rewrite(document.read(None, None).map_err(|_| unreadable())?, self.time)
-            .map_err(|_| PlanError::TooLarge(name.clone()))?;
-        // Changes are validated after they are stored. One that cannot be applied is not part of the new value, so
-        // listing it would drop its edit silently on the nodes that can still apply it.
-        let valid = document.tips();
-        for (actor, _) in shown.iter().filter(|(actor, tip)| valid.get(actor) != Some(tip)) {
-            tips.remove(actor);
-            tips.extend(valid.get(actor).map(|tip| (*actor, *tip)));
-        }
-        Ok(tips)
-    }
 }
 
-/// The changes that a document's shown changes up to `tips` wrote again, and their undos. The edit of a later one is not
-/// in the new value, and must become overdue.
-fn repeated(source: Source<'_>, tips: &Frontier) -> Result<Vec<ChangeHash>, StoreError> {
-    let mut stream = Stream::new(source, &source.pruned()?, &source.shown_frontier()?)?;
-    let mut found = Vec::new();
-    while let Some(group) = stream.next_group()? {
-        let chunks = group.iter().map(|change| &change.chunk);
-        found.extend(
-            chunks
-                .filter(|it| tips.get(&it.actor).is_some_and(|tip| it.seq <= tip.seq))
-                .flat_map(repeated_by),
-        );
+/// The last change of each actor that has any which no baseline lists. The point of a fork counts as a hidden change.
+fn unpruned_tips(source: Source<'_>) -> Result<Vec<Accepted>, StoreError> {
+    let frontier = source.frontier()?;
+    let shown = source.shown(&frontier)?;
+    let dormant = DormantRecord::of(source.store, source.space, source.name)?;
+    let pruned = dormant.map_or_else(|| source.pruned(), |dormant| Ok(dormant.tips))?;
+    let mut entries = BTreeMap::new();
+    for (actor, tip) in frontier.iter().filter(|(actor, tip)| pruned.get(actor) != Some(tip)) {
+        let entry = match shown.get(actor) == Some(tip) {
+            true => Accepted::new(source.name, *actor, tip.seq, tip.hash),
+            false => Accepted::hidden(source.name, *actor, tip.seq),
+        };
+        entries.insert(*actor, entry);
     }
-    Ok(found)
+    walk_prefix(source.store, Table::Forks, &source.space.document_rows(source.name), |key, _| {
+        if let Some((actor, cut)) = delta_key(key) {
+            let last = frontier.get(&actor).map_or(cut, |tip| tip.seq.max(cut));
+            entries.insert(actor, Accepted::hidden(source.name, actor, last));
+        }
+        Ok(())
+    })?;
+    Ok(entries.into_values().collect())
 }
 
 /// An entry that names a document and matches none of its changes.
 fn entry_without_changes(name: &DocumentName) -> Accepted {
     // The sequence number is 1 because entries with 0 encode unrelated records, such as dismissed warnings.
-    Accepted::new(name, Actor([0; 16]), 1, ChangeHash([0; 32]))
+    Accepted::hidden(name, Actor([0; 16]), 1)
 }

@@ -69,6 +69,15 @@ impl Accepted {
         Self { item: ItemKey::of(document, actor), seq, hash: std::array::from_fn(|at| hash.0[at]) }
     }
 
+    /// The entry with which a request for an erasure lists an actor's hidden changes up to `seq`.
+    pub(crate) fn hidden(document: &DocumentName, actor: Actor, seq: u64) -> Self {
+        Self::new(document, actor, seq, ChangeHash([0; 32]))
+    }
+
+    pub(crate) fn is_hidden(&self) -> bool {
+        self.hash == [0; 16]
+    }
+
     /// A sortable form of the whole entry.
     pub(crate) fn identity(&self) -> (ItemKey, u64, [u8; 16]) {
         (self.item, self.seq, self.hash)

@@ -188,7 +188,8 @@ impl Charter {
             | StatementBody::Revoke(_)
             | StatementBody::Succession(_)
             | StatementBody::Retention(_)
-            | StatementBody::Erasure(_) => false,
+            | StatementBody::Erasure(_)
+            | StatementBody::ErasureRequest(_) => false,
         }
     }
 
@@ -214,7 +215,8 @@ fn may_use_reserve(statement: &VerifiedStatement) -> bool {
         | StatementBody::Join(_)
         | StatementBody::Succession(_)
         | StatementBody::Retention(_)
-        | StatementBody::Erasure(_) => false,
+        | StatementBody::Erasure(_)
+        | StatementBody::ErasureRequest(_) => false,
     }
 }
 
@@ -227,6 +229,7 @@ fn is_removal(statement: &VerifiedStatement) -> bool {
         | StatementBody::Frontier(_)
         | StatementBody::Retention(_)
         | StatementBody::Erasure(_)
+        | StatementBody::ErasureRequest(_)
         | StatementBody::AcceptBaseline(_) => false,
     }
 }

@@ -113,6 +113,7 @@ pub(super) fn apply(charter: &mut Charter, position: usize) {
         | StatementBody::Succession(_)
         | StatementBody::Frontier(_)
         | StatementBody::Retention(_)
+        | StatementBody::ErasureRequest(_)
         | StatementBody::Erasure(_)
         | StatementBody::AcceptBaseline(_) => {}
     }

@@ -46,6 +46,8 @@ pub(crate) struct WriteOff {
     pub(crate) time: WallTime,
     /// True if the member is also left out of the warnings about versions and clocks.
     pub(crate) is_forced: bool,
+    /// True if it ends the member's grace period, as those at the level of 0.9.0 do.
+    pub(crate) ends_grace: bool,
 }
 
 /// The admins' markers by ID, each read as a write-off. An ID is a hash, so only a lookup shows which ones are.
@@ -93,9 +95,10 @@ impl Accepted {
         Self { hash, ..Self::marker(ISSUER_BASELINE.0) }
     }
 
-    pub(crate) fn write_off(member: AuthorKey, counter: u64, is_forced: bool) -> Self {
-        // A marker names no change, so its hash field carries data: the counter in the low 64 bits, and the flag above.
-        let hash = (u128::from(is_forced) << 64 | u128::from(counter)).to_be_bytes();
+    pub(crate) fn write_off(member: AuthorKey, counter: u64, is_forced: bool, ends_grace: bool) -> Self {
+        // A marker names no change, so its hash field carries data: the counter in the low 64 bits, and the flags above.
+        let hash =
+            (u128::from(ends_grace) << 65 | u128::from(is_forced) << 64 | u128::from(counter)).to_be_bytes();
         Self { hash, ..Self::marker(marker_id(WRITE_OFF, member)) }
     }
 
@@ -180,7 +183,8 @@ impl Charter {
         let read = |(at, entry): (usize, &Accepted)| {
             let fields = u128::from_be_bytes(entry.hash);
             let time = self.graph.statement(at).time;
-            (entry.item.0, WriteOff { counter: fields as u64, time, is_forced: fields >> 64 == 1 })
+            let [is_forced, ends_grace] = [64, 65].map(|bit| fields >> bit & 1 == 1);
+            (entry.item.0, WriteOff { counter: fields as u64, time, is_forced, ends_grace })
         };
         WriteOffs(markers.into_iter().map(read).collect())
     }
@@ -242,8 +246,9 @@ mod tests {
         let write_off = 0xc0ef_d67f_5c64_b0d4_fdbf_5c6a_a48b_d628_u128;
         let all_spaces = 0x2369_622f_f201_625e_0562_8640_d5d1_109e_u128;
         for (marker, item, hash) in [
-            (Accepted::write_off(member, 0x0102, false), write_off, 0x0102_u128),
-            (Accepted::write_off(member, 0x0102, true), write_off, 0x0001_0000_0000_0000_0102),
+            (Accepted::write_off(member, 0x0102, false, false), write_off, 0x0102_u128),
+            (Accepted::write_off(member, 0x0102, true, false), write_off, 0x0001_0000_0000_0000_0102),
+            (Accepted::write_off(member, 0x0102, false, true), write_off, 0x0002_0000_0000_0000_0102),
             (
                 Accepted::issuer_baseline(IssuerBaseline::new(member, 0x0102)),
                 u128::MAX,

@@ -173,6 +173,7 @@ impl Charter {
             | StatementBody::Frontier(_)
             | StatementBody::Retention(_)
             | StatementBody::Erasure(_)
+            | StatementBody::ErasureRequest(_)
             | StatementBody::AcceptBaseline(_) => None,
         }
     }
@@ -207,6 +208,7 @@ pub(super) fn name_in(charter: &Charter, position: usize) -> Option<Label> {
         | StatementBody::Frontier(_)
         | StatementBody::Retention(_)
         | StatementBody::Erasure(_)
+        | StatementBody::ErasureRequest(_)
         | StatementBody::AcceptBaseline(_) => None,
     }
 }

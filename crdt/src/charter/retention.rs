@@ -2,11 +2,11 @@
 //!
 //! The policy says how long history is kept and which members, the *keepers*, may prune it. An *erasure* drops the
 //! whole history of some documents. An *acceptance* keeps a *baseline*, a keeper's signed record of what it pruned,
-//! valid after its signer stops being a keeper.
+//! valid after its signer is removed.
 //!
 //! Limits marked **P** are part of the protocol, so every node must use the same values.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use minicbor::{Decode, Encode};
@@ -59,9 +59,11 @@ impl RetentionPolicy {
     pub const EXPIRY_RULES_MAX: usize = 16;
     /// **P** Most bytes in the prefixes of all expiry rules, so that the statement fits its size limit.
     pub const EXPIRY_PREFIX_BYTES_MAX: usize = 640;
+    /// The grace period of a space whose policy has none.
+    pub const GRACE_DEFAULT: Duration = Duration::from_hours(90 * 24);
 
     /// A policy that keeps history for `period` and waits up to `grace` for an absent member. The first keeper prunes,
-    /// and the others stand by. Times are rounded down to seconds.
+    /// and the others stand by. With a period of zero, they only carry out erasures. Times are rounded down to seconds.
     ///
     /// # Errors
     /// [`RetentionError`].
@@ -78,9 +80,9 @@ impl RetentionPolicy {
     }
 
     fn check_limits(&self) -> Result<(), RetentionError> {
-        let mut periods = [self.period_seconds, self.grace_seconds]
-            .into_iter()
-            .chain(self.expiry.iter().map(|rule| rule.1));
+        let period = (self.period_seconds > 0 || !self.expiry.is_empty()).then_some(self.period_seconds);
+        let mut periods =
+            period.into_iter().chain([self.grace_seconds]).chain(self.expiry.iter().map(|rule| rule.1));
         if !periods
             .all(|seconds| (Self::PERIOD_MIN..=Self::PERIOD_MAX).contains(&Duration::from_secs(seconds)))
         {
@@ -110,7 +112,7 @@ impl RetentionPolicy {
     /// The time for which pruning waits for an absent member.
     #[must_use]
     pub fn grace(&self) -> Duration {
-        Duration::from_secs(self.grace_seconds)
+        if self.grace_seconds > 0 { Duration::from_secs(self.grace_seconds) } else { Self::GRACE_DEFAULT }
     }
 
     /// The keys that were named as keepers. [`Charter::keepers`] gives the current ones.
@@ -132,7 +134,22 @@ impl RetentionPolicy {
     }
 }
 
-/// Drops the whole history of every document in a frontier. The statement names no document and holds no value.
+/// Asks the keeper to prune the whole history of every document in a frontier. It names no document and holds no value.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[cbor(map)]
+pub struct ErasureRequest {
+    /// The last part of the frontier, which lists the changes that `node` had.
+    #[n(0)]
+    pub(crate) frontier: StatementId,
+    /// The node that planned it.
+    #[n(1)]
+    pub(crate) node: AuthorKey,
+    /// The keeper, unless the policy has one.
+    #[n(2)]
+    pub(crate) keeper: AuthorKey,
+}
+
+/// The erasure of releases before 0.9.0, which drops the history of every document in a frontier at once.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct Erasure {
@@ -192,11 +209,44 @@ impl Charter {
     }
 
     /// The members that may prune, in the policy's order. A keeper must be a writer of the whole space, and the role
-    /// follows a key rotation.
+    /// follows a key rotation. If the policy has none, the latest erasure appoints one.
     #[must_use]
     pub fn keepers(&self) -> Vec<AuthorKey> {
+        let named = self.named_keepers();
+        if !named.is_empty() {
+            return named;
+        }
+        let mut appointed = self.erasure_requests().rev().flat_map(|(_, request, _)| self.appointed(request));
+        Vec::from_iter(appointed.find_map(|key| self.keeper_named(key)))
+    }
+
+    /// The keepers of the policy that can prune.
+    pub(crate) fn named_keepers(&self) -> Vec<AuthorKey> {
         let named = self.retention_policy().map_or(&[][..], RetentionPolicy::keepers);
         named.iter().filter_map(|named| self.keeper_named(*named)).collect()
+    }
+
+    /// The keeper that a request appoints, and then the admin that has revoked it, which takes its place.
+    fn appointed(&self, request: &ErasureRequest) -> impl Iterator<Item = AuthorKey> {
+        let revoker = self.removal_of(request.keeper).map(|removal| removal.issuer);
+        [request.keeper].into_iter().chain(revoker.filter(|key| !self.is_offline_key(*key)))
+    }
+
+    /// The keys that have ever been named or appointed as keepers. Each is true if its baselines still count, because the
+    /// statement stands and the key can write the whole space.
+    pub(crate) fn past_keepers(&self) -> BTreeMap<AuthorKey, bool> {
+        let mut named = BTreeMap::<AuthorKey, bool>::new();
+        for &at in self.retention.values() {
+            let keys = match &self.graph.statement(at).body {
+                StatementBody::Retention(policy) => policy.keepers.clone(),
+                StatementBody::ErasureRequest(request) => self.appointed(request).collect(),
+                _ => continue,
+            };
+            keys.into_iter().for_each(|key| *named.entry(key).or_default() |= self.authority.stands(at));
+        }
+        let standing = named.iter().filter(|(_, stands)| **stands).map(|(key, _)| *key);
+        let trusted = BTreeSet::from_iter(standing.filter_map(|key| self.keeper_named(key)));
+        self.with_successors(named.into_keys()).into_iter().map(|key| (key, trusted.contains(&key))).collect()
     }
 
     /// The current key of a named keeper, if it can still prune.
@@ -248,10 +298,34 @@ impl Charter {
 
     /// Returns true if the policy names the key or a predecessor, and a current keeper has inherited its rights.
     fn was_named_keeper(&self, key: AuthorKey) -> bool {
-        self.keepers().iter().any(|keeper| self.lineage(*keeper).contains(&key))
+        let mut keepers = self.keepers();
+        if self.release_min.is_raised {
+            keepers.extend(self.past_keepers().into_iter().filter(|(_, counts)| *counts).map(|(key, _)| key));
+        }
+        keepers.iter().any(|keeper| self.lineage(*keeper).contains(&key))
     }
 
-    /// The standing erasures, oldest first, each with the changes that it lists.
+    /// The first statement about retention. An incarnation that cites it numbers all its writes.
+    pub(crate) fn first_retention_statement(&self) -> Option<StatementId> {
+        let mut log = self.retention_log();
+        let first = log
+            .find(|(_, body)| matches!(body, StatementBody::Retention(_) | StatementBody::ErasureRequest(_)));
+        first.map(|(at, _)| self.graph.statement(at).id())
+    }
+
+    /// The standing requests, oldest first, each with the changes that it lists.
+    pub(crate) fn erasure_requests(
+        &self,
+    ) -> impl DoubleEndedIterator<Item = (StatementId, &ErasureRequest, impl Iterator<Item = &Accepted>)>
+    {
+        self.retention_log().filter_map(|(at, body)| {
+            let StatementBody::ErasureRequest(request) = body else { return None };
+            let entries = self.frontiers.get(&at)?.iter().flat_map(|part| self.entries(*part));
+            Some((self.graph.statement(at).id(), request, entries))
+        })
+    }
+
+    /// The standing erasures of the old kind, oldest first, each with the changes that it lists.
     pub(crate) fn erasures(
         &self,
     ) -> impl DoubleEndedIterator<Item = (StatementId, &Erasure, impl Iterator<Item = &Accepted>)> {

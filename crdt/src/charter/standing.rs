@@ -246,7 +246,10 @@ impl Charter {
     pub(super) fn index_frontier(&mut self, at: usize) {
         if !matches!(
             &self.graph.statement(at).body,
-            StatementBody::Revoke(_) | StatementBody::Succession(_) | StatementBody::Erasure(_)
+            StatementBody::Revoke(_)
+                | StatementBody::Succession(_)
+                | StatementBody::Erasure(_)
+                | StatementBody::ErasureRequest(_)
         ) {
             return;
         }

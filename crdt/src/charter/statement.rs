@@ -6,7 +6,8 @@ use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Decoder, Encode};
 
 use super::{
-    AcceptBaseline, Erasure, FrontierPart, Label, Prefix, RetentionPolicy, Revoke, Role, Succession,
+    AcceptBaseline, Erasure, ErasureRequest, FrontierPart, Label, Prefix, RetentionPolicy, Revoke, Role,
+    Succession,
 };
 use crate::bounded::decode_sorted;
 use crate::codec::{CodecError, Signable, decode, encode};
@@ -131,8 +132,10 @@ pub enum StatementBody {
     Frontier(FrontierPart),
     /// Sets the retention policy.
     Retention(RetentionPolicy),
-    /// Erases the history of some documents.
+    /// Erases the history of some documents, as releases before 0.9.0 do.
     Erasure(Erasure),
+    /// Asks the keeper to erase the history of some documents.
+    ErasureRequest(ErasureRequest),
     /// Keeps a baseline valid after its signer stops being a keeper.
     AcceptBaseline(AcceptBaseline),
 }
@@ -149,7 +152,7 @@ impl StatementBody {
             Self::Succession(_) => "succession",
             Self::Frontier(_) => "frontier",
             Self::Retention(_) => "retention",
-            Self::Erasure(_) => "erasure",
+            Self::Erasure(_) | Self::ErasureRequest(_) => "erasure",
             Self::AcceptBaseline(_) => "accept_baseline",
         }
     }
@@ -166,6 +169,7 @@ impl StatementBody {
             | Self::Frontier(_)
             | Self::Retention(_)
             | Self::Erasure(_)
+            | Self::ErasureRequest(_)
             | Self::AcceptBaseline(_) => None,
         }
     }
@@ -177,6 +181,7 @@ impl StatementBody {
             Self::Succession(succession) => succession.frontier,
             Self::Frontier(part) => part.previous,
             Self::Erasure(erasure) => Some(erasure.frontier),
+            Self::ErasureRequest(request) => Some(request.frontier),
             Self::Grant(_)
             | Self::Invite(_)
             | Self::CloseInvite(_)
@@ -199,6 +204,7 @@ impl StatementBody {
             Self::Retention(_) => 7,
             Self::Erasure(_) => 8,
             Self::AcceptBaseline(_) => 9,
+            Self::ErasureRequest(_) => 10,
         }
     }
 
@@ -213,6 +219,7 @@ impl StatementBody {
             Self::Frontier(part) => encode(part),
             Self::Retention(policy) => encode(policy),
             Self::Erasure(erasure) => encode(erasure),
+            Self::ErasureRequest(request) => encode(request),
             Self::AcceptBaseline(accepted) => encode(accepted),
         }
     }
@@ -234,6 +241,7 @@ impl StatementBody {
             }
             8 => Self::Erasure(decode(bytes, "erasure")?),
             9 => Self::AcceptBaseline(decode(bytes, "acceptance of a baseline")?),
+            10 => Self::ErasureRequest(decode(bytes, "request for an erasure")?),
             unknown => return Err(StatementError::UnknownKind(unknown)),
         })
     }
@@ -271,7 +279,7 @@ impl StatementBody {
                     signable.bytes(&entry.item.0).number(entry.seq).bytes(&entry.hash)
                 })
             }
-            Self::Retention(_) | Self::Erasure(_) | Self::AcceptBaseline(_) => {
+            Self::Retention(_) | Self::Erasure(_) | Self::ErasureRequest(_) | Self::AcceptBaseline(_) => {
                 self.sign_part(signable).bytes(&self.to_bytes())
             }
         }

@@ -44,6 +44,7 @@ impl Charter {
             | StatementBody::Frontier(_)
             | StatementBody::Retention(_)
             | StatementBody::Erasure(_)
+            | StatementBody::ErasureRequest(_)
             | StatementBody::AcceptBaseline(_) => return None,
         };
         // A key that was revoked by name, or admitted again and then retired, is out on purpose.

@@ -84,7 +84,9 @@ impl Charter {
             StatementBody::Succession(succession) => {
                 return self.authorise_succession(issuer, succession, &cited);
             }
-            StatementBody::Retention(_) | StatementBody::Erasure(_) => (Act::Record, &None),
+            StatementBody::Retention(_) | StatementBody::Erasure(_) | StatementBody::ErasureRequest(_) => {
+                (Act::Record, &None)
+            }
             StatementBody::AcceptBaseline(_) => {
                 // Older releases stall on this kind, so it must not be a way for any member to opt in.
                 let has_opted_in = self.retention.values().any(|at| cited.contains(*at));

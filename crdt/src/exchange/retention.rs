@@ -9,6 +9,7 @@ use minicbor::{Decode, Decoder, Encode};
 use super::MessageError;
 use super::confirm::{Body, Envelope, Signed};
 use crate::bounded::decode_list;
+use crate::charter::Charter;
 use crate::codec::CodecError;
 use crate::id::{SpaceId, StatementId};
 use crate::presence::{BeaconError, ShortKey};
@@ -42,6 +43,17 @@ impl Signed<Header> {
         BlobId(self.digest())
     }
 
+    /// Returns true if its signer is a keeper, or was one and still counts.
+    pub(crate) fn is_by_keeper(&self, charter: &Charter) -> bool {
+        charter.keepers().contains(&self.author())
+            || (self.is_lasting() && charter.past_keepers().get(&self.author()) == Some(&true))
+    }
+
+    /// Returns true if it is by a keeper, or the charter has accepted it.
+    pub(crate) fn stands(&self, charter: &Charter) -> bool {
+        self.is_by_keeper(charter) || charter.accepts_baseline(self.digest(), self.author())
+    }
+
     /// The header of the baseline that a node has installed.
     pub(crate) fn installed(
         store: &dyn StoreRead,
@@ -73,7 +85,7 @@ pub struct Receipt {
     /// The mark of the author's baseline.
     #[n(4)]
     pub(crate) installed: Option<u64>,
-    /// The latest erasures that the author has applied, together with those that they cite.
+    /// The latest erasures of the old kind that the author has applied, together with those that they cite.
     #[n(5)]
     pub(crate) erased: Vec<StatementId>,
     /// True if erased bytes may remain in the author's store file until it restarts.
@@ -81,6 +93,15 @@ pub struct Receipt {
     pub(crate) needs_restart: bool,
     #[n(7)]
     pub(crate) overdue: Option<OverdueSummary>,
+    /// A keeper's latest mark for erasures.
+    #[n(8)]
+    pub(crate) erasure_mark: Option<u64>,
+    /// The documents that a keeper cannot erase until they are settled: the first eight bytes of each request's ID and item keys.
+    #[n(9)]
+    pub(crate) unsettled: Option<Vec<(u64, u64)>>,
+    /// The number of requests for erasure whose answers the author has applied.
+    #[n(10)]
+    pub(crate) answered: Option<u64>,
 }
 
 /// The overdue edits that a member holds.

@@ -35,7 +35,7 @@ use super::interface::output::Output;
 use super::interface::recovery::AwaitedSync;
 use super::members::peers::Peers;
 use super::members::peers::seeds::Seeds;
-use super::retention::erasures_without_values;
+use super::retention::{erasures_without_values, forget_shares};
 use super::state::space::Space;
 use super::state::spaces::Spaces;
 use super::state::step::Step;
@@ -463,15 +463,18 @@ pub(super) fn tick(
         if space.freshness.copy.is_joining {
             space.continue_join(now, own, anti_entropy.peers());
             if space.retention.has_dropped_history() {
-                space.freshness.sums.forget(step);
+                forget_shares(space, step);
             }
             if !space.freshness.copy.is_joining {
                 space.freshness.sums.on_synced(step, now);
             }
         }
-        let Space { freshness, retention, charter, items, presence, .. } = space;
+        let Space { freshness, retention, charter, items, .. } = space;
         let pending = retention.pending_erasures().collect();
-        freshness.sums.on_erasures(step, pending, |erasure| lists_unknown_change(charter, items, erasure));
+        if freshness.sums.on_erasures(pending, |erasure| lists_unknown_change(charter, items, erasure)) {
+            forget_shares(space, step);
+        }
+        let Space { freshness, presence, .. } = space;
         let is_away = |key| presence.member(key).is_some_and(|member| member.state != State::Alive);
         if presence.remaining().next().is_none() && freshness.is_current() {
             freshness.sums.accept_all(step);

@@ -7,7 +7,8 @@
 //! - `keeper` and `other_keepers` decide when to prune, and `expiry` deletes the documents that have stopped changing.
 //! - `receipts` holds each member's signed progress, and `links` exchanges receipts and baselines with peers.
 //! - `apply` writes the plan for one document. `admission` keeps pruned and erased changes out.
-//! - `erase` applies erasures, and `cancelled` undoes those that a revocation cancels.
+//! - `requests` follows the requests for erasure, and `rewrites` applies the erasures of earlier releases.
+//! - `shares` keeps transactions whole across a prune.
 //! - `overdue` lists the edits that no longer apply, and `readmission` writes them again.
 //! - `decisions` replicates what was decided about those edits, and `delivery` makes waits account for them.
 //! - `removals` makes a revocation wait for the baseline that its issuer had.
@@ -21,11 +22,9 @@
 
 mod admission;
 mod apply;
-mod cancelled;
 mod context;
 mod decisions;
 mod delivery;
-mod erase;
 mod expiry;
 mod former_keepers;
 pub(super) mod job;
@@ -37,6 +36,9 @@ mod readmission;
 mod receipts;
 mod removals;
 pub(super) mod report;
+mod requests;
+mod rewrites;
+mod shares;
 mod tick;
 mod work;
 
@@ -48,9 +50,7 @@ use minicbor::{Decode, Encode};
 
 pub(super) use self::admission::{drop_replaced_dormant, note_reissues, prepare_write, without_pruned};
 pub(super) use self::apply::withdraw_dormant;
-pub(super) use self::cancelled::drop_cancelled_rewrites;
 pub(super) use self::context::Context;
-pub(super) use self::erase::erasures_without_values;
 use self::keeper::Keeper;
 use self::links::Link;
 pub(super) use self::other_keepers::KeeperAnswers;
@@ -58,6 +58,10 @@ use self::overdue::OverdueIndex;
 pub(super) use self::overdue::{Fate, Overdue, OverdueEvents};
 pub(super) use self::readmission::readmit_overdue;
 use self::receipts::Receipts;
+pub(super) use self::requests::settle;
+pub(super) use self::rewrites::cancelled::drop_cancelled_rewrites;
+pub(super) use self::rewrites::erasures_without_values;
+pub(super) use self::shares::{add_shares, forget_shares};
 pub(super) use self::tick::tick;
 use self::work::{Candidate, Work};
 use super::state::step::Step;
@@ -65,9 +69,10 @@ use crate::charter::{Charter, RetentionPolicy, StatementBody};
 use crate::codec::Signable;
 use crate::exchange::Signed;
 use crate::exchange::retention::BaselineId;
+use crate::feature::Release;
 use crate::history::Source;
 use crate::id::{AuthorKey, StatementId};
-use crate::retention::{Erasures, Header, Ledger};
+use crate::retention::{Erasures, Header, Ledger, Requests};
 use crate::store::retention::{Kind, name_in};
 use crate::store::tables::SpaceIndex;
 use crate::store::{KeyRange, StoreError, StoreRead, Table};
@@ -77,7 +82,7 @@ use crate::time::{Moment, WallTime};
 #[derive(Default, Encode, Decode)]
 #[cbor(map)]
 struct State {
-    /// The erasures that this node has applied to every document.
+    /// The erasures of the old kind that this node has applied to every document.
     #[n(0)]
     applied: BTreeSet<StatementId>,
     /// The pending erasures for which this node writes the present values again.
@@ -102,20 +107,28 @@ struct State {
     /// give no base to a member that built on the deletion meanwhile, so it starts the next generation without a prune.
     #[n(7)]
     dropped_early: Option<u64>,
+    /// The requests for erasure whose answers this node has not applied, each with the commit that stored it.
+    #[n(8)]
+    requests: Option<BTreeMap<StatementId, u64>>,
 }
 
 /// The parts of the charter that retention depends on.
 #[derive(Default)]
 struct Terms {
     is_enabled: bool,
+    /// A space that only erases has the default one.
     policy: Option<RetentionPolicy>,
+    /// The space's level, from that of 0.9.0 on.
+    level: Option<u64>,
     keepers: Vec<AuthorKey>,
     /// The named keepers that are not members yet.
     unjoined: Vec<AuthorKey>,
+    requests: Arc<Requests>,
+    /// The erasures of the old kind.
     erasures: Arc<Erasures>,
     /// The erasures that a removal of their issuer has cancelled.
     cancelled: Arc<Erasures>,
-    /// A digest of the keepers and the erasures. When it changes, a keeper signs the baseline again.
+    /// A digest of what decides which baselines count. When it changes, a keeper signs the baseline again.
     context: u64,
 }
 
@@ -195,6 +208,7 @@ impl Retention {
                 retention.progress = Progress::Unfinished;
             }
         }
+        retention.index_requests(charter);
         retention.keeper =
             readable(Kind::Keeper.read(store, index, &[]), faults)?.map(|record| Keeper::resume(record, now));
         retention.receipts = Receipts::load(store, charter.space(), index, now)?;
@@ -209,41 +223,38 @@ impl Retention {
         self.terms.is_enabled
     }
 
-    /// Indexes all erasures again if they have changed, and returns true if so.
-    fn read_erasures(&mut self, charter: &Charter) -> bool {
-        if !self.terms.cancelled.ids().eq(charter.cancelled_erasures().map(|(id, ..)| id)) {
-            self.terms.cancelled = Arc::new(Erasures::cancelled(charter));
-        }
-        let is_changed = !self.terms.erasures.ids().eq(charter.erasures().map(|(id, ..)| id));
-        if is_changed {
-            self.terms.erasures = Arc::new(Erasures::of(charter));
-            self.pending = self.terms.erasures.ids().filter(|id| !self.state.applied.contains(id)).collect();
-        }
-        is_changed
-    }
-
     /// Reads the terms other than the erasures.
     fn read_policy(&mut self, charter: &Charter, has_new_erasures: bool) {
         let terms = &mut self.terms;
         let keepers = charter.keepers();
+        let level =
+            Some(charter.release_min()).filter(|it| *it > Release::PREVIOUS).map(|it| it.number() as u64);
         let has_new_context = has_new_erasures || !terms.is_enabled || terms.keepers != keepers;
         terms.is_enabled = true;
+        terms.level = level;
         terms.keepers = keepers;
         terms.unjoined = charter.unjoined_keepers();
-        if terms.policy.as_ref() != charter.retention_policy() {
+        let erases = charter.erasure_requests().next().is_some();
+        let policy = charter.retention_policy().cloned().or(erases.then(RetentionPolicy::default));
+        if terms.policy != policy {
             self.expiry = expiry::Expiry::default();
         }
-        terms.policy = charter.retention_policy().cloned();
-        if has_new_context {
-            let fields = terms.keepers.iter().map(|key| key.0).chain(terms.erasures.ids().map(|id| id.0));
-            terms.context = digest(
-                fields.fold(Signable::new("starling/retention-context"), |all, field| all.bytes(&field)),
-            );
-        }
+        terms.policy = policy;
+        // At the level, only a keeper's removal withdraws its baselines. Below it, any change of keepers does.
+        let (domain, keys) = match level {
+            Some(_) => {
+                let removed = charter.past_keepers().into_iter().filter(|(_, counts)| !counts);
+                ("starling/lasting-context", removed.map(|(key, _)| key).collect())
+            }
+            None if has_new_context => ("starling/retention-context", terms.keepers.clone()),
+            None => return,
+        };
+        let fields = keys.iter().map(|key| key.0).chain(terms.erasures.ids().map(|id| id.0));
+        terms.context = digest(fields.fold(Signable::new(domain), |all, field| all.bytes(&field)));
     }
 
     /// Handles new statements. `added` lists them, unless they may have affected earlier ones. `has_data` is true if
-    /// the store holds documents. Returns true if there is a new erasure.
+    /// the store holds documents. Returns true if there is a new erasure of the old kind.
     pub(super) fn on_statements(
         &mut self,
         step: &mut Step<'_>,
@@ -269,35 +280,17 @@ impl Retention {
             })
         };
         let is_saved = self.pending.is_empty() && added.is_some_and(|added| added.iter().all(keeps_state));
-        let is_erasure = |id: &&StatementId| {
-            charter.statement(**id).is_some_and(|new| matches!(&new.body, StatementBody::Erasure(_)))
-        };
-        let added = added.map(|added| Vec::from_iter(added.iter().filter(is_erasure).copied()));
-        // A single new erasure that sorts last is appended, which avoids indexing all of them again.
-        let is_erasure = match (added.as_deref(), charter.erasures().next_back()) {
-            (Some([]), _) => false,
-            (Some([new]), Some((last, erasure, entries))) if *new == last => {
-                Arc::make_mut(&mut self.terms.erasures).push(last, erasure, entries);
-                self.pending.extend(Some(last).filter(|id| !self.state.applied.contains(id)));
-                true
-            }
-            _ => {
-                if self.terms.erasures.ids().any(|id| !charter.stands(id)) {
-                    self.refetch_bases(step, index);
-                    self.schedule.must_resync = true;
-                }
-                self.read_erasures(charter)
-            }
-        };
+        let is_erasure = self.on_erasures(step, index, charter, added);
         let old_keepers = self.terms.keepers.clone();
         self.read_policy(charter, is_erasure);
-        self.handover.on_keepers(charter, [&old_keepers, &self.terms.keepers], step.now.monotonic);
-        self.state.must_rewrite |= is_erasure && (has_data || self.installed.is_some());
-        if is_erasure && self.pending.len() > 1 {
-            let Self { overdue, terms, pending, state, .. } = self;
-            step.attempt(|step| overdue.carry_over(step, index, &terms.erasures, pending, &state.own));
+        // A lasting baseline needs no handover.
+        if self.terms.level.is_none() || self.installed.as_ref().is_some_and(|header| !header.is_lasting()) {
+            self.handover.on_keepers(charter, [&old_keepers, &self.terms.keepers], step.now.monotonic);
         }
-        self.take_over_erasures(charter);
+        self.state.must_rewrite |= is_erasure && (has_data || self.installed.is_some());
+        if !charter.erasure_requests().map(|(id, ..)| id).eq(self.terms.requests.all.iter().copied()) {
+            self.on_requests(step, index, charter);
+        }
         if !is_saved {
             self.save(step, index);
         }
@@ -308,6 +301,8 @@ impl Retention {
         if self.terms.context != context {
             self.work = Work::default();
             self.rivals.clear();
+        } else if self.terms.keepers != old_keepers && self.work.own_prune().is_some() {
+            self.work = Work::default();
         }
         self.schedule.restart();
         is_erasure
@@ -342,12 +337,6 @@ impl Retention {
 
     pub(crate) fn pending_erasures(&self) -> impl Iterator<Item = StatementId> {
         self.pending.iter().copied()
-    }
-
-    /// Returns true if a baseline's signer is a keeper, or the charter has accepted it.
-    fn stands(&self, charter: &Charter, header: &Signed<Header>) -> bool {
-        self.terms.keepers.contains(&header.author())
-            || charter.accepts_baseline(header.digest(), header.author())
     }
 }
 

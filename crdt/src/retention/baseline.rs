@@ -40,7 +40,7 @@ pub struct Header {
     /// One more than that of the baselines which it supersedes.
     #[n(0)]
     pub(crate) height: u64,
-    /// The mark of the last periodic prune.
+    /// The mark of the last periodic prune or erasure.
     #[n(1)]
     pub(crate) mark: u64,
     /// The time of that prune, by the keeper's clock.
@@ -49,7 +49,7 @@ pub struct Header {
     /// The keeper's charter. It had applied the erasures in it.
     #[cbor(n(3), decode_with = "crate::charter::decode_tips")]
     pub(crate) tips: Vec<StatementId>,
-    /// A digest of the keepers and the erasures in that charter.
+    /// A digest of the parts of that charter after whose change a keeper signs again.
     #[n(4)]
     pub(crate) context: u64,
     #[cbor(n(5), decode_with = "decode_pages")]
@@ -62,6 +62,9 @@ pub struct Header {
     /// The height of the last merge in its ancestry; 0 if there is none.
     #[cbor(n(8), default)]
     pub(crate) last_merge: u64,
+    /// The space's level, from that of 0.9.0 on.
+    #[n(9)]
+    pub(crate) level: Option<u64>,
 }
 
 fn decode_pages<C>(d: &mut Decoder<'_>, ctx: &mut C) -> Result<Vec<BlobId>, minicbor::decode::Error> {
@@ -69,6 +72,11 @@ fn decode_pages<C>(d: &mut Decoder<'_>, ctx: &mut C) -> Result<Vec<BlobId>, mini
 }
 
 impl Header {
+    /// Returns true if it outlasts a change of keepers. Its ledger then also lists shares and answered erasures.
+    pub(crate) fn is_lasting(&self) -> bool {
+        self.level.is_some()
+    }
+
     pub(crate) fn pages(&self) -> impl Iterator<Item = BlobId> {
         self.ledger.iter().chain(&self.manifest).copied()
     }
@@ -84,6 +92,9 @@ impl Header {
             if page.read(store, space)?.and_then(|page| ledger.add_page(&page)).is_none() {
                 return Ok(None);
             }
+        }
+        if !self.is_lasting() {
+            ledger.forget_shares();
         }
         Ok(Some(ledger))
     }
@@ -127,7 +138,7 @@ impl Baseline {
             blobs.insert(id, page);
             id
         };
-        let ledger = Vec::from_iter(self.ledger.pages().map(&mut add));
+        let ledger = Vec::from_iter(self.ledger.pages(header.is_lasting()).map(&mut add));
         let mut manifest = Vec::new();
         let mut page = Vec::new();
         let mut bytes = 0;

@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use super::prefix::Prefix;
-use super::{Baseline, Erasures, Ledger, Names, Page};
+use super::{Baseline, Erasures, Ledger, Names, NewShares, Page};
 use crate::document::Base;
 use crate::history::Source;
 use crate::id::{ChangeHash, DocumentName};
@@ -23,6 +23,7 @@ use crate::store::{StoreError, StoreRead};
 #[derive(Clone, Debug)]
 pub(crate) struct Check {
     pub(crate) baseline: Baseline,
+    pub(crate) installed: Arc<Ledger>,
     pub(crate) erasures: Arc<Erasures>,
     pub(crate) cancelled: Arc<Erasures>,
 }
@@ -32,6 +33,8 @@ pub(crate) struct Check {
 pub(crate) struct Checked {
     /// The changes in the ledger that this node holds.
     pub(crate) held: Ledger,
+    /// The shares of those that the installed ledger lacks.
+    pub(crate) shares: NewShares,
     /// A document whose base is malformed, or differs from its history.
     pub(crate) wrong: Option<DocumentName>,
     /// A document that the baseline would change. That is expected only if this node lacks some pruned change.
@@ -41,6 +44,7 @@ pub(crate) struct Checked {
 impl Checked {
     pub(crate) fn merge(&mut self, page: Self) {
         self.held.merge(&page.held);
+        self.shares.merge(page.shares);
         self.wrong = self.wrong.take().or(page.wrong);
         self.changed = self.changed.take().or(page.changed);
     }
@@ -91,6 +95,7 @@ impl Check {
             ledger.contains(name, (&change.chunk).into())
         })?;
         checked.held.merge(&prefix.ledger);
+        checked.shares.add_prefix(source, &prefix, &self.installed)?;
         if is_same && prefix.changes == 0 {
             return Ok(());
         }

@@ -7,14 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minicbor::{Decode, Encode};
 
+use super::shares::{PrunedShares, Sum};
 use crate::chunk::{ChangeChunk, Serial};
 use crate::codec;
 use crate::document::repeated_by;
 use crate::history::ItemKey;
-use crate::id::{Actor, ChangeHash, DocumentName};
+use crate::id::{Actor, ChangeHash, DocumentName, StatementId};
 use crate::store::retention::{BlobId, ChangeId};
 
-/// Entries in one page: at most 80 KiB.
+/// Entries in one page: at most 128 KiB.
 const PAGE_ENTRIES: usize = 2_048;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -26,6 +27,9 @@ pub(crate) struct Ledger {
     items: BTreeMap<ItemKey, u64>,
     /// The [`digest`] of each change that a pruned change wrote again, and of each pruned undo.
     repeated: BTreeSet<[u8; 16]>,
+    /// The requests for erasure that the keepers have carried out. A merge leaves this and the next field alone.
+    pub(crate) answered: BTreeSet<StatementId>,
+    pub(crate) shares: PrunedShares,
 }
 
 #[derive(Encode, Decode)]
@@ -37,6 +41,10 @@ enum Entry {
     Item(#[n(0)] ItemKey, #[n(1)] u64),
     #[n(2)]
     Repeated(#[cbor(n(0), with = "minicbor::bytes")] [u8; 16]),
+    #[n(3)]
+    Answered(#[n(0)] StatementId),
+    #[n(4)]
+    Shares(#[n(0)] Actor, #[n(1)] Option<Sum>),
 }
 
 impl From<&ChangeChunk> for ChangeId {
@@ -54,7 +62,7 @@ fn digest(name: &DocumentName, change: ChangeHash) -> [u8; 16] {
 
 impl Ledger {
     pub(crate) fn is_empty(&self) -> bool {
-        self.serials.is_empty() && self.items.is_empty()
+        self.serials.is_empty() && self.items.is_empty() && self.answered.is_empty()
     }
 
     /// The number of pruned changes.
@@ -97,6 +105,11 @@ impl Ledger {
         other.entries().for_each(|entry| self.add(entry));
     }
 
+    /// Records that the shares of the listed changes are unknown.
+    pub(crate) fn forget_shares(&mut self) {
+        self.shares.forget(self.serials.keys().map(|(actor, _)| *actor), !self.items.is_empty());
+    }
+
     fn add(&mut self, entry: Entry) {
         match entry {
             Entry::Serials(actor, mut first, more) => {
@@ -116,6 +129,8 @@ impl Ledger {
                 *last = seq.max(*last);
             }
             Entry::Repeated(hash) => _ = self.repeated.insert(hash),
+            Entry::Answered(request) => _ = self.answered.insert(request),
+            Entry::Shares(actor, sum) => _ = self.shares.0.insert(actor, sum),
         }
     }
 
@@ -127,8 +142,11 @@ impl Ledger {
         items.chain(self.repeated.iter().copied().map(Entry::Repeated)).chain(serials)
     }
 
-    pub(super) fn pages(&self) -> impl Iterator<Item = Vec<u8>> {
-        let mut entries = self.entries();
+    /// `is_lasting` is false for a baseline that release 0.8.0 must read.
+    pub(super) fn pages(&self, is_lasting: bool) -> impl Iterator<Item = Vec<u8>> {
+        let shares = self.shares.0.iter().map(|(actor, sum)| Entry::Shares(*actor, *sum));
+        let further = self.answered.iter().copied().map(Entry::Answered).chain(shares);
+        let mut entries = self.entries().chain(further.filter(move |_| is_lasting));
         std::iter::from_fn(move || {
             let page = Vec::from_iter(entries.by_ref().take(PAGE_ENTRIES));
             (!page.is_empty()).then(|| codec::encode(&page))
@@ -173,7 +191,7 @@ mod tests {
             assert_eq!(one.changes(), set.len() as u64);
             assert_eq!(one.includes(&other), set.is_superset(&other_set));
             let mut read = Ledger::default();
-            one.pages().for_each(|page| read.add_page(&page).expect("a page"));
+            one.pages(true).for_each(|page| read.add_page(&page).expect("a page"));
             assert_eq!(read, one);
         }
     }

@@ -18,10 +18,8 @@ use crate::document::{Annotations, Base, Document, Json, Matching, ReadError, Re
 use crate::history::{Source, StoredChange};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, StatementId};
 use crate::incarnation::Incarnation;
-use crate::store::retention::{
-    ChangeId, DECISIONS_SUFFIX, OverdueRecord, missed_value_hash, replaced_base_hash,
-};
-use crate::store::tables::{FrontierRecord, record};
+use crate::store::retention::{ChangeId, DECISIONS_SUFFIX, OverdueRecord, replaced_base_hash};
+use crate::store::tables::record;
 use crate::store::{StoreError, Table};
 use crate::time::WallTime;
 use crate::view::ERASED_MESSAGE;
@@ -78,80 +76,6 @@ pub(super) fn of_lost_deletion(
     let kept = of_base(base, since, erasures).filter(|kept| kept.to.is_some())?;
     let change = ChangeHash(codec::Signable::new("starling/lost-deletion").bytes(&kept.change.0).hash());
     Some(OverdueRecord { change, author: keeper, to: None, ..kept })
-}
-
-/// Records that a base from before an erasure had unseen edits. They cannot be told from the erased values, so the
-/// record has neither, and cannot be readmitted.
-pub(super) fn of_erased_base(base: &Base, since: WallTime, erasures: &Erasures) -> Option<OverdueRecord> {
-    Some(OverdueRecord { to: Some(String::new()), ..of_base(base, since, erasures)? })
-}
-
-/// Reports a document that an erasure left with an older value, or with none. `value` is the lost one, if it is known.
-pub(crate) fn of_missed(
-    source: Source<'_>,
-    value: Option<&Json>,
-    since: WallTime,
-    erasure: StatementId,
-) -> Result<Option<OverdueRecord>, StoreError> {
-    let Some(last) = source.frontier()?.pop_last() else { return Ok(None) };
-    of_missed_change(source, last, value, since, erasure).map(Some)
-}
-
-/// Like [`of_missed`], if it is known which change the erasure's value lacks.
-pub(crate) fn of_missed_change(
-    source: Source<'_>,
-    missed: (Actor, FrontierRecord),
-    value: Option<&Json>,
-    since: WallTime,
-    erasure: StatementId,
-) -> Result<OverdueRecord, StoreError> {
-    let record = of_value(source, missed, value, since)?;
-    let change = missed_value_hash(record.change);
-    Ok(OverdueRecord { change, erasure: Some(erasure), is_missed: Some(true), ..record })
-}
-
-/// Records a version with this head like a replaced base. One without a `value` cannot be readmitted.
-pub(super) fn of_version(
-    source: Source<'_>,
-    head: (Actor, FrontierRecord),
-    value: Option<&Json>,
-    rules: &Rules,
-) -> Result<OverdueRecord, StoreError> {
-    let record = of_value(source, head, value, rules.time)?;
-    Ok(OverdueRecord {
-        change: replaced_base_hash(record.change),
-        erasure: rules.erasures.last(source.name),
-        ..record
-    })
-}
-
-fn of_value(
-    source: Source<'_>,
-    (actor, tip): (Actor, FrontierRecord),
-    value: Option<&Json>,
-    since: WallTime,
-) -> Result<OverdueRecord, StoreError> {
-    Ok(OverdueRecord {
-        change: tip.hash,
-        id: ChangeId { actor, seq: tip.seq, serial: None },
-        author: author(source, source.base()?.as_ref(), actor)?,
-        time_seconds: since.0.div_euclid(1_000),
-        since,
-        order: (0, 0),
-        from: "{}".to_owned(),
-        to: Some(value.map(Json::to_text).unwrap_or_default()),
-        intent: "~set".to_owned(),
-        before: None,
-        erasure: None,
-        is_replaced_base: true,
-        edit: None,
-        is_automatic: None,
-        commit: None,
-        is_superseded: None,
-        is_only_copy: None,
-        withdrawn_heads: None,
-        is_missed: None,
-    })
 }
 
 /// Applies changes in causal order, and saves the edit of each.

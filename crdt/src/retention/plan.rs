@@ -17,8 +17,9 @@ use std::sync::Arc;
 
 use super::overdue::{self, Recorder};
 use super::prefix::Prefix;
-use super::{Baseline, Erasures};
-use crate::document::{Base, Document, Json, repeated_by};
+use super::rewrites::of_erased_base;
+use super::{Baseline, Erasures, Requests};
+use crate::document::{Base, Document, Json};
 use crate::history::{Frontier, Outline, Source, Stream};
 use crate::id::{Actor, AuthorKey, DocumentName};
 use crate::id::{ChangeHash, StatementId};
@@ -27,7 +28,6 @@ use crate::store::retention::{BlobId, ChangeId, DormantRecord, OverdueRecord};
 use crate::store::tables::{FrontierRecord, OVERDUE, QuarantineRecord, REISSUED, REVOKED, record};
 use crate::store::{StoreError, Table};
 use crate::time::WallTime;
-use crate::view::BuiltView;
 
 /// Number of the latest remaining changes that a plan remembers, to recognise the changes that follow them.
 const RECENT_MAX: usize = 1_024;
@@ -48,6 +48,8 @@ pub(crate) enum Deleted {
 #[derive(Clone, Debug)]
 pub(crate) struct Rules {
     pub(crate) baseline: Baseline,
+    pub(crate) requests: Arc<Requests>,
+    /// The erasures of the old kind, which the next three fields are about too.
     pub(crate) erasures: Arc<Erasures>,
     /// The erasures that this node has not applied to every document.
     pub(crate) pending: BTreeSet<StatementId>,
@@ -82,8 +84,8 @@ pub(crate) enum Plan {
 #[derive(Debug)]
 pub(crate) struct DocumentPrune {
     /// The frontier and the base that the plan was made for.
-    frontier: Frontier,
-    old_parts: Vec<BlobId>,
+    pub(super) frontier: Frontier,
+    pub(super) old_parts: Vec<BlobId>,
     pub(crate) base: Option<Outline>,
     /// Each actor's last dropped change.
     pub(crate) dropped: Frontier,
@@ -96,11 +98,13 @@ pub(crate) struct DocumentPrune {
     pub(crate) value: Option<Json>,
     /// If the document keeps its heads, the number and the size of the dropped changes, including the old base.
     pub(crate) removed: Option<(u64, u64)>,
-    recent: VecDeque<ChangeHash>,
+    /// True if an erasure of the document ends with it.
+    pub(crate) is_erased: bool,
+    pub(super) recent: VecDeque<ChangeHash>,
 }
 
 /// The remainder of a document after its prefix.
-enum Rest {
+pub(super) enum Rest {
     /// The changes that apply to this base, or to an empty document.
     On(Option<Box<Base>>),
     /// All changes but these.
@@ -129,8 +133,10 @@ impl Rules {
         let is_same =
             damaged.is_none() && !names_cancelled && outline.as_ref().map(|base| &base.parts) == listed;
         let prefix = self.select(source, outline.as_ref(), &frontier)?;
+        let is_erased = self.requests.naming(name).any(|request| request.is_answered);
         // A dormant document without such changes was pruned by a withdrawn baseline, so it stops being dormant.
         if is_same
+            && !is_erased
             && prefix.changes == 0
             && !has_rejected_change(source, &frontier)?
             && DormantRecord::of(source.store, source.space, name)?.is_none()
@@ -159,6 +165,7 @@ impl Rules {
         let mut prune =
             self.prune(source, (old.as_ref(), frontier), &prefix, Rest::On(base.map(Box::new)))?;
         prune.removed = prune.removed.filter(|_| damaged.is_none());
+        prune.is_erased = is_erased;
         if was_erased {
             // The erasure's new value may include these edits.
             prune.overdue.iter_mut().for_each(|edit| edit.is_automatic = None);
@@ -171,145 +178,12 @@ impl Rules {
         }
         // A merged ledger lists the changes of a base from before an erasure, although no new base has them.
         let lost = old.filter(|old| is_replaced || (is_void && self.escapes_erasure(old)));
-        let save = if is_void { overdue::of_erased_base } else { overdue::of_withdrawn_base };
+        let save = if is_void { of_erased_base } else { overdue::of_withdrawn_base };
         prune.overdue.extend(lost.and_then(|old| save(&old, self.time, &self.erasures)));
         Ok(Some(Plan::Prune(Box::new(prune))))
     }
 
-    /// Keeps the value of a document whose history the keeper may have dropped for an erasure that is now cancelled.
-    fn keep_cancelled_value(
-        &self,
-        source: Source<'_>,
-        prefix: &Prefix,
-        prune: &mut DocumentPrune,
-    ) -> Result<(), StoreError> {
-        // Other nodes may still list the original of a re-issue, which inside a new value would no longer count once.
-        let mut repeats = BTreeSet::new();
-        let mut stream = Stream::new(source, &prefix.tips, &prune.frontier)?;
-        while let Some(group) = stream.next_group()? {
-            for chunk in group.into_iter().map(|change| change.chunk) {
-                if repeated_by(&chunk).next().is_some()
-                    || chunk.dependencies.iter().any(|hash| repeats.contains(hash))
-                {
-                    repeats.insert(chunk.hash);
-                }
-            }
-        }
-        let shown =
-            source.shorten(source.shown(&prune.frontier)?, |chunk| Ok(!repeats.contains(&chunk.hash)))?;
-        let document = BuiltView::version(source, shown.clone())?.ok_or_else(|| source.damaged_base())?;
-        let Some(value) = document.existing_value(None).map_err(|_| source.damaged_base())? else {
-            return Ok(());
-        };
-        prune.overdue.retain(|edit| shown.get(&edit.id.actor).is_none_or(|tip| tip.seq < edit.id.seq));
-        let is_gone = |(actor, tip): (&Actor, &FrontierRecord)| {
-            prune.rejected.contains_key(actor) || prefix.tips.get(actor) == Some(tip)
-        };
-        if self.cancelled.last(source.name).is_some_and(|id| self.restored.contains(&id))
-            && shown.iter().all(is_gone)
-        {
-            prune.value = Some(value);
-        } else {
-            let head = shown.into_iter().rfind(|(_, tip)| document.heads().contains(&tip.hash));
-            prune
-                .overdue
-                .extend(head.map(|head| overdue::of_version(source, head, Some(&value), self)).transpose()?);
-        }
-        Ok(())
-    }
-
-    /// Replaces the records of the edits that a cancelled erasure lists with one of their result. The base may stem from
-    /// that erasure's new value, which has those edits, so written again singly they would count twice.
-    fn list_copied_edits_as_value(
-        &self,
-        source: Source<'_>,
-        prune: &mut DocumentPrune,
-    ) -> Result<(), StoreError> {
-        let copied = self.cancelled.erased_changes(source, &prune.frontier)?;
-        let is_copied = |edit: &OverdueRecord| copied.has(edit.id.actor, edit.id.seq);
-        if !prune.overdue.iter().any(is_copied) {
-            return Ok(());
-        }
-        let tips = source.shorten(source.shown(&prune.frontier)?, |chunk| Ok(copied.contains(chunk)))?;
-        let document = BuiltView::version(source, tips.clone())?.ok_or_else(|| source.damaged_base())?;
-        let value = document.existing_value(None).map_err(|_| source.damaged_base())?;
-        let head = tips.iter().rfind(|(_, tip)| document.heads().contains(&tip.hash));
-        if let Some(((actor, tip), value)) = head.zip(value) {
-            prune.overdue.retain(|edit| tips.get(&edit.id.actor).is_none_or(|tip| tip.seq < edit.id.seq));
-            prune.overdue.push(overdue::of_version(source, (*actor, *tip), Some(&value), self)?);
-        }
-        Ok(())
-    }
-
-    /// Plans the removal of these actors' first changes and of all that build on them. `None` if the document shows no
-    /// other change, or if one builds on both.
-    pub(crate) fn drop_rewrites(
-        &self,
-        source: Source<'_>,
-        actors: &[Actor],
-    ) -> Result<Option<DocumentPrune>, StoreError> {
-        if actors.is_empty() {
-            return Ok(None);
-        }
-        let (frontier, outline) = (source.frontier()?, source.outline()?);
-        let shown = source.shown(&frontier)?;
-        let mut dropped = BTreeSet::new();
-        let mut shows_others = outline.is_some();
-        let mut stream = Stream::new(source, &source.pruned()?, &frontier)?;
-        while let Some(group) = stream.next_group()? {
-            for chunk in group.into_iter().map(|change| change.chunk) {
-                let on_dropped = chunk.dependencies.iter().filter(|hash| dropped.contains(*hash)).count();
-                if on_dropped == 0 && !(chunk.seq == 1 && actors.contains(&chunk.actor)) {
-                    shows_others |= shown.get(&chunk.actor).is_some_and(|tip| chunk.seq <= tip.seq);
-                } else if on_dropped < chunk.dependencies.len() {
-                    return Ok(None);
-                } else {
-                    dropped.insert(chunk.hash);
-                }
-            }
-        }
-        if !shows_others {
-            return Ok(None);
-        }
-        let prefix = Prefix::select(source, outline.as_ref(), &frontier, |_, _| false)?;
-        let prune =
-            self.prune(source, (source.base()?.as_ref(), frontier), &prefix, Rest::Without(dropped))?;
-        Ok(Some(DocumentPrune { base: outline, ..prune }))
-    }
-
-    /// Plans the removal of a document's whole history.
-    pub(crate) fn erase(&self, source: Source<'_>) -> Result<DocumentPrune, StoreError> {
-        let old = source.base()?;
-        let frontier = source.frontier()?;
-        let prefix = self.select(source, source.outline()?.as_ref(), &frontier)?;
-        let mut prune = self.prune(source, (old.as_ref(), frontier), &prefix, Rest::Nothing)?;
-        if let Some(unseen) = old.filter(|old| self.escapes_erasure(old)) {
-            prune.overdue.extend(overdue::of_erased_base(&unseen, self.time, &self.erasures));
-        } else if self.height > self.erasures.height(source.name, &self.pending) {
-            // The same holds for the changes of a base that this node has not installed, because the erasure made it void.
-            let erased = self.erasures.erased_changes(source, &prune.frontier)?;
-            let unseen = prefix
-                .tips
-                .iter()
-                .rfind(|(actor, tip)| prefix.last.contains_key(actor) && !erased.has(**actor, tip.seq));
-            let record = unseen.map(|(actor, tip)| overdue::of_version(source, (*actor, *tip), None, self));
-            prune.overdue.extend(record.transpose()?);
-        }
-        Ok(prune)
-    }
-
-    /// Returns true if a keeper that had not seen the erasure pruned changes that the issuer had not seen.
-    fn escapes_erasure(&self, base: &Base) -> bool {
-        let is_unlisted = |id: &ChangeId| id.seq > self.erasures.listed(&base.name, id.actor);
-        // The erasure omits the actors that the issuer's base had forgotten, which an older base still has.
-        let heights = self.ordered_from..=self.erasures.height(&base.name, &self.pending);
-        // A keeper that had not seen the erasure may not have seen the issuer's baseline, whose height then means nothing.
-        let is_seen = self.erasures.last(&base.name).is_none_or(|id| !self.unseen.contains(&id));
-        let is_older = is_seen && heights.contains(&base.height) && self.lists_all(&base.name, &base.heads);
-        !is_older && base.heads.iter().any(is_unlisted)
-    }
-
-    fn select(
+    pub(super) fn select(
         &self,
         source: Source<'_>,
         outline: Option<&Outline>,
@@ -319,16 +193,21 @@ impl Rules {
         Prefix::select(source, outline, frontier, |change, _| {
             self.baseline.ledger.contains(source.name, (&change.chunk).into())
                 || erased.contains(&change.chunk)
+                || change.chunk.seq <= self.requests.last_hidden(source.name, change.chunk.actor)
         })
     }
 
     fn dormant(&self, source: Source<'_>, prefix: &Prefix) -> Result<Option<Plan>, StoreError> {
         let since = DormantRecord::of(source.store, source.space, source.name)?;
         let is_revived = prefix.is_built_on();
+        // An erasure decides itself when the document's writers can no longer build on the deletion.
+        let is_erasing = self.requests.naming(source.name).map(|request| !request.is_answered).max();
         let generation = match self.deleted {
+            Deleted::Keep { .. } if is_erasing == Some(false) => None,
             // A document that was created afresh would show the values from before its deletion.
             Deleted::Keep { generation } if is_revived || prefix.later.is_empty() => {
-                since.is_none_or(|since| since.generation >= generation).then_some(generation)
+                let is_recent = since.is_none_or(|since| since.generation >= generation);
+                (is_recent || is_erasing.is_some()).then_some(generation)
             }
             Deleted::DropUnused if is_revived => since.map(|since| since.generation),
             Deleted::Keep { .. } | Deleted::DropUnused | Deleted::Drop => None,
@@ -339,7 +218,7 @@ impl Rules {
         }))
     }
 
-    fn prune(
+    pub(super) fn prune(
         &self,
         source: Source<'_>,
         (old, frontier): (Option<&Base>, Frontier),
@@ -400,6 +279,7 @@ impl Rules {
             unquarantined,
             overdue,
             value: None,
+            is_erased: false,
             recent,
         })
     }

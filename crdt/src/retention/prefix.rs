@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Ledger;
+use crate::chunk::Share;
 use crate::history::{Frontier, Outline, Source, StoredChange, Stream};
 use crate::id::{Actor, ChangeHash};
 use crate::store::StoreError;
@@ -25,6 +26,8 @@ pub(super) struct Prefix {
     pub(super) ledger: Ledger,
     pub(super) changes: u64,
     pub(super) bytes: u64,
+    /// The shares of those that are parts of transactions.
+    pub(super) shares: Vec<(ChangeId, u32)>,
     /// The dependencies of each actor's first change after the prefix, if that is shown.
     pub(super) later: Vec<Vec<ChangeHash>>,
     is_built_on: bool,
@@ -76,6 +79,7 @@ impl Prefix {
         self.first.get_or_insert(chunk.into());
         self.last.insert(chunk.actor, chunk.into());
         self.ledger.insert(source.name, chunk);
+        self.shares.extend(Share::of(chunk.message.as_deref()).map(|share| (chunk.into(), share.0.get())));
         self.changes += 1;
         self.bytes += u64::from(chunk.bytes);
     }

@@ -11,15 +11,18 @@
 //! it rejects. A base is stored in blobs, its *parts*, which the baseline's *manifest* lists. Its *outline* is the row
 //! with its metadata.
 
+mod erase;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+pub(crate) use self::erase::{Cut, Erasing};
 use super::baseline::{PART_BYTES, PARTS_MAX};
 use super::prefix::Prefix;
-use super::{Baseline, Blobs, Erasures, Ledger, Manifest, Names, Page, overdue};
+use super::{Baseline, Blobs, DocumentKey, Erasures, Ledger, Manifest, Names, NewShares, Page, overdue};
 use crate::charter::RetentionPolicy;
 use crate::codec;
-use crate::document::Base;
+use crate::document::{Base, Snapshot, Unscrubbed};
 use crate::history::{Frontier, Outline, Source};
 use crate::id::{AuthorKey, DocumentName};
 use crate::planted::is_planted;
@@ -47,6 +50,7 @@ pub(crate) struct Prune {
     pub(crate) unconfirmed: BTreeSet<AuthorKey>,
     pub(crate) erasures: Arc<Erasures>,
     pub(crate) policy: RetentionPolicy,
+    pub(crate) erasing: Option<Erasing>,
 }
 
 /// The results for one page of documents.
@@ -57,6 +61,9 @@ pub(crate) struct PrunePage {
     pub(crate) blobs: Blobs,
     /// The bases that lost a merge.
     pub(crate) overdue: Vec<(DocumentName, OverdueRecord)>,
+    pub(crate) shares: NewShares,
+    /// The documents whose erasure needs another round.
+    pub(crate) unfinished: BTreeMap<DocumentKey, Unscrubbed>,
 }
 
 /// The outcome for one document.
@@ -64,12 +71,17 @@ enum Outcome {
     /// It has this base, or none, and no further change is pruned.
     Listed(Option<Vec<BlobId>>),
     /// It is deleted, so these changes are pruned and no base replaces them.
-    Dropped(Ledger),
+    Dropped(Prefix),
     /// These changes are pruned, and this encoded base replaces them.
-    Folded(Ledger, Vec<u8>),
+    Folded(Prefix, Vec<u8>),
 }
 
 impl Prune {
+    /// Returns true if it may add changes to the ledger that no keeper has pruned yet.
+    pub(crate) fn prunes_more(&self) -> bool {
+        self.arrival > 0 || self.erasing.is_some()
+    }
+
     pub(crate) fn page(
         &self,
         store: &dyn StoreRead,
@@ -80,24 +92,27 @@ impl Prune {
         let rival = self.rival.clone().unwrap_or_default();
         let next = page.next((store, space), Names::All(&rival.manifest), |source| {
             let outline = source.outline()?;
-            let outcome = match self.document(source, outline.as_ref(), &mut out.overdue) {
-                // One damaged document must not stop pruning. `verify` reports it.
-                Err(StoreError::Corrupt(_)) if self.rival.is_none() => {
-                    Outcome::Listed(outline.map(|base| base.parts))
-                }
-                outcome => outcome?,
-            };
+            let erased = self.erase(source, outline.as_ref(), &mut out.unfinished)?;
+            let outcome =
+                match erased.map_or_else(|| self.document(source, outline.as_ref(), &mut out.overdue), Ok) {
+                    // One damaged document must not stop pruning. `verify` reports it.
+                    Err(StoreError::Corrupt(_)) if self.rival.is_none() => {
+                        Outcome::Listed(outline.map(|base| base.parts))
+                    }
+                    outcome => outcome?,
+                };
             // `writes` estimates the cost in row writes, which bounds the page. A base counts one more for every 2 KiB.
-            let (ledger, parts, writes) = match outcome {
-                Outcome::Listed(parts) => (Ledger::default(), parts, 0),
-                Outcome::Dropped(ledger) => (ledger, None, 0),
-                Outcome::Folded(ledger, base) => {
+            let (prefix, parts, writes) = match outcome {
+                Outcome::Listed(parts) => (Prefix::default(), parts, 0),
+                Outcome::Dropped(prefix) => (prefix, None, 0),
+                Outcome::Folded(prefix, base) => {
                     let parts = Vec::from_iter(base.chunks(PART_BYTES).map(BlobId::of));
                     out.blobs.extend(parts.iter().copied().zip(base.chunks(PART_BYTES).map(<[u8]>::to_vec)));
-                    (ledger, Some(parts), 1 + base.len() as u64 / 2_048)
+                    (prefix, Some(parts), 1 + base.len() as u64 / 2_048)
                 }
             };
-            out.ledger.merge(&ledger);
+            out.ledger.merge(&prefix.ledger);
+            out.shares.add_prefix(source, &prefix, &self.installed)?;
             out.manifest.extend(parts.map(|parts| (source.name.clone(), parts)));
             Ok(writes)
         })?;
@@ -123,7 +138,7 @@ impl Prune {
         }
         let (prefix, is_required) = self.select(source, outline, &frontier)?;
         if prefix.is_deleted() && (prefix.later.is_empty() || (is_required && !prefix.is_built_on())) {
-            return Ok(Outcome::Dropped(prefix.ledger));
+            return Ok(Outcome::Dropped(prefix));
         }
         if let Some(rival) = self.rival.as_ref().filter(|_| theirs.is_none() && !prefix.is_deleted())
             && head_ids(&prefix, source.base()?.as_ref())
@@ -131,7 +146,7 @@ impl Prune {
                 .all(|id| rival.ledger.contains(source.name, *id))
         {
             // The other keeper pruned a deletion that this one has not seen.
-            return Ok(Outcome::Dropped(prefix.ledger));
+            return Ok(Outcome::Dropped(prefix));
         }
         // A single change has no history. A document that was deleted after the mark is dropped by the next prune.
         let is_worthwhile = prefix.changes > u64::from(outline.is_none())
@@ -147,8 +162,8 @@ impl Prune {
             base = self.fold(source, &valid_part(source, outline, &prefix)?, &frontier, true)?;
         }
         Ok(match base {
-            Some(base) => Outcome::Folded(prefix.ledger, base),
-            None if needs_new_base && prefix.is_deleted() => Outcome::Dropped(prefix.ledger),
+            Some(base) => Outcome::Folded(prefix, base),
+            None if needs_new_base && prefix.is_deleted() => Outcome::Dropped(prefix),
             None if is_required => {
                 if theirs.is_some_and(|theirs| own_parts.as_ref() != Some(theirs)) {
                     let lost = source.base()?.filter(|own| !self.rival_includes(own));
@@ -203,21 +218,34 @@ impl Prune {
             [&source.pruned()?, &prefix.tips],
             later,
         )?;
+        if !replayed.poison.is_empty() {
+            return Ok(None);
+        }
+        self.encode(source, (old, replayed.snapshot), prefix, frontier, !is_required && !later.is_empty())
+    }
+
+    /// Encodes a prefix's snapshot as the successor of the `old` base. `None` if it is too large, or if the check of the
+    /// later changes rejects one.
+    fn encode(
+        &self,
+        source: Source<'_>,
+        (old, snapshot): (Option<Base>, Snapshot),
+        prefix: &Prefix,
+        frontier: &Frontier,
+        checks_later: bool,
+    ) -> Result<Option<Vec<u8>>, StoreError> {
         let mut authors = BTreeMap::new();
         for actor in prefix.tips.keys() {
             authors.insert(*actor, overdue::author(source, old.as_ref(), *actor)?);
         }
         // The base must remember each actor that has later changes, or may still make some.
-        let snapshot = replayed.snapshot.into_base(|actor| {
+        let snapshot = snapshot.into_base(|actor| {
             frontier.get(actor) != prefix.tips.get(actor)
                 || authors.get(actor).is_some_and(|key| self.unconfirmed.contains(key))
         });
         let tips = snapshot.floor().tips;
         authors.retain(|actor, _| tips.contains_key(actor));
-        if !replayed.poison.is_empty() {
-            return Ok(None);
-        }
-        if !is_required && !later.is_empty() {
+        if checks_later {
             let rest = source.replay_on(Some(&snapshot), [&prefix.tips, &source.shown(frontier)?], &[])?;
             if !rest.poison.is_empty() {
                 return Ok(None);

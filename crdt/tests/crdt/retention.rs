@@ -7,6 +7,7 @@ mod late_gossip;
 mod other_keepers;
 mod removals;
 mod replaced_keeper;
+mod rewrites;
 
 use std::time::Duration;
 
@@ -26,7 +27,17 @@ fn wait(mesh: &mut Mesh, seconds: u64) {
 
 /// A fleet with a retention, in which the first `members` nodes have joined.
 fn fleet(nodes: u8, members: usize, keepers: &[usize]) -> (Mesh, SpaceId) {
+    form(Mesh::new(nodes, 1), members, keepers)
+}
+
+/// Like [`fleet`], below the level. A change of keepers then withdraws the prunes that it does not accept.
+fn old_fleet(nodes: u8, members: usize, keepers: &[usize]) -> (Mesh, SpaceId) {
     let mut mesh = Mesh::new(nodes, 1);
+    (0..mesh.nodes.len()).for_each(|node| mesh.restart_as(node, "0.8.0"));
+    form(mesh, members, keepers)
+}
+
+fn form(mut mesh: Mesh, members: usize, keepers: &[usize]) -> (Mesh, SpaceId) {
     let space = mesh.create_space(0);
     (1..members).for_each(|index| join(&mut mesh, space, index, 0));
     (0..members).for_each(|a| (0..a).for_each(|b| mesh.connect(a, b)));
@@ -409,7 +420,8 @@ fn documents_expire_by_the_keepers_running_time_and_the_longest_prefix() {
     wait(&mut mesh, 4);
     let names = |mesh: &Mesh| Vec::from_iter(mesh.contents(1, space).into_iter().map(|(name, ..)| name));
     assert_eq!(names(&mesh).len(), 4);
-    wait(&mut mesh, 4);
+    // The keeper allows for a renewal that was not recorded.
+    wait(&mut mesh, 6);
     assert_eq!(names(&mesh), ["other", "sales/busy", "sales/kept/1"]);
     wait(&mut mesh, 16);
     assert_eq!(names(&mesh), ["other", "sales/kept/1"]);
@@ -492,7 +504,7 @@ fn a_store_with_a_baseline_an_erasure_and_an_overdue_edit_opens_and_serves_a_new
         let planner =
             starling_crdt::admin::Planner::new(mesh.nodes[0].store(), &record, key, mesh.clock().wall)
                 .unwrap();
-        let drafts = planner.erase(&erased, key).unwrap().drafts;
+        let drafts = planner.erase_by_rewrite(&erased, key).unwrap().drafts;
         wait(&mut mesh, 1);
         mesh.request(0, starling_crdt::replica::LocalRequest::Issue { space, drafts }).unwrap();
         wait(&mut mesh, 5);

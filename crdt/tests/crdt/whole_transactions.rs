@@ -223,7 +223,7 @@ fn the_mark_ends_once_no_member_is_left_that_could_have_the_rest() {
 }
 
 #[test]
-fn a_node_that_has_missed_a_prune_or_an_erasure_marks_nothing() {
+fn a_node_that_has_missed_a_prune_marks_what_it_lacks_and_after_an_old_erasure_nothing() {
     for (is_erased, is_joiner) in [(false, false), (false, true), (true, false), (true, true)] {
         let mut mesh = Mesh::new(3, 1);
         let space = mesh.create_space(WRITER);
@@ -240,7 +240,7 @@ fn a_node_that_has_missed_a_prune_or_an_erasure_marks_nothing() {
             transact(&mut mesh, space, &[(&format!("orders/{number}"), "put"), ("stock", "increment")]);
         }
         if is_erased {
-            mesh.erase(WRITER, space, "stock");
+            mesh.erase_by_rewrite(WRITER, space, "stock");
         } else {
             mesh.set_retention(space, [10, 20], &[WRITER]);
         }
@@ -252,12 +252,46 @@ fn a_node_that_has_missed_a_prune_or_an_erasure_marks_nothing() {
         mesh.connect_all();
         for _ in 0..5_000 {
             mesh.run(Duration::from_millis(4));
-            assert!(!is_partial(&mesh, space), "erased: {is_erased}, joiner: {is_joiner}");
+            let shown = mesh.nodes[READER]
+                .reader
+                .space(space)
+                .map(|_| mesh.contents(READER, space))
+                .unwrap_or_default();
+            let orders = shown.iter().filter(|(name, ..)| name.starts_with("orders/")).count();
+            let stock = shown.iter().find(|(name, ..)| name == "stock").map_or(START, |(_, value, _)| value);
+            let is_whole = *stock == format!(r#"{{"n":{{"$counter":{}}}}}"#, 1 + orders);
+            if is_erased || is_whole && orders == 5 {
+                assert!(!is_partial(&mesh, space), "erased: {is_erased}, joiner: {is_joiner}");
+            } else if !is_whole {
+                assert!(is_partial(&mesh, space), "{shown:?}, joiner: {is_joiner}");
+            }
         }
         mesh.assert_converged(space);
         // The orders have come with their shares, and the increments without.
         let shown =
             |name: &str| mesh.nodes[READER].reader.document(space, &name.parse().unwrap()).unwrap().changes;
         assert_eq!([shown("orders/4"), shown("stock")], [1, 1]);
+    }
+}
+
+#[test]
+fn a_part_is_still_known_as_one_after_an_erasure_or_a_prune_of_other_changes() {
+    for is_erased in [true, false] {
+        let (mut mesh, space) = fleet();
+        mesh.set_retention(space, [if is_erased { 1 << 20 } else { 10 }, 1 << 20], &[WRITER]);
+        ["stock", "secret"].into_iter().for_each(|name| _ = mesh.put(WRITER, space, name, START));
+        wait(&mut mesh, 2);
+        transact(&mut mesh, space, &[("orders/0", "put"), ("secret", "increment")]);
+        if is_erased {
+            mesh.erase(WRITER, space, "secret");
+        }
+        wait(&mut mesh, 60);
+        assert!(mesh.nodes[READER].reader.pruned(space, &"secret".parse().unwrap()).unwrap().is_some());
+        assert!(!is_partial(&mesh, space));
+
+        deliver_a_part(&mut mesh, space, &[("orders/1", "put"), ("stock", "increment")]);
+        mesh.heal();
+        wait(&mut mesh, 10);
+        assert!(!is_partial(&mesh, space), "erased: {is_erased}");
     }
 }

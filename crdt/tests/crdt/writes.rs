@@ -803,3 +803,12 @@ fn a_transaction_that_exceeds_the_cache_is_stored_whole_and_its_views_are_charge
         }
     }
 }
+
+#[test]
+fn no_timer_is_due_at_once_after_a_failed_commit() {
+    let mut alone = Alone::new();
+    alone.store.now(How::Loses);
+    assert!(alone.reply(create()).is_err());
+    let pause = alone.replica.next_wakeup().since(now(alone.clock).monotonic);
+    assert!(pause >= std::time::Duration::from_millis(100), "{pause:?}");
+}

@@ -62,7 +62,7 @@ pub struct Revoke {
 pub struct Grant {
     /// A name or key prefix of a current or former member, or any full key.
     pub member: String,
-    /// The role; writer if absent.
+    /// The role; writer if absent. Without a role and a prefix, a removed key gets no more than it had.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub role: Option<Role>,
     /// Limit the role to documents under this prefix. It ends in `/`, or in `*` for plain text.
@@ -101,6 +101,9 @@ pub struct CharterChange {
     pub revoked: Vec<Holder>,
     /// The keys that gain a right or get one back.
     pub granted: Vec<Holder>,
+    /// For a grant, the right in words, such as `writer under sites/`.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub right: Option<String>,
     /// The invites that stop working.
     pub closed_invites: Vec<String>,
     /// Reusable invites that still work. A revoked host may hold their secrets.

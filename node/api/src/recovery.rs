@@ -100,6 +100,9 @@ pub struct Dismissed {
     pub incidents: u64,
     /// True if the dismissal applies to every node, and false if only to this one.
     pub every_node: bool,
+    /// True for a write-off that ends the members' grace period. One below the space's level does not.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub ends_grace: bool,
     /// With `issuer`: the unsigned statements, in base64 and in order.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub drafts: Option<Vec<String>>,

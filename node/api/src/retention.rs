@@ -6,9 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Heads, member::Holder};
 
-/// The grace period of a new policy that names none: 90 days.
-pub const GRACE_DEFAULT_S: u64 = 90 * 24 * 60 * 60;
-
 /// A prefix whose documents a keeper deletes once they stop changing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -26,7 +23,7 @@ pub struct ExpiryRule {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct SetRetention {
-    /// Seconds for which history is kept, at least 5. With 0, nothing more is pruned or expires.
+    /// Seconds for which history is kept, at least 5. With 0, nothing more is pruned or expires, and keepers only erase.
     pub period_s: u64,
     /// Seconds for which pruning waits for an absent member. Default: the current value, or 90 days.
     #[serde(skip_serializing_if = "Option::is_none", default)]
@@ -96,6 +93,9 @@ pub struct RetentionChange {
     /// The resulting policy; absent if nothing is pruned.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub policy: Option<Policy>,
+    /// Without a policy: the members that are named to carry out erasures.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub keepers: Vec<Holder>,
     /// True for the space's first policy or erasure, which cannot be rolled back.
     pub opts_in: bool,
     // Only for 0.8.0: its clients require this field.
@@ -137,7 +137,7 @@ pub struct Erase {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Erasure {
-    /// True if the statement was committed on this node. Nodes then erase in the background.
+    /// True if the request was committed on this node. It is in `pending_erasures` until this node has erased.
     pub applied: bool,
     /// The ID of the statement.
     pub statement: String,
@@ -156,9 +156,32 @@ pub struct Erasure {
     /// With `issuer`: the names of the documents, against which the signer checks the drafts.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub names: Option<Vec<String>>,
-    /// The members that did not answer beforehand. Their newer edits become overdue.
+    /// The writers that did not answer, although a document needs that. It must be erased again when they are back.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub unasked: Vec<Holder>,
+}
+
+/// A request for erasure whose history this node still has.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct PendingErasure {
+    /// The ID of its statement.
+    pub statement: String,
+    /// Its time by its issuer's clock, in RFC 3339.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub claimed_time: Option<String>,
+    /// The keeper that carries it out; absent if every keeper has departed.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub keeper: Option<Holder>,
+    /// True if the keeper has erased, and only this node's own work is left.
+    pub answered: bool,
+    /// The members that must still confirm.
+    pub awaited: Vec<Holder>,
+    /// Some of the documents that had concurrent edits, and must be erased again.
+    pub unsettled: Vec<String>,
+    /// The documents with edits that have become overdue on this node, and must be readmitted or discarded first.
+    pub overdue: Vec<String>,
 }
 
 /// The members' progress with an erasure and the erasures before it.
@@ -174,7 +197,7 @@ pub struct ErasureProgress {
     pub needs_restart: Vec<Holder>,
     /// The members that have not reported it yet.
     pub pending: Vec<Holder>,
-    /// The nodes that ran the erasures that this node has not finished. No later erasure is reported before those.
+    /// The nodes that ran erasures before 0.9.0 which this node has not finished. Later erasures wait for those.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub awaited: Vec<Holder>,
 }
@@ -261,6 +284,9 @@ pub struct Retention {
     /// The progress of the last erasure.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub erasure: Option<ErasureProgress>,
+    /// The erasures that this node has not finished, oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub pending_erasures: Vec<PendingErasure>,
     /// The contents of the store.
     pub usage: Usage,
 }

@@ -303,6 +303,11 @@ warnings! {
         "Anyone who can read the file can recover it. Restart the node, or stop it and compact. Both rewrite the \
          file, which needs free space for a copy of the remaining data.",
         "systemctl restart starling";
+    ERASURE_WAITS "erasure-waits" Notice
+        "An erasure is requested, and the history is still readable.",
+        "It finishes once every member that may write the documents has confirmed. Start the members that it names, or \
+         write off those that are gone for good. If it names a document, that had a concurrent edit: erase it again.",
+        "starling space retention";
     EXPIRY_WAITS "expiry-waits" Notice
         "This keeper deletes no expired documents, because a connected member does not finish a sync.",
         "That member may have newer changes. Repair its link or stop it. Only if it is out of your control should an \

@@ -14,10 +14,8 @@ use super::{Inspected, Inspector, heads_of, load_problem, moment};
 pub(super) struct Oldest {
     heads: Vec<ChangeHash>,
     pub(super) time_seconds: i64,
-    /// The authors of the pruned changes. An erasure leaves no record of them.
+    /// The authors of the pruned changes. An erasure of the old kind leaves no record of them.
     authors: BTreeSet<AuthorKey>,
-    /// `pruned` or `erased`.
-    cause: &'static str,
 }
 
 impl Oldest {
@@ -25,14 +23,13 @@ impl Oldest {
         if let Some(pruned) = reader.pruned(space, name).map_err(|fault| load_problem(&fault))? {
             let PrunedHistory { heads, time_seconds, actors, .. } = pruned;
             let authors = actors.into_values().map(|(author, _)| author).collect();
-            return Ok(Some(Self { heads, time_seconds, authors, cause: "pruned" }));
+            return Ok(Some(Self { heads, time_seconds, authors }));
         }
         let erased = reader.erased(space, name).map_err(|fault| load_problem(&fault))?;
         Ok(erased.map(|(head, time_seconds)| Self {
             heads: vec![head],
             time_seconds,
             authors: BTreeSet::new(),
-            cause: "erased",
         }))
     }
 
@@ -57,9 +54,8 @@ impl Oldest {
         let heads = heads_of(&self.heads);
         let time = moment::rfc3339(self.time_seconds).unwrap_or_default();
         let detail = format!(
-            "this node does not have that version of {name:?}: earlier changes were {}, and the oldest available \
-             version is {heads}, dated {time}",
-            self.cause
+            "this node does not have that version of {name:?}: earlier changes were pruned or erased, and the oldest \
+             available version is {heads}, dated {time}"
         );
         let hint = "use that version or a later one; `starling history` lists the changes since";
         Box::new(Problem::new(Code::UnknownHeads, detail).with_hint(hint))

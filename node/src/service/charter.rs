@@ -12,6 +12,7 @@
 //! An admin is *senior* to another if fewer grants separate it from a founder, and a junior admin cannot revoke it.
 
 mod dismiss;
+mod erase;
 pub(crate) mod issuer;
 pub(super) mod late;
 mod log;
@@ -29,7 +30,7 @@ use starling_api::{
 };
 use starling_crdt::{
     admin::{Plan, PlanError, Planner},
-    charter::{self, Charter, Draft, Label, Prefix, StatementBody, VerifiedStatement},
+    charter::{self, Charter, Draft, Label, Prefix, Right, StatementBody, VerifiedStatement},
     id::{AuthorKey, SpaceId},
     internal::{Need, is_superseded},
     replica::LocalRequest,
@@ -173,6 +174,16 @@ impl Signing {
         Ok((summary, self.sign(node, space, drafts).await?))
     }
 
+    /// Asks the planner a question, and drafts nothing.
+    async fn inspect<T: Send + 'static>(
+        &self,
+        node: &Backend,
+        space: SpaceId,
+        ask: impl FnOnce(&Planner<'_>) -> Result<T, ServiceError> + Send + 'static,
+    ) -> Result<T, ServiceError> {
+        Ok(self.plan(node, space, Roster::new([]), |planner, _| Ok((ask(planner)?, Vec::new()))).await?.0)
+    }
+
     async fn plan<T: Send + 'static>(
         &self,
         node: &Backend,
@@ -216,16 +227,47 @@ impl Signing {
 
 /// A member that this node has refused needs a new grant even of a right that it has.
 fn plan_grant(planner: &Planner<'_>, roster: &Roster, request: Grant) -> Planned {
-    let prefix =
-        prefix::parse_optional(request.prefix.as_deref())?.map(Prefix::new).transpose().map_err(malformed)?;
-    let name = request.name.map(Label::new).transpose().map_err(malformed)?;
-    let role = report::role_for_core(request.role.unwrap_or(Role::Writer));
+    let name = request.name.clone().map(Label::new).transpose().map_err(malformed)?;
     let member = find_member(planner.charter(), roster, &request.member)?;
+    let Right { role, prefix } = requested_right(planner.charter(), member, &request)?;
+    let right = prefix.as_ref().map_or_else(
+        || role.name().to_owned(),
+        |prefix| format!("{} under {}", role.name(), prefix.as_str()),
+    );
     let grant = charter::Grant { member, role, prefix, name };
     // This node refuses to sync with a member that another space shows as revoked from all spaces.
     let plan =
         if roster.refused.contains(&member) { planner.grant_again(grant) } else { planner.grant(grant) }?;
-    Ok((describe(&plan, roster, [member]), plan.drafts))
+    let mut change = describe(&plan, roster, [member]);
+    change.right = Some(right);
+    Ok((change, plan.drafts))
+}
+
+/// The right that a grant asks for. Without a role and a prefix, it gives a removed key no more than that had.
+///
+/// # Errors
+/// For an invalid prefix, and if the removed key had several narrower rights.
+pub fn requested_right(charter: &Charter, member: AuthorKey, request: &Grant) -> Result<Right, ServiceError> {
+    let prefix =
+        prefix::parse_optional(request.prefix.as_deref())?.map(Prefix::new).transpose().map_err(malformed)?;
+    let asked = Right { role: report::role_for_core(request.role.unwrap_or(Role::Writer)), prefix };
+    let is_readmission = request.role.is_none() && request.prefix.is_none() && !charter.is_member(member);
+    match &charter.past_rights_of(member)[..] {
+        former
+            if !is_readmission
+                || former.is_empty()
+                || former.iter().any(|right| right.covers(asked.role, None)) =>
+        {
+            Ok(asked)
+        }
+        [only] => Ok(Right { role: only.role.min(asked.role), prefix: only.prefix.clone() }),
+        _ => Err(Problem::new(
+            Code::BadRequest,
+            "this key had several rights, and none to write the whole space",
+        )
+        .with_hint("grant each with --role and --prefix; `starling charter` shows them")
+        .into()),
+    }
 }
 
 fn describe(
@@ -297,6 +339,14 @@ impl From<PlanError> for ServiceError {
                 Code::BadRequest,
                 "name a writer or an admin without a prefix; `starling members` shows the roles",
             ),
+            PlanError::NoKeeper => (
+                Code::PreconditionFailed,
+                "name a permanent host that writes the whole space: `starling space retention PERIOD --keeper MEMBER`, \
+                 where PERIOD can be `off`",
+            ),
+            PlanError::BelowLevel => {
+                (Code::PreconditionFailed, "`starling status` names the members that hold it back")
+            }
             PlanError::NothingToErase => {
                 (Code::UnknownDocument, "`starling ls --deleted` lists the documents")
             }

@@ -141,6 +141,7 @@ async fn recovery_snapshot(node: &Backend, space: SpaceId) -> RecoverySnapshot {
             status.invalid_prune.is_some()
                 || !status.awaited_keepers.is_empty()
                 || !status.differing_members.is_empty()
+                || !status.pending_erasures.is_empty()
         })
     {
         names = Roster::load(node, space).await.map(|roster| roster.names()).unwrap_or_default();

@@ -9,11 +9,15 @@ use std::time::Duration;
 use clap::Args;
 use starling_api::ExitCode as Exit;
 use starling_api::duration::exact;
-use starling_api::retention::{Awaited, ExpiryRule, Retention, RetentionChange, SetRetention};
+use starling_api::retention::{
+    Awaited, ExpiryRule, PendingErasure, Retention, RetentionChange, SetRetention,
+};
 
 use crate::fleet::admin_key::{AdminKey, Intent};
 use crate::fleet::removal::{RemovalArgs, confirm, names};
-use crate::fleet::retention::{OPT_IN, expiry_rule, listed, progress_fields, short_periods, stored};
+use crate::fleet::retention::{
+    OPT_IN, expiry_rule, listed, obstacle, progress_fields, short_periods, stored,
+};
 use crate::remote::across;
 use crate::remote::backoff::{RECONNECT, random};
 use crate::remote::connect::Session;
@@ -36,7 +40,8 @@ const RETRIES_MAX: u32 = 4;
 pub(crate) struct RetentionArgs {
     /// Keep history for this long, such as 30d, or `off` to stop pruning and expiry.
     ///
-    /// `off` also forgets the grace period and the expiry rules.
+    /// `off` also forgets the expiry rules, and, unless --keeper or --grace is given for erasures, the keepers and the
+    /// grace period.
     #[arg(value_name = "PERIOD", value_parser = period)]
     period_s: Option<u64>,
     /// A member that prunes (name, key or key prefix). Repeat it for keepers that stand by. Default: the current
@@ -226,7 +231,8 @@ fn lines(change: &RetentionChange) -> Vec<String> {
         (_, false) => "would set retention to",
     };
     let Some(policy) = &change.policy else {
-        return vec![format!("{verb} off: history is kept from now on")];
+        let keepers = listed(&change.keepers).map(|keepers| format!("erasures are carried out by {keepers}"));
+        return [format!("{verb} off: history is kept from now on")].into_iter().chain(keepers).collect();
     };
     let period = span(policy.period_s);
     let grace = span(policy.grace_s);
@@ -279,14 +285,14 @@ fn print_status(status: &Retention, out: &mut Output) -> io::Result<()> {
     let mut fields = vec![
         ("retention", Some(policy.map_or_else(|| "off".to_owned(), |policy| span(policy.period_s)))),
         ("grace", policy.map(|policy| span(policy.grace_s))),
-        ("keepers", policy.map(|_| keepers)),
+        ("keepers", (policy.is_some() || !status.keepers.is_empty()).then_some(keepers)),
         ("not joined", listed(&status.unjoined_keepers)),
     ];
     let rules = policy.into_iter().flat_map(|policy| &policy.expire);
     fields.extend(rules.map(|rule| ("expire", Some(format!("{}={}", rule.prefix, span(rule.age_s))))));
     fields.extend([
         ("last prune", last.or_else(|| policy.map(|_| "none yet".to_owned()))),
-        ("next prune", (!status.keepers.is_empty()).then_some(next)),
+        ("next prune", (policy.is_some() && !status.keepers.is_empty()).then_some(next)),
         ("waiting for", (!waiting.is_empty()).then_some(waiting)),
         ("past grace", listed(&status.absent)),
         ("this node", status.busy.then(|| "pruning or erasing now".to_owned())),
@@ -294,18 +300,9 @@ fn print_status(status: &Retention, out: &mut Output) -> io::Result<()> {
         ("last erasure", status.erasure.as_ref().map(|erasure| out.id(&erasure.statement))),
     ]);
     fields.extend(status.erasure.iter().flat_map(progress_fields));
-    out.fields(fields)?;
-    if status
-        .erasure
-        .as_ref()
-        .is_some_and(|erasure| erasure.erased.is_empty() && erasure.needs_restart.is_empty())
-    {
-        out.flush()?;
-        hint(
-            "no member has erased yet, so pruning waits; if the node that ran `erase` is lost, run it again here, as an admin",
-        );
-    }
-    Ok(())
+    let pending = |request: &PendingErasure| format!("{}: {}", out.id(&request.statement), obstacle(request));
+    fields.extend(status.pending_erasures.iter().map(|request| ("pending", Some(pending(request)))));
+    out.fields(fields)
 }
 
 fn span(seconds: u64) -> String {

@@ -81,3 +81,20 @@ fn the_unsent_writes_in_a_store_of_the_first_release_arrive_after_a_prune() {
     all(&hub, &["space retention 30d --yes"]);
     assert_unsent_writes_arrive(recording.path(), &hub);
 }
+
+#[test]
+fn requests_for_erasure_and_ended_joins_open() {
+    let recording = unpack("erasure-requests");
+    let hub = Node::start(&recording.path().join("hub"), &["--name", "hub"]);
+    assert_eq!(ask(&hub, "get erased"), json!({"l": [2], "password": "new"}));
+    assert_eq!(hub.run(&["history", "erased"]).expect(0).stdout, "");
+    // The worker's join has ended, and the ship is written off.
+    assert_eq!(ask(&hub, "members")["items"].as_array().map(Vec::len), Some(3));
+    until("the request waits for the till", TIMEOUT, || {
+        ask(&hub, "space retention")["pending_erasures"][0]["awaited"][0]["name"] == "till"
+    });
+    let _till = Node::start(&recording.path().join("till"), &["--name", "till", "--join", &address(&hub)]);
+    until("it is answered", TIMEOUT, || ask(&hub, "space retention")["pending_erasures"].is_null());
+    assert_eq!(hub.run(&["history", "pending"]).expect(0).stdout, "");
+    hub.run(&["verify"]).expect(0);
+}

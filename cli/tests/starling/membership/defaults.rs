@@ -247,3 +247,44 @@ fn closing_a_secret_ends_its_gone_hosts_and_its_replacement_inherits_the_right()
     ok(&returned, "put jobs/again {} --confirm 1 --timeout 60s");
     ask(&returned, "put prices {}").expect(4);
 }
+
+#[test]
+fn an_admin_on_a_leaf_ends_no_short_lived_host_that_runs_and_a_short_lived_host_never_keeps() {
+    let home = Home::new();
+    let a = home.founder();
+    let [secret, admin_key] = ["secret", "a/identity.pem"].map(|name| home.file(name));
+    let line = format!("space bootstrap --ephemeral=2s --admin-key {admin_key} --out {secret} -o json");
+    let invite = ask(&a, &line).expect(0).json()["invite"].as_str().unwrap().to_owned();
+    let leaf = home.start("leaf", &["--profile", "leaf", "--join", &address(&a)]);
+    leaf.run(&["join", "--wait", &ok(&a, "invite")]).expect(0);
+    let worker = home.start("worker", &["--profile", "leaf", "--bootstrap", &secret, "--join", &address(&a)]);
+    ok(&worker, "put job {} --confirm 1 --timeout 60s");
+    until("the leaf has the write, and hears nothing of the worker", TIMEOUT, || {
+        ask(&leaf, "get job").code == Some(0)
+            && items(&leaf, &["members"]).iter().all(|it| it["key"] != key(&worker) || it["gone"] == true)
+    });
+    ok(&leaf, &format!("invite close {invite} --admin-key {admin_key}"));
+    ok(&worker, "put job/2 {} --confirm 1 --timeout 60s");
+
+    ok(&worker, &format!("erase job --yes --admin-key {admin_key}"));
+    assert_ne!(ask(&a, "space retention -o json").expect(0).json()["keepers"][0]["name"], "worker");
+}
+
+#[test]
+fn a_bare_grant_gives_a_revoked_key_what_it_had() {
+    let home = Home::new();
+    let a = home.founder();
+    let admin_key = format!(" --admin-key {}", home.file("a/identity.pem"));
+    for (name, right, expected, signer) in [
+        ("b", "--role reader", "granted reader to", ""),
+        ("c", "--prefix shop/", "granted writer under shop/ to", admin_key.as_str()),
+        ("d", "--role admin", "granted writer to", ""),
+    ] {
+        let member = key(&home.start(name, &[]));
+        ok(&a, &format!("grant {member} {right}"));
+        ok(&a, &format!("revoke {member} --yes"));
+        let granted = ok(&a, &format!("grant {member}{signer}"));
+        assert!(granted.starts_with(expected), "{granted}");
+        ok(&a, &format!("revoke {member} --yes"));
+    }
+}

@@ -223,39 +223,28 @@ fn readiness_outlives_a_restart_but_not_the_store() {
 }
 
 #[test]
-fn a_node_that_missed_a_prune_refuses_to_end_it_and_the_warning_repairs_a_forced_end() {
+fn a_node_that_missed_a_prune_can_end_the_retention_and_the_prune_stays_valid() {
     let (fleet, hub, till) = Fleet::new();
     (0..2).for_each(|_| drop(text(&hub, "inc s/a /n 1 --confirm 1")));
     let rules = "space retention 5s --expire s/=1d --expire s/a*=2d --dry-run --output json";
     assert_eq!(fleet.admin(&hub, rules).expect(0).json()["covered"], serde_json::json!({"s/": 0, "s/a": 1}));
-    // A node refuses the first policy until it has heard every member's version.
-    until("the till has heard from the hub", TIMEOUT, || {
-        let members = json(&till, "members")["items"].take();
-        members
-            .as_array()
-            .unwrap()
-            .iter()
-            .any(|member| member["name"] == "hub" && member["version"].is_string())
+    until("the level has risen", TIMEOUT, || {
+        [&hub, &till].iter().all(|node| json(node, "status")["spaces"][0]["level"] == "0.9.0")
     });
     fleet.admin(&till, "space retention 1h --grace 5s --keeper hub --yes").expect(0);
     until("the policy arrives", TIMEOUT, || json(&hub, "space retention")["policy"].is_object());
     text(&till, "peers block hub");
     fleet.admin(&hub, "space retention 5s --yes").expect(0);
-    for line in ["erase s/a --yes", "space retention off --yes", "space retention 1h --keeper till --yes"] {
-        assert!(fleet.admin(&till, line).expect(5).stderr.contains("--allow-stale"), "{line}");
-    }
     until("a prune", TIMEOUT, || json(&hub, "space retention")["last_prune"].is_object());
     // Two statements make this side's policy the later one.
     fleet.admin(&till, "space retention 2h --yes").expect(0);
-    fleet.admin(&till, "space retention off --yes --allow-stale").expect(0);
+    fleet.admin(&till, "space retention off --yes").expect(0);
     text(&till, "peers unblock hub");
-    until("the warning", TIMEOUT, || warning(&hub, "prune-invalid").is_some());
-    let warnings = json(&hub, "status")["warnings"].take();
-    let invalid = warnings.as_array().unwrap().iter().find(|one| one["code"] == "prune-invalid").unwrap();
-    fleet.admin(&till, invalid["command"].as_str().unwrap().trim_start_matches("starling ")).expect(0);
-    until("the repair", TIMEOUT, || {
-        warning(&hub, "prune-invalid").is_none() && json(&till, "space retention")["last_prune"].is_object()
+    until("both have the prune and the policy", TIMEOUT, || {
+        json(&hub, "space retention")["policy"].is_null()
+            && json(&till, "space retention")["last_prune"].is_object()
     });
+    assert_eq!(warning(&hub, "prune-invalid"), None);
 
     stop(hub);
     stop(till);
@@ -264,14 +253,15 @@ fn a_node_that_missed_a_prune_refuses_to_end_it_and_the_warning_repairs_a_forced
 }
 
 #[test]
-fn a_full_node_that_lacks_a_change_refuses_to_erase() {
+fn a_full_node_that_lacks_a_change_does_not_erase_without_it() {
     let (fleet, hub, till) = Fleet::new();
     text(&hub, &format!(r#"put a {{"secret":"{}"}} --confirm 1"#, "x".repeat(70_000)));
     stop(till);
     let till = Node::start(fleet.path("till").as_ref(), &["--space-quota", "64KiB"]);
     until("a confirmation", TIMEOUT, || json(&till, "status")["freshness"][0]["this_run"] == true);
-    text(&hub, "rm a");
-    assert!(fleet.admin(&till, "erase a --yes").expect(5).stderr.contains("quota"));
+    text(&hub, r#"put a {"secret":"new"}"#);
+    fleet.admin(&till, "erase a --yes --timeout 3s").expect(6);
+    assert_eq!(text(&hub, "get a /secret"), "\"new\"");
 }
 
 #[test]

@@ -25,7 +25,8 @@ fn with_a_held_edit(command: &str, exit_once_discarded: i32) {
     let batch = format!("{command} {} --request-id sale", fleet.path("both"));
     text(&till, &batch);
     let undo = format!("undo {}", json(&till, "history b")["items"][0]["unit"].as_str().unwrap());
-    fleet.admin(&hub, "erase a --yes --timeout 0s").expect(0);
+    text(&hub, "rm a");
+    fleet.erase_after_grace(&hub, "a");
     text(&hub, "peers unblock till");
     connect(&hub, &till);
     until("the hub counts the edit", TIMEOUT, || {
@@ -35,6 +36,8 @@ fn with_a_held_edit(command: &str, exit_once_discarded: i32) {
     let dismiss = ["dismiss", "hidden-changes", "--admin-key", &fleet.path("admin.pem")];
     let declined = typing("n\n", &dismiss, 80, &hub.directory, &hub.directory).expect(2).stdout;
     assert!(declined.contains("till has 1 overdue edit") && declined.contains("[y/N]"), "{declined}");
+
+    assert!(fleet.admin(&hub, "dismiss hidden-changes").expect(2).stderr.contains("--yes"));
 
     ask(&till, &format!("{batch} --confirm-from hub")).expect(6);
     ask(&till, &format!("{batch} --confirm 1")).expect(6);

@@ -57,6 +57,12 @@ impl Fleet {
     pub(crate) fn admin(&self, node: &Node, line: &str) -> Ran {
         ask(node, &format!("{line} --admin-key {}", self.path("admin.pem")))
     }
+
+    /// Erases on the hub without the members that are cut off, so that their edits become overdue.
+    pub(crate) fn erase_after_grace(&self, hub: &Node, documents: &str) -> String {
+        self.admin(hub, "space retention off --keeper hub --grace 5s --yes").expect(0);
+        self.admin(hub, &format!("erase {documents} --yes --timeout 20s")).expect(0).stdout
+    }
 }
 
 pub(crate) fn ask(node: &Node, line: &str) -> Ran {
@@ -232,12 +238,12 @@ fn an_erased_secret_is_in_no_file_after_a_restart() {
     let preview = fleet.admin(&hub, "erase --prefix config/ --dry-run").expect(0).stdout;
     assert!(preview.starts_with("would erase 2 changes of 1 document") && preview.contains("old backups"));
 
-    let erased = fleet.admin(&hub, "--output json erase config/db --yes --timeout 50s").expect(0).json();
+    let erased = fleet.admin(&hub, "--output json erase config/db --yes").expect(0).json();
     fits("erasure", &erased);
     assert_eq!(erased["progress"]["needs_restart"].as_array().map(Vec::len), Some(2), "{erased}");
     // The document existed at that time, so a revert must not delete it.
     fleet.admin(&hub, "erase mistyped --yes").expect(3);
-    assert!(ask(&hub, "revert --prefix config/ --to 1h").expect(3).stderr.contains("were erased"));
+    assert!(ask(&hub, "revert --prefix config/ --to 1h").expect(3).stderr.contains("were pruned or erased"));
     until("the till has the value", TIMEOUT, || ask(&till, "get config/db /password").line() == "\"new\"");
     text(&hub, &format!("backup {}", fleet.path("before-restart.backup")));
     stop(hub);
@@ -265,7 +271,8 @@ fn overdue_edits_raise_a_warning_and_their_holder_readmits_them() {
     text(&till, "set d/kept /b 2");
     text(&till, "set d/gone /b 2");
     text(&hub, "rm d/gone");
-    let erased = fleet.admin(&hub, "erase --prefix d/ --yes --timeout 0s").expect(0).stdout;
+    text(&hub, "set d/kept /b 1");
+    let erased = fleet.erase_after_grace(&hub, "--prefix d/");
     assert!(erased.contains("not erased yet\ttill"), "{erased}");
     text(&hub, "peers unblock till");
     connect(&hub, &till);
@@ -294,7 +301,7 @@ fn overdue_edits_raise_a_warning_and_their_holder_readmits_them() {
     let change = json(&till, "quarantine d/gone")["change"].as_str().expect("a hash").to_owned();
     ask(&till, &format!("readmit d/gone {change:.12}")).expect(5);
     fits("readmitted", &json(&till, &format!("readmit d/gone {change:.12} --force")));
-    text(&till, "readmit --all");
+    text(&till, "readmit --all --force");
     until("the edits are back and the warning clears", TIMEOUT, || {
         ["d/kept", "d/gone"].iter().all(|doc| ask(&hub, &format!("get {doc} /b")).line() == "2")
             && warning(&hub, "hidden-changes").is_none()
@@ -314,7 +321,8 @@ fn an_overdue_edit_that_two_holders_readmit_counts_once() {
     }
     until("the hub is alone", TIMEOUT, || json(&hub, "status")["peers"] == 0);
     text(&till, "inc stock /n 10 --confirm 1 --timeout 60s");
-    fleet.admin(&hub, "erase stock --yes --timeout 0s").expect(0);
+    text(&hub, "rm stock");
+    fleet.erase_after_grace(&hub, "stock");
     for name in ["till", "other"] {
         text(&hub, &format!("peers unblock {name}"));
     }
@@ -331,14 +339,14 @@ fn an_overdue_edit_that_two_holders_readmit_counts_once() {
     );
     fleet.admin(&other, &format!("grant 58{} --name unheard", "66".repeat(31))).expect(0);
     for node in [&other, &till] {
-        text(node, "readmit --all");
+        text(node, "readmit --all --force");
     }
     for node in [&other, &till] {
         text(node, "wait --nodes 3 --timeout 60s");
     }
     until("the warning clears", TIMEOUT, || warning(&other, "hidden-changes").is_none());
     assert_eq!(text(&other, "get stock /n"), text(&till, "get stock /n"));
-    assert!(text(&other, "get stock /n").contains("11"));
+    assert!(text(&other, "get stock /n").contains("10"));
 }
 
 #[test]
@@ -355,17 +363,25 @@ fn the_check_fails_once_the_last_keeper_has_left() {
 }
 
 #[test]
-fn an_erasure_begins_with_the_members_that_it_could_not_ask() {
+fn an_erasure_waits_for_an_absent_writer_and_finishes_by_itself() {
     let (fleet, hub, till) = Fleet::new();
-    text(&hub, "put db {} --confirm 1");
-    stop(till);
-    for flags in ["--dry-run", "--yes --allow-stale"] {
-        let printed = fleet.admin(&hub, &format!("erase db {flags}")).expect(0).stdout;
-        assert!(printed.starts_with("warning: could not ask till: "), "{printed}");
-    }
-    let erasure = fleet.admin(&hub, "erase db --dry-run --output json").expect(0).json();
-    fits("erasure", &erasure);
-    assert_eq!(erasure["unasked"][0]["name"], "till");
+    text(&hub, &format!(r#"put db {{"password":"{SECRET}"}}"#));
+    text(&hub, r#"put db {"password":"new"} --confirm 1 --timeout 60s"#);
+    text(&hub, "peers block till");
+    text(&till, "inc db /n 1");
+    let waiting = fleet.admin(&hub, "erase db --yes --timeout 1s").expect(6).stderr;
+    assert!(waiting.contains("waiting for till"), "{waiting}");
+    assert!(warning(&hub, "erasure-waits").is_some_and(|text| text.ends_with("waits for till")));
+    fits("retention", &json(&hub, "space retention"));
+    assert!(text(&hub, "space retention").contains("waiting for till"));
+
+    text(&hub, "peers unblock till");
+    connect(&hub, &till);
+    until("both have erased", TIMEOUT, || {
+        json(&hub, "space retention")["erasure"]["needs_restart"].as_array().map(Vec::len) == Some(2)
+    });
+    assert_eq!(json(&hub, "get db"), json!({"n": {"$counter": 1}, "password": "new"}));
+    assert_eq!((warning(&hub, "erasure-waits"), text(&till, "history db")), (None, String::new()));
 
     for (value, warns) in [("flase", true), ("YES", false)] {
         let mut command = hub.command(&["erase", "db", "--admin-key", &fleet.path("admin.pem")]);
@@ -434,4 +450,17 @@ fn end_the_keepers_role_with(policy: &str) {
     connect(&till, &hub);
     until("the till has the pruned write", TIMEOUT, || ask(&till, "get late").code == Some(0));
     assert_eq!(warning(&hub, "prune-invalid"), None);
+}
+
+#[test]
+fn a_write_off_says_that_it_ends_the_grace_period_and_lets_an_erasure_finish() {
+    let (fleet, hub, till) = Fleet::new();
+    text(&hub, "put db {} --confirm 1 --timeout 60s");
+    stop(till);
+    fleet.admin(&hub, "erase db --yes --timeout 0s").expect(6);
+    let dismissed = fleet.admin(&hub, "dismiss members-away --member till").expect(0).stdout;
+    assert!(dismissed.contains("the grace period has ended"), "{dismissed}");
+    until("the erasure has finished", TIMEOUT, || {
+        json(&hub, "space retention")["pending_erasures"].is_null()
+    });
 }

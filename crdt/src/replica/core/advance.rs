@@ -21,6 +21,8 @@ use crate::view::corrections::StoredMeta;
 
 /// Minimum interval between probe commits after a store failure. Peers can trigger probes at any rate.
 pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// No timer runs this soon after a failed step. The reload can make one due at once, whose step would fail again.
+const FAILURE_PAUSE: Duration = Duration::from_millis(100);
 
 impl<S: Store> Replica<S> {
     /// Opens a replica on an existing or empty store. `seed` seeds its random number generator. `nonces` supplies
@@ -45,7 +47,14 @@ impl<S: Store> Replica<S> {
             }
             space.has_catalog = true;
         }
-        Ok(Self { store, core, stale: false, reloaded: false, probe_at: now.monotonic })
+        Ok(Self {
+            store,
+            core,
+            stale: false,
+            reloaded: false,
+            probe_at: now.monotonic,
+            timers_after: now.monotonic,
+        })
     }
 
     /// Returns the startup outputs, which the shell must run once after opening: topic subscriptions, peer blocks and
@@ -225,6 +234,7 @@ impl<S: Store> Replica<S> {
     /// Handles a failed step: reloads the state and turns the step's replies into refusals.
     fn handle_failed_step(&mut self, now: Now, mut outputs: Vec<Output>, error: &StoreError) -> Vec<Output> {
         self.core.commit_uncertain = true;
+        self.timers_after = now.monotonic + FAILURE_PAUSE;
         let waiting = self.core.compaction.abort();
         if !is_planted("write-on-after-failed-commit") {
             self.stale = self.core.load_store(&self.store, now).is_err();
@@ -258,7 +268,7 @@ impl<S: Store> Replica<S> {
 
     /// Returns the time at which the next step is due if no input arrives.
     pub fn next_wakeup(&self) -> Moment {
-        self.core.next_wakeup()
+        self.core.next_wakeup().max(self.timers_after)
     }
 }
 

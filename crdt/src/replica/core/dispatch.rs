@@ -163,6 +163,10 @@ impl Core {
                 readmit_overdue(writer, step, &document, &changes, OnClash::Overwrite)?;
                 Ok(Some(Reply::Done))
             }
+            LocalRequest::Settle { space, document, afresh } => {
+                crate::replica::retention::settle(&mut self.document_writer(space)?, step, &document, &afresh)
+                    .map(done)
+            }
             LocalRequest::DiscardOverdue { space, document, change } => {
                 let held = self.spaces.require_mut(space)?;
                 Ok(held.retention.discard_overdue(held.index, step, &document, change).map(done)?)

@@ -131,6 +131,7 @@ impl Core {
             }
             let Some(space) = self.spaces.get_mut(&id) else { continue };
             let must_resync = space.retention.take_resync();
+            let needs_liveness = space.retention.take_liveness_request();
             if let Some(keepers) = space.retention.take_keeper_request() {
                 self.waits.ask_keepers(now, id, keepers, self.peers.policy());
             }
@@ -141,6 +142,9 @@ impl Core {
                 self.anti_entropy.peers().keys().copied(),
             ) {
                 self.sessions().sync_soon(now, peer);
+            }
+            if needs_liveness && self.peers.policy().is_leaf() {
+                self.membership().request_liveness(id, 0);
             }
             if must_resync {
                 self.sessions().resync(now, id, |_| true);

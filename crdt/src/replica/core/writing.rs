@@ -10,6 +10,7 @@ pub(super) mod increments;
 mod prepare;
 mod priority;
 mod record;
+mod renewal;
 mod request;
 mod sign;
 mod stale_base;

@@ -2,8 +2,8 @@
 //! [shares](crate::chunk::Share).
 //!
 //! A part may never arrive: it was pruned, erased or lost with a disk. The sum that remains is then *accepted*, and counts
-//! like zero. That happens at once while the node catches up with a prune or an erasure that it has missed, or if no
-//! other member remains. Otherwise the sum must be the same before and after a complete sync with the writer. If the
+//! like zero. That happens at once while the node catches up with a prune that has no record of the actor's shares, or if
+//! no other member remains. Otherwise the sum must be the same before and after a complete sync with the writer. If the
 //! writer is no neighbour, it must be the same at two checks, with the writer in reach and a complete sync between them.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +12,7 @@ use std::time::Duration;
 use minicbor::{Decode, Encode};
 
 use crate::backoff::Backoff;
-use crate::id::{Actor, AuthorKey, DocumentName, StatementId};
+use crate::id::{Actor, AuthorKey, StatementId};
 use crate::replica::state::step::Step;
 use crate::store::cache::{self, Cache};
 use crate::store::incomplete::{Incomplete, Received};
@@ -93,13 +93,14 @@ impl Sums {
         Ok(loaded)
     }
 
-    /// Adds the XOR of the shares of newly admitted changes.
+    /// Adds the XOR of the shares of changes whose least and greatest names are given.
     pub(crate) fn add(
         &mut self,
         step: &mut Step<'_>,
         (actor, author): (Actor, AuthorKey),
-        name: &DocumentName,
+        [least, greatest]: [&str; 2],
         shares: u32,
+        is_accepted: bool,
     ) {
         if self.sums.len() >= SUMS_MAX && !self.sums.contains_key(&actor) {
             let since = |actor: &&Actor| self.incomplete.actors.get(*actor).map(|received| received.since);
@@ -115,18 +116,17 @@ impl Sums {
             asked: None,
         });
         sum.value ^= shares;
-        if self.incomplete.is_forgetting {
+        if is_accepted {
             sum.accepted = sum.value;
         }
-        let name = name.as_str();
         let received =
             (sum.value != 0 && sum.value != sum.accepted).then(|| match self.incomplete.actors.get(&actor) {
                 Some(Received { since, first, last }) => Received {
                     since: *since,
-                    first: name.min(first).to_owned(),
-                    last: name.max(last).to_owned(),
+                    first: least.min(first).to_owned(),
+                    last: greatest.max(last).to_owned(),
                 },
-                None => Received { since: step.now.wall, first: name.to_owned(), last: name.to_owned() },
+                None => Received { since: step.now.wall, first: least.to_owned(), last: greatest.to_owned() },
             });
         if sum.value == 0 {
             self.sums.remove(&actor);
@@ -174,26 +174,33 @@ impl Sums {
         }
     }
 
-    /// Accepts all sums until the next complete sync, because history that this node lacked is gone.
-    pub(crate) fn forget(&mut self, step: &mut Step<'_>) {
+    pub(crate) fn incomplete_actors(&self) -> impl Iterator<Item = Actor> {
+        self.incomplete.actors.keys().copied()
+    }
+
+    /// Returns true from [`Self::forget`] until the next complete sync.
+    pub(crate) fn is_forgetting(&self) -> bool {
+        self.incomplete.is_forgetting
+    }
+
+    /// Accepts the sums of these actors, because history that this node lacked is gone.
+    pub(crate) fn forget(&mut self, step: &mut Step<'_>, actors: Vec<Actor>) {
         self.missed_at = Some(step.now.monotonic);
         if !self.incomplete.is_forgetting {
             self.update(step, |incomplete| incomplete.is_forgetting = true);
-            self.accept_all(step);
         }
+        actors.into_iter().for_each(|actor| self.accept(step, actor));
     }
 
-    /// Forgets the sums if a new one of the `pending` erasures `is_missed`.
+    /// Returns true if a new one of the `pending` erasures of the old kind `is_missed`.
     pub(super) fn on_erasures(
         &mut self,
-        step: &mut Step<'_>,
         pending: BTreeSet<StatementId>,
         is_missed: impl Fn(StatementId) -> bool,
-    ) {
-        if pending.difference(&self.erasures).any(|erasure| is_missed(*erasure)) {
-            self.forget(step);
-        }
+    ) -> bool {
+        let has_missed = pending.difference(&self.erasures).any(|erasure| is_missed(*erasure));
         self.erasures = pending;
+        has_missed
     }
 
     /// Records that this node has everything that a member had when a sync `began`.

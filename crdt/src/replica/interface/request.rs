@@ -150,6 +150,15 @@ pub enum LocalRequest {
         /// The overdue changes.
         changes: BTreeSet<ChangeHash>,
     },
+    /// Prepare a document for its erasure, as [`Planner::settling`](crate::admin::Planner::settling) says.
+    Settle {
+        /// The space.
+        space: SpaceId,
+        /// The document.
+        document: DocumentName,
+        /// The values to write afresh.
+        afresh: Vec<crate::document::Pointer>,
+    },
     /// Give up an overdue edit, together with its undos.
     DiscardOverdue {
         /// The space.
@@ -289,6 +298,7 @@ impl LocalRequest {
             | Self::Readmit { space, .. }
             | Self::ReadmitAll { space, .. }
             | Self::ReadmitForced { space, .. }
+            | Self::Settle { space, .. }
             | Self::DiscardOverdue { space, .. }
             | Self::Wait { space, .. }
             | Self::Compare { space, .. }

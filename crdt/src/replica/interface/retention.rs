@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::charter::RetentionPolicy;
-use crate::id::{AuthorKey, StatementId};
+use crate::id::{AuthorKey, DocumentName, StatementId};
 use crate::store::tables::DocumentRecord;
 use crate::time::WallTime;
 
@@ -45,6 +45,8 @@ pub struct RetentionStatus {
     pub absent: Vec<AuthorKey>,
     /// The progress of the last erasure.
     pub erasure: Option<ErasureStatus>,
+    /// The requests for erasure that this node has not finished, oldest first.
+    pub pending_erasures: Vec<PendingErasure>,
     /// The contents of the store.
     pub usage: Usage,
 }
@@ -59,9 +61,31 @@ pub struct Prune {
     pub keeper: AuthorKey,
     /// The time of the prune, by the keeper's clock.
     pub time: WallTime,
+    /// True if it stays valid after a change of keepers.
+    pub is_lasting: bool,
 }
 
-/// The members' progress with an erasure and all that it cites.
+/// A request for erasure whose history this node still has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PendingErasure {
+    /// The request.
+    pub statement: StatementId,
+    /// Its time, by its issuer's clock.
+    pub time: WallTime,
+    /// The keeper that carries it out; `None` if every keeper has departed.
+    pub keeper: Option<AuthorKey>,
+    /// True if only this node's own work is left.
+    pub is_answered: bool,
+    /// The members that the keeper waits for.
+    pub awaited: Vec<AuthorKey>,
+    /// Some of the documents that must be settled by another erasure.
+    pub unsettled: Vec<DocumentName>,
+    /// The documents with edits that have become overdue on this node, and must be readmitted or discarded first.
+    pub overdue: Vec<DocumentName>,
+}
+
+/// The members' progress with an erasure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ErasureStatus {
@@ -73,8 +97,8 @@ pub struct ErasureStatus {
     pub needs_restart: Vec<AuthorKey>,
     /// The members that have not reported it.
     pub pending: Vec<AuthorKey>,
-    /// The writers of the erasures that this node has not finished. No later erasure is reported before those.
-    pub awaited: Vec<AuthorKey>,
+    /// The erasures of the old kind that this node has not finished, each with its writer. Later erasures wait for those.
+    pub awaited: Vec<(StatementId, AuthorKey)>,
 }
 
 /// The bytes of a space's changes, by what they are.

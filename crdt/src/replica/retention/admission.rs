@@ -5,9 +5,8 @@
 //! document).
 
 use super::apply::{IfEmpty, install_document};
-use super::erase::erase_document;
+use super::rewrites::erase_document;
 use super::{Context, Fate, Progress, Retention};
-use crate::charter::Charter;
 use crate::chunk::{ChangeChunk, Serial};
 use crate::delta::VerifiedDelta;
 use crate::document::{Annotation, Compactor, PoisonReason};
@@ -27,7 +26,7 @@ use crate::store::{StoreError, StoreRead, Table};
 use crate::view::ERASED_MESSAGE;
 
 impl Retention {
-    /// The serial number for this node's next write, if the space has a retention policy. Each actor numbers its writes
+    /// The serial number for this node's next write, if the space has a retention policy or a request for erasure. Each actor numbers its writes
     /// across documents, so that the ledger can list them as ranges. A document's first change also carries the
     /// *height* of its author's baseline, which increases with each baseline.
     pub(crate) fn next_serial(&self, own: Option<&OwnIncarnation>, is_first_change: bool) -> Option<Serial> {
@@ -36,24 +35,7 @@ impl Retention {
         Some(Serial { number: own.writes, baseline })
     }
 
-    /// Returns true if the document was erased, and the actor is from before that.
-    pub(crate) fn predates_erasure(
-        &self,
-        charter: &Charter,
-        name: &DocumentName,
-        incarnation: &VerifiedIncarnation,
-    ) -> bool {
-        self.terms.erasures.last(name).is_some_and(|erasure| {
-            // Nodes may have taken the new value of a concurrent erasure, before that was cancelled.
-            let is_concurrent = |id: &_| charter.past_of(&[erasure]).is_some_and(|cites| !cites(*id));
-            let cancelled = || self.terms.cancelled.last(name).filter(is_concurrent);
-            !is_planted("admit-erased-changes")
-                && charter
-                    .past_of(incarnation.tips())
-                    .is_none_or(|cites| !cites(erasure) && !cancelled().is_some_and(cites))
-        })
-    }
-
+    /// The last of an actor's changes to a document that is in its base, or was erased while it was hidden.
     pub(crate) fn last_pruned(
         &self,
         index: SpaceIndex,
@@ -61,7 +43,12 @@ impl Retention {
         name: &DocumentName,
         actor: Actor,
     ) -> Result<u64, StoreError> {
-        if self.installed.is_none() { Ok(0) } else { Source { store, space: index, name }.last_pruned(actor) }
+        if self.installed.is_none() {
+            return Ok(0);
+        }
+        Ok(Source { store, space: index, name }
+            .last_pruned(actor)?
+            .max(self.terms.requests.last_hidden(name, actor)))
     }
 
     /// The number of a delta's first changes that the ledger lists.
@@ -74,11 +61,10 @@ impl Retention {
     ) -> Result<usize, StoreError> {
         let sent = delta.delta();
         let Some(ledger) = &self.ledger else { return Ok(0) };
-        let count = delta
-            .chunks()
-            .iter()
-            .take_while(|chunk| ledger.contains(&sent.document, (*chunk).into()))
-            .count();
+        let hidden = self.terms.requests.last_hidden(&sent.document, sent.actor);
+        let is_gone =
+            |chunk: &&ChangeChunk| chunk.seq <= hidden || ledger.contains(&sent.document, (*chunk).into());
+        let count = delta.chunks().iter().take_while(is_gone).count();
         let previous = sent.first_seq - 1;
         // After a change that is not pruned, a listed serial number can only have been used twice.
         let follows_stored = count > 0

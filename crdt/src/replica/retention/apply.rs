@@ -10,11 +10,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::erase::{missed_by_last_erasure, unapplied_erasure};
+use super::rewrites::{missed_by_last_erasure, unapplied_erasure};
 use crate::document::Annotation;
 use crate::history::{Frontier, Source};
 use crate::id::{Actor, DocumentName};
-use crate::planted::is_planted;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::output::Refusal;
@@ -103,8 +102,8 @@ fn rewrite(
     // A fork proof is obsolete once the point of the fork (`cut`) is pruned, or the document has no change left.
     let mut settled = Vec::new();
     walk_prefix(source.store, Table::Forks, &rows, |key, row| {
-        if let Some((actor, _)) =
-            delta_key(key).filter(|(actor, cut)| new.is_empty() || *cut <= dropped(*actor))
+        let last = |actor| dropped(actor).max(space.retention.terms.requests.last_hidden(name, actor));
+        if let Some((actor, _)) = delta_key(key).filter(|(actor, cut)| new.is_empty() || *cut <= last(*actor))
         {
             settled.push((actor, row.len() as u64));
             removed.push((Table::Forks, key.to_vec()));
@@ -112,7 +111,7 @@ fn rewrite(
         Ok(())
     })?;
     let caches = Cache::ALL.map(|cache| cache.key(index, name, &[]));
-    for prefix in caches.into_iter().chain(new.is_empty().then(|| evicted_key(&rows))) {
+    for prefix in caches.into_iter().chain((new.is_empty() || prune.is_erased).then(|| evicted_key(&rows))) {
         walk_prefix(source.store, Table::Meta, &prefix, |key, _| {
             removed.push((Table::Meta, key.to_vec()));
             Ok(())
@@ -145,9 +144,6 @@ fn rewrite(
     space.retention.overdue.add(step, index, name, missed.as_slice());
     if !prune.overdue.is_empty() || missed.is_some() {
         space.retention.schedule.wake();
-    }
-    if new.iter().any(|(actor, tip)| old.get(actor).is_none_or(|held| held.seq < tip.seq)) {
-        space.freshness.sums.forget(step);
     }
     Ok(new)
 }
@@ -184,11 +180,8 @@ pub(super) fn install_document(
 ) -> Result<(), Refusal> {
     writer.flush(step, name)?;
     let space = writer.space_mut();
-    let is_erasing =
-        || space.retention.terms.erasures.last(name).is_some_and(|id| rules.pending.contains(&id));
     if !rules.baseline.manifest.contains_key(name)
-        && (unapplied_erasure(space, &step.transaction, name)?.is_some()
-            || (is_planted("skip-pruned-deletion") && is_erasing()))
+        && unapplied_erasure(space, &step.transaction, name)?.is_some()
     {
         // The erasure drops this history once the present value has arrived. It leaves a later history alone.
         return Ok(());

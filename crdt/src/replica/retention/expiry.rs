@@ -8,8 +8,9 @@ pub(super) mod ages;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::time::Duration;
 
-use super::Progress;
+use super::{Progress, Retention};
 use crate::document::check::RULES_DOCUMENT;
 use crate::document::{Annotation, Edit};
 use crate::history::Source;
@@ -63,6 +64,15 @@ impl Expiry {
 
     pub(super) fn wakeup(&self) -> Option<Moment> {
         self.due
+    }
+}
+
+impl Retention {
+    /// The age at which a document expires, if a rule covers it.
+    pub(crate) fn expiry_age(&self, name: &DocumentName) -> Option<Duration> {
+        let policy = self.terms.policy.as_ref().filter(|_| name.as_str() != RULES_DOCUMENT)?;
+        let rule = policy.expiry_prefix(name)?;
+        policy.expiry().find(|(prefix, _)| prefix.as_str() == rule).map(|(_, age)| age)
     }
 }
 

@@ -1,17 +1,18 @@
 //! Collects the prunes that keepers made before they learned that their role had ended, so that an admin can accept them.
 //!
-//! Such a prune does not count, and only its keeper and that node's neighbours see its baseline. The current keepers
+//! Only for 0.8.0: below the level, such a prune does not count, and only its keeper and that node's neighbours see its baseline. The current keepers
 //! sign nothing meanwhile, because their next baseline withdraws the prune on every node that has installed it.
 
 use std::time::Duration;
 
 use super::Retention;
+use super::other_keepers::has_departed;
 use crate::charter::Charter;
 use crate::exchange::Signed;
 use crate::exchange::confirm::InvalidPrune;
 use crate::exchange::retention::Receipt;
 use crate::id::AuthorKey;
-use crate::planted::is_planted;
+use crate::presence::Presence;
 use crate::retention::Header;
 use crate::time::Moment;
 
@@ -38,18 +39,19 @@ impl From<&Signed<Header>> for InvalidPrune {
 
 impl Retention {
     /// The end of the wait for the former keepers that have not reported that they stopped at the installed baseline.
-    pub(super) fn handover_end(&mut self, now: Moment) -> Option<Moment> {
+    pub(super) fn handover_end(&mut self, presence: &Presence, now: Moment) -> Option<Moment> {
         let installed = self.installed.as_ref().map(|header| header.mark);
         let has_stopped = |receipt: &Receipt| receipt.mark.is_none() && receipt.installed == installed;
         let Handover(awaited) = &mut self.handover;
         awaited
             .retain(|(key, end)| *end > now && self.receipts.of(*key).is_none_or(|last| !has_stopped(last)));
-        awaited.iter().map(|(_, end)| *end).max().filter(|_| !is_planted("sign-during-handover"))
+        awaited.retain(|(key, _)| self.terms.level.is_none() || !has_departed(presence, *key));
+        awaited.iter().map(|(_, end)| *end).max()
     }
 
     /// The installed baseline, if it no longer counts.
     pub(super) fn invalid_header(&self, charter: &Charter) -> Option<&Signed<Header>> {
-        self.installed.as_ref().filter(|header| !self.stands(charter, header))
+        self.installed.as_ref().filter(|header| !header.stands(charter))
     }
 
     pub(crate) fn own_invalid_prune(&self, charter: &Charter, own: AuthorKey) -> Option<InvalidPrune> {

@@ -13,6 +13,7 @@ use minicbor::{Decode, Encode};
 
 use super::expiry::ages::{Ages, Sample};
 use super::other_keepers::{DuePrune, KeeperAnswers};
+use super::requests::rounds::Rounds;
 use crate::charter::RetentionPolicy;
 use crate::id::AuthorKey;
 use crate::time::Moment;
@@ -36,6 +37,8 @@ pub(super) struct KeeperRecord {
     samples: Vec<Sample>,
     #[n(4)]
     ages: Option<Ages>,
+    #[n(5)]
+    rounds: Option<Rounds>,
 }
 
 #[derive(Clone, Copy, Encode, Decode)]
@@ -56,16 +59,25 @@ pub(super) struct Keeper {
     pub(super) check_at: Moment,
     /// The other keepers that must answer before a prune. They get no grace period.
     others: BTreeSet<AuthorKey>,
+    /// The members whose grace period a write-off has ended.
+    written_off: BTreeSet<AuthorKey>,
     pub(super) due: Option<DuePrune>,
 }
 
-fn millis(duration: Duration) -> u64 {
+pub(super) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 impl Keeper {
     pub(super) fn resume(record: KeeperRecord, now: Moment) -> Self {
-        Self { record, read_at: now, check_at: now, others: BTreeSet::new(), due: None }
+        Self {
+            record,
+            read_at: now,
+            check_at: now,
+            others: BTreeSet::new(),
+            written_off: BTreeSet::new(),
+            due: None,
+        }
     }
 
     pub(super) fn record(&self) -> &KeeperRecord {
@@ -76,7 +88,15 @@ impl Keeper {
         self.record.mark
     }
 
-    fn clock(&self, now: Moment) -> u64 {
+    pub(super) fn rounds(&mut self) -> &mut Rounds {
+        self.record.rounds.get_or_insert_default()
+    }
+
+    pub(super) fn started_rounds(&self) -> Option<&Rounds> {
+        self.record.rounds.as_ref()
+    }
+
+    pub(super) fn clock(&self, now: Moment) -> u64 {
         self.record.clock.saturating_add(millis(now.since(self.read_at)))
     }
 
@@ -92,7 +112,8 @@ impl Keeper {
         let clock = self.clock(now);
         self.record.clock = clock;
         self.read_at = now;
-        let shortest = policy.expiry().map(|(_, age)| age).chain(policy.period()).min().unwrap_or_default();
+        let shortest =
+            policy.expiry().map(|(_, age)| age).chain(policy.period()).min().unwrap_or(policy.grace());
         self.check_at = now + (shortest / 16).clamp(CHECK_INTERVAL.0, CHECK_INTERVAL.1);
 
         let rules = policy.expiry().map(|(prefix, age)| (prefix.as_str().to_owned(), millis(age)));
@@ -118,14 +139,24 @@ impl Keeper {
         }
     }
 
-    /// Records the members that have not confirmed the mark, and the other keepers that count.
+    /// Ends the periodic prunes, for a keeper that only erases.
+    pub(super) fn stop_pruning(&mut self) {
+        self.record.mark = None;
+        self.record.waiting.clear();
+        self.due = None;
+    }
+
+    /// Records the members that have not confirmed the mark, the other keepers that count, and the members whose grace
+    /// period a write-off has ended.
     pub(super) fn wait_for(
         &mut self,
         now: Moment,
         members: BTreeSet<AuthorKey>,
         others: BTreeSet<AuthorKey>,
+        written_off: BTreeSet<AuthorKey>,
     ) {
         self.others = others;
+        self.written_off = written_off;
         let clock = self.clock(now);
         let since = &self.record.waiting;
         self.record.waiting =
@@ -149,7 +180,19 @@ impl Keeper {
         let left = move |since: u64| {
             grace.saturating_sub(Duration::from_millis(self.clock(now).saturating_sub(since)))
         };
-        self.record.waiting.iter().map(move |(key, since)| (*key, left(*since)))
+        let waiting = self.record.waiting.iter();
+        waiting.map(move |(key, since)| {
+            (*key, if self.written_off.contains(key) { Duration::ZERO } else { left(*since) })
+        })
+    }
+
+    /// The members whose grace period has ended, in a periodic prune or in an erasure.
+    pub(super) fn absent(&self, now: Moment, grace: Duration) -> BTreeSet<AuthorKey> {
+        let waiting = self.waiting(now, grace).into_iter();
+        let absent = waiting.filter(|(_, left)| *left == Some(Duration::ZERO)).map(|(key, _)| key);
+        absent
+            .chain(self.record.rounds.iter().flat_map(|rounds| rounds.absent(self.clock(now), grace)))
+            .collect()
     }
 
     /// The time until the mark is one retention old.

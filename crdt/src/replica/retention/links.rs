@@ -19,7 +19,6 @@ use crate::exchange::retention::{BaselineId, Receipt, RetentionRequest, Status, 
 use crate::exchange::{Response, Signed};
 use crate::history::ItemKey;
 use crate::id::{AuthorKey, SpaceId, StatementId};
-use crate::planted::is_planted;
 use crate::replica::interface::output::Counted;
 use crate::replica::state::step::Step;
 use crate::replica::sync::server::chunk::CHUNK_BYTES;
@@ -238,7 +237,6 @@ impl Retention {
         let Some(link) = self.links.get_mut(&peer) else { return };
         let is_blocked = is_blocked && link.retry_delay >= BLOCKED_AFTER;
         let is_early = |receipt: &Signed<Receipt>| match receipt.erased.as_slice() {
-            _ if is_planted("accept-receipt-early") => false,
             erased if erased.iter().any(|id| charter.statement(*id).is_none()) => has_unfetched,
             _ if is_blocked || without_values.is_empty() => false,
             erased => charter.past_of(erased).is_none_or(|cites| without_values.iter().any(|id| cites(*id))),

@@ -13,11 +13,11 @@ use crate::codec;
 use crate::codec::Signable;
 use crate::document::SavedEdit;
 use crate::exchange::retention::OverdueSummary;
-use crate::id::{AuthorKey, ChangeHash, DocumentName, StatementId};
+use crate::id::{AuthorKey, ChangeHash, DocumentName};
 use crate::replica::interface::recovery::Affected;
 use crate::replica::state::step::Step;
-use crate::retention::{Erasures, Rules};
-use crate::store::retention::{Kind, OverdueRecord, name_in};
+use crate::retention::Rules;
+use crate::store::retention::{ChangeId, Kind, OverdueRecord, name_in};
 use crate::store::tables::{SpaceIndex, record};
 use crate::store::{StoreError, StoreRead, Table};
 
@@ -36,6 +36,8 @@ pub(crate) struct Overdue {
     /// The commit that saved it, or in which its request was last repeated.
     pub(crate) commit: u64,
     pub(super) author: AuthorKey,
+    /// `None` if it stands for a whole version.
+    pub(super) id: Option<ChangeId>,
     pub(super) is_automatic: bool,
     /// True if a withdrawn prune took it out of the document, so that a peer may send its changes again.
     pub(super) may_return: bool,
@@ -58,6 +60,7 @@ impl From<&OverdueRecord> for Overdue {
             change: record.change,
             commit: record.commit.unwrap_or(0),
             author: record.author,
+            id: (!record.is_replaced_base).then_some(record.id),
             is_automatic: record.is_automatic.is_some(),
             may_return: record.withdrawn_heads.is_some(),
         }
@@ -244,7 +247,7 @@ impl OverdueIndex {
         }
     }
 
-    fn names(&self) -> Vec<DocumentName> {
+    pub(super) fn names(&self) -> Vec<DocumentName> {
         self.edits.keys().cloned().collect()
     }
 
@@ -286,7 +289,7 @@ impl OverdueIndex {
     }
 
     /// Discards the selected edits. Another member may still write its automatic ones, so only this node's copies of those go.
-    fn discard(
+    pub(super) fn discard(
         &mut self,
         step: &mut Step<'_>,
         index: SpaceIndex,
@@ -299,53 +302,6 @@ impl OverdueIndex {
             (is_selected(edit) && is_final(edit)).then_some(Decision::Discarded)
         })?;
         self.apply(step, index, name, |edit| is_selected(edit).then_some(Decision::Discarded)).map(drop)
-    }
-
-    /// Counts the edits that an unfinished erasure has saved as saved by the next erasure of their document, if that is
-    /// another node's. Its operator cannot be expected to have seen them.
-    pub(super) fn carry_over(
-        &mut self,
-        step: &mut Step<'_>,
-        index: SpaceIndex,
-        erasures: &Erasures,
-        pending: &[StatementId],
-        own: &BTreeSet<StatementId>,
-    ) -> Result<(), StoreError> {
-        for name in self.names() {
-            let erasure = erasures.last(&name).filter(|id| pending.contains(id) && !own.contains(id));
-            let edits = erasure.map(|_| OverdueRecord::all(&step.transaction, index, &name)).transpose()?;
-            for edit in edits.into_iter().flatten() {
-                if edit.erasure != erasure && edit.erasure.is_some_and(|id| pending.contains(&id)) {
-                    self.update(step, index, &name, &OverdueRecord { erasure, ..edit });
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Removes the edits that were saved before their document's erasure, or that an erasure lists.
-    pub(super) fn erase(
-        &mut self,
-        step: &mut Step<'_>,
-        index: SpaceIndex,
-        erasures: &Erasures,
-        released: &BTreeSet<StatementId>,
-        (charter, own): (&Charter, AuthorKey),
-    ) -> Result<(), StoreError> {
-        let own_keys = &charter.lineage(own);
-        for name in self.names() {
-            let Some(last) = erasures.last(&name) else { continue };
-            // An edit may have been saved by a later erasure, which has been cancelled since.
-            let is_since = |id| id == last || charter.past_of(&[id]).is_some_and(|cites| cites(last));
-            let is_earlier =
-                |edit: &OverdueRecord| released.contains(&last) && !edit.erasure.is_some_and(is_since);
-            // A concurrent erasure may have arrived first, and saved the changes that this one lists.
-            let is_listed = |edit: &OverdueRecord| {
-                edit.edit.is_some() && edit.id.seq <= erasures.listed(&name, edit.id.actor)
-            };
-            self.discard(step, index, &name, own_keys, |edit| is_earlier(edit) || is_listed(edit))?;
-        }
-        Ok(())
     }
 
     pub(super) fn summary(&self) -> Option<OverdueSummary> {

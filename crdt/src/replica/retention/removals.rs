@@ -14,6 +14,7 @@ use crate::charter::{Charter, Cutoff, IssuerBaseline, Warrant};
 use crate::history::{Frontier, ItemKey, Source};
 use crate::id::{Actor, AuthorKey, StatementId};
 use crate::replica::state::step::Step;
+use crate::retention::Prune;
 use crate::store::tables::{SpaceIndex, record};
 use crate::store::{StoreError, Table};
 use crate::time::Moment;
@@ -66,13 +67,8 @@ impl Retention {
         }
         self.delayed.add(charter, added, step.now.monotonic);
         self.release_removals(step, index, charter, own);
-        let prune = match &self.work.stage {
-            Stage::Prune(pruning) => &pruning.prune,
-            Stage::Check(_, _, Some((prune, _))) => prune,
-            _ => return,
-        };
         // This keeper would prune the changes that the removal has yet to hide.
-        if prune.arrival > 0 && !self.delayed.is_empty() {
+        if self.work.own_prune().is_some_and(Prune::prunes_more) && !self.delayed.is_empty() {
             self.work = Stage::Idle.into();
         }
     }

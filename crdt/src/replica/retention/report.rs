@@ -4,16 +4,16 @@
 //! Before a prune, the keeper waits for each member's *receipt*, a signed
 //! progress report, to confirm its mark, for at most the policy's *grace period*.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::erase::writer_of;
 use super::other_keepers::has_departed;
+use super::rewrites::writer_of;
 use super::work::Stage;
 use super::{Context, Progress, Retention};
 use crate::charter::Charter;
-use crate::exchange::retention::OverdueSummary;
-use crate::id::{AuthorKey, StatementId};
+use crate::exchange::retention::{OverdueSummary, Receipt};
+use crate::id::AuthorKey;
 use crate::presence::Presence;
 use crate::replica::interface::recovery::{Affected, Incident, IncidentKind};
 use crate::replica::interface::retention::{ErasureStatus, Prune, RetentionStatus, Usage};
@@ -25,6 +25,7 @@ impl Retention {
             height: header.height,
             keeper: header.author(),
             time: header.time,
+            is_lasting: header.is_lasting(),
         })
     }
 
@@ -93,12 +94,8 @@ impl Retention {
             unaccepted_prunes: self.unaccepted_prunes(context.charter),
             awaits_merge: !self.rivals.is_empty(),
             is_busy: !matches!(self.work.stage, Stage::Idle) || self.progress == Progress::Unfinished,
-            erasure: self
-                .terms
-                .erasures
-                .ids()
-                .next_back()
-                .map(|id| self.erasure_status(context.charter, context.presence, id)),
+            erasure: self.erasure_status(context.charter, context.presence),
+            pending_erasures: self.pending_requests(context),
             usage: Usage {
                 quarantined,
                 history: context.usage.history.saturating_sub(quarantined),
@@ -122,7 +119,8 @@ impl Retention {
                 let marks =
                     Vec::from_iter(status.keepers.iter().filter_map(|keeper| receipts.of(*keeper)?.mark));
                 let is_behind = |key: &AuthorKey| {
-                    !status.keepers.is_empty()
+                    policy.is_some()
+                        && !status.keepers.is_empty()
                         && (marks.is_empty() || !marks.iter().all(|mark| receipts.has_confirmed(*key, *mark)))
                 };
                 let members = context.presence.members().map(|(key, _)| key).filter(is_behind);
@@ -134,28 +132,33 @@ impl Retention {
         RetentionStatus { waiting_for, absent: absent.into_iter().map(|(key, _)| key).collect(), ..status }
     }
 
-    fn erasure_status(
-        &self,
-        charter: &Charter,
-        presence: &Presence,
-        statement: StatementId,
-    ) -> ErasureStatus {
-        let writers = self.pending_erasures().filter_map(|id| writer_of(charter, id));
+    fn erasure_status(&self, charter: &Charter, presence: &Presence) -> Option<ErasureStatus> {
+        let requests = &self.terms.requests;
+        let statement = requests.all.last().copied().or(self.terms.erasures.ids().next_back())?;
+        // Each baseline has the answers of those before it, so a member with as many has this one.
+        let has_erased = |receipt: &Receipt| match requests.all.is_empty() {
+            true => receipt.erased.contains(&statement),
+            false => {
+                requests.open.iter().all(|open| open.id != statement)
+                    && receipt.answered >= Some(self.closed_requests())
+            }
+        };
+        let writers = self.pending_erasures().filter_map(|id| Some((id, writer_of(charter, id)?)));
         let mut status = ErasureStatus {
             statement,
             erased: Vec::new(),
             needs_restart: Vec::new(),
             pending: Vec::new(),
-            awaited: Vec::from_iter(BTreeSet::from_iter(writers)),
+            awaited: writers.collect(),
         };
         for key in charter.nodes().map(|member| member.key) {
-            match self.receipts.of(key).filter(|receipt| receipt.erased.contains(&statement)) {
+            match self.receipts.of(key).filter(|receipt| has_erased(receipt)) {
                 Some(receipt) if receipt.needs_restart => status.needs_restart.push(key),
                 Some(_) => status.erased.push(key),
                 None if presence.is_gone(key) => {}
                 None => status.pending.push(key),
             }
         }
-        status
+        Some(status)
     }
 }

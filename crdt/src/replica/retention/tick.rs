@@ -19,12 +19,13 @@ use super::expiry::{Expiry, expire};
 use super::keeper::{Keeper, KeeperRecord};
 use super::other_keepers::{KeeperAnswers, has_departed};
 use super::readmission::readmit_own;
+use super::requests::rounds::{Due, run_rounds};
 use super::work::{Pruning, Stage};
 use super::{Progress, Retention, decisions};
 use crate::charter::Charter;
 use crate::exchange::Signed;
 use crate::exchange::retention::{ABSENT_MAX, Receipt, Summary};
-use crate::id::AuthorKey;
+use crate::id::{Actor, AuthorKey};
 use crate::identity::Identity;
 use crate::presence::Presence;
 use crate::presence::ShortKey;
@@ -33,7 +34,7 @@ use crate::replica::interface::output::Note;
 use crate::replica::maintenance::background::RetryTimer;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
-use crate::retention::{Baseline, Deleted, Header, Prune};
+use crate::retention::{Baseline, Deleted, Header, Prune, Sum};
 use crate::store::retention::Kind;
 use crate::store::tables::REWRITE_KEY;
 use crate::store::{StoreError, StoreRead, Table};
@@ -41,6 +42,8 @@ use crate::time::{Moment, Now};
 
 /// The pause between two rounds of sessions that spread news, for each member of the space.
 const ANNOUNCE_PAUSE: Duration = Duration::from_millis(100);
+/// The same during an erasure, for which a command waits.
+const ERASING_PAUSE: Duration = Duration::from_millis(10);
 /// The delay before a keeper merges or repairs a baseline, for each keeper before it in the policy.
 const RANK_DELAY: Duration = Duration::from_secs(3);
 
@@ -65,6 +68,12 @@ pub(super) struct Schedule {
     pub(super) has_garbage: bool,
     /// Set when a prune is withdrawn or an erasure is cancelled, so that the changes that it kept out are fetched again.
     pub(super) must_resync: bool,
+    /// Set when an installation begins on a node that lacks some of the pruned changes.
+    pub(super) missed_shares: Option<Vec<(Actor, Sum)>>,
+    /// The time at which this keeper looks at its erasures again.
+    pub(super) erase_at: Option<Moment>,
+    /// Set when this keeper must know which short-lived hosts are gone. A leaf asks its hub.
+    pub(super) needs_liveness: bool,
 }
 
 impl Schedule {
@@ -81,7 +90,7 @@ impl Schedule {
 
 impl Retention {
     pub(crate) fn wakeup(&self, now: Moment) -> Option<Moment> {
-        let Schedule { is_dirty, retry, has_news, announce_at, sign_at, .. } = self.schedule;
+        let Schedule { is_dirty, retry, has_news, announce_at, sign_at, erase_at, .. } = self.schedule;
         let retry_at = retry.wakeup();
         let is_idle = matches!(self.work.stage, Stage::Idle) && retry_at.is_none();
         let timers = [
@@ -89,6 +98,7 @@ impl Retention {
             retry_at,
             has_news.then_some(announce_at),
             sign_at.filter(|_| is_idle),
+            erase_at.filter(|_| is_idle),
             self.overdue.readmission.wakeup(),
             self.overdue.unrecorded.wakeup(),
             self.delayed.wakeup(),
@@ -98,9 +108,16 @@ impl Retention {
         timers.into_iter().chain(self.links.values().map(|link| link.wakeup())).flatten().min()
     }
 
-    /// The arrival number at this keeper's mark. Compaction must not merge deltas across it.
-    pub(crate) fn mark_arrival(&self) -> Option<u64> {
-        Some(self.keeper.as_ref()?.mark()?.arrival)
+    /// The arrival numbers at this keeper's marks. Compaction must not merge deltas across one.
+    pub(crate) fn mark_arrivals(&self) -> Vec<u64> {
+        let periodic = self.keeper.iter().filter_map(Keeper::mark).map(|mark| mark.arrival);
+        periodic
+            .chain(self.keeper.iter().filter_map(Keeper::started_rounds).flat_map(|it| it.arrivals()))
+            .collect()
+    }
+
+    pub(crate) fn take_liveness_request(&mut self) -> bool {
+        std::mem::take(&mut self.schedule.needs_liveness)
     }
 
     /// Returns the other keepers, once for each time that this one must ask them.
@@ -137,32 +154,32 @@ impl Retention {
         own: AuthorKey,
     ) -> Result<Receipt, StoreError> {
         let mark = self.keeper.as_ref().and_then(Keeper::mark).map(|mark| mark.id);
-        let marks = self
-            .terms
-            .keepers
-            .iter()
-            .map(|key| if *key == own { mark } else { self.receipts.of(*key)?.mark });
-        let waiting = self
-            .keeper
-            .iter()
-            .zip(&self.terms.policy)
-            .flat_map(|(keeper, policy)| keeper.waiting(now, policy.grace()));
+        let rounds = self.keeper.as_ref().and_then(Keeper::started_rounds);
+        let erasure_mark = rounds.and_then(|rounds| rounds.mark());
+        let may_erase = self.may_confirm_erasure(own);
+        let marks = self.terms.keepers.iter().flat_map(|key| match self.receipts.of(*key) {
+            _ if *key == own => [mark, erasure_mark],
+            receipt => receipt.map_or([None; 2], |it| [it.mark, it.erasure_mark.filter(|_| may_erase)]),
+        });
+        let keeping = self.keeper.iter().zip(&self.terms.policy);
+        let absent = keeping.flat_map(|(keeper, policy)| keeper.absent(now, policy.grace()));
         let erased = self.reported_erasures(context.charter, context.items);
+        let answered = Some(self.closed_requests()).filter(|count| *count > 0);
         Ok(Receipt {
             counter: 0,
             mark,
-            absent: waiting
-                .filter(|(_, left)| *left == Some(Duration::ZERO))
-                .map(|(key, _)| key.into())
-                .take(ABSENT_MAX)
-                .collect(),
+            erasure_mark,
+            unsettled: rounds.map(|rounds| rounds.unsettled()).filter(|documents| !documents.is_empty()),
+            answered,
+            absent: absent.map(Into::into).take(ABSENT_MAX).collect(),
             confirmed: marks.flatten().collect(),
             installed: self
                 .installed
                 .as_ref()
                 .filter(|_| self.progress != Progress::Unfinished)
                 .map(|header| header.mark),
-            needs_restart: !erased.is_empty() && store.value(Table::Meta, REWRITE_KEY)?.is_some(),
+            needs_restart: (!erased.is_empty() || answered.is_some())
+                && store.value(Table::Meta, REWRITE_KEY)?.is_some(),
             erased,
             overdue: self.overdue.summary(),
         })
@@ -180,7 +197,14 @@ impl Retention {
     }
 
     /// Chooses the next work, if any is due.
-    fn next_stage(&mut self, context: Context<'_>, now: Now, own: AuthorKey, is_prune_due: bool) -> Stage {
+    fn next_stage(
+        &mut self,
+        context: Context<'_>,
+        now: Now,
+        own: AuthorKey,
+        is_prune_due: bool,
+        erasure: Option<Due>,
+    ) -> Stage {
         let released = self.released_erasures(context.charter);
         if let Some(header) = self.installed.as_ref().filter(|_| self.progress == Progress::Unfinished) {
             return Stage::Open(header.clone());
@@ -188,16 +212,19 @@ impl Retention {
         if !released.is_empty() {
             return Stage::Erase(released);
         }
+        let answered = self.answered_requests();
+        if !answered.is_empty() {
+            return Stage::Collect(answered, None);
+        }
         // A prune would keep for good the changes that a removal has yet to hide.
-        let is_prune_due = is_prune_due && self.delayed.is_empty() && !context.review.is_sweeping();
-        let handover_end = self.handover_end(now.monotonic);
+        let is_reviewed = self.delayed.is_empty() && !context.review.is_sweeping();
+        let due = (is_prune_due && is_reviewed, erasure.filter(|_| is_reviewed));
+        let handover_end = self.handover_end(context.presence, now.monotonic);
         if let Some((keeper, end)) = self.keeper.as_mut().zip(handover_end) {
             keeper.check_at = keeper.check_at.min(end);
         }
         let may_prune = self.pending.is_empty() && !context.freshness.is_awaited() && handover_end.is_none();
-        if let Some(stage) =
-            self.next_prune(context.charter, context.presence, now, own, may_prune, is_prune_due)
-        {
+        if let Some(stage) = self.next_prune(context.charter, context.presence, now, own, may_prune, due) {
             return stage;
         }
         if self.state.dormant.is_some_and(|mark| self.all_have_installed(context.presence, own, mark)) {
@@ -212,8 +239,8 @@ impl Retention {
         if self.schedule.has_garbage { Stage::Collect(BTreeSet::new(), None) } else { Stage::Idle }
     }
 
-    /// Starts a periodic prune, or one that only merges a rival, repairs a document, ends a generation or renews the
-    /// signature.
+    /// Starts a periodic prune or an erasure, or a prune that only merges a rival, repairs a document, ends a generation
+    /// or renews the signature.
     fn next_prune(
         &mut self,
         charter: &Charter,
@@ -221,9 +248,8 @@ impl Retention {
         now: Now,
         own: AuthorKey,
         may_prune: bool,
-        is_due: bool,
+        (is_due, erasure): (bool, Option<Due>),
     ) -> Option<Stage> {
-        // The context is a digest of the keepers and the erasures.
         let is_outdated = self.installed.as_ref().is_some_and(|header| header.context != self.terms.context);
         let ends_generation = self.state.dormant.is_none()
             && self
@@ -232,7 +258,8 @@ impl Retention {
                 .is_some_and(|header| self.state.dropped_early == Some(header.generation));
         let must_sign =
             is_outdated || ends_generation || self.schedule.needs_repair || !self.rivals.is_empty();
-        let Some(rank) = self.rank(own).filter(|_| may_prune && (must_sign || is_due)) else {
+        let Some(rank) = self.rank(own).filter(|_| may_prune && (must_sign || is_due || erasure.is_some()))
+        else {
             self.schedule.sign_at = None;
             return None;
         };
@@ -244,7 +271,9 @@ impl Retention {
         self.schedule.sign_at = None;
         self.schedule.needs_repair = false;
         // Only a periodic prune uses the mark. Any other has the arrival number 0, and so prunes nothing new.
-        let mark = self.keeper.as_ref().and_then(Keeper::mark).filter(|_| !must_sign);
+        let mark = self.keeper.as_ref().and_then(Keeper::mark).filter(|_| is_due && !must_sign);
+        let erasure = erasure.filter(|_| !is_due && !must_sign);
+        let new_mark = mark.map(|mark| mark.id).or(erasure.as_ref().map(|due| due.mark));
         let rival = self.rivals.first();
         let installed = self.ledger.clone().unwrap_or_default();
         let mut ledger = (*installed).clone();
@@ -254,8 +283,9 @@ impl Retention {
         // The height increases with every baseline, and the generation only if members may drop the dormant documents.
         let header = Header {
             height,
-            mark: mark.map_or(last.mark, |mark| mark.id),
-            time: if mark.is_some() { now.wall } else { last.time },
+            level: self.terms.level,
+            mark: new_mark.unwrap_or(last.mark),
+            time: if new_mark.is_some() { now.wall } else { last.time },
             tips: charter.tips_for(own),
             context: self.terms.context,
             generation: rival
@@ -265,12 +295,12 @@ impl Retention {
             ..Header::default()
         };
         let is_unconfirmed =
-            |key: &AuthorKey| mark.is_none_or(|mark| !self.receipts.has_confirmed(*key, mark.id));
+            |key: &AuthorKey| new_mark.is_none_or(|mark| !self.receipts.has_confirmed(*key, mark));
         let prune = Prune {
             height: header.height,
             time: now.wall,
             arrival: mark.map_or(0, |mark| mark.arrival),
-            required: if rival.is_some() { Arc::new(ledger.clone()) } else { installed.clone() },
+            required: if rival.is_some() { Arc::new(ledger) } else { installed.clone() },
             installed,
             rival: rival.map(|rival| rival.baseline.clone()),
             signers: [self.installed.as_ref(), rival.map(|rival| &rival.header)]
@@ -285,16 +315,9 @@ impl Retention {
                 .filter(is_unconfirmed)
                 .collect(),
             erasures: self.terms.erasures.clone(),
+            erasing: erasure.map(|due| due.erasing),
         };
-        let pruning = Pruning {
-            prune: Arc::new(prune),
-            header,
-            ledger,
-            manifest: Default::default(),
-            is_retry: false,
-            unwritten: Default::default(),
-        };
-        Some(Stage::Prune(Box::new(pruning)))
+        Some(Pruning::start(prune, header, false))
     }
 
     /// The rules for installing a baseline. Without one, they have the installed ledger and no bases.
@@ -310,11 +333,12 @@ impl Retention {
             || Baseline { ledger: self.ledger.clone().unwrap_or_default(), ..Baseline::default() };
         // Heights below `ordered_from` may be a rival's and cannot be compared. Until a rival is merged, or a former
         // keeper's baseline is replaced, that is all of them.
-        let is_standing = self.installed.as_ref().is_none_or(|header| self.stands(context.charter, header));
+        let is_standing = self.installed.as_ref().is_none_or(|header| header.stands(context.charter));
         crate::retention::Rules {
             saves_revoked: baseline.is_none()
                 || context.review.findings.has_open_exclusion(&context.charter.dismissed(own)),
             baseline: baseline.unwrap_or_else(ledger_only),
+            requests: self.terms.requests.clone(),
             erasures: self.terms.erasures.clone(),
             pending: self.pending_erasures().collect(),
             cancelled: self.terms.cancelled.clone(),
@@ -373,7 +397,8 @@ impl Retention {
         connected: impl Iterator<Item = AuthorKey>,
     ) -> BTreeSet<AuthorKey> {
         let summary = self.summary();
-        let Self { schedule, links, work, .. } = self;
+        let Self { schedule, links, work, terms, .. } = self;
+        let pause = if terms.requests.open.is_empty() { ANNOUNCE_PAUSE } else { ERASING_PAUSE };
         let mut peers = BTreeSet::from_iter(
             links.iter_mut().filter_map(|(peer, link)| link.take_retry(now).then_some(*peer)),
         );
@@ -382,7 +407,7 @@ impl Retention {
         if schedule.has_news && schedule.announce_at <= now {
             let members = u32::try_from(presence.member_count()).unwrap_or(u32::MAX);
             schedule.announced = summary;
-            schedule.announce_at = now + ANNOUNCE_PAUSE * members;
+            schedule.announce_at = now + pause * members;
             schedule.has_news = false;
             schedule.missed_header &= !matches!(work.stage, Stage::Idle);
             peers.extend(connected.filter(|peer| charter.is_member(*peer)));
@@ -432,18 +457,21 @@ fn tend(
     let is_prune_due = keep(writer, step, asks_keepers);
     step.attempt(|step| expire(writer, step));
 
-    let space = writer.space_mut();
-    let retention = &mut space.retention;
+    let retention = &mut writer.space_mut().retention;
     if retention.work.missing().is_some_and(|(id, _)| !retention.links.values().any(|link| link.offers(id))) {
         retention.work = Stage::Idle.into();
         retention.schedule.retry.fail(now);
     }
     let is_idle = matches!(retention.work.stage, Stage::Idle) && retention.schedule.retry.wakeup().is_none();
+    let is_erasure_due = is_idle && retention.schedule.erase_at.take_if(|at| *at <= now).is_some();
+    let is_dirty = is_dirty || is_erasure_due;
     if is_idle && (is_dirty || is_prune_due.is_some() || retention.schedule.sign_at.is_some()) {
-        let (retention, context) = Context::split(space);
-        retention.work = retention.next_stage(context, step.now, own, is_prune_due == Some(true)).into();
+        let erasure = run_rounds(writer, step)?;
+        let (retention, context) = Context::split(writer.space_mut());
+        retention.work =
+            retention.next_stage(context, step.now, own, is_prune_due == Some(true), erasure).into();
     }
-    if space.retention.work.is_ready() {
+    if writer.space().retention.work.is_ready() {
         *blob_source = advance_work(writer, step)?;
     }
     if is_dirty || is_prune_due.is_some() {
@@ -483,6 +511,11 @@ fn keep(writer: &mut impl DocumentWriter, step: &mut Step<'_>, asks_keepers: boo
         return None;
     }
     expiry.start(now, keeper.advance(now, step.commit, policy, rank));
+    if policy.period().is_none() {
+        keeper.stop_pruning();
+        step.transaction.put(Table::Meta, key, keeper.record());
+        return Some(false);
+    }
     let mark = keeper.mark().map_or_else(|| node.random_id(), |mark| mark.id);
     if keeper.mark().is_none() {
         keeper.set_mark(now, mark, node.arrival);
@@ -491,7 +524,10 @@ fn keep(writer: &mut impl DocumentWriter, step: &mut Step<'_>, asks_keepers: boo
     let has_confirmed = |key| receipts.has_confirmed(key, mark);
     let named = terms.keepers.iter().chain(&terms.unjoined).copied();
     let keepers = named.filter(|key| asks_keepers && *key != own && !has_departed(&space.presence, *key));
-    keeper.wait_for(now, others.filter(|key| !has_confirmed(*key)).collect(), keepers.collect());
+    let waiting = BTreeSet::from_iter(others.filter(|key| !has_confirmed(*key)));
+    let is_written_off = |key: &AuthorKey| space.presence.write_off(*key).is_some_and(|it| it.ends_grace);
+    let written_off = waiting.iter().copied().filter(is_written_off).collect();
+    keeper.wait_for(now, waiting, keepers.collect(), written_off);
     step.transaction.put(Table::Meta, key, keeper.record());
     Some(keeper.is_due(now, policy, rank, has_confirmed))
 }

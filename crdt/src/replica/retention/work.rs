@@ -20,18 +20,20 @@
 //! baseline's *height* is one more than that of the baselines that it supersedes. A *dormant* document is deleted and
 //! pruned, but keeps its rows until every member knows that.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::job::{Job, JobResult, Output, Read};
 use super::{Progress, Retention};
 use crate::charter::Charter;
+use crate::document::Unscrubbed;
 use crate::exchange::Signed;
 use crate::exchange::retention::{BaselineId, LISTED_MAX, OFFERED_MAX, PROCESSED_MAX};
 use crate::id::{AuthorKey, StatementId};
 use crate::replica::state::step::Step;
 use crate::retention::{
-    Baseline, Blobs, Check, Checked, Deleted, Garbage, Header, Ledger, Manifest, Names, Page, Prune, Rules,
+    Baseline, Blobs, Check, Checked, Deleted, DocumentKey, Garbage, Header, Ledger, Manifest, Names,
+    NewShares, Page, Prune, Rules,
 };
 use crate::store::retention::BlobId;
 use crate::store::tables::SpaceIndex;
@@ -50,8 +52,25 @@ pub(super) struct Pruning {
     pub(super) header: Header,
     pub(super) ledger: Ledger,
     pub(super) manifest: Manifest,
+    pub(super) shares: NewShares,
+    pub(super) unfinished: BTreeMap<DocumentKey, Unscrubbed>,
     pub(super) is_retry: bool,
     pub(super) unwritten: Unwritten,
+}
+
+impl Pruning {
+    pub(super) fn start(prune: Prune, header: Header, is_retry: bool) -> Stage {
+        Stage::Prune(Box::new(Self {
+            ledger: (*prune.required).clone(),
+            prune: Arc::new(prune),
+            header,
+            manifest: Manifest::new(),
+            shares: NewShares::default(),
+            unfinished: BTreeMap::new(),
+            is_retry,
+            unwritten: Unwritten::default(),
+        }))
+    }
 }
 
 /// The new blobs of a prune that are not stored yet. Their keys are hashes: written as they come, they would leave the
@@ -124,6 +143,15 @@ impl Work {
         Some((header.id(), missing.iter().copied().take(LISTED_MAX).collect()))
     }
 
+    /// The prune that this node is making or checking.
+    pub(super) fn own_prune(&self) -> Option<&Prune> {
+        match &self.stage {
+            Stage::Prune(pruning) => Some(&pruning.prune),
+            Stage::Check(_, _, Some((prune, _))) => Some(prune),
+            _ => None,
+        }
+    }
+
     /// Returns true if the next step can continue.
     pub(super) fn is_ready(&self) -> bool {
         !matches!(self.stage, Stage::Idle | Stage::Fetch(..)) && self.job.is_none()
@@ -153,7 +181,7 @@ impl Retention {
         if self.is_installed(&header) || self.summary().processed.contains(&id) {
             return;
         }
-        if !self.stands(charter, &header) {
+        if !header.stands(charter) {
             self.on_invalid_prune(charter, header.author(), (&header).into());
             return self.ignore(id);
         } else if charter.past_of(&header.tips).is_none() {
@@ -257,7 +285,8 @@ impl Retention {
             }
             Stage::Check(Candidate { baseline, .. }, ..) => {
                 let (erasures, cancelled) = (self.terms.erasures.clone(), self.terms.cancelled.clone());
-                let check = Check { baseline: baseline.clone(), erasures, cancelled };
+                let installed = self.ledger.clone().unwrap_or_default();
+                let check = Check { baseline: baseline.clone(), installed, erasures, cancelled };
                 Arc::new(move |store| {
                     check.page(store, index, &page).map(|(checked, next)| Output::Checked(checked, next))
                 })
@@ -321,10 +350,10 @@ impl Retention {
     }
 
     /// Returns true if `header` replaces the installed baseline whatever its ledger, because the installed one's signer
-    /// is no longer a keeper and this signer knew that.
+    /// no longer counts and this signer knew that.
     pub(super) fn is_withdrawn_by(&self, charter: &Charter, header: &Signed<Header>) -> bool {
         header.context == self.terms.context
-            && self.installed.as_ref().is_some_and(|old| !self.stands(charter, old))
+            && self.installed.as_ref().is_some_and(|old| !old.stands(charter))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use starling_crdt::admin::{Erased, Plan, PlanError, Planner, Removal};
+use starling_crdt::admin::{Erased, Plan, PlanError, Planner, Removal, Settling};
 use starling_crdt::charter::RetentionPolicy;
 use starling_crdt::charter::{Charter, Grant, Role};
 use starling_crdt::id::{DocumentName, SpaceId};
@@ -17,6 +17,16 @@ impl Mesh {
         Charter::load(node.store(), &node.reader.space(space).unwrap()).unwrap()
     }
 
+    fn plan<T>(
+        &self,
+        index: usize,
+        space: SpaceId,
+        plan: impl FnOnce(&Planner<'_>) -> Result<T, PlanError>,
+    ) -> Result<T, PlanError> {
+        let node = &self.nodes[index];
+        plan(&Planner::new(node.store(), &node.reader.space(space).unwrap(), node.key, self.clock().wall)?)
+    }
+
     /// Makes a plan on a node and issues it.
     pub fn administer(
         &mut self,
@@ -24,13 +34,7 @@ impl Mesh {
         space: SpaceId,
         plan: impl FnOnce(&Planner<'_>) -> Result<Plan, PlanError>,
     ) -> Result<Plan, PlanError> {
-        let node = &self.nodes[index];
-        let plan = plan(&Planner::new(
-            node.store(),
-            &node.reader.space(space).unwrap(),
-            node.key,
-            self.clock().wall,
-        )?)?;
+        let plan = self.plan(index, space, plan)?;
         self.request(index, LocalRequest::Issue { space, drafts: plan.drafts.clone() }).unwrap();
         Ok(plan)
     }
@@ -75,7 +79,21 @@ impl Mesh {
     pub fn erase(&mut self, admin: usize, space: SpaceId, name: &str) -> Plan {
         let erased = Erased::Document(DocumentName::new(name).unwrap());
         let key = self.nodes[admin].key;
-        self.administer(admin, space, |planner| planner.erase(&erased, key)).unwrap()
+        let settling = self.plan(admin, space, |planner| planner.settling(&erased, key)).unwrap();
+        for Settling { document, afresh } in settling {
+            self.request(admin, LocalRequest::Settle { space, document, afresh }).unwrap();
+        }
+        let departed = self.retention(admin, space).written_off_keepers;
+        let plan =
+            |planner: &Planner<'_>| planner.erase(&erased, key, planner.erasing_keeper(&departed, &[key])?);
+        self.administer(admin, space, plan).unwrap()
+    }
+
+    /// Issues an erasure as release 0.8.0 does.
+    pub fn erase_by_rewrite(&mut self, admin: usize, space: SpaceId, name: &str) -> Plan {
+        let erased = Erased::Document(DocumentName::new(name).unwrap());
+        let key = self.nodes[admin].key;
+        self.administer(admin, space, |planner| planner.erase_by_rewrite(&erased, key)).unwrap()
     }
 
     /// Restores all hidden changes that can be, and returns their number.

@@ -91,7 +91,7 @@ fn a_held_edit_fails_waits_and_leaving_until_it_is_decided() {
     for (on_keeper, is_erased) in [("set /a 3", false), ("rm", false), ("inc /n 1", true)] {
         let mut fleet = returning([on_keeper, "set /a 2"]);
         if is_erased {
-            fleet.mesh.erase(0, fleet.space, "doc");
+            fleet.mesh.erase_by_rewrite(0, fleet.space, "doc");
         }
         fleet.reconnect();
         for document in [None, Some("doc")] {

@@ -236,7 +236,7 @@ fn an_erased_edit_does_not_return_from_a_backup_of_its_original() {
         fleet.heal();
         fleet.run(0, "doc", "set /a 0");
         fleet.wait_for_prune();
-        fleet.mesh.erase(0, fleet.space, "doc");
+        fleet.mesh.erase_by_rewrite(0, fleet.space, "doc");
         fleet.mesh.restore(1, fleet.space, &backup);
         fleet.heal();
         assert_eq!((field(&fleet, "doc", "/n"), fleet.quarantined(1, "doc")), (counters("#14"), vec![]));
@@ -252,7 +252,7 @@ fn edits_of_an_erased_document_wait_for_a_person() {
         "doc",
         ["insert /l/- 5", "inc /n 1; set /a 2; set /l/0/b 3; insert /l/- 4; splice /t 1 1 1"],
     );
-    fleet.mesh.erase(0, fleet.space, "doc");
+    fleet.mesh.erase_by_rewrite(0, fleet.space, "doc");
     fleet.heal();
     assert_eq!(fleet.mesh.readmit_all(1, fleet.space), 5);
     fleet.wait(1);
@@ -333,7 +333,7 @@ fn the_losing_side_of_rival_erasures_stays_listed_even_with_an_equal_value() {
     let mut fleet = Fleet::new(2);
     fleet.mesh.grant(0, fleet.space, 1, starling_crdt::charter::Role::Admin);
     diverge(&mut fleet, "doc", ["inc /n -1", "inc /n -1"]);
-    (0..2).for_each(|node| _ = fleet.mesh.erase(node, fleet.space, "doc"));
+    (0..2).for_each(|node| _ = fleet.mesh.erase_by_rewrite(node, fleet.space, "doc"));
     fleet.wait(5);
     fleet.heal();
     (0..2).for_each(|node| assert_eq!(fleet.mesh.readmit_all(node, fleet.space), 0));

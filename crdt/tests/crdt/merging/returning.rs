@@ -137,7 +137,7 @@ fn a_held_edit_and_its_undo_are_forced_or_discarded_together() {
     let mut fleet = Fleet::with_keepers(2, &[0]);
     write_apart(&mut fleet, &rows(&"\ninc /m 7 | inc /m 2; undo 0".repeat(2)));
     for name in ["d0", "d1"] {
-        fleet.mesh.erase(0, fleet.space, name);
+        fleet.mesh.erase_by_rewrite(0, fleet.space, name);
     }
     fleet.heal();
     assert_eq!(fleet.quarantined(1, "d0").len(), 3);
@@ -339,7 +339,7 @@ fn a_held_edit_that_was_erased_does_not_return_from_a_backup() {
     let backup = fleet.mesh.nodes[1].backup();
     fleet.heal();
     assert_eq!(fleet.quarantined(1, "d0").len(), 1);
-    fleet.mesh.erase(0, fleet.space, "d0");
+    fleet.mesh.erase_by_rewrite(0, fleet.space, "d0");
     fleet.heal();
     fleet.mesh.restore(1, fleet.space, &backup);
     fleet.heal();

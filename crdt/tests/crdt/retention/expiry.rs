@@ -163,7 +163,8 @@ fn a_damaged_document_is_reported_and_blocks_neither_expiry_nor_erasure() {
         let mut erasure = Vec::new();
         let own = mesh.nodes[0].key;
         mesh.administer(0, space, |planner| {
-            let mut plan = planner.erase(&starling_crdt::admin::Erased::Prefix("s/".into()), own)?;
+            let mut plan =
+                planner.erase_by_rewrite(&starling_crdt::admin::Erased::Prefix("s/".into()), own)?;
             erasure = std::mem::take(&mut plan.drafts);
             Ok(plan)
         })
@@ -183,4 +184,42 @@ fn a_damaged_document_is_reported_and_blocks_neither_expiry_nor_erasure() {
         let reports = mesh.nodes[0].effects.iter().filter(is_report).count();
         assert!((2..12).contains(&reports), "{verb}: {reports} attempts");
     }
+}
+
+#[test]
+fn an_equal_put_renews_a_document_at_most_once_in_a_sixteenth_of_its_age() {
+    let (mut mesh, space) = expiring(3, &[0], 3_600);
+    let put = |mesh: &mut Mesh, index, name| mesh.put(index, space, name, r#"{"why":"ssh"}"#).changed;
+    assert!(put(&mut mesh, 1, "s/ban") && put(&mut mesh, 1, "other"));
+    let mut renewals = 0;
+    for _ in 0..10 * 3 * AGE {
+        mesh.run(Duration::from_millis(100));
+        renewals += u64::from(put(&mut mesh, 1, "s/ban"));
+        assert!(!put(&mut mesh, 1, "other"));
+    }
+    assert!((3..=3 * 16).contains(&renewals), "{renewals}");
+    // The last put was not recorded.
+    wait(&mut mesh, AGE);
+    mesh.assert_shown(&[0, 1, 2], space, "s/ban", Some(r#"{"why":"ssh"}"#));
+    wait(&mut mesh, AGE / 2);
+    mesh.assert_shown(&[0, 1, 2], space, "s/ban", None);
+}
+
+#[test]
+fn a_renewal_neither_beats_a_concurrent_edit_nor_conflicts_with_it() {
+    let (mut mesh, space) = expiring(3, &[0], 3_600);
+    mesh.put(1, space, "s/ban", r#"{"why":"ssh"}"#);
+    wait(&mut mesh, 1);
+    isolate(&mut mesh, 2);
+    mesh.set(1, space, "s/ban", "/why", r#""spam""#);
+    wait(&mut mesh, 5);
+    assert!(mesh.put(2, space, "s/ban", r#"{"why":"ssh"}"#).changed);
+    mesh.heal();
+    wait(&mut mesh, 3);
+    mesh.assert_shown(&[0, 1, 2], space, "s/ban", Some(r#"{"why":"spam"}"#));
+    let (conflicts, _) = mesh.nodes[0]
+        .reader
+        .view(space, &name("s/ban"), |view, _| view.document().conflicts().unwrap())
+        .unwrap();
+    assert_eq!(conflicts, []);
 }

@@ -110,7 +110,7 @@ fn a_decision_about_a_lone_keepers_prune_lasts_through_its_restore() {
         wait(&mut mesh, 2);
         if !keepers.contains(&2) {
             // No ledger lists the changes of a withdrawn prune, so only an erasure keeps them out.
-            mesh.erase(0, space, "stock");
+            mesh.erase_by_rewrite(0, space, "stock");
             wait(&mut mesh, 2);
         }
         mesh.restore(2, space, &backup);
@@ -390,7 +390,7 @@ fn gossip_that_arrives_after_every_member_has_installed_a_prune_leaves_nothing_i
 /// Accepts a former keeper's prune `seconds` after a partition, and then calls `meanwhile` with the gossip of the
 /// writes in that partition.
 fn accept_a_prune_late(seconds: u64, meanwhile: impl FnOnce(&mut Mesh, &[(Topic, Vec<u8>)])) {
-    let (mut mesh, space) = fleet(3, 3, &[2]);
+    let (mut mesh, space) = old_fleet(3, 3, &[2]);
     (0..2).for_each(|_| increment(&mut mesh, 0, space, "counter", 1));
     wait(&mut mesh, 3 * PERIOD);
     isolate(&mut mesh, 2);
@@ -417,7 +417,7 @@ fn accept_a_prune_late(seconds: u64, meanwhile: impl FnOnce(&mut Mesh, &[(Topic,
 
 #[test]
 fn prunes_that_no_keeper_can_merge_are_reported_until_one_is_named() {
-    let (mut mesh, space) = fleet(3, 3, &[0, 2]);
+    let (mut mesh, space) = old_fleet(3, 3, &[0, 2]);
     mesh.use_old_keepers();
     isolate(&mut mesh, 2);
     for _ in 0..2 {
@@ -465,7 +465,7 @@ fn nodes_that_cannot_store_each_others_changes_do_not_sync_in_a_loop() {
 fn a_withdrawn_base_stays_listed_if_only_one_of_its_heads_is_shown() {
     // The record is named after the head with the greater actor, so try both.
     for (shared, apart, is_of_0_3) in [(1, 2, false), (2, 1, false), (1, 2, true), (2, 1, true)] {
-        let (mut mesh, space) = fleet(3, 3, &[1]);
+        let (mut mesh, space) = old_fleet(3, 3, &[1]);
         mesh.put(0, space, "doc", "{}");
         wait(&mut mesh, 3 * PERIOD);
         isolate(&mut mesh, apart);
@@ -526,7 +526,7 @@ fn list_base_as_0_3_did(mesh: &mut Mesh, node: usize, heads: &[ChangeHash]) {
 #[test]
 fn an_admin_learns_the_last_prune_of_a_near_or_distant_former_keeper() {
     for neighbour in [0, 1] {
-        let (mut mesh, space) = fleet(3, 3, &[2]);
+        let (mut mesh, space) = old_fleet(3, 3, &[2]);
         isolate(&mut mesh, 2);
         (0..2).for_each(|_| increment(&mut mesh, 2, space, "late", 1));
         mesh.administer(0, space, |planner| planner.retention(RetentionPolicy::default())).unwrap();

@@ -75,7 +75,7 @@ fn a_returning_keeper_learns_of_its_replacement_before_it_prunes() {
 
 #[test]
 fn a_sync_that_another_baseline_blocks_confirms_nothing_and_is_not_repeated() {
-    let (mut mesh, space) = fleet(3, 3, &[2]);
+    let (mut mesh, space) = old_fleet(3, 3, &[2]);
     let backup = mesh.nodes[1].backup();
     isolate(&mut mesh, 2);
     (0..2).for_each(|_| increment(&mut mesh, 2, space, "stock", 1));

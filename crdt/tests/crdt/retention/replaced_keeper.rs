@@ -1,4 +1,4 @@
-//! A keeper prunes while the statement that ends its role is on its way.
+//! A keeper prunes while the statement that ends its role is on its way, in a space below the level.
 
 use starling_crdt::internal::{Subject, WaitRequest};
 use starling_crdt::replica::{LocalRequest, Nodes};
@@ -17,7 +17,7 @@ fn append(mesh: &mut Mesh, index: usize, space: SpaceId, text: &str) {
 /// Keeper 1 has just pruned half of the document's changes, and node 0 is cut off without that prune. If `has_spread`,
 /// nodes 2 and 3 have installed it. Otherwise the keeper is cut off too. Node 3 is a reader.
 fn after_a_missed_prune(has_spread: bool) -> (Mesh, SpaceId) {
-    let (mut mesh, space) = fleet(4, 3, &[]);
+    let (mut mesh, space) = old_fleet(4, 3, &[]);
     let ticket = Box::new(mesh.invite(0, space, Role::Reader));
     wait(&mut mesh, 1);
     mesh.request(3, LocalRequest::Join { ticket, awaited: None }).unwrap();

@@ -21,6 +21,7 @@ use starling_api::Problem;
 use starling_api::warning::MEMBERS_AWAY;
 use starling_crdt::admin::Planner;
 use starling_crdt::charter::Draft;
+use starling_crdt::feature::Release;
 use starling_crdt::presence::State;
 
 impl Service {
@@ -63,9 +64,11 @@ impl Service {
             } else {
                 planner.dismiss(incidents.iter().map(|incident| incident.id))?.drafts
             };
-            Ok(((is_admin, incidents.len() + request.members.len()), drafts))
+            let ends_grace = is_write_off && planner.charter().release_min() > Release::PREVIOUS;
+            Ok(((is_admin, incidents.len() + request.members.len(), ends_grace), drafts))
         });
-        let ((every_node, count), signed) = planned.await?;
+        let ((every_node, count, ends_grace), signed) = planned.await?;
+        dismissed.ends_grace = ends_grace;
         dismissed.incidents = count as u64;
         dismissed.every_node = every_node;
         dismissed.drafts = signed.drafts;

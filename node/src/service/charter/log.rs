@@ -125,6 +125,9 @@ fn entry(charter: &Charter, roster: &Roster, statement: &VerifiedStatement) -> O
             )
         }
         StatementBody::Retention(policy) => ("retention", None, describe_policy(policy, who)),
+        StatementBody::ErasureRequest(_) => {
+            ("erase", None, "asked to erase the history of documents".to_owned())
+        }
         StatementBody::Erasure(_) => ("erase", None, "erased the history of documents".to_owned()),
         StatementBody::AcceptBaseline(_) => {
             ("accept", None, "accepted the last prune, so that it outlasts its keeper".to_owned())
@@ -143,10 +146,12 @@ fn entry(charter: &Charter, roster: &Roster, statement: &VerifiedStatement) -> O
 }
 
 fn describe_policy(policy: &RetentionPolicy, who: impl Fn(AuthorKey) -> String) -> String {
-    let Some(period) = policy.period() else { return "turned retention off".to_owned() };
     let keepers = Vec::from_iter(policy.keepers().iter().copied().map(who)).join(", ");
+    if keepers.is_empty() {
+        return "turned retention off".to_owned();
+    }
     let rules = policy.expiry().map(|(prefix, age)| format!("; {prefix} expires after {}", exact(age)));
-    let period = exact(period);
+    let period = policy.period().map_or_else(|| "off".to_owned(), exact);
     let grace = exact(policy.grace());
     let rules = String::from_iter(rules);
     format!("set retention to {period}, grace {grace}, kept by {keepers}{rules}")

@@ -1,45 +1,39 @@
-//! Sets retention policies, starts erasures of document history, and reports the progress of both.
+//! Sets retention policies, and reports the progress of pruning and erasure.
 //!
-//! Both are planned as unsigned statements (*drafts*), which this node or an admin key kept elsewhere then signs. A
-//! space *opts in* with its first policy or erasure, and uses the storage formats of retention from then on.
+//! A space *opts in* with its first policy or erasure, and uses the storage formats of retention from then on.
 
 mod former_keepers;
 
 use std::time::Duration;
 
 use starling_api::{
-    Code, Problem,
     member::Holder,
     prefix,
     retention::{
-        Awaited, Erase, Erasure, ErasureProgress, ExpiryRule, GRACE_DEFAULT_S, Policy, Prune, Retention,
-        RetentionChange, SetRetention, Usage,
+        Awaited, ErasureProgress, ExpiryRule, PendingErasure, Policy, Prune, Retention, RetentionChange,
+        SetRetention, Usage,
     },
     space::Role,
 };
 use starling_crdt::internal::RULES_DOCUMENT;
 use starling_crdt::{
-    admin::{Erased, Planner},
+    admin::Planner,
     charter::{Charter, Prefix, RetentionPolicy},
+    feature::Release,
     id::{AuthorKey, SpaceId},
-    internal::{Backoff, CheckRequest, Need, Subject, WaitRequest},
-    replica::{LocalRequest, Nodes, Refusal, Reply, RetentionStatus},
+    internal::{CheckRequest, Need},
+    replica::{LocalRequest, Reply, RetentionStatus},
 };
-use tokio::time::sleep;
 
 use super::{Signed, Signing, key, malformed};
 use crate::service::freshness::ALLOW_STALE;
-use crate::service::{Service, ServiceError, access::Part, backend::Backend, read, report, roster::Roster};
+use crate::service::{Service, ServiceError, access::Part, backend::Backend, report, roster::Roster};
 use starling_crdt::view::Reader;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The effect of ending a keeper's role on an old copy.
 pub(super) const UNDOES_PRUNES: &str =
     "it may lack a keeper's latest prunes, which would stop counting on every member";
-const ERASE_RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
-const ERASE_RETRIES: u32 = 8;
-/// Time for the members to answer before an erasure.
-const ERASE_ASK_TIME: Duration = Duration::from_secs(8);
 /// Documents that one read lists for a count.
 const COUNT_PAGE: usize = 1_000;
 
@@ -78,8 +72,13 @@ impl Service {
             freshness
                 .require(space, Need::Synced, "it may not know the current policy and members", ALLOW_STALE)
                 .await?;
+        }
+        let RetentionStatus { policy: old, mut keepers, last_prune, .. } = node.retention(space).await?;
+        // Only for 0.8.0: a prune from below the level stops counting when its keeper loses the role.
+        let may_withdraw = node.charter(space).await?.release_min() == Release::PREVIOUS
+            || last_prune.is_some_and(|prune| !prune.is_lasting);
+        if needs_sync && may_withdraw {
             let ((_, policy), _) = signing.preview().run(node, space, plan.clone()).await?;
-            let RetentionStatus { policy: old, mut keepers, .. } = node.retention(space).await?;
             // Changing the keepers or turning retention off can invalidate prunes that this node lacks. A member must
             // have confirmed its copy recently, or must do so now if another member stops being a keeper.
             if old.is_some_and(|old| old != policy)
@@ -93,6 +92,7 @@ impl Service {
         let ((mut change, policy), Signed { applied, drafts }) = signing.run(node, space, plan).await?;
         change.applied = applied;
         change.drafts = drafts;
+        change.unasked.retain(|_| may_withdraw);
         if dry_run {
             change.covered = node.run_blocking(move |reader| count_covered(reader, space, &policy)).await??;
         } else if applied && !change.unasked.is_empty() {
@@ -104,63 +104,6 @@ impl Service {
             }
         }
         Ok(change)
-    }
-
-    /// Erases the history of documents on every member. It returns once the statement is durable, and this node then
-    /// writes the present values again. Drafts must therefore be submitted to this node.
-    pub async fn erase(&self, space: &str, request: Erase) -> Result<Erasure, ServiceError> {
-        let outdated = ServiceError::from(Refusal::OutdatedErasure);
-        for attempt in 0..ERASE_RETRIES {
-            match self.try_erase(space, request.clone()).await {
-                // The replica refuses a plan if another erasure has replaced one of its documents meanwhile.
-                Err(error) if error == outdated => sleep(ERASE_RETRY.delay(attempt)).await,
-                outcome => return outcome,
-            }
-        }
-        self.try_erase(space, request).await
-    }
-
-    async fn try_erase(&self, space: &str, request: Erase) -> Result<Erasure, ServiceError> {
-        let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
-        let erased = match (&request.doc, request.prefix) {
-            (Some(doc), None) => Erased::Document(read::document_name(doc)?),
-            (None, Some(written)) if !written.is_empty() => {
-                Erased::Prefix(prefix::parse(&written)?.to_owned())
-            }
-            _ => return Err(malformed("give either doc or a prefix that is not empty")),
-        };
-        let signing =
-            Signing { issuer: request.issuer.as_deref().map(key).transpose()?, dry_run: request.dry_run };
-        let syncs = !request.allow_stale && !request.dry_run;
-        let unasked = unasked_members(node, space, syncs).await?;
-        if syncs {
-            let need = Need::of_keepers(&node.charter(space).await?.keepers(), node.key());
-            node.freshness()
-                .require(space, need, "it could keep an old value and erase newer ones", ALLOW_STALE)
-                .await?;
-        }
-        let own = node.key();
-        let planned = signing.run_with(node, space, Roster::new([]), move |planner, _| {
-            let plan = planner.erase(&erased, own)?;
-            let mut erasure = Erasure::default();
-            if plan.documents == 0 && !request.force {
-                let hint = "check the name; if it was deleted and pruned, pass --force to erase its overdue edits \
-                            and leftover bytes";
-                return Err(Problem::new(Code::UnknownDocument, "this node has no such document").with_hint(hint).into());
-            }
-            erasure.statement = plan.drafts.last().map(|draft| draft.id().to_string()).unwrap_or_default();
-            erasure.documents = plan.documents;
-            erasure.changes = plan.changes;
-            erasure.names =
-                request.issuer.map(|_| plan.erased.iter().map(|name| name.as_str().to_owned()).collect());
-            erasure.opts_in = !planner.charter().has_retention_formats();
-            Ok((erasure, plan.drafts))
-        });
-        let (mut erasure, Signed { applied, drafts }) = planned.await?;
-        erasure.applied = applied;
-        erasure.unasked = unasked;
-        erasure.drafts = drafts;
-        Ok(erasure)
     }
 }
 
@@ -177,22 +120,6 @@ impl Backend {
             other => Err(crate::service::backend::unexpected(&other)),
         }
     }
-}
-
-/// The members that may have newer values than this node. `syncs` if every connected one must finish a sync anyway.
-async fn unasked_members(node: &Backend, space: SpaceId, syncs: bool) -> Result<Vec<Holder>, ServiceError> {
-    let (members, charter) = tokio::try_join!(node.members(space), node.charter(space))?;
-    let others = members.iter().filter(|it| !it.this_node && !charter.is_offline_key(it.member.key));
-    let mut unasked = Vec::from_iter(others.filter(|it| !(syncs && it.connected)));
-    if !unasked.is_empty() && members.iter().any(|it| it.connected && !it.this_node) {
-        let wait = WaitRequest::new(Subject::Space(None), Nodes::Reachable, ERASE_ASK_TIME);
-        // The wait fails while this node has overdue edits.
-        let waited = node.wait(space, wait).await;
-        unasked.retain(|it| {
-            !waited.as_ref().map_or(it.connected, |waited| waited.holders.contains(&it.member.key))
-        });
-    }
-    Ok(unasked.into_iter().map(|it| report::holder(it.member.key, std::slice::from_ref(it))).collect())
 }
 
 fn plan_retention(
@@ -219,6 +146,7 @@ fn plan_retention(
     };
     let mut change = RetentionChange::default();
     change.policy = describe_policy(&policy, roster);
+    change.keepers = roster.holders(policy.keepers().iter().copied().filter(|_| policy.period().is_none()));
     if request.accept_prune.is_none() && !request.dry_run {
         change.unasked =
             roster.holders(charter.keepers().into_iter().filter(|key| !policy.keepers().contains(key)));
@@ -265,12 +193,14 @@ pub fn requested_policy(
     find_keeper: impl Fn(&str) -> Result<AuthorKey, ServiceError>,
 ) -> Result<RetentionPolicy, ServiceError> {
     if request.period_s == 0 {
-        if request.grace_s.is_some() || request.expire.is_some() || !request.keepers.is_empty() {
-            return Err(malformed("keepers, a grace period and expiry rules need a retention period"));
+        if request.expire.is_some() {
+            return Err(malformed("expiry rules need a retention period"));
         }
-        return Ok(RetentionPolicy::default());
+        if request.grace_s.is_none() && request.keepers.is_empty() {
+            return Ok(RetentionPolicy::default());
+        }
     }
-    let current = charter.retention_policy().filter(|policy| policy.period().is_some());
+    let current = charter.retention_policy();
     let mut keepers = match request.keepers.as_slice() {
         [] => charter.expected_keepers(),
         named => named.iter().map(|text| find_keeper(text)).collect::<Result<_, _>>()?,
@@ -278,7 +208,9 @@ pub fn requested_policy(
     if keepers.is_empty() {
         keepers.push(node);
     }
-    let grace = request.grace_s.or(current.map(|policy| policy.grace().as_secs())).unwrap_or(GRACE_DEFAULT_S);
+    let grace = request
+        .grace_s
+        .map_or(current.map_or(RetentionPolicy::GRACE_DEFAULT, RetentionPolicy::grace), Duration::from_secs);
     let is_stored = |text: &str| {
         current.into_iter().flat_map(RetentionPolicy::expiry).any(|(stored, _)| stored.as_str() == text)
     };
@@ -289,13 +221,13 @@ pub fn requested_policy(
     let expiry = match &request.expire {
         Some(rules) => rules.iter().map(rule).collect::<Result<_, _>>()?,
         None => current
+            .filter(|_| request.period_s > 0)
             .into_iter()
             .flat_map(RetentionPolicy::expiry)
             .map(|(prefix, age)| (prefix.clone(), age))
             .collect(),
     };
-    RetentionPolicy::new(Duration::from_secs(request.period_s), Duration::from_secs(grace), keepers, expiry)
-        .map_err(malformed)
+    RetentionPolicy::new(Duration::from_secs(request.period_s), grace, keepers, expiry).map_err(malformed)
 }
 
 fn describe(space: SpaceId, status: RetentionStatus, roster: &Roster) -> Retention {
@@ -330,9 +262,21 @@ fn describe(space: SpaceId, status: RetentionStatus, roster: &Roster) -> Retenti
         progress.statement = erasure.statement.to_string();
         [progress.erased, progress.needs_restart, progress.pending] =
             [erasure.erased, erasure.needs_restart, erasure.pending].map(|keys| roster.holders(keys));
-        progress.awaited = roster.holders(erasure.awaited);
+        progress.awaited =
+            roster.holders(BTreeSet::from_iter(erasure.awaited.into_iter().map(|(_, writer)| writer)));
         progress
     });
+    retention.pending_erasures = Vec::from_iter(status.pending_erasures.into_iter().map(|request| {
+        let mut pending = PendingErasure::default();
+        pending.statement = request.statement.to_string();
+        pending.claimed_time = report::time(request.time);
+        pending.keeper = request.keeper.map(|keeper| roster.holder(keeper));
+        pending.answered = request.is_answered;
+        pending.awaited = roster.holders(request.awaited);
+        pending.unsettled = request.unsettled.iter().map(ToString::to_string).collect();
+        pending.overdue = request.overdue.iter().map(ToString::to_string).collect();
+        pending
+    }));
     retention
 }
 

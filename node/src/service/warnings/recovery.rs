@@ -7,20 +7,20 @@
 //! did not accept, but that is shown because a member built on it. A member is *written off* when an operator declares
 //! it lost without revoking it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use starling_api::command::suggest;
 use starling_api::{
     duration,
     status::Warning,
     warning::{
-        EXPIRY_WAITS, HIDDEN_CHANGES, LATE_CHANGES, LOG_FILLING, NO_KEEPER, NOT_SYNCED, PRUNE_DIFFERS,
-        PRUNE_INVALID, PRUNE_REFUSED, PRUNE_WITHDRAWN, STRUCK, WarningKind,
+        ERASURE_WAITS, EXPIRY_WAITS, HIDDEN_CHANGES, LATE_CHANGES, LOG_FILLING, NO_KEEPER, NOT_SYNCED,
+        PRUNE_DIFFERS, PRUNE_INVALID, PRUNE_REFUSED, PRUNE_WITHDRAWN, STRUCK, WarningKind,
     },
 };
 use starling_crdt::{
     charter::{RetentionPolicy, Role, Struck},
-    id::AuthorKey,
+    id::{AuthorKey, DocumentName},
     replica::{Affected, IncidentKind, Recovery, RetentionStatus, SpaceReport},
 };
 
@@ -108,6 +108,7 @@ impl RecoverySnapshot {
             .chain(self.differing_prunes(space))
             .chain(self.no_keeper(space))
             .chain(self.expiry_waits(space))
+            .chain(self.erasure_waits(space))
             .chain(self.log_filling(space))
             .collect()
     }
@@ -132,6 +133,35 @@ impl RecoverySnapshot {
     fn expiry_waits(&self, space: &SpaceReport) -> Option<Warning> {
         let members = join_names(self.report.silent_members.iter().map(|key| self.name(*key)))?;
         Some(EXPIRY_WAITS.warn(format!("expiry in {:?} waits for a sync with {members}", space.name)))
+    }
+
+    fn erasure_waits(&self, space: &SpaceReport) -> Option<Warning> {
+        let pending =
+            || self.retention.pending_erasures.iter().filter(|it| !it.is_answered || !it.overdue.is_empty());
+        let quoted = |names: &BTreeSet<&DocumentName>| {
+            join_names(names.iter().map(|name| format!("{:?}", name.as_str())))
+        };
+        let overdue = quoted(&pending().flat_map(|request| &request.overdue).collect());
+        let awaited = BTreeSet::from_iter(pending().flat_map(|request| &request.awaited));
+        let unsettled = BTreeSet::from_iter(pending().flat_map(|request| &request.unsettled));
+        let mut command = suggest("space retention");
+        let members = join_names(awaited.into_iter().map(|key| self.name(*key)));
+        let cause = match (pending().next()?.keeper, members, unsettled.first()) {
+            _ if overdue.is_some() => {
+                command = suggest("quarantine");
+                format!("the overdue edits of {} to be readmitted or dismissed", overdue?)
+            }
+            (None, ..) => "a keeper, because the last one has departed; run `erase` again".to_owned(),
+            (_, Some(members), _) => members,
+            (_, None, Some(first)) => {
+                command = suggest("erase").operand(first);
+                format!("a second `erase` of {}", quoted(&unsettled)?)
+            }
+            (Some(keeper), None, None) => format!("the keeper {}", self.name(keeper)),
+        };
+        let mut warning = ERASURE_WAITS.warn(format!("an erasure in {:?} waits for {cause}", space.name));
+        warning.command = command.to_string();
+        Some(warning)
     }
 
     fn log_filling(&self, space: &SpaceReport) -> Option<Warning> {

@@ -155,7 +155,12 @@ pub async fn address(node: &Client) -> String {
 
 /// Returns a new ticket for the space `shop` of a node.
 pub async fn ticket(node: &Client, role: Role) -> Ticket {
-    let invite = CreateInvite { role, prefix: None, uses: Some(USES_UNLIMITED), expires_in_s: Some(starling_api::space::EXPIRES_NEVER) };
+    let invite = CreateInvite {
+        role,
+        prefix: None,
+        uses: Some(USES_UNLIMITED),
+        expires_in_s: Some(starling_api::space::EXPIRES_NEVER),
+    };
     let ticket = node.invite("shop", &invite).await.expect("an invite").ticket;
     Ticket::parse(&ticket).expect("a ticket")
 }

@@ -95,12 +95,9 @@ fn prune_and_erase(hub: &Node) {
     until("the history is pruned", TIMEOUT, || {
         hub.run(&["history", "--prefix", "overdue/"]).expect(0).stdout.is_empty()
     });
+    all(hub, &[r#"set erased /password "new""#, "erase erased --yes"]);
     // Periods count in the keeper's running time, so the recording does not age.
     all(hub, &["space retention 30d --grace 90d --expire sales/=400d --yes"]);
-    all(hub, &[r#"set erased /password "new""#, "erase erased --yes --timeout 0s"]);
-    until("the hub has erased", TIMEOUT, || {
-        ask(hub, "space retention")["erasure"]["needs_restart"][0]["name"] == "hub"
-    });
 }
 
 fn undo_a_unit(hub: &Node) {

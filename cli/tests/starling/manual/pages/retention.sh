@@ -40,6 +40,6 @@ start west-1 --join "$(address ship)" --join "$(address east-1)"
 await 'on ship quarantine | grep replicas && starling get config/web | grep red'
 #: settles quarantine
 #: settles get config/web /replicas
-#: settles status --check
+#: before set config/db
 starling put config/db '{"password": "hunter2"}' --confirm 2 --timeout 80s
 await 'starling compare ship && starling compare west-1 && starling status --check'

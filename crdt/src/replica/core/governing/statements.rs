@@ -221,7 +221,9 @@ impl Core {
         }));
         let named_keepers = space.charter.retention_policy().map_or(&[][..], |policy| policy.keepers());
         let may_change_keepers = admitted.iter().any(|key| named_keepers.contains(key))
-            || statements.iter().any(|statement| matches!(&statement.body, StatementBody::Retention(_)));
+            || statements.iter().any(|statement| {
+                matches!(&statement.body, StatementBody::Retention(_) | StatementBody::ErasureRequest(_))
+            });
         // Unless the charter was evaluated again, the statements affect only the keys and invites that they name.
         let is_reevaluated = space.charter.evaluations() != evaluations;
         if is_reevaluated {

@@ -155,7 +155,7 @@ impl Core {
             let seqs = last_seq + 1 - admitted.len() as u64..=last_seq;
             let shares = Share::sum(delta.chunks().iter().filter(|chunk| seqs.contains(&chunk.seq)));
             if let Some(space) = self.spaces.get_mut(&space).filter(|_| shares != 0) {
-                space.freshness.sums.add(step, (actor, delta.author()), &document, shares);
+                retention::add_shares(space, step, (actor, delta.author()), &document, shares);
             }
             self.spaces
                 .entry(space)

@@ -79,14 +79,17 @@ impl Core {
                     may_renew_snapshot = false;
                     self.build(step, write.space, &write.document, None)?;
                 }
-                Attempt::Edited(made) | Attempt::PutOnBase(made) => return Ok(made),
+                Attempt::Edited(Ok(made)) | Attempt::PutOnBase(Ok(made)) => {
+                    return self.renew(step, write, options, made);
+                }
+                Attempt::Edited(Err(error)) | Attempt::PutOnBase(Err(error)) => return Ok(Err(error)),
                 Attempt::Declined => self.build(step, write.space, &write.document, None)?,
             }
         }
     }
 
     /// With a retention policy, each actor numbers its writes, so that the ledger can list them as ranges.
-    fn commit_message(
+    pub(super) fn commit_message(
         &self,
         write: &Write,
         options: &WriteOptions,

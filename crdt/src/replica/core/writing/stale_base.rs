@@ -172,7 +172,7 @@ impl Core {
         Ok(BuiltView::version(source, tips)?)
     }
 
-    fn built_document(&mut self, write: &Write) -> Result<&mut Document, Refusal> {
+    pub(super) fn built_document(&mut self, write: &Write) -> Result<&mut Document, Refusal> {
         self.loaded_view(write.space, &write.document)?.document_mut().ok_or(Refusal::Internal)
     }
 

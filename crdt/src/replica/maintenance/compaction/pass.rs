@@ -146,7 +146,9 @@ impl Pass {
         });
         let deltas = deltas.collect::<Result<Vec<_>, StoreError>>()?;
         // A merged delta has the arrival number of its first part, which would date the others before a keeper's mark.
-        let mark = spaces.by_index(index).and_then(|space| space.retention.mark_arrival()).unwrap_or(0);
+        let mut marks =
+            spaces.by_index(index).map(|space| space.retention.mark_arrivals()).unwrap_or_default();
+        marks.push(0);
         let mut group: Option<Group> = None;
         for (key, (actor, first_seq), stored, row_bytes) in deltas {
             self.stats.deltas_before += 1;
@@ -154,7 +156,9 @@ impl Pass {
             match &mut group {
                 Some(group)
                     if group.takes(actor, first_seq, &stored)
-                        && (group.merged.arrival <= mark) == (stored.arrival <= mark) =>
+                        && marks
+                            .iter()
+                            .all(|mark| (group.merged.arrival <= *mark) == (stored.arrival <= *mark)) =>
                 {
                     group.take(key, first_seq, stored, row_bytes);
                 }

@@ -4,8 +4,12 @@
 //! starting when the keeper gets the rule. An age therefore counts from the rule's arrival at the earliest.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use minicbor::{Decode, Encode};
+
+use crate::replica::retention::keeper::millis;
+use crate::retention::renewal_interval;
 
 /// Samples in a rule's age. A document can expire late by one interval between them.
 const SAMPLES: u64 = 256;
@@ -44,7 +48,8 @@ impl Ages {
         }
     }
 
-    /// Takes a sample where one is due. Returns, for each rule, the last commit that is as old as its age.
+    /// Takes a sample where one is due. Returns, for each rule, the last commit that is as old as its age
+    /// and the time in which a renewal may not have been recorded.
     ///
     /// A standby adds `lead` and two intervals for each keeper before it, so that normally only the first deletes.
     pub(crate) fn advance(&mut self, (clock, commit): Sample, rank: u64, lead: u64) -> BTreeMap<String, u64> {
@@ -54,7 +59,8 @@ impl Ages {
             if samples.last().is_none_or(|(at, _)| clock.saturating_sub(*at) > interval) {
                 samples.push((clock, commit));
             }
-            let limit = *age + (2 * interval + lead) * rank;
+            let unrecorded = millis(renewal_interval(Duration::from_millis(*age)));
+            let limit = *age + unrecorded + (2 * interval + lead) * rank;
             if let Some(last) = samples.iter().rposition(|(at, _)| clock.saturating_sub(*at) >= limit) {
                 samples.drain(..last);
                 old.insert(prefix.clone(), samples[0].1);
@@ -77,16 +83,16 @@ mod tests {
     #[test]
     fn a_rule_starts_again_exactly_if_it_would_delete_sooner() {
         for (before, age, expected) in [
-            (&[("a/", 100)][..], 100, Some(950)),
-            (&[("a/", 100)], 120, Some(930)),
-            (&[("a/", 100)], 80, None),
-            (&[("b/", 500)], 100, None),
-            (&[("a/", 100), ("a/x", 900)], 100, None),
-            (&[("a/", 100), ("a/x", 10), ("b/", 1 << 40)], 100, Some(950)),
+            (&[("a/", 96)][..], 96, Some(948)),
+            (&[("a/", 96)], 112, Some(931)),
+            (&[("a/", 96)], 80, None),
+            (&[("b/", 500)], 96, None),
+            (&[("a/", 96), ("a/x", 900)], 96, None),
+            (&[("a/", 96), ("a/x", 10), ("b/", 1 << 40)], 96, Some(948)),
         ] {
             let mut ages = Ages::default();
-            run(&mut ages, before, 0..=1_000);
-            assert_eq!(run(&mut ages, &[("a/", age)], 1_001..=1_050), expected, "{before:?}");
+            run(&mut ages, before, 0..=2_000);
+            assert_eq!(run(&mut ages, &[("a/", age)], 2_001..=2_050), expected, "{before:?}");
         }
     }
 }

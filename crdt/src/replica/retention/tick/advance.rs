@@ -14,10 +14,12 @@ use super::super::Context;
 use super::super::Progress;
 use super::super::Retention;
 use super::super::apply::install_document;
-use super::super::erase::erase_page;
 use super::super::job::Output;
+use super::super::rewrites::erase_page;
+use super::super::shares::add_missed_shares;
 use super::super::work::{Candidate, Pruning, Stage, Work};
 use crate::exchange::Signed;
+use crate::history::ItemKey;
 use crate::id::SpaceId;
 use crate::id::{AuthorKey, StatementId};
 use crate::replica::documents::writer::DocumentWriter;
@@ -56,6 +58,8 @@ impl Retention {
     ) {
         pruning.ledger.merge(&page.ledger);
         pruning.manifest.extend(page.manifest);
+        pruning.shares.merge(page.shares);
+        pruning.unfinished.extend(page.unfinished);
         pruning.unwritten.add(page.blobs, is_last);
         page.overdue.into_iter().for_each(|(name, edit)| self.overdue.add(step, index, &name, &[edit]));
     }
@@ -84,8 +88,17 @@ impl Retention {
             let keeps =
                 (is_sibling && self.state.dormant.is_some()) || self.receipts.has_confirmed(own, header.mark);
             self.state.dormant = keeps.then_some(header.mark);
+            let has_answers =
+                self.terms.requests.pending().any(|it| baseline.ledger.answered.contains(&it.id));
+            self.state.must_rewrite |= has_answers
+                && (self.installed.is_some() || context.items.range(ItemKey::LOWEST, None).next().is_some());
             self.save(step, context.index);
-            if self.installed.as_ref().is_none_or(|old| old.mark != header.mark)
+            // An erasure has a mark of its own, and leaves the periodic one alone.
+            let old = self.installed.as_deref().cloned().unwrap_or_default();
+            let is_erasure = header.is_lasting()
+                && (old.generation, old.last_merge) == (header.generation, header.last_merge);
+            if old.mark != header.mark
+                && !is_erasure
                 && let Some(keeper) = &mut self.keeper
             {
                 // After a kill, a stored mark would start a prune again and again.
@@ -100,6 +113,9 @@ impl Retention {
         let generation = header.generation;
         self.previous = self.installed.replace(header).map(|previous| previous.id());
         self.ledger = Some(baseline.ledger.clone());
+        if !self.terms.requests.all.is_empty() {
+            self.on_requests(step, context.index, context.charter);
+        }
         self.progress = Progress::Unfinished;
         let deleted = self.state.dormant.map_or(Deleted::Drop, |_| Deleted::Keep { generation });
         let mut rules = self.rules(context, step.now, own, Some(baseline), deleted);
@@ -136,36 +152,38 @@ impl Retention {
         self.delayed.check_at = step.now.monotonic;
         self.overdue.on_installed(step, index, rules, self.height())?;
         step.outputs.extend(self.last_prune().map(|prune| output::Output::Pruned(id, prune)));
-        Ok(Stage::Collect(Default::default(), None).into())
+        Ok(Stage::Collect(self.answered_requests(), None).into())
     }
 
     fn collect(
         &mut self,
-        index: SpaceIndex,
+        Context { index, charter, .. }: Context<'_>,
         step: &mut Step<'_>,
-        erasures: std::collections::BTreeSet<StatementId>,
+        own: AuthorKey,
+        mut erasures: std::collections::BTreeSet<StatementId>,
         mut garbage: Garbage,
-    ) -> Work {
+    ) -> Result<Work, StoreError> {
         for id in garbage.blobs.split_off(garbage.blobs.len().saturating_sub(BLOBS_REMOVED_MAX)) {
             step.transaction.remove(Table::Meta, id.key(index));
         }
         if !garbage.blobs.is_empty() {
-            return Stage::Collect(erasures, Some(garbage)).into();
+            return Ok(Stage::Collect(erasures, Some(garbage)).into());
         }
         self.schedule.has_garbage = false;
         self.fetched = 0;
         if !erasures.is_empty() {
+            self.close_requests(step, (index, charter), own, &erasures)?;
+            erasures.retain(|id| self.pending.contains(id));
             self.state.own.retain(|id| !erasures.contains(id));
             self.pending.retain(|id| !erasures.contains(id));
             self.state.applied.extend(erasures);
             if self.state.must_rewrite {
                 step.transaction.put_bytes(Table::Meta, REWRITE_KEY.to_vec(), Vec::new());
             }
-            let has_more = self.pending_erasures().next().is_some();
-            self.state.must_rewrite &= has_more;
+            self.state.must_rewrite &= !self.pending.is_empty() || !self.terms.requests.open.is_empty();
             self.save(step, index);
         }
-        Work::default()
+        Ok(Work::default())
     }
 
     /// Installs a baseline that passed its check, and refuses any other.
@@ -195,23 +213,17 @@ impl Retention {
         // A `wrong` base is malformed or differs from its history, and is always refused. An operator can accept a
         // `changed` document by dismissing the warning.
         let Some(name) = checked.wrong.or(changed.filter(|_| !is_accepted())) else {
+            let old = self.ledger.clone().unwrap_or_default();
+            let missed = checked.shares.missed([&old.shares, &candidate.baseline.ledger.shares]);
+            self.schedule.missed_shares = (!holds_all || !missed.is_empty()).then_some(missed);
             return Ok(self.begin_install(context, step, own, candidate, holds_all));
         };
         self.schedule.has_garbage = true;
         match prune {
             // An author that used a serial number twice makes the ledger list a change that the prune kept.
             Some((prune, false)) => {
-                let ledger = (*candidate.baseline.ledger).clone();
-                let prune = Arc::new(Prune { required: candidate.baseline.ledger, ..(*prune).clone() });
-                let pruning = Pruning {
-                    prune,
-                    header: (**header).clone(),
-                    ledger,
-                    manifest: Default::default(),
-                    is_retry: true,
-                    unwritten: Default::default(),
-                };
-                Ok(Stage::Prune(Box::new(pruning)).into())
+                let prune = Prune { required: candidate.baseline.ledger, ..(*prune).clone() };
+                Ok(Pruning::start(prune, (**header).clone(), true).into())
             }
             Some(_) => Err(StoreError::Corrupt(format!(
                 "pruning would change document {name:?}; please report this bug"
@@ -235,9 +247,7 @@ fn remove_incarnations(space: &mut Space, step: &mut Step<'_>, garbage: &mut Gar
         .values()
         .map(|unsigned| unsigned.actor)
         .chain(space.own.iter().map(|own| own.incarnation.actor()));
-    for actor in
-        space.items.range(crate::history::ItemKey::LOWEST, None).map(|(_, item)| item.actor).chain(writing)
-    {
+    for actor in space.items.range(ItemKey::LOWEST, None).map(|(_, item)| item.actor).chain(writing) {
         garbage.actors.remove(&actor);
     }
     for actor in std::mem::take(&mut garbage.actors) {
@@ -265,6 +275,7 @@ pub(super) fn advance_work(
     }
     let Work { stage, page, output, .. } = std::mem::take(&mut retention.work);
     let next = transition(writer, step, (stage, page), output.transpose()?)?;
+    add_missed_shares(writer.space_mut(), step);
     let retention = &mut writer.space_mut().retention;
     retention.work = next;
     if matches!(retention.work.stage, Stage::Idle | Stage::Collect(..)) {
@@ -355,7 +366,8 @@ fn transition(
             let space = writer.space_mut();
             step.transaction.make_room();
             remove_incarnations(space, step, &mut garbage);
-            space.retention.collect(space.index, step, erasures, garbage)
+            let (retention, context) = Context::split(space);
+            retention.collect(context, step, own, erasures, garbage)?
         }
         _ => Work::default(),
     })
@@ -367,8 +379,20 @@ fn sign_prune(
     step: &mut Step<'_>,
     pruning: Pruning,
 ) -> Result<Work, StoreError> {
-    let Pruning { prune, header, ledger, manifest, is_retry, .. } = pruning;
+    let Pruning { prune, header, mut ledger, manifest, shares, unfinished, is_retry, .. } = pruning;
     let (space, node) = writer.space_and_node();
+    ledger.answered.clone_from(&prune.installed.answered);
+    ledger.shares.clone_from(&prune.installed.shares);
+    ledger.shares.add(&shares);
+    if let Some(rival) = &prune.rival {
+        ledger.answered.retain(|request| rival.ledger.answered.contains(request));
+        ledger.shares.merge_unknown(&rival.ledger.shares);
+    }
+    if prune.rival.is_some() || !header.is_lasting() {
+        ledger.forget_shares();
+    }
+    let rounds = space.retention.keeper.as_mut().filter(|_| prune.erasing.is_some());
+    ledger.answered.extend(rounds.into_iter().flat_map(|keeper| keeper.rounds().finished(&unfinished)));
     let baseline = Baseline { ledger: Arc::new(ledger), manifest: Arc::new(manifest) };
     let too_large = || StoreError::Corrupt("the baseline would exceed the limits of the protocol".into());
     let (header, blobs) = baseline.paginate(header).ok_or_else(too_large)?;
@@ -389,11 +413,19 @@ fn sign_prune(
         {
             retention.keeper.iter_mut().for_each(|keeper| keeper.clear_mark(step.now.monotonic));
         }
+        retention.on_erased(
+            step,
+            space.index,
+            &prune,
+            &unfinished,
+            retention.installed.as_ref().map(Signed::id),
+        );
         return Ok(Work::default());
     }
     blobs
         .into_iter()
         .for_each(|(id, bytes)| step.transaction.put_bytes(Table::Meta, id.key(space.index), bytes));
     let candidate = Candidate { header: Signed::sign(node.identity, space.id, header), baseline };
+    retention.on_erased(step, space.index, &prune, &unfinished, Some(candidate.header.id()));
     Ok(Stage::Check(candidate, Checked::default(), Some((prune, is_retry))).into())
 }

@@ -4,15 +4,15 @@
 //! is a copy of that history, so a document that showed both would count its increments twice. The same holds if
 //! the erasure stands, and the revoking node has written the value itself because it lacked the rewrite.
 
-use super::apply::{IfEmpty, apply_prune};
-use super::erase::writer_of;
-use super::{Context, Progress, Retention};
+use super::writer_of;
 use crate::charter::{Charter, StatementBody, VerifiedStatement};
 use crate::document::Annotation;
 use crate::history::Source;
 use crate::id::{Actor, AuthorKey, DocumentName};
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::output::Refusal;
+use crate::replica::retention::apply::{IfEmpty, apply_prune};
+use crate::replica::retention::{Context, Progress, Retention};
 use crate::replica::state::step::Step;
 use crate::retention::Deleted;
 use crate::store::retention::Kind;
@@ -44,7 +44,7 @@ impl Retention {
         Ok(())
     }
 
-    pub(super) fn on_rewrite(&mut self, writer: AuthorKey, now: WallTime) {
+    pub(in crate::replica::retention) fn on_rewrite(&mut self, writer: AuthorKey, now: WallTime) {
         if let Some(at) = self.rewritten_at.entry(writer).or_insert(Some(now)) {
             *at = now;
         }

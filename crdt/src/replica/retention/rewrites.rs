@@ -1,4 +1,4 @@
-//! Applies *erasures*: charter statements that make every member drop a document's history but keep its value.
+//! Applies the erasures of releases 0.3.0 to 0.8.0 (see `crate::retention::rewrites`). **Do not change the rules.**
 //!
 //! The node on which an erasure is submitted drops each document's history and writes its value again, in one commit.
 //! Another node drops the history in the commit that admits that value, so that the document never seems absent. It
@@ -8,24 +8,28 @@
 //! An erasure's *writer* is the node that writes the new values. The erasure is *pending* on a node until it is applied
 //! to every document there.
 
+pub(super) mod cancelled;
+
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::Context;
 use super::Retention;
 use super::apply::{IfEmpty, apply_prune};
+use super::overdue::OverdueIndex;
 use crate::charter::{Accepted, Charter, Role, StatementBody, VerifiedStatement, covers};
 use crate::document::Json;
 use crate::exchange::retention::ERASED_MAX;
 use crate::history::{ItemKey, Items, Source};
 use crate::id::{AuthorKey, DocumentName, StatementId};
-use crate::planted::is_planted;
+use crate::incarnation::VerifiedIncarnation;
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::output::{Refusal, store_error};
 use crate::replica::maintenance::background::run_page;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::retention::{
-    Coverage, Deleted, DocumentPrune, Manifest, Names, Page, of_missed, of_missed_change,
+    Coverage, Deleted, DocumentPrune, Erasures, Manifest, Names, Page, of_missed, of_missed_change,
 };
 use crate::store::retention::OverdueRecord;
 use crate::store::tables::SpaceIndex;
@@ -37,14 +41,78 @@ use crate::view::BuiltView;
 const ERASE_WRITES: u64 = 32;
 
 impl Retention {
+    /// Returns true if the document was erased, and the actor is from before that.
+    pub(crate) fn predates_erasure(
+        &self,
+        charter: &Charter,
+        name: &DocumentName,
+        incarnation: &VerifiedIncarnation,
+    ) -> bool {
+        self.terms.erasures.last(name).is_some_and(|erasure| {
+            // Nodes may have taken the new value of a concurrent erasure, before that was cancelled.
+            let is_concurrent = |id: &_| charter.past_of(&[erasure]).is_some_and(|cites| !cites(*id));
+            let cancelled = || self.terms.cancelled.last(name).filter(is_concurrent);
+            charter
+                .past_of(incarnation.tips())
+                .is_none_or(|cites| !cites(erasure) && !cancelled().is_some_and(cites))
+        })
+    }
+
+    /// Indexes all erasures again if they have changed, and returns true if so.
+    pub(super) fn read_erasures(&mut self, charter: &Charter) -> bool {
+        if !self.terms.cancelled.ids().eq(charter.cancelled_erasures().map(|(id, ..)| id)) {
+            self.terms.cancelled = Arc::new(Erasures::cancelled(charter));
+        }
+        let is_changed = !self.terms.erasures.ids().eq(charter.erasures().map(|(id, ..)| id));
+        if is_changed {
+            self.terms.erasures = Arc::new(Erasures::of(charter));
+            self.pending = self.terms.erasures.ids().filter(|id| !self.state.applied.contains(id)).collect();
+        }
+        is_changed
+    }
+
+    /// Indexes the erasures among new statements, and returns true if there is one. `added` lists the statements, unless
+    /// they may have affected earlier ones.
+    pub(super) fn on_erasures(
+        &mut self,
+        step: &mut Step<'_>,
+        index: SpaceIndex,
+        charter: &Charter,
+        added: Option<&[StatementId]>,
+    ) -> bool {
+        let is_erasure = |id: &&StatementId| {
+            charter.statement(**id).is_some_and(|new| matches!(&new.body, StatementBody::Erasure(_)))
+        };
+        let added = added.map(|added| Vec::from_iter(added.iter().filter(is_erasure).copied()));
+        // A single new erasure that sorts last is appended, which avoids indexing all of them again.
+        let is_erasure = match (added.as_deref(), charter.erasures().next_back()) {
+            (Some([]), _) => false,
+            (Some([new]), Some((last, erasure, entries))) if *new == last => {
+                Arc::make_mut(&mut self.terms.erasures).push(last, erasure, entries);
+                self.pending.extend(Some(last).filter(|id| !self.state.applied.contains(id)));
+                true
+            }
+            _ => {
+                if self.terms.erasures.ids().any(|id| !charter.stands(id)) {
+                    self.refetch_bases(step, index);
+                    self.schedule.must_resync = true;
+                }
+                self.read_erasures(charter)
+            }
+        };
+        if is_erasure && self.pending.len() > 1 {
+            let Self { overdue, terms, pending, state, .. } = self;
+            step.attempt(|step| overdue.carry_over(step, index, &terms.erasures, pending, &state.own));
+        }
+        self.take_over_erasures(charter);
+        is_erasure
+    }
+
     /// Records that a statement is being submitted on this node.
     pub(crate) fn on_submit(&mut self, own: AuthorKey, statement: &VerifiedStatement) {
         match &statement.body {
             StatementBody::Erasure(erasure) if erasure.writer == own => {
                 self.state.own.insert(statement.id());
-                if is_planted("take-over-erasures") {
-                    self.state.own.extend(&self.pending);
-                }
             }
             StatementBody::Revoke(revoke) if revoke.scope.is_none() => {
                 self.state.revoked.get_or_insert_default().insert(revoke.member);
@@ -55,7 +123,7 @@ impl Retention {
 
     /// Takes over each pending erasure whose writer was revoked on this node: the revocation hides every new
     /// value that this node lacks.
-    pub(super) fn take_over_erasures(&mut self, charter: &Charter) {
+    fn take_over_erasures(&mut self, charter: &Charter) {
         let orphaned =
             Vec::from_iter(self.pending_erasures().filter(|id| self.has_revoked_writer(charter, *id)));
         self.state.own.extend(orphaned);
@@ -214,6 +282,55 @@ impl Retention {
         (!document.is_deleted(None))
             .then(|| document.read(None, None).map_err(|_| Refusal::Internal))
             .transpose()
+    }
+}
+
+impl OverdueIndex {
+    /// Counts the edits that an unfinished erasure has saved as saved by the next erasure of their document, if that is
+    /// another node's. Its operator cannot be expected to have seen them.
+    fn carry_over(
+        &mut self,
+        step: &mut Step<'_>,
+        index: SpaceIndex,
+        erasures: &Erasures,
+        pending: &[StatementId],
+        own: &BTreeSet<StatementId>,
+    ) -> Result<(), StoreError> {
+        for name in self.names() {
+            let erasure = erasures.last(&name).filter(|id| pending.contains(id) && !own.contains(id));
+            let edits = erasure.map(|_| OverdueRecord::all(&step.transaction, index, &name)).transpose()?;
+            for edit in edits.into_iter().flatten() {
+                if edit.erasure != erasure && edit.erasure.is_some_and(|id| pending.contains(&id)) {
+                    self.update(step, index, &name, &OverdueRecord { erasure, ..edit });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the edits that were saved before their document's erasure, or that an erasure lists.
+    fn erase(
+        &mut self,
+        step: &mut Step<'_>,
+        index: SpaceIndex,
+        erasures: &Erasures,
+        released: &BTreeSet<StatementId>,
+        (charter, own): (&Charter, AuthorKey),
+    ) -> Result<(), StoreError> {
+        let own_keys = &charter.lineage(own);
+        for name in self.names() {
+            let Some(last) = erasures.last(&name) else { continue };
+            // An edit may have been saved by a later erasure, which has been cancelled since.
+            let is_since = |id| id == last || charter.past_of(&[id]).is_some_and(|cites| cites(last));
+            let is_earlier =
+                |edit: &OverdueRecord| released.contains(&last) && !edit.erasure.is_some_and(is_since);
+            // A concurrent erasure may have arrived first, and saved the changes that this one lists.
+            let is_listed = |edit: &OverdueRecord| {
+                edit.edit.is_some() && edit.id.seq <= erasures.listed(&name, edit.id.actor)
+            };
+            self.discard(step, index, &name, own_keys, |edit| is_earlier(edit) || is_listed(edit))?;
+        }
+        Ok(())
     }
 }
 

@@ -1,18 +1,24 @@
-//! An index of the charter's *erasures*, the statements that order every member to drop some documents' history.
+//! The erasures of releases 0.3.0 to 0.8.0, which drop a document's history and write its value again. Stores and members
+//! of those releases still bring them, and every node must reach the state that they reach. **Do not change the rules.**
+//!
+//! This module indexes them and plans their effect. `replica::retention::rewrites` applies it.
 //!
 //! After an erasure, a document accepts only actors whose incarnation cites it. The changes that it lists are dropped,
 //! with their ancestors.
 //! Any others from before it are *overdue*: they leave the history, and are saved as edits that can be applied again.
 
+mod plan;
+
 use std::collections::{BTreeMap, BTreeSet};
 
+pub(super) use self::plan::of_erased_base;
+pub(crate) use self::plan::{of_missed, of_missed_change};
 use crate::charter::{Accepted, Charter, Erasure};
 use crate::chunk::ChangeChunk;
 use crate::document::{Annotation, Commit, Document, Edit, EditError, Json};
 use crate::history::{Frontier, ItemKey, Source, Stream};
 use crate::id::ChangeHash;
 use crate::id::{Actor, DocumentName, StatementId};
-use crate::planted::is_planted;
 use crate::store::StoreError;
 use crate::time::WallTime;
 
@@ -161,7 +167,7 @@ impl Erasures {
         let mut erased = ErasedChanges(listed.filter(|(_, seq)| *seq > 0).collect());
         let has_unlisted =
             frontier.iter().any(|(actor, tip)| erased.0.get(actor).is_none_or(|last| *last < tip.seq));
-        if erased.0.is_empty() || !has_unlisted || is_planted("erase-without-ancestors") {
+        if erased.0.is_empty() || !has_unlisted {
             return Ok(erased);
         }
         let mut unlisted = BTreeMap::new();

@@ -1,0 +1,234 @@
+//! Follows the requests for erasure on any node: it prepares documents for one, applies the keeper's answer, and reports
+//! what holds a request up. `rounds` is the keeper's part.
+
+pub(super) mod rounds;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::other_keepers::has_departed;
+use super::{Context, Progress, Retention};
+use crate::charter::{Charter, Right, Role};
+use crate::document::Pointer;
+use crate::id::{AuthorKey, DocumentName, StatementId};
+use crate::planted::is_planted;
+use crate::presence::Presence;
+use crate::replica::documents::loads::WriteError;
+use crate::replica::documents::writer::DocumentWriter;
+use crate::replica::interface::output::Refusal;
+use crate::replica::interface::retention::PendingErasure;
+use crate::replica::state::step::Step;
+use crate::retention::{Request, Requests, document_key, name_of, short_id};
+use crate::store::StoreError;
+use crate::store::retention::OverdueRecord;
+use crate::store::tables::SpaceIndex;
+
+/// What is known of the members, for one request.
+struct Answers<'a> {
+    has_confirmed: &'a dyn Fn(AuthorKey) -> bool,
+    is_past_grace: &'a dyn Fn(AuthorKey) -> bool,
+    /// True once the keeper holds all that the writers made before they knew of the request.
+    has_all_changes: bool,
+}
+
+impl Retention {
+    pub(super) fn index_requests(&mut self, charter: &Charter) {
+        let is_open = |id| self.state.requests.as_ref().is_some_and(|open| open.contains_key(&id));
+        self.terms.requests = Arc::new(Requests::of(charter, self.ledger.as_deref(), is_open));
+    }
+
+    /// Handles a change of the standing requests or of the installed ledger, which decides which of them are answered.
+    pub(super) fn on_requests(&mut self, step: &mut Step<'_>, index: SpaceIndex, charter: &Charter) {
+        let known = BTreeSet::from_iter(self.terms.requests.all.iter().copied());
+        let open = self.state.requests.get_or_insert_default();
+        open.retain(|id, _| charter.stands(*id));
+        let mut has_missed_answer = false;
+        for (id, ..) in charter.erasure_requests() {
+            let is_answered = self.ledger.as_ref().map(|ledger| ledger.answered.contains(&id));
+            if !known.contains(&id) {
+                open.insert(id, step.commit);
+                has_missed_answer |= is_answered == Some(true);
+            } else if is_answered == Some(false) {
+                // A withdrawal or a merge has reopened it. The overdue edits from before it are gone already.
+                open.entry(id).or_insert(0);
+            }
+        }
+        self.state.must_rewrite |= has_missed_answer;
+        self.save(step, index);
+        self.index_requests(charter);
+        if has_missed_answer {
+            self.reinstall();
+        }
+    }
+
+    /// The open requests whose answers are installed. A rival baseline may still hold what they erase.
+    pub(super) fn answered_requests(&self) -> BTreeSet<StatementId> {
+        let is_installed = self.progress == Progress::Complete && self.rivals.is_empty();
+        let answered = self.terms.requests.open.iter().filter(|it| it.is_answered && is_installed);
+        answered.filter(|it| self.undecided(it).is_empty()).map(|it| it.id).collect()
+    }
+
+    /// The documents with changes that a request covers, and that have become overdue since. They may hold an erased value,
+    /// but also a present one, so they must be readmitted or discarded first.
+    fn undecided(&self, request: &Request) -> Vec<DocumentName> {
+        let requests = &self.terms.requests;
+        let mut names = self.overdue.names();
+        names.retain(|name| {
+            let arrivals = requests.naming(name).filter_map(|it| self.state.requests.as_ref()?.get(&it.id));
+            let since = arrivals.max().copied().unwrap_or(0);
+            request.documents.contains(&document_key(name))
+                && self
+                    .overdue
+                    .of(Some(name))
+                    .any(|edit| edit.commit >= since && edit.id.is_none_or(|id| request.lists(name, id)))
+        });
+        names
+    }
+
+    /// Returns false while an edit may still be written again, and so bring back a value that is to be erased.
+    pub(super) fn may_confirm_erasure(&self, own: AuthorKey) -> bool {
+        let is_rewriting = |name: &DocumentName| {
+            self.terms.requests.naming(name).next().is_some()
+                && self.overdue.of(Some(name)).any(|edit| edit.is_automatic && edit.author == own)
+        };
+        self.terms.requests.pending().all(|request| {
+            self.undecided(request).is_empty() && !self.overdue.names().iter().any(is_rewriting)
+        })
+    }
+
+    /// The number of requests that this node has finished.
+    pub(super) fn closed_requests(&self) -> u64 {
+        (self.terms.requests.all.len() - self.terms.requests.open.len()) as u64
+    }
+
+    /// Finishes these requests, whose answers are installed: it discards the overdue edits that they cover.
+    pub(super) fn close_requests(
+        &mut self,
+        step: &mut Step<'_>,
+        (index, charter): (SpaceIndex, &Charter),
+        own: AuthorKey,
+        finished: &BTreeSet<StatementId>,
+    ) -> Result<(), StoreError> {
+        let Some(open) = &mut self.state.requests else { return Ok(()) };
+        let requests = &self.terms.requests;
+        let own_keys = charter.lineage(own);
+        for name in self.overdue.names() {
+            let naming = requests.naming(&name).filter(|request| finished.contains(&request.id));
+            let Some(since) = naming.filter_map(|request| open.get(&request.id)).max() else { continue };
+            // This node is about to write its automatic edits again.
+            let is_earlier = |edit: &OverdueRecord| {
+                edit.commit.unwrap_or(0) < *since
+                    && !(edit.is_automatic.is_some() && own_keys.contains(&edit.author))
+            };
+            let was_hidden = |edit: &OverdueRecord| edit.id.seq <= requests.last_hidden(&name, edit.id.actor);
+            self.overdue
+                .discard(step, index, &name, &own_keys, |edit| is_earlier(edit) || was_hidden(edit))?;
+        }
+        open.retain(|id, _| !finished.contains(id));
+        self.index_requests(charter);
+        Ok(())
+    }
+
+    /// The keeper that carries out erasures: the first that has not departed.
+    fn erasing_keeper(&self, presence: &Presence) -> Option<AuthorKey> {
+        self.terms.keepers.iter().copied().find(|keeper| !has_departed(presence, *keeper))
+    }
+
+    /// The other members that must still confirm the keeper's mark for a request about these documents.
+    fn awaited(
+        &self,
+        Context { charter, presence, items, .. }: Context<'_>,
+        request: &Request,
+        names: &BTreeSet<&str>,
+        answers: &Answers<'_>,
+    ) -> BTreeSet<AuthorKey> {
+        let covers = |right: &Right| {
+            let prefix = right.prefix.as_ref().map(|prefix| prefix.as_str());
+            let has_name = |prefix| names.range(prefix..).next().is_some_and(|name| name.starts_with(prefix));
+            right.role >= Role::Writer && prefix.is_none_or(has_name)
+        };
+        let may_write = |key: &AuthorKey| charter.rights_of(*key).iter().any(covers);
+        let is_skipped = |key: &AuthorKey| {
+            has_departed(presence, *key)
+                || (!self.terms.keepers.contains(key) && (answers.is_past_grace)(*key))
+        };
+        let unconfirmed =
+            presence.all_members().map(|(key, _)| key).filter(|key| !(answers.has_confirmed)(*key));
+        let (skipped, mut awaited): (BTreeSet<_>, BTreeSet<_>) = unconfirmed.partition(is_skipped);
+        // Any member may hold the last changes of a writer that is skipped.
+        if !skipped.iter().any(may_write) {
+            awaited.retain(|key| may_write(key) && !is_planted("erase-without-writers"));
+        }
+        let is_planner_awaited =
+            presence.member(request.node).is_some() && !(answers.has_confirmed)(request.node);
+        if is_planner_awaited && !answers.has_all_changes && request.lists_unknown_change(items) {
+            awaited.insert(request.node);
+        }
+        awaited
+    }
+
+    /// The open requests. Only the keeper knows exactly whom it waits for.
+    pub(super) fn pending_requests(&self, context: Context<'_>) -> Vec<PendingErasure> {
+        let keeper = self.erasing_keeper(context.presence);
+        let receipt = keeper.and_then(|keeper| self.receipts.of(keeper));
+        let absent = self.absent();
+        let describe = |request: &Request| {
+            let mut pending = PendingErasure {
+                statement: request.id,
+                time: context
+                    .charter
+                    .statement(request.id)
+                    .map(|statement| statement.time)
+                    .unwrap_or_default(),
+                keeper,
+                is_answered: request.is_answered,
+                awaited: Vec::new(),
+                unsettled: Vec::new(),
+                overdue: self.undecided(request),
+            };
+            if request.is_answered {
+                return pending;
+            }
+            let unsettled = receipt.iter().flat_map(|receipt| receipt.unsettled.iter().flatten());
+            let unsettled = unsettled.filter(|(id, _)| *id == short_id(request.id));
+            pending.unsettled =
+                unsettled.filter_map(|(_, document)| name_of(context.items, *document).cloned()).collect();
+            let rounds = self.keeper.as_ref().and_then(|keeper| keeper.started_rounds());
+            pending.awaited = rounds.and_then(|rounds| rounds.awaited(request.id)).unwrap_or_else(|| {
+                let names = request.documents.iter().filter_map(|document| name_of(context.items, *document));
+                let mark = receipt.and_then(|receipt| receipt.erasure_mark);
+                // Without a mark, only the members that are out of reach are likely to hold it up.
+                let has_confirmed = |key| match mark {
+                    Some(mark) => self.receipts.has_confirmed(key, mark),
+                    None => context.presence.is_connected(key),
+                };
+                let is_past_grace = |key: AuthorKey| absent.contains(&key.into());
+                let answers = Answers {
+                    has_confirmed: &has_confirmed,
+                    is_past_grace: &is_past_grace,
+                    has_all_changes: true,
+                };
+                self.awaited(context, request, &names.map(DocumentName::as_str).collect(), &answers)
+                    .into_iter()
+                    .collect()
+            });
+            pending
+        };
+        self.terms.requests.open.iter().map(describe).collect()
+    }
+}
+
+/// Prepares a document for its erasure.
+pub(crate) fn settle(
+    writer: &mut impl DocumentWriter,
+    step: &mut Step<'_>,
+    name: &DocumentName,
+    afresh: &[Pointer],
+) -> Result<(), Refusal> {
+    let mut failure = None;
+    let written = writer.write_saved(step, name, |document, how| {
+        document.settle(afresh, how).map_err(|error| failure = Some(error)).unwrap_or_default()
+    });
+    written.map_err(WriteError::into_refusal)?;
+    failure.map_or(Ok(()), |error| Err(Refusal::Edit(error)))
+}
