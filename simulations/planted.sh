@@ -16,13 +16,13 @@ all=(announce-before-persist write-on-after-failed-commit never-recover skip-sig
     drop-orphan-silently blame-the-relay forget-want-after-timeout apply-in-arrival-order
     keep-revoked-changes keep-gossip-key keep-first-branch forget-cut-edits expire-by-wall-clock
     never-retry-seed talk-without-end ignore-merge-tags ignore-stamps delete-by-clearing edit-any-record
-    admit-pruned-changes admit-erased-changes drop-overdue-silently merge-rivals-silently expire-without-sync
+    admit-pruned-changes drop-overdue-silently merge-rivals-silently expire-without-sync
     prune-past-later-changes prune-without-waiting readmit-twice lose-increments-in-base new-host-confirms
     snapshot-often list-often "")
 # The random search must find each of these from fresh seeds, and the drills' model the last one.
-searched=(take-over-erasures erase-without-ancestors accept-receipt-early sign-during-handover trust-any-heartbeat)
-# It reaches these too rarely or not at all, so they run only by name. docs/internals/testing.md gives the reasons.
-unreached=(skip-pruned-deletion prove-only-first-join)
+searched=(scrub-too-early erase-without-writers drop-deletion-early trust-any-heartbeat)
+# It does not reach this one, so that runs only by name. docs/internals/testing.md gives the reason.
+unreached=(prove-only-first-join)
 modelled=undo-drops-increments
 search_cpu_seconds_max=300
 # Pairs of one defect may take this long together, in seconds: a defect may not hang the search for it.

@@ -297,9 +297,9 @@ check_drill() {
     python3 tools/release/effects.py "$drills" "${effects[@]}"
 }
 
-# The random search, with ten times the seeds of CI. The commit chooses them.
+# The random search, with fresh seeds.
 check_search() {
-    simulations/search.sh --seeds 4000 --from $(((16#$(git rev-parse --short=8 HEAD) << 16) + 400)) --out "$cache/search"
+    simulations/search.sh --seeds 4000 --out "$cache/search"
 }
 
 # Every combination of short edit sequences, of which the tests take a sample.

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use starling_crdt::chunk::ChangeChunk;
 use starling_crdt::document::{Annotation, Document};
 use starling_crdt::id::{ChangeHash, StatementId};
-use starling_crdt::internal::{missed_value_hash, replaced_base_hash};
+use starling_crdt::internal::replaced_base_hash;
 
 use crate::world::queue::Time;
 
@@ -29,11 +29,11 @@ pub(crate) struct Change {
     pub(crate) born: Time,
     pub(crate) deletes: bool,
     pub(crate) is_expiry: bool,
-    /// True if it is a client's write, and not one that readmits, endorses, repairs or follows an erasure.
+    /// True if it is a client's write, and not one that readmits, endorses, repairs or settles.
     pub(crate) is_write: bool,
-    /// True if it is the first change after an erasure, which writes the whole value again.
-    pub(crate) is_rewrite: bool,
-    /// The changes that it writes again, as a readmission or as the first change after an erasure.
+    /// True if it prepares the document for an erasure.
+    pub(crate) settles: bool,
+    /// The changes that it writes again.
     pub(crate) repeats: Changes,
     /// The time since which each node has had it, as a change or in a base. Pruning does not end that.
     pub(crate) held: BTreeMap<usize, Time>,
@@ -43,6 +43,8 @@ pub(crate) struct Change {
     pub(crate) listed: Option<Time>,
     /// True if its author is revoked, and a node has listed it.
     pub(crate) is_late: bool,
+    /// Present once it is in a base. True if its keeper knew of no revocation of its author then.
+    pub(crate) is_pruned_unaware: Option<bool>,
     /// True if an erasure may remove it without a trace.
     pub(crate) is_erased: bool,
     /// True if it creates the document, and so does a concurrent change.
@@ -59,10 +61,6 @@ pub(crate) struct Erasure {
     pub(crate) view: Changes,
     /// Every change that the issuer had.
     pub(crate) held: Changes,
-    /// The issuer's change that writes the present value again.
-    pub(crate) rewrite: Option<usize>,
-    /// The nodes that know that a revocation has cancelled it.
-    pub(crate) cancelled_on: BTreeSet<usize>,
 }
 
 #[derive(Default)]
@@ -78,13 +76,15 @@ pub(crate) struct Archive {
     /// The changes in bases that were listed as replaced, by the head that stands for them.
     pub(crate) replaced: BTreeMap<usize, Changes>,
     pub(crate) erasures: Vec<Erasure>,
-    /// The changes that a node lacked when it took an erasure over, until a node lists the document.
-    pub(crate) missed: Changes,
 }
 
 impl Archive {
     pub(crate) fn number(&self, hash: &ChangeHash) -> Option<usize> {
         self.numbers.get(hash).copied()
+    }
+
+    pub(crate) fn change(&self, hash: &[u8; 32]) -> Option<&Change> {
+        Some(&self.changes[self.number(&ChangeHash(*hash))?])
     }
 
     /// The head of the replaced base or version that a node lists under this hash.
@@ -119,30 +119,10 @@ impl Archive {
         let originals = line.and_then(|line| line.strip_prefix("reissue "));
         let named = originals.into_iter().flat_map(|hashes| hashes.split(' '));
         let named = named.filter_map(|hash| hash.parse().ok());
-        let mut repeats = Changes::from_iter(named.flat_map(|hash| self.named_by(&hash)));
-        let is_rewrite = Annotation::of(&chunk).message() == Some("erased");
-        // The issuer writes the value again, unless another node has taken its erasure over.
-        let own =
-            self.erasures.iter().rposition(|erasure| erasure.issuer == author && erasure.rewrite.is_none());
-        let written = own.or(self.erasures.len().checked_sub(1)).filter(|_| is_rewrite);
-        let mut covered =
-            Changes::from_iter(self.erasures.iter().filter(|_| is_rewrite).flat_map(|it| it.view.clone()));
-        // A node that takes an erasure over cannot take apart its own base.
-        let base = self.current_bases.get(&author).filter(|_| is_rewrite);
-        covered.extend(self.past(base.into_iter().flatten().copied()));
-        if let Some(erasure) = written.map(|at| &mut self.erasures[at]) {
-            // The node that cancelled an erasure writes all that it shows.
-            let is_cancelled = erasure.cancelled_on.contains(&author);
-            let shown = self.views.get(&author).filter(|_| erasure.issuer != author).unwrap_or(&erasure.view);
-            repeats.extend(shown.iter().filter(|it| is_cancelled || covered.contains(it)));
-            // A node that takes an erasure over keeps its own value, without the changes that it lacks.
-            self.missed.extend(erasure.view.difference(shown));
-            if erasure.issuer == author {
-                erasure.rewrite = Some(self.changes.len());
-            }
-        }
+        let repeats = Changes::from_iter(named.flat_map(|hash| self.named_by(&hash)));
+        let settles = Annotation::of(&chunk).message() == Some("prepare an erasure");
         let is_repair = Annotation::of(&chunk).message() == Some("drop the values of a deleted document");
-        let is_write = originals.is_none() && !is_rewrite && !is_repair && (chunk.ops > 0 || chunk.deletes());
+        let is_write = originals.is_none() && !settles && !is_repair && (chunk.ops > 0 || chunk.deletes());
         let mut change = Change {
             hash: chunk.hash.0,
             bytes: bytes.to_vec(),
@@ -150,7 +130,7 @@ impl Archive {
             author,
             born,
             is_write,
-            is_rewrite,
+            settles,
             repeats,
             ..Change::default()
         };
@@ -166,8 +146,7 @@ impl Archive {
                 self.changes[unseen].is_contested = true;
             }
         }
-        self.numbers
-            .extend([chunk.hash, missed_value_hash(chunk.hash)].map(|hash| (hash, self.changes.len())));
+        self.numbers.insert(chunk.hash, self.changes.len());
         self.changes.push(change);
         Some(self.changes.len() - 1)
     }
@@ -187,25 +166,6 @@ impl Archive {
         let heads = self.bases.iter().filter(|heads| heads.contains(&head)).flatten().copied();
         let base = self.past(heads.chain([head]));
         self.replaced.entry(head).or_default().extend(base);
-    }
-
-    /// Returns true if a node has held an erasure's new value that a revocation did not accept.
-    pub(crate) fn hides_rewrite(&self, node: usize) -> bool {
-        let is_late = |change: &&Change| change.is_rewrite && change.is_late;
-        self.changes.iter().filter(is_late).any(|change| change.held.contains_key(&node))
-    }
-
-    pub(crate) fn has_cancelled_erasure(&self, node: usize) -> bool {
-        self.erasures.iter().any(|erasure| erasure.cancelled_on.contains(&node))
-    }
-
-    /// Returns true for a change from before the last erasure that a replaced base holds. It cannot be told from the
-    /// erased values, so it cannot be readmitted.
-    pub(crate) fn is_in_erased_base(&self, number: usize) -> bool {
-        let rewrite = self.erasures.last().and_then(|erasure| erasure.rewrite);
-        !self.erasures.is_empty()
-            && rewrite.is_none_or(|rewrite| !self.past([number]).contains(&rewrite))
-            && self.replaced.values().any(|base| base.contains(&number))
     }
 
     /// These changes and their ancestors.

@@ -1,4 +1,4 @@
-//! The documented limits that the checkers of pruning and erasure allow for.
+//! The outcomes that the checkers of pruning and erasure allow for: no design could avoid them, or an operator forced them.
 //!
 //! Each has a scenario in `regressions/exceptions` that violates nothing with the exception, and an invariant without it.
 //! The file's name, up to its first dot, is the exception's.
@@ -10,39 +10,22 @@ use clap::ValueEnum;
 pub(crate) enum Exception {
     /// A host that lost its disk has created a document again, without the fields that later writes need.
     BareDocument,
-    /// An erasure that a revocation has cancelled leaves the history in place.
-    CancelledErasure,
-    /// Readmitting the value of a concurrent erasure sets its counters, and a write that only that value had is listed
-    /// without its edit.
-    RivalErasure,
-    /// An edit in a base from before an erasure cannot be readmitted.
-    ErasedBase,
-    /// The oracle never sees a write that an erasure makes overdue in the same commit.
-    ErasedInOwnCommit,
-    /// An erasure whose writer is lost leaves an older value or none, and a warning reports that.
-    TakenOver,
     /// An erasure drops the edits that were overdue when it arrived.
     ErasedOverdue,
-    /// An erasure does not end, and so leaves values in the store, if its writer has lost its disk.
-    LostWriter,
-    /// After a change of keepers during a partition, an edit can be overdue within the grace period, and a node shows
-    /// older versions while it fetches the changes of the withdrawn prune.
+    /// After a keeper's revocation, a node shows older versions while it fetches the changes of the withdrawn prune.
     WithdrawnPrune,
     /// A member that was written off is shown as left, and keepers do not wait for it, until its next heartbeat.
     WrittenOff,
     /// Every copy of a document, an erasure, a baseline or a membership was lost with a disk.
     EveryCopyLost,
-    /// A revocation has hidden an erasure's new value, and the revoking node's copy has not arrived or is gone.
-    HiddenRewrite,
     /// An operator has discarded or dismissed the listed changes.
     GivenUp,
     /// Peers connect to only one of two processes with the same key.
     UnreachedClone,
     /// A node keeps a revoked keeper's prune, and warns of it, until a keeper is named.
     NoKeeper,
-    /// An erasure whose new value is in a former keeper's prune waits until an admin accepts that prune. A
-    /// revocation that refers to such a prune waits for up to an hour.
-    UnacceptedPrune,
+    /// A keeper has pruned a revoked member's late change while the revoking node was past its grace period, or written off.
+    PrunedLateChange,
     /// A revocation also removes the nodes that its member admitted unknown to the revoking node. They must join again.
     RevokedWitness,
 }

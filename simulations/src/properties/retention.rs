@@ -18,11 +18,11 @@ pub(crate) const ERASURE: u32 = 34;
 pub(crate) const EXPIRY: u32 = 36;
 /// No watcher sees a deletion that nobody made.
 pub(crate) const NO_FALSE_DELETION: u32 = 39;
-/// Every erasure ends and pruning resumes, unless the erasure's writer was lost.
+/// Every erasure ends, and pruning catches up.
 pub(crate) const FINISHES: u32 = 40;
 
 /// The properties whose checks need stores that hold every change. A run that prunes lists them as not checked.
-pub(crate) const NOT_APPLICABLE: &[u32] = &[3, 4, 5, 6, 8, 15, 19];
+pub(crate) const NOT_APPLICABLE: &[u32] = &[3, 4, 6, 8, 19];
 
 /// Returns true if a view has changes that a deletion removed, without the deletion or an edit concurrent with it.
 pub(crate) fn undoes(archive: &Archive, view: &Changes, deletion: usize) -> bool {

@@ -114,7 +114,6 @@ impl Run<'_> {
             Agenda::Write(_)
             | Agenda::Race(_)
             | Agenda::Retention(_)
-            | Agenda::CommandTimeout(_)
             | Agenda::Entries
             | Agenda::Sample
             | Agenda::Healed

@@ -4,14 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use std::time::Duration;
 
 use starling_crdt::admin::{Plan, PlanError, Planner, Removal};
 use starling_crdt::charter::{Grant, Label, OFFLINE_KEY_NAME, Role, Ticket};
 use starling_crdt::id::AuthorKey;
 use starling_crdt::identity::Identity;
-use starling_crdt::internal::{CheckRequest, Need, Subject, WaitRequest};
-use starling_crdt::replica::{IncidentKind, LocalRequest, Nodes, Refusal, Reply};
+use starling_crdt::replica::{IncidentKind, LocalRequest, Refusal, Reply};
 
 use super::freshness::Guarded;
 use super::run::{Agenda, Run};
@@ -21,21 +19,12 @@ use crate::scenario::Selector;
 use crate::scenario::events::CommandKind;
 use crate::world::chance::Purpose;
 use crate::world::founding::FoundedSpace;
-use crate::world::queue::{SECOND, Time};
-
-/// Time for former keepers to receive the new policy, and again for a sync with them.
-const ASK_TIME: Time = 10 * SECOND;
+use crate::world::queue::Time;
 
 /// The request that a command waits for.
 enum Awaited {
-    /// The new policy. These keepers have lost their role.
-    Policy(BTreeSet<AuthorKey>),
-    /// The wait until they have it.
-    Informed(BTreeSet<AuthorKey>),
-    /// A sync with them, in which they offer their last prune.
-    Synced(BTreeSet<AuthorKey>),
-    /// The list of prunes that do not count. One is accepted if one of these keepers made it.
-    Prunes(BTreeSet<AuthorKey>),
+    /// The list of prunes that do not count. The latest is accepted.
+    Prunes,
     Incidents,
     Closed,
     Invite,
@@ -70,12 +59,6 @@ impl Run<'_> {
         self.await_request(index, next);
     }
 
-    pub(super) fn command_replied(&mut self, ticket: u64, reply: &Result<Reply, Refusal>) {
-        if let Ok(reply) = reply {
-            self.continue_command(ticket, Some(reply));
-        }
-    }
-
     fn node_of_command(&self, index: usize) -> usize {
         self.scenario.commands[index].by.candidates(self.scenario)[0]
     }
@@ -103,38 +86,18 @@ impl Run<'_> {
         started.any(|command| matches!(command.kind, CommandKind::Reissue))
     }
 
-    /// Returns true if the keepers have changed once, and nothing else can have kept them apart since shortly before.
-    pub(super) fn is_orderly_handover(&self) -> bool {
-        let now = self.world.now();
-        let started = self.scenario.commands.iter().filter(|command| command.at.0 <= now);
-        let changes = started
-            .filter(|it| matches!(it.kind, CommandKind::SetKeepers { .. } | CommandKind::WriteOff { .. }));
-        let [change] = Vec::from_iter(changes)[..] else { return false };
-        let mut spans = self.faults.iter().flat_map(|fault| &fault.spans);
-        self.scenario.revoke.iter().all(|revoke| revoke.at.0 > now)
-            && self.retention.power_cuts == 0
-            && !(0..self.plans.len()).any(|node| self.loses_disk(node))
-            && spans.all(|span| span.from_us > now || span.to_us.saturating_add(ASK_TIME) < change.at.0)
-    }
-
     /// Makes a command's first request. Returns its ticket, unless the node is down or refuses.
     fn start_command(&mut self, index: usize) -> Option<(u64, Awaited)> {
         let node = self.node_of_command(index);
         match &self.scenario.commands[index].kind {
             CommandKind::SetKeepers { keepers } => {
-                let keys = self.keys_of(keepers);
-                let old = self.world.charter(self.founding.space, node)?.keepers();
-                let former = old.into_iter().filter(|key| !keys.contains(key)).collect();
-                let policy = self.scenario.retention.as_ref()?.policy(keys).ok()?;
-                Some((self.issue(node, |planner| planner.retention(policy))?, Awaited::Policy(former)))
+                let policy = self.scenario.retention.as_ref()?.policy(self.keys_of(keepers)).ok()?;
+                Some((self.issue(node, |planner| planner.retention(policy))?, Awaited::End))
             }
-            CommandKind::AcceptPrune => {
-                let anyone = self.world.nodes().iter().map(|node| node.key).collect();
-                Some((
-                    self.world.submit(node, LocalRequest::Retention { space: self.founding.space })?,
-                    Awaited::Prunes(anyone),
-                ))
-            }
+            CommandKind::AcceptPrune => Some((
+                self.world.submit(node, LocalRequest::Retention { space: self.founding.space })?,
+                Awaited::Prunes,
+            )),
             CommandKind::WriteOff { member } => {
                 let keys = self.keys_of(std::slice::from_ref(member));
                 Some((self.issue(node, |planner| planner.write_off(&keys, false))?, Awaited::End))
@@ -162,9 +125,9 @@ impl Run<'_> {
         }
     }
 
-    /// Makes the request that follows the one with this ticket. `reply` is `None` after a timeout.
-    pub(super) fn continue_command(&mut self, ticket: u64, reply: Option<&Reply>) {
-        let Some((index, awaited)) = self.commands.open.remove(&ticket) else { return };
+    /// Makes the request that follows the one with this ticket.
+    pub(super) fn command_replied(&mut self, ticket: u64, reply: &Result<Reply, Refusal>) {
+        let (Some((index, awaited)), Ok(reply)) = (self.commands.open.remove(&ticket), reply) else { return };
         if matches!(awaited, Awaited::End) {
             self.commands.done.insert(index);
         } else {
@@ -173,41 +136,13 @@ impl Run<'_> {
         }
     }
 
-    fn next_request(
-        &mut self,
-        index: usize,
-        awaited: Awaited,
-        reply: Option<&Reply>,
-    ) -> Option<(u64, Awaited)> {
+    fn next_request(&mut self, index: usize, awaited: Awaited, reply: &Reply) -> Option<(u64, Awaited)> {
         let node = self.node_of_command(index);
         let space = self.founding.space;
         match awaited {
-            Awaited::Policy(former) => {
-                let wait = WaitRequest::new(
-                    Subject::Statements(former.clone()),
-                    Nodes::Reachable,
-                    Duration::from_micros(ASK_TIME),
-                );
-                Some((
-                    self.world.submit(node, LocalRequest::Wait { space: self.founding.space, wait })?,
-                    Awaited::Informed(former),
-                ))
-            }
-            Awaited::Informed(former) => {
-                let check = CheckRequest { names_keepers: true, ..Need::Recent.into() };
-                let ticket =
-                    self.world.submit(node, LocalRequest::Check { space: self.founding.space, check })?;
-                self.put(self.world.now() + ASK_TIME, Agenda::CommandTimeout(ticket));
-                Some((ticket, Awaited::Synced(former)))
-            }
-            Awaited::Synced(former) => Some((
-                self.world.submit(node, LocalRequest::Retention { space: self.founding.space })?,
-                Awaited::Prunes(former),
-            )),
-            Awaited::Prunes(keepers) => {
+            Awaited::Prunes => {
                 let prunes = &self.retention.statuses.get(&(node, space))?.unaccepted_prunes;
-                let last =
-                    prunes.iter().find(|(signer, _)| keepers.contains(signer)).map(|(_, digest)| *digest);
+                let last = prunes.first().map(|(_, digest)| *digest);
                 let accept = |planner: &Planner<'_>| {
                     last.map_or(Ok(Plan::default()), |it| planner.accept_baseline(it))
                 };
@@ -241,7 +176,7 @@ impl Run<'_> {
                 Some((self.world.submit(node, invite)?, Awaited::Invite))
             }
             Awaited::Invite => {
-                let Reply::Ticket(ticket) = reply? else { return None };
+                let Reply::Ticket(ticket) = reply else { return None };
                 let name = Label::new(OFFLINE_KEY_NAME).ok();
                 let grant =
                     Grant { member: ticket.invite_identity().key(), role: Role::Writer, prefix: None, name };

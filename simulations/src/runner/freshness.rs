@@ -133,12 +133,11 @@ impl Run<'_> {
             return;
         };
         keepers.retain(|keeper| revoked.is_none_or(|revoked| revoked == *keeper));
-        // Erasing, or revoking a keeper, could destroy what a keeper has pruned. It therefore needs a member's
+        // Revoking a keeper could destroy what it has pruned. It therefore needs a member's
         // confirmation as well as a current copy.
         let need = match revoked {
-            Some(_) if keepers.is_empty() => Need::Synced,
-            None if matches!(command, Guarded::Command(_)) => Need::Synced,
-            _ => Need::of_keepers(&keepers, self.world.node(admin).key),
+            Some(_) if !keepers.is_empty() => Need::of_keepers(&keepers, self.world.node(admin).key),
+            _ => Need::Synced,
         };
         let check = CheckRequest { revoked: revoked.into_iter().collect(), ..need.into() };
         self.freshness.asked.extend(
@@ -186,9 +185,7 @@ impl Run<'_> {
             // With `true`, the copy must also be current on more than the node's own word.
             let is_late =
                 |node: &usize| self.world.node(*node).copy.is_some_and(|copy| !copy.is_complete(true));
-            // A new node cannot fetch the history that a pending erasure covers, so its first sync waits too.
-            if let Some(node) = nodes.into_iter().filter(is_late).find(|node| !self.awaits_lost_writer(*node))
-            {
+            if let Some(node) = nodes.into_iter().find(is_late) {
                 self.find(Finding::at(
                     CURRENT,
                     node,

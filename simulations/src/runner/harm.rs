@@ -86,9 +86,18 @@ impl Run<'_> {
 
     /// Returns true if the node's disk is wiped, rolled back or corrupted at any time in this run.
     pub(super) fn loses_disk(&self, node: usize) -> bool {
-        self.strikes(node, |kind| {
-            matches!(kind, FaultKind::Wipe | FaultKind::Restore { .. } | FaultKind::BitRot { .. })
-        })
+        self.first_loses_disk_at(node).is_some()
+    }
+
+    pub(super) fn first_loses_disk_at(&self, node: usize) -> Option<Time> {
+        let faults = self.faults.iter().filter(|fault| {
+            matches!(fault.kind, FaultKind::Wipe | FaultKind::Restore { .. } | FaultKind::BitRot { .. })
+        });
+        faults
+            .flat_map(|fault| &fault.occurrences)
+            .filter(|it| it.nodes.contains(&node))
+            .map(|it| it.when.from.0)
+            .min()
     }
 
     fn strikes(&self, node: usize, is_meant: impl Fn(&FaultKind) -> bool) -> bool {

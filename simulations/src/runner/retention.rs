@@ -2,7 +2,7 @@
 //! deletes documents.
 //!
 //! In such a run, `observe` copies every commit into the archives (unpruned histories kept outside the nodes), and
-//! `judge` and `counters` check properties 29 to 34 and 39 against them. `finishing` checks property 40.
+//! `judge`, `counters` and `erased` check properties 29 to 34 and 39 against them. `finishing` checks property 40.
 //!
 //! In an archive, a node's *view* is the changes behind its heads. A change is *held* by the nodes that have had it,
 //! and *listed* once one reports it as overdue or quarantined. To *readmit* it is to write it again. *Short-lived*
@@ -10,6 +10,8 @@
 //! replica reports, such as overdue edits or a refused baseline.
 
 mod counters;
+mod erased;
+mod erasing;
 mod finishing;
 mod judge;
 mod names;
@@ -17,17 +19,17 @@ mod observe;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use starling_crdt::admin::Erased;
 use starling_crdt::document::{Edit, Json, Pointer};
 use starling_crdt::id::{AuthorKey, ChangeHash, DocumentName, SpaceId, StatementId};
 use starling_crdt::replica::{Condition, Incident, LocalRequest, RetentionStatus, Write};
 use starling_crdt::store::Table;
 
+use self::erasing::Erasing;
 use self::names::Names;
 use super::freshness::Guarded;
 use super::run::{Agenda, Run};
 use super::workload;
-use crate::oracle::archive::{Archive, Changes, Erasure};
+use crate::oracle::archive::{Archive, Changes};
 use crate::properties::exceptions::Exception;
 use crate::properties::retention::{NO_RESURRECTION, NOT_APPLICABLE};
 use crate::properties::winners::Rank;
@@ -53,6 +55,8 @@ pub(super) enum Due {
     /// An `[[erase]]` or `[[readmit]]`, by its index.
     Erase(usize),
     Readmit(usize),
+    /// An `[[erase]]` that was refused.
+    EraseAgain(usize),
     /// The write with this number to a short-lived document.
     Write(u64),
     Poll,
@@ -68,8 +72,7 @@ pub(super) struct Retention {
     names: Names,
     /// The (node, document) pairs that were written and have not been read since.
     unread: BTreeSet<(usize, usize)>,
-    /// The erasures that were submitted and are not in their issuer's store yet, each with its event and document.
-    uncommitted: Vec<(usize, usize, Erasure)>,
+    erasing: Erasing,
     /// The view that each (node, document) had before it last lost changes.
     replaced_views: BTreeMap<(usize, usize), Changes>,
     /// Each node's last report of its progress.
@@ -105,6 +108,14 @@ impl Retention {
         self.names.number(name.as_str()).map(|document| &self.archives[document]).is_some_and(|archive| {
             archive.number(change).is_some_and(|number| archive.changes[number].held.contains_key(&node))
         })
+    }
+
+    pub(super) fn archive(&self, document: &str) -> Option<&Archive> {
+        Some(&self.archives[self.names.number(document)?])
+    }
+
+    pub(super) fn archives(&self) -> impl Iterator<Item = (&DocumentName, &Archive)> {
+        self.names.all.iter().zip(&self.archives)
     }
 
     /// Records an acknowledged edit of one of the scenario's own documents.
@@ -162,11 +173,15 @@ impl Run<'_> {
         match due {
             Due::Policy => self.set_policy(),
             Due::Erase(event) => self.attempt(Guarded::Erase(event)),
+            Due::EraseAgain(event) => self.erase(event),
             Due::Readmit(event) => self.readmit(event),
             Due::Write(number) => _ = self.write_short_lived(number),
             Due::Poll => {
                 self.put(now + POLL, Agenda::Retention(Due::Poll));
                 self.ask_everyone(|space| LocalRequest::Recovery { space });
+                if !self.scenario.erase.is_empty() {
+                    self.ask_everyone(|space| LocalRequest::Retention { space });
+                }
             }
             Due::Status => {
                 self.retention.statuses.clear();
@@ -190,14 +205,14 @@ impl Run<'_> {
         }
     }
 
-    /// The client's write behind a change, which differs from it if the edit was overdue. `None` for a change that an
-    /// erasure wrote, or that `readmit --force` may have: those are new writes.
+    /// The client's write behind a change, which differs from it if the edit was overdue. `None` for a change that
+    /// `readmit --force` may have written: that is a new write.
     pub(super) fn first_written(&self, name: &DocumentName, change: ChangeHash) -> Option<ChangeHash> {
         let archive = &self.retention.archives[self.retention.names.number(name.as_str())?];
         let mut change = &archive.changes[archive.number(&change)?];
         while let Some(original) = change.repeats.first() {
             let may_be_forced = self.scenario.readmit.iter().any(|readmit| readmit.at.0 <= change.born);
-            if may_be_forced || change.is_rewrite || change.repeats.len() > 1 {
+            if may_be_forced || change.repeats.len() > 1 {
                 return None;
             }
             change = &archive.changes[*original];
@@ -215,17 +230,14 @@ impl Run<'_> {
     }
 
     /// Returns true if a node shows a workload document that does not stem from the initial one, because a host with
-    /// an empty disk created it again, or a revocation hides an erasure's new value. It lacks the fields that writes need.
+    /// an empty disk created it again. It lacks the fields that writes need.
     pub(super) fn shows_bare_document(&self, node: usize, document: usize) -> bool {
         let Some(archive) = self.retention.archives.get(document) else { return false };
         let Some(view) = archive.views.get(&node) else { return false };
         let stems_from_initial = archive.effects(view.iter().copied()).contains(&0);
         let has_lost_disk =
             (0..self.plans.len()).any(|node| self.loses_disk(node) || self.joins_at(node).is_some());
-        !stems_from_initial
-            && (self.may_lack_value(document)
-                || (has_lost_disk && self.exceptions.has(Exception::BareDocument))
-                || (archive.hides_rewrite(node) && self.exceptions.has(Exception::HiddenRewrite)))
+        !stems_from_initial && has_lost_disk && self.exceptions.has(Exception::BareDocument)
     }
 
     /// The number of the document that an `[[erase]]` names. Its own number counts only those of the shared space.
@@ -255,71 +267,11 @@ impl Run<'_> {
         }
     }
 
-    pub(super) fn erase(&mut self, event: usize) {
-        let erase = &self.scenario.erase[event];
-        let admin = erase.by.candidates(self.scenario)[0];
-        let document = self.erased_document(erase);
-        let erased = Erased::Document(self.name_of(document));
-        let key = self.world.node(admin).key;
-        let Some(statement) =
-            self.world.administer(self.founding.space, admin, |planner| planner.erase(&erased, key))
-        else {
-            let why = format!(
-                "erase {} did not happen: its node was down or no admin, or lacked the document",
-                event + 1
-            );
-            return self.findings.undecided.push(why);
-        };
-        let archive = &self.retention.archives[document];
-        let view = archive.views.get(&admin).cloned().unwrap_or_default();
-        let held = archive.select(|change| change.held.contains_key(&admin));
-        let erasure = Erasure {
-            statement,
-            issuer: admin,
-            at: self.world.now(),
-            view,
-            held,
-            rewrite: None,
-            cancelled_on: BTreeSet::new(),
-        };
-        self.retention.uncommitted.push((event, document, erasure));
-    }
-
-    /// Records the erasures that a node has just stored. One whose commit fails never happens.
-    fn note_erasures(&mut self, node: usize) {
-        for (event, document, erasure) in std::mem::take(&mut self.retention.uncommitted) {
-            if erasure.issuer != node || self.has_statement(node, erasure.statement) != Some(true) {
-                self.retention.uncommitted.push((event, document, erasure));
-                continue;
-            }
-            let overdue = Changes::from_iter(
-                (0..self.world.nodes().len()).flat_map(|node| self.listed(node, document)),
-            );
-            let archive = &mut self.retention.archives[document];
-            // The value must survive. The issuer's hidden changes need not, nor edits that are already overdue anywhere.
-            for number in (&erasure.held | &overdue).difference(&erasure.view) {
-                archive.changes[*number].is_erased |= archive.changes[*number].listed.is_some();
-            }
-            let span = FaultSpan { from_us: erasure.at, to_us: erasure.at, nodes: vec![node as u32] };
-            archive.erasures.push(erasure);
-            self.retention.unread.extend((0..self.world.nodes().len()).map(|node| (node, document)));
-            let words = format!("erase {} at {}", self.name_of(document), self.plans[node].name);
-            self.retention.actions.push(FaultRecord::action("erase", words, span));
-        }
-    }
-
     /// Returns true if a node stores a statement of the shared space; `None` if its store cannot be read.
-    fn has_statement(&self, node: usize, statement: StatementId) -> Option<bool> {
+    pub(super) fn has_statement(&self, node: usize, statement: StatementId) -> Option<bool> {
         let store = self.world.node(node).reader()?.store();
         let key = self.oracle.index_of_space(store, SHARED).statement(statement);
         Some(store.value(Table::Statements, &key).ok()?.is_some())
-    }
-
-    /// Returns false if a node knows that the revocation of an erasure's issuer has cancelled it.
-    fn is_standing(&self, node: usize, erasure: StatementId) -> bool {
-        let charter = self.world.charter(self.founding.space, node);
-        charter.is_none_or(|charter| charter.statement(erasure).is_none() || charter.stands(erasure))
-            || !self.exceptions.has(Exception::CancelledErasure)
     }
 
     /// Records that an operator has given up those of a document's changes that were listed as hidden.

@@ -19,6 +19,7 @@ use crate::oracle::archive::Change;
 use crate::oracle::chunk::Hash;
 use crate::properties::Finding;
 use crate::properties::authority::{Breach, REVOCATION};
+use crate::properties::exceptions::Exception;
 use crate::record::{FaultRecord, FaultSpan};
 use crate::scenario::layout::SHARED;
 use crate::world::queue::{SECOND, Time};
@@ -65,17 +66,49 @@ impl Run<'_> {
 
     fn revoke_in(&mut self, space: usize, admin: usize, member: usize) -> Option<Revocation> {
         let statement = self.world.revoke(self.spaces[space].id, admin, member)?;
-        let ledger = &self.oracle.ledger;
-        let written = ledger
-            .entries()
-            .filter(|(key, _, entry)| entry.author == member && self.layout.space_of(&key.0) == space);
-        let written = written.map(|(key, _, entry)| (key.0.clone(), entry.hash));
+        let written = self.written_by(member, space).into_iter().map(|(name, hash, _)| (name, hash));
         let shown = written.filter(|(name, hash)| {
-            ledger.holds(admin, name, hash) && !self.is_quarantined(admin, name, *hash)
+            self.has_had(admin, name, hash) && !self.is_quarantined(admin, name, *hash)
         });
         let at = self.world.now();
         let known = vec![None; self.plans.len()];
         Some(Revocation { space, statement, at, admin, member, accepted: shown.collect(), known })
+    }
+
+    /// A node's changes in a space, each with its document and time. Only the archives have those that were pruned.
+    fn written_by(&self, author: usize, space: usize) -> Vec<(String, Hash, Time)> {
+        let stored = self
+            .oracle
+            .ledger
+            .entries()
+            .filter(|(.., entry)| entry.author == author && !self.retention.is_on());
+        let stored = stored.map(|(key, _, entry)| (key.0.clone(), entry.hash, entry.born));
+        let archived = self.retention.archives().flat_map(|(name, archive)| {
+            let own = archive.changes.iter().filter(|change| change.author == author && change.born > 0);
+            own.map(|change| (name.to_string(), change.hash, change.born))
+        });
+        stored.chain(archived).filter(|(name, ..)| self.layout.space_of(name) == space).collect()
+    }
+
+    fn has_had(&self, node: usize, document: &str, hash: &Hash) -> bool {
+        match self.retention.archive(document) {
+            Some(archive) => archive.change(hash).is_some_and(|change| change.held.contains_key(&node)),
+            None => self.oracle.ledger.holds(node, document, hash),
+        }
+    }
+
+    /// The author, time and dependencies of a change.
+    fn origin(&self, document: &str, hash: &Hash) -> Option<(usize, Time, Vec<Hash>)> {
+        let Some(archive) = self.retention.archive(document) else {
+            let (.., entry) = self.oracle.ledger.change(document, hash)?;
+            return Some((entry.author, entry.born, entry.dependencies.clone()));
+        };
+        let change = archive.change(hash).filter(|change| change.born > 0)?;
+        Some((
+            change.author,
+            change.born,
+            change.dependencies.iter().map(|below| archive.changes[*below].hash).collect(),
+        ))
     }
 
     /// The revocations as actions of the run record. One that stands lasts to the end.
@@ -117,6 +150,12 @@ impl Run<'_> {
         }
     }
 
+    /// The members of the shared space whose revocations a node holds.
+    pub(super) fn known_as_revoked(&self, node: usize) -> BTreeSet<usize> {
+        let known = self.revocations.iter().filter(|it| self.has_statement(node, it.statement) == Some(true));
+        known.map(|revocation| revocation.member).collect()
+    }
+
     /// Records which nodes currently hold each revocation.
     pub(super) fn note_informed(&mut self) {
         for revocation in &mut self.revocations {
@@ -136,11 +175,9 @@ impl Run<'_> {
     /// Checks that a write does not build on a change excluded by a revocation that its node knew. Direct dependencies
     /// suffice: they were the heads, and such a change must never be a head.
     pub(super) fn check_write_base(&mut self, node: usize, asked_at: Time, document: &str, heads: &[Hash]) {
-        let written = heads.iter().filter_map(|head| self.oracle.ledger.change(document, head));
-        let base: Vec<Hash> = written
-            .filter(|(_, _, entry)| entry.born >= asked_at)
-            .flat_map(|(_, _, entry)| entry.dependencies.clone())
-            .collect();
+        let written = heads.iter().filter_map(|head| self.origin(document, head));
+        let base =
+            Vec::from_iter(written.filter(|(_, born, _)| *born >= asked_at).flat_map(|(.., below)| below));
         let space = self.layout.space_of(document);
         let knew = |revocation: &&Revocation| {
             revocation.space == space && revocation.known[node].is_some_and(|since| since <= asked_at)
@@ -199,25 +236,26 @@ impl Run<'_> {
             .iter()
             .filter(accepted_by_all)
             .find(|(name, hash)| self.is_quarantined(node, name, *hash));
-        let leaked = ledger.entries().find(|(key, _, entry)| {
-            entry.author == node
-                && self.layout.space_of(&key.0) == revocation.space
-                && entry.born > known_everywhere.saturating_add(SECOND)
-                && ledger.holds(member, &key.0, &entry.hash)
+        let leaked = self.written_by(node, revocation.space).into_iter().find(|(name, hash, born)| {
+            *born > known_everywhere.saturating_add(SECOND) && self.has_had(member, name, hash)
         });
         let (breach, document) = (late.map(|(name, _)| (Breach::ShowsLate, name)))
             .or(dropped.map(|(name, _)| (Breach::DroppedAccepted, name)))
-            .or(leaked.map(|(key, ..)| (Breach::Leaked, &key.0)))?;
+            .or(leaked.as_ref().map(|(name, ..)| (Breach::Leaked, name)))?;
         self.is_in_force(node, revocation).then(|| breach.at(node, member).in_document(document))
     }
 
     fn has_late(&self, revocation: &Revocation, document: &str, changes: &[Hash]) -> bool {
-        let mut changes = changes.iter().filter_map(|hash| self.oracle.ledger.change(document, hash));
-        self.layout.space_of(document) == revocation.space
-            && changes.any(|(key, _, entry)| {
-                entry.author == revocation.member
-                    && !revocation.accepted.contains(&(key.0.clone(), entry.hash))
-            })
+        let is_pruned = |hash: &Hash| {
+            self.retention.archive(document).and_then(|archive| archive.change(hash)?.is_pruned_unaware)
+                == Some(true)
+        };
+        let is_late = |hash: &Hash| {
+            self.origin(document, hash).is_some_and(|(author, ..)| author == revocation.member)
+                && !revocation.accepted.contains(&(document.to_owned(), *hash))
+                && !(self.exceptions.has(Exception::PrunedLateChange) && is_pruned(hash))
+        };
+        self.layout.space_of(document) == revocation.space && changes.iter().any(is_late)
     }
 
     /// Returns false if another revocation has overridden this one. The charter model checks those rules.

@@ -63,8 +63,6 @@ pub(super) enum Agenda {
     /// Make the scenario's own write with this index.
     OwnWrite(usize),
     Retention(retention::Due),
-    /// End the wait for the request of a `[[command]]` with this ticket.
-    CommandTimeout(u64),
     /// Start or end a fault.
     Begin {
         fault: usize,
@@ -396,7 +394,6 @@ impl<'a> Run<'a> {
             Agenda::OwnWrite(index) => self.write_own(index),
             Agenda::Race(write) => self.write_race(write),
             Agenda::Retention(due) => self.retention_due(due),
-            Agenda::CommandTimeout(ticket) => self.continue_command(ticket, None),
             Agenda::Entries => self.entries_due(),
             Agenda::Sample => self.sample(),
             Agenda::Healed => {

@@ -4,6 +4,8 @@
 //! *sweep* inspects the store of every running honest node. `Taken` says whether a node stored a delta as history
 //! (`Work`) or in a fork proof.
 
+use std::collections::BTreeSet;
+
 use sha2::{Digest, Sha256};
 use starling_crdt::codec;
 use starling_crdt::delta::Delta;
@@ -36,6 +38,20 @@ impl Run<'_> {
         for finding in found {
             self.find(finding);
         }
+    }
+
+    /// Checks the signatures of a document that a node has just written, before a prune removes them.
+    pub(super) fn check_stored_signatures(
+        &mut self,
+        node: usize,
+        name: &DocumentName,
+        actors: &BTreeSet<Actor>,
+    ) {
+        let Some(reader) = self.world.node(node).reader().filter(|_| self.is_honest(node)) else { return };
+        let unsigned = |actor: &Actor| self.unsigned(node, reader.store(), &(name.to_string(), actor.0));
+        let found = Vec::from_iter(actors.iter().flat_map(unsigned));
+        self.count_check(5);
+        found.into_iter().for_each(|finding| self.find(finding));
     }
 
     /// Reports the stored deltas of a chain that lack a valid signature from an authorised author.

@@ -17,12 +17,7 @@ impl Run<'_> {
         }
         let causes = [
             (self.cut_off_by_clones(), "peers are connected to only one of two processes with the same key"),
-            (
-                Vec::from_iter(self.sound().into_iter().filter(|node| self.awaits_lost_writer(*node))),
-                "it waits for the lost writer of an erasure",
-            ),
             (self.awaiting_keeper(), "it keeps the prune of a revoked keeper, and no keeper is left"),
-            (self.awaiting_acceptance(), "it waits for an admin to accept a former keeper's prune"),
             (
                 Vec::from_iter(self.sound().into_iter().filter(|node| self.is_revoked_with_witness(*node))),
                 "it was revoked together with the member that admitted it",
@@ -76,39 +71,27 @@ impl Run<'_> {
     }
 
     pub(super) fn may_forget_members(&self) -> bool {
-        (0..self.plans.len()).all(|node| self.loses_disk(node))
+        let (wiped, others): (Vec<_>, Vec<_>) =
+            (0..self.plans.len()).partition(|node| self.loses_disk(*node));
+        let last_loss = wiped.into_iter().filter_map(|node| self.first_loses_disk_at(node)).max();
+        // A host that joins afterwards has no copy of its own.
+        last_loss.is_some()
+            && others.into_iter().all(|node| self.joins_at(node) >= last_loss)
             && self.exceptions.has(Exception::EveryCopyLost)
     }
 
-    /// The nodes that warn of a baseline which their peers ignore, each with whether it knows of a keeper.
-    fn with_ignored_baseline(&self) -> impl Iterator<Item = (usize, bool)> {
-        self.sound().into_iter().filter_map(|node| {
-            let status = self.retention.statuses.get(&(node, self.founding.space))?;
-            (status.invalid_prune.is_some() && !status.differing_members.is_empty())
-                .then_some((node, !status.keepers.is_empty()))
-        })
-    }
-
-    /// Those of them in a space without keepers.
+    /// The nodes that warn of a baseline which their peers ignore, in a space without keepers.
     fn awaiting_keeper(&self) -> Vec<usize> {
-        self.with_ignored_baseline()
-            .filter(|(_, has_keeper)| !has_keeper && self.exceptions.has(Exception::NoKeeper))
-            .map(|(node, _)| node)
+        let is_waiting = |node: &usize| {
+            self.retention.statuses.get(&(*node, self.founding.space)).is_some_and(|status| {
+                status.invalid_prune.is_some()
+                    && !status.differing_members.is_empty()
+                    && status.keepers.is_empty()
+            })
+        };
+        self.sound()
+            .into_iter()
+            .filter(|node| self.exceptions.has(Exception::NoKeeper) && is_waiting(node))
             .collect()
-    }
-
-    /// The nodes that wait for the baseline of one of them, because it has finished an erasure or revoked a member.
-    fn awaiting_acceptance(&self) -> Vec<usize> {
-        let is_erasing = |node: usize| !self.awaited_writers(node, self.founding.space).is_empty();
-        let holders = Vec::from_iter(
-            self.with_ignored_baseline()
-                .filter(|(_, has_keeper)| *has_keeper && self.exceptions.has(Exception::UnacceptedPrune))
-                .map(|(node, _)| node),
-        );
-        let has_value = holders.iter().any(|node| !is_erasing(*node));
-        let has_revoked = self.revocations.iter().any(|revocation| holders.contains(&revocation.admin));
-        let is_waiting =
-            |node: &usize| (has_value && is_erasing(*node)) || (has_revoked && !holders.contains(node));
-        self.sound().into_iter().filter(is_waiting).collect()
     }
 }

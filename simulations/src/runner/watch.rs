@@ -204,6 +204,7 @@ impl Run<'_> {
             Observation::Replied { node, ticket, reply } => {
                 self.check_replied(node, ticket, &reply);
                 self.command_replied(ticket, &reply);
+                self.erasure_replied(ticket, &reply);
                 self.entry_replied(node, ticket, &reply);
                 self.probe_replied(node, ticket, &reply);
                 self.replied(at, node, ticket, reply);

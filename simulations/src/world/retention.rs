@@ -62,10 +62,20 @@ impl World {
         admin: usize,
         plan: impl FnOnce(&Planner<'_>) -> Result<Plan, PlanError>,
     ) -> Option<Plan> {
+        self.inspect(space, admin, plan)?.ok()
+    }
+
+    /// Asks the planner on an admin's node, unless that is down.
+    pub(crate) fn inspect<T>(
+        &self,
+        space: SpaceId,
+        admin: usize,
+        ask: impl FnOnce(&Planner<'_>) -> Result<T, PlanError>,
+    ) -> Option<Result<T, PlanError>> {
         let node = &self.nodes[admin];
         let reader = node.reader()?;
         let time = node.clock.now(self.now).wall;
-        plan(&Planner::new(reader.store(), &reader.space(space).ok()?, node.key, time).ok()?).ok()
+        Some(ask(&Planner::new(reader.store(), &reader.space(space).ok()?, node.key, time).ok()?))
     }
 
     /// Readmits the hidden changes of one document.

@@ -4,7 +4,7 @@ use starling_simulations::record::{RunRecord, Verdict};
 use starling_simulations::runner::Stage;
 use starling_simulations::scenario::load_text;
 
-const ERASURE: &str = include_str!("../../planted/erased-document.toml");
+const ERASURE: &str = include_str!("../../regressions/erased-document.toml");
 
 fn run(text: &str) -> RunRecord {
     let loaded = load_text("test", text, None).expect("it loads");
@@ -16,7 +16,7 @@ fn a_run_that_erases_checks_the_retention_properties_instead_of_those_that_need_
     let record = run(ERASURE);
     assert_eq!(record.verdict, Verdict::Held, "{:?} {:?}", record.violations, record.undecided);
     let is_checked = |number| record.properties.iter().any(|one| one.number == number && one.checks > 0);
-    assert!((29..=34).all(is_checked) && ![3, 4, 5, 8].into_iter().any(is_checked));
+    assert!((29..=34).chain([5]).all(is_checked) && ![3, 4, 8].into_iter().any(is_checked));
 }
 
 #[test]

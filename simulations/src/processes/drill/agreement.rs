@@ -278,8 +278,8 @@ impl Agreement {
         ledger.clock.now() > since.max(ledger.healed) + timeout
     }
 
-    /// Runs a command that changes the membership or a policy. The operator waits while its node lacks a sync or a
-    /// heartbeat. In a partition of the operator's, it tries once, and returns `None` if the node refuses.
+    /// Runs a command that changes the membership or a policy. The operator waits while its node lacks a sync or the
+    /// level. In a partition of the operator's, it tries once, and returns `None` if the node refuses.
     pub(super) async fn amend(
         &self,
         site: &Site<'_>,
@@ -290,7 +290,9 @@ impl Agreement {
         let since = self.now();
         loop {
             let output = site.attempt_in(node, space, arguments).await?;
-            if self.partition.is_some() {
+            if output.is_pending_erasure() {
+                return Ok(Some(output));
+            } else if self.partition.is_some() {
                 self.check_guard(node, needs, &output);
                 // A host with an old copy may not know the member, the document or the admin key.
                 let allowed: &[Exit] = match self.is_unaware(node) {
@@ -300,7 +302,7 @@ impl Agreement {
                 let output = output.succeeded_or(allowed)?;
                 return Ok(output.is_success().then_some(output));
             }
-            if !(output.is_refused_as_stale() || output.awaits_heartbeat()) || self.is_overdue(since) {
+            if !(output.is_refused_as_stale() || output.awaits_level()) || self.is_overdue(since) {
                 return output.succeeded().map(Some);
             }
             sleep(INTERVAL).await;

@@ -34,8 +34,6 @@ pub(super) struct Returning<'a, 'b> {
     pub(super) peer: usize,
     /// The network's handle for the partition.
     pub(super) cut: u64,
-    /// True if a keeper may have pruned after its role ended. The operator repairs that only afterwards.
-    pub(super) may_be_blocked: bool,
 }
 
 impl Returning<'_, '_> {
@@ -59,17 +57,6 @@ impl Returning<'_, '_> {
         Ok(false)
     }
 
-    /// Returns true if the host warns that an invalid prune keeps it from syncing. Its commands may then fail.
-    async fn is_blocked(&self) -> bool {
-        self.may_be_blocked
-            && self
-                .site
-                .full_warnings(self.host)
-                .await
-                .iter()
-                .any(|it| matches!(it.code.as_str(), "prune-invalid" | "prune-differs"))
-    }
-
     fn name(&self) -> String {
         documents::name(self.step.document)
     }
@@ -84,7 +71,6 @@ impl Returning<'_, '_> {
         let name = self.name();
         while self.list(self.host).await?.heads(&name) == before.heads(&name)
             && self.list(self.peer).await?.heads(&name) != before.heads(&name)
-            && !self.is_blocked().await
         {
             if self.agreement.is_overdue(since) {
                 return Err(Halt::stuck(self.host, "does not sync after a partition"));
@@ -159,11 +145,7 @@ impl Returning<'_, '_> {
         documents.write_on_return((space, name.clone()), host, edit, site.capture(&output, "heads")?);
         if !output.is_success() {
             agreement.count(Outcome::ConfirmFailed);
-            return if self.lists(host, &atom).await? || self.is_blocked().await {
-                Ok(())
-            } else {
-                output.succeeded().map(drop)
-            };
+            return if self.lists(host, &atom).await? { Ok(()) } else { output.succeeded().map(drop) };
         }
         agreement.count(Outcome::ConfirmPassed);
         // A reading can miss an edit as it moves between the document and the quarantine, so there are two.
@@ -202,7 +184,7 @@ impl Returning<'_, '_> {
             }
             let is_held = output.stderr.contains("quarantine")
                 && !reading::quarantine(self.site, self.host, self.step.space).await?.is_empty();
-            if is_held || self.is_blocked().await {
+            if is_held {
                 self.agreement.count(failed);
                 return Ok(false);
             }

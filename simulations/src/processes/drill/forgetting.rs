@@ -23,9 +23,9 @@ use super::Halt;
 use super::agreement::{Agreement, Needs};
 use super::documents::{self, Documents};
 use super::model::Atom;
+use super::reading;
 use super::site::Site;
 use super::traffic::INTERVAL;
-use super::{reading, repairs};
 use crate::processes::fleet::Outage;
 use crate::properties::Finding;
 use crate::properties::retention::{ERASURE, EXPIRY};
@@ -54,8 +54,6 @@ pub(super) struct Forgetting {
     standbys: usize,
     /// The spaces with a retention, and whether it has the short grace period and the expiry rule.
     policies: BTreeMap<usize, Kind>,
-    /// The spaces whose retention was turned off during the present partition.
-    ended_apart: BTreeSet<usize>,
     /// The latest erasure in each space.
     erasures: BTreeMap<usize, Step>,
     /// For each space, the time at which its expiring document was last written on the main side.
@@ -123,46 +121,12 @@ impl Forgetting {
         let is_done = agreement.amend(site, (step.by, step.space), &command, Needs::Nothing).await?.is_some();
         if is_done {
             self.policies.remove(&step.space);
-            if agreement.partition.is_some() {
-                self.ended_apart.insert(step.space);
-            }
             agreement.count_action(Kind::RetentionOff);
         }
         Ok(is_done)
     }
 
-    /// Returns true if an isolated keeper may have pruned after its role ended. Its writes then wait for the operator.
-    pub(super) fn may_have_invalid_prunes(&self) -> bool {
-        self.ended_apart.iter().any(|space| !self.policies.contains_key(space))
-    }
-
-    /// Accepts those prunes after the partition, as their warning says.
-    pub(super) async fn accept_prunes(&mut self, site: &Site<'_>, agreement: &Agreement) -> Result<(), Halt> {
-        let spaces = std::mem::take(&mut self.ended_apart);
-        for space in spaces.into_iter().filter(|space| !self.policies.contains_key(space)) {
-            let mut has_accepted = false;
-            for node in agreement.hosts(site, space, 0) {
-                let knows = async || {
-                    let known = site.fleet.client(node).retention(&site.secrets.spaces[space].name).await;
-                    known.is_ok_and(|known| known.policy.is_none())
-                };
-                // A new host may not sync yet. `Self::wait` judges every host later.
-                agreement.briefly(knows).await;
-                for warning in site.full_warnings(node).await {
-                    if warning.code == "prune-invalid" {
-                        repairs::paste(site, agreement, node, &warning).await?;
-                        has_accepted = true;
-                    }
-                }
-            }
-            if has_accepted {
-                merge_prunes(site, agreement, space).await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Erases a document. Returns false if that is refused.
+    /// Requests the erasure of a document. Returns false if that is refused.
     pub(super) async fn erase(
         &mut self,
         site: &Site<'_>,
@@ -176,8 +140,7 @@ impl Forgetting {
             // Its deletion may have been pruned.
             command.push("--force");
         }
-        let is_done =
-            agreement.amend(site, (step.by, step.space), &command, Needs::FreshSync).await?.is_some();
+        let is_done = agreement.amend(site, (step.by, step.space), &command, Needs::Sync).await?.is_some();
         if is_done {
             self.erasures.insert(step.space, step);
         }
@@ -321,7 +284,7 @@ impl Forgetting {
         Ok(())
     }
 
-    /// Waits until a member has erased. An erasure stays pending if its node lost its disk, and must then be repeated.
+    /// Waits until a member has erased. The operator writes off the lost keys that hold that up, and erases again.
     async fn finish_erasure(
         &mut self,
         site: &Site<'_>,
@@ -333,48 +296,25 @@ impl Forgetting {
         let mut repeat_at = Some(since + REPEAT_AFTER);
         loop {
             let known = site.fleet.client(node).retention(&site.secrets.spaces[step.space].name).await?;
-            let pending = known.erasure.unwrap_or_default().pending;
-            if pending.iter().all(|member| Some(&member.key) != agreement.roster.keys.get(&node)) {
+            if known.pending_erasures.is_empty() {
                 return Ok(());
             } else if agreement.is_overdue(since) {
                 return Err(Halt::stuck(node, "does not finish the erasure"));
             } else if repeat_at.take_if(|at| *at <= agreement.now()).is_some() {
+                let awaited =
+                    known.pending_erasures.iter().flat_map(|it| it.awaited.iter().chain(&it.keeper));
+                for key in BTreeSet::from_iter(
+                    awaited.map(|it| &it.key).filter(|key| agreement.roster.host_of(key).is_none()),
+                ) {
+                    let command =
+                        ["dismiss", "members-away", "--member", key, "--admin-key", &site.secrets.admin_key];
+                    agreement.amend(site, (node, step.space), &command, Needs::Nothing).await?;
+                }
                 self.erase(site, agreement, step).await?;
             }
             sleep(INTERVAL).await;
         }
     }
-}
-
-/// Names a keeper if both sides have pruned, as `no-keeper` says. Turns the retention off again after the merge.
-async fn merge_prunes(site: &Site<'_>, agreement: &Agreement, space: usize) -> Result<(), Halt> {
-    let hosts = agreement.hosts(site, space, 0);
-    let name = &site.secrets.spaces[space].name;
-    let find_warning = async || {
-        for &node in &hosts {
-            for warning in site.full_warnings(node).await {
-                if warning.code == "no-keeper" && warning.message.starts_with(&format!("{name:?}")) {
-                    return Some((node, warning));
-                }
-            }
-        }
-        None
-    };
-    agreement.briefly(async || find_warning().await.is_some()).await;
-    let Some((keeper, warning)) = find_warning().await else { return Ok(()) };
-    repairs::paste(site, agreement, keeper, &warning).await?;
-    let last_prune = async |node| {
-        let prune = site.fleet.client(node).retention(name).await.ok()?.last_prune?;
-        Some((prune.height, prune.keeper))
-    };
-    for &node in &hosts {
-        let is_merged = async || {
-            last_prune(node).await.zip(last_prune(keeper).await).is_some_and(|(own, merged)| own == merged)
-        };
-        agreement.until(node, "does not install the merged prune", is_merged).await?;
-    }
-    let command = ["space", "retention", "off", "--yes", "--admin-key", &site.secrets.admin_key];
-    agreement.amend(site, (keeper, space), &command, Needs::Nothing).await.map(drop)
 }
 
 /// Ends the drill unless a value that was just written is in its host's files. The search for erased ones relies on that.

@@ -306,7 +306,7 @@ impl<'a> Operator<'a> {
 
     /// Sets a policy or erases. Returns false if that is refused during a partition.
     async fn forget(&mut self, step: Step) -> Result<bool, Halt> {
-        // Opting in is refused until every member's version is known.
+        // Erasing is refused until the space's level has risen.
         self.hosts.settle().await?;
         let Hosts { site, agreement, .. } = &self.hosts;
         let side = self.hosts.agreement.side(step.by);
@@ -385,7 +385,6 @@ impl<'a> Operator<'a> {
             }
         }
         let returned = self.reconnect(step).await?;
-        self.forgetting.accept_prunes(&self.hosts.site, &self.hosts.agreement).await?;
         // Membership comes first, because it decides which changes count.
         let (mut now, later): (Vec<_>, Vec<_>) = std::mem::take(&mut self.unfinished)
             .into_iter()
@@ -430,15 +429,8 @@ impl<'a> Operator<'a> {
             step.then = Arrival::Nothing;
         }
         let backup = hosts.make_copy(host, Kind::Backup, Versions::new()).await?;
-        let returning = Returning {
-            site: &hosts.site,
-            agreement: &hosts.agreement,
-            step,
-            host,
-            peer,
-            cut: self.cut,
-            may_be_blocked: self.forgetting.may_have_invalid_prunes(),
-        };
+        let returning =
+            Returning { site: &hosts.site, agreement: &hosts.agreement, step, host, peer, cut: self.cut };
         if !returning.arrive(&mut self.documents).await? {
             return Ok(Some((host, backup)));
         }

@@ -115,7 +115,7 @@ pub(super) async fn dismiss(
             agreement.accept_hidden(&reading::quarantine(site, host, space).await?);
         }
     }
-    let command = ["dismiss", code, "--admin-key", &site.secrets.admin_key];
+    let command = ["dismiss", code, "--yes", "--admin-key", &site.secrets.admin_key];
     agreement.amend(site, (node, space), &command, Needs::Nothing).await.map(drop)
 }
 

@@ -430,8 +430,13 @@ impl Output {
     }
 
     /// Returns true if the node does not know yet that every member has been upgraded.
-    pub(super) fn awaits_heartbeat(&self) -> bool {
-        !self.is_success() && self.stderr.contains("never heard from")
+    pub(super) fn awaits_level(&self) -> bool {
+        !self.is_success() && self.stderr.contains("the space's level")
+    }
+
+    /// Returns true for an erasure that is requested, and finishes later.
+    pub(super) fn is_pending_erasure(&self) -> bool {
+        self.verb() == "erase" && self.code == Some(Exit::Unconfirmed as i32)
     }
 
     /// The command's first word, or two for a subcommand.

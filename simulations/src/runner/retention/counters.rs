@@ -48,17 +48,13 @@ impl Run<'_> {
 
     fn workload_counter(&self, document: usize) -> Option<Counter> {
         let archive = &self.retention.archives[document];
-        let (acknowledged, unanswered) = *self.clients.increments.get(&(document as u32))?;
+        let (_, perhaps) = *self.clients.increments.get(&(document as u32))?;
         let writes = self.writes.iter().filter(|write| write.document as usize == document && !write.repeats);
         let increments = Vec::from_iter(writes.filter_map(|write| {
             let PlannedEdit::Counter(by) = write.what else { return None };
             let head = ChangeHash(*self.clients.replies.get(&write.number)?.first()?);
             Some((archive.number(&head)?, by))
         }));
-        // A write that an erasure drops in its own commit never reaches the archive, but may be readmitted.
-        let unarchived = acknowledged - increments.iter().map(|(_, by)| by).sum::<i64>();
-        let may_be_erased = !archive.erasures.is_empty() && self.exceptions.has(Exception::ErasedInOwnCommit);
-        let perhaps = unanswered + if may_be_erased { unarchived } else { 0 };
         Some(Counter { pointer: Pointer::root().child("counter"), initial: 0, increments, perhaps })
     }
 
@@ -102,26 +98,16 @@ impl Run<'_> {
         let Counter { pointer, initial, increments, perhaps } = counter;
         let archive = &self.retention.archives[document];
         let effects = archive.effects(archive.views.get(&node).into_iter().flatten().copied());
-        // Readmitting a replaced base, the value of a rival erasure or one that an erasure has missed sets the counter.
-        // So does a creation that an erasure made overdue.
+        // Readmitting a replaced base sets the counter.
         let is_set = |number: &usize| {
-            let change = &archive.changes[*number];
-            archive.replaced.keys().any(|head| change.repeats.contains(head))
-                || (!archive.erasures.is_empty() && !change.is_rewrite && change.repeats.contains(&0))
-                || (self.exceptions.has(Exception::RivalErasure)
-                    && !change.is_rewrite
-                    && change.repeats.iter().any(|other| archive.changes[*other].is_rewrite))
-                || (self.exceptions.has(Exception::TakenOver)
-                    && !change.is_rewrite
-                    && archive.erasures.iter().any(|erasure| !erasure.view.is_disjoint(&change.repeats)))
+            archive.replaced.keys().any(|head| archive.changes[*number].repeats.contains(head))
         };
         // A node that lost its request IDs applies a retry again.
         let may_repeat =
             self.scenario.workload.retries > 0.0 && (0..self.plans.len()).any(|node| self.loses_disk(node));
         let is_lost =
             archive.changes.iter().all(|change| !change.held.keys().any(|holder| self.is_honest(*holder)));
-        let is_erased = value.is_none() && self.may_lack_value(document);
-        if may_repeat || is_erased || (is_lost && self.exceptions.has(Exception::EveryCopyLost)) {
+        if may_repeat || (is_lost && self.exceptions.has(Exception::EveryCopyLost)) {
             return;
         }
         let sets = Vec::from_iter(effects.iter().copied().filter(is_set));
@@ -148,12 +134,10 @@ impl Run<'_> {
             let change = &archive.changes[*number];
             increments.iter().any(|(increment, _)| increment == number)
                 && !effects.contains(number)
-                && !(archive.is_in_erased_base(*number) && self.exceptions.has(Exception::ErasedBase))
                 && change
                     .listed
                     .zip(readmitted)
                     .is_some_and(|(listed, at)| listed + RECONNECT < at && change.held.get(&node) < Some(&at))
-                && !self.lists_as_missed(node, document, *number)
         };
         let left = self.listed(node, document).into_iter().find(is_left);
         let left = left.map(|number| format!("did not readmit {}", self.describe(document, number)));

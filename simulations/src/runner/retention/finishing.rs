@@ -1,10 +1,11 @@
 //! Checks property 40 at the end of a run: every erasure has ended, and pruning has caught up.
 //!
-//! An erasure's *writer* is the node that issued it, and that must write its documents' values again. A run in which
-//! nothing could be pruned is undecided, and says why.
+//! A run in which nothing could be pruned is undecided, and says why.
 
-use starling_crdt::id::{AuthorKey, SpaceId};
-use starling_crdt::replica::RetentionStatus;
+use std::collections::BTreeSet;
+
+use starling_crdt::id::{AuthorKey, SpaceId, StatementId};
+use starling_crdt::replica::{PendingErasure, RetentionStatus};
 
 use super::judge::RECONNECT;
 use crate::properties::Finding;
@@ -12,19 +13,16 @@ use crate::properties::exceptions::Exception;
 use crate::properties::retention::FINISHES;
 use crate::runner::run::Run;
 use crate::scenario::FaultKind;
-use crate::world::queue::{SECOND, Time};
+use crate::world::queue::Time;
 
-/// The longest time for which new keepers wait for a former one.
-const HANDOVER: Time = 30 * SECOND;
 /// Time for an erasure to reach every member of a healed fleet.
 const ERASE_TIME: Time = 2 * RECONNECT;
 
 impl Run<'_> {
     pub(super) fn check_finished(&mut self) {
-        for (event, ..) in &self.retention.uncommitted {
-            self.findings
-                .undecided
-                .push(format!("erase {} did not happen: its node did not commit it", event + 1));
+        for event in self.retention.erasing.failed() {
+            let words = format!("erase {} did not happen: its node was down or refused", event + 1);
+            self.findings.undecided.push(words);
         }
         self.check_erasures_ended();
         let Some(retention) = &self.scenario.retention else { return };
@@ -42,11 +40,16 @@ impl Run<'_> {
         self.retention.statuses.get(&(node, space)).filter(|_| self.is_honest(node))
     }
 
-    /// The writers of the erasures that a node has not finished.
-    pub(in crate::runner) fn awaited_writers(&self, node: usize, space: SpaceId) -> &[AuthorKey] {
-        self.status_of(node, space)
-            .and_then(|status| status.erasure.as_ref())
-            .map_or(&[], |erasure| &erasure.awaited)
+    fn pending_erasures(&self, node: usize) -> &[PendingErasure] {
+        self.status_of(node, self.founding.space).map_or(&[], |status| &status.pending_erasures)
+    }
+
+    /// Returns true if a request stands on a node, and is no longer pending there.
+    pub(super) fn has_finished(&self, node: usize, request: StatementId) -> bool {
+        let space = self.founding.space;
+        self.status_of(node, space).is_some()
+            && self.pending_erasures(node).iter().all(|pending| pending.statement != request)
+            && self.world.charter(space, node).is_some_and(|charter| charter.stands(request))
     }
 
     /// Returns true if a node lost its disk after `time`.
@@ -57,28 +60,6 @@ impl Run<'_> {
         faults
             .flat_map(|fault| &fault.spans)
             .any(|span| span.to_us >= time && span.nodes.contains(&(node as u32)))
-    }
-
-    /// Returns true if an erasure of this writer needs an operator: the writer lost its disk afterwards, or it was
-    /// revoked by a node that did.
-    fn is_lost(&self, writer: AuthorKey) -> bool {
-        let erasures = self.retention.archives.iter().flat_map(|archive| &archive.erasures);
-        erasures.filter(|erasure| self.world.node(erasure.issuer).key == writer).any(|erasure| {
-            let revocation = self
-                .scenario
-                .revoke
-                .iter()
-                .find(|revoke| revoke.member.candidates(self.scenario) == [erasure.issuer]);
-            let successor = revocation.map(|revoke| (revoke.by.candidates(self.scenario)[0], revoke.at.0));
-            self.has_lost_disk_since(erasure.issuer, erasure.at)
-                || successor.is_some_and(|(node, at)| self.has_lost_disk_since(node, at))
-        })
-    }
-
-    /// Returns true if a node has not finished the erasure of a lost writer. The later erasures wait for that one.
-    pub(in crate::runner) fn awaits_lost_writer(&self, node: usize) -> bool {
-        self.exceptions.has(Exception::LostWriter)
-            && self.awaited_writers(node, self.founding.space).iter().any(|writer| self.is_lost(*writer))
     }
 
     /// Returns true if a revoking node has lost its disk since, and so perhaps the baseline that it refers to.
@@ -96,22 +77,50 @@ impl Run<'_> {
     }
 
     fn check_erasures_ended(&mut self) {
-        if self.scenario.erase.is_empty() || self.quiet_since() + ERASE_TIME > self.world.now() {
+        if self.scenario.erase.is_empty() {
             return;
         }
-        for node in self.sound() {
+        let sound = self.sound();
+        let is_able = |key: &AuthorKey| {
+            self.world.nodes_of(*key).any(|node| sound.contains(&node) && self.has_current_copy(node))
+        };
+        let mut undecided = BTreeSet::new();
+        let mut unfinished = Vec::new();
+        for &node in &sound {
             if self.status_of(node, self.founding.space).is_none() && self.has_current_copy(node) {
-                self.findings.undecided.push("a node did not report its erasures".to_owned());
+                undecided.insert("a node did not report its erasures");
             }
-            self.count_check(FINISHES);
-            let awaited = self.awaited_writers(node, self.founding.space);
-            if let Some(writer) = awaited.first().filter(|_| !self.awaits_lost_writer(node)) {
-                let writer = self.world.nodes_of(*writer).next().unwrap_or(node);
-                self.find(
-                    Finding::at(FINISHES, node, "has not finished an erasure by {other}").about(writer),
-                );
+            for request in self.pending_erasures(node) {
+                if self.quiet_since() + ERASE_TIME > self.world.now() {
+                    undecided.insert("an erasure has not ended: the drain is too short");
+                } else if !request.keeper.iter().chain(&request.awaited).all(is_able) {
+                    undecided.insert(
+                        "an erasure has not ended: a member is down or hostile, or has no current copy",
+                    );
+                } else {
+                    let awaited =
+                        Vec::from_iter(request.awaited.iter().flat_map(|key| self.world.nodes_of(*key)));
+                    let cause = match request {
+                        _ if !request.overdue.is_empty() => {
+                            "waits for a decision about overdue edits".to_owned()
+                        }
+                        PendingErasure { is_answered: true, .. } => "has not applied the answer".to_owned(),
+                        PendingErasure { keeper: None, .. } => "knows no keeper".to_owned(),
+                        _ if !awaited.is_empty() => format!("waits for {}", self.named(&awaited)),
+                        _ if !request.unsettled.is_empty() => "asks for another".to_owned(),
+                        _ => "waits for the keeper".to_owned(),
+                    };
+                    unfinished.push(Finding::at(
+                        FINISHES,
+                        node,
+                        format!("has not finished an erasure: it {cause}"),
+                    ));
+                }
             }
         }
+        self.findings.count_checks(FINISHES, sound.len() as u64);
+        self.findings.undecided.extend(undecided.into_iter().map(str::to_owned));
+        unfinished.into_iter().for_each(|finding| self.find(finding));
     }
 
     /// Checks that no node still stores a document's old changes. Returns the cause if that cannot be expected.
@@ -127,8 +136,6 @@ impl Run<'_> {
         };
         if status.keepers.is_empty() || !status.keepers.iter().all(is_sound) {
             return Some("the only keeper was revoked, or a keeper is down or hostile");
-        } else if nodes.iter().any(|node| !self.awaited_writers(*node, space).is_empty()) {
-            return Some("an erasure has not ended");
         } else if self.exceptions.has(Exception::EveryCopyLost) && self.has_lost_baseline_of_revocation() {
             return Some("a revocation waits for a baseline that was lost with a disk");
         } else if status
@@ -142,10 +149,9 @@ impl Run<'_> {
         let periods = 3 * retention.period.0 + retention.period.0 / 2 * status.keepers.len() as Time;
         let absence =
             if nodes.len() < self.plans.len() - self.scenario.revoke.len() { retention.grace.0 } else { 0 };
-        let handover = if self.scenario.commands.is_empty() { 0 } else { HANDOVER };
         let archive = &self.retention.archives[document];
         let written = archive.changes.iter().map(|change| change.born).max().unwrap_or(0);
-        let due = written.max(self.quiet_since()) + 2 * RECONNECT + handover.max(absence) + periods;
+        let due = written.max(self.quiet_since()) + 2 * RECONNECT + absence + periods;
         if due > self.world.now() {
             return Some("the drain is too short");
         }

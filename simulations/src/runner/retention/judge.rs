@@ -8,36 +8,27 @@
 //! *effects* of a view also include the changes that it writes again (*readmits*). The *grace period* is the time for
 //! which pruning waits for an absent member.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use starling_crdt::document::Json;
 use starling_crdt::id::{ChangeHash, DocumentName};
 use starling_crdt::replica::{DocumentChange, IncidentKind};
 use starling_crdt::verify::verify;
 
-use super::Retention;
-use crate::oracle::archive::{Change, Changes, Erasure};
+use crate::oracle::archive::{Change, Changes};
 use crate::oracle::contents::Contents;
 use crate::properties::Finding;
 use crate::properties::exceptions::Exception;
 use crate::properties::retention::{
-    self, ERASURE, EXPIRY, NO_FALSE_DELETION, NO_RESURRECTION, NO_SILENT_LOSS, TWIN, UNNOTICED,
+    self, EXPIRY, NO_FALSE_DELETION, NO_RESURRECTION, NO_SILENT_LOSS, TWIN, UNNOTICED,
 };
 use crate::report::figures;
 use crate::runner::fates::Fate;
 use crate::runner::run::Run;
 use crate::scenario::events::CommandKind;
-use crate::world::disk::rows_of;
 use crate::world::queue::{SECOND, Time};
 
 /// Time that nodes may need to reconnect and sync after a fault.
 pub(super) const RECONNECT: Time = 10 * SECOND;
-/// A shorter value may occur in a hash by chance.
-const VALUE_BYTES_MIN: usize = 8;
-
-fn contains(bytes: &[u8], text: &str) -> bool {
-    bytes.windows(text.len()).any(|part| part == text.as_bytes())
-}
 
 impl Run<'_> {
     pub(in crate::runner) fn check_retention(&mut self) {
@@ -71,7 +62,7 @@ impl Run<'_> {
             let views =
                 Vec::from_iter(nodes.iter().map(|node| archive.views.get(node).cloned().unwrap_or_default()));
             let shown = Vec::from_iter(views.iter().map(|view| archive.effects(view.iter().copied())));
-            // A write also counts if a later deletion or an erasure's new value has taken its place.
+            // A write also counts if a later deletion has taken its place.
             let lacking = Vec::from_iter(
                 views.iter().map(|view| retention::lost(archive, &all, view, &Changes::new())),
             );
@@ -111,37 +102,12 @@ impl Run<'_> {
             Some(_) => {
                 let shown = archive.views.get(&node).filter(|view| !view.is_empty());
                 let before = self.retention.replaced_views.get(&(node, document));
-                let is_hidden = shown.is_none()
-                    && archive.hides_rewrite(node)
-                    && self.exceptions.has(Exception::HiddenRewrite);
                 shown.or(before).is_none()
-                    || is_hidden
-                    || self.may_lack_value(document)
                     || shown.into_iter().chain(before).any(|view| retention::may_vanish(archive, view))
             }
         };
         let failure = (!is_explained).then(|| "told its watchers of a deletion that nobody made".to_owned());
         self.judge(NO_FALSE_DELETION, node, document, failure);
-    }
-
-    /// Returns true if an erasure may have left a document without a value, until an operator readmits one.
-    pub(super) fn may_lack_value(&self, document: usize) -> bool {
-        let archive = &self.retention.archives[document];
-        // The revoking node has no value to write either, if another erasure or a prune has taken its own.
-        let is_hidden = archive.erasures.iter().any(|erasure| !self.is_honest(erasure.issuer))
-            && (archive.erasures.len() > 1 || !archive.replaced.is_empty())
-            && self.exceptions.has(Exception::HiddenRewrite);
-        // The erasure of a deleted document replaces a concurrent one's value with none, and lists that value.
-        let has_no_value = |erasure: &Erasure| {
-            !erasure.view.is_empty() && Contents::of(&archive.twin(&erasure.view)).value.is_none()
-        };
-        let is_replaced = self.exceptions.has(Exception::RivalErasure)
-            && archive
-                .erasures
-                .iter()
-                .any(|one| one.rewrite.is_some_and(|it| archive.changes[it].listed.is_some()))
-            && archive.erasures.iter().any(has_no_value);
-        is_hidden || is_replaced
     }
 
     /// Counts a check, and records its failure if there is one.
@@ -267,20 +233,7 @@ impl Run<'_> {
             .filter(|node| self.warns(**node, document))
             .flat_map(|node| self.listed(*node, document));
         let listed = listed.collect();
-        let mut held = archive.select(|change| nodes.iter().any(|node| change.held.contains_key(node)));
-        if self.exceptions.has(Exception::EveryCopyLost) {
-            // A backup may still hold the history that a lost rewrite stood for, which its erasure then removes.
-            let rewritten = archive.effects(&archive.select(|change| change.is_rewrite) - &held);
-            let is_kept = |held: &BTreeMap<usize, Time>| {
-                held.len() > 1 && !held.keys().all(|node| self.loses_disk(*node))
-            };
-            held.retain(|number| !rewritten.contains(number) || is_kept(&archive.changes[*number].held));
-        }
-        // A repeated erasure also drops what the first one left to an operator.
-        let repeated = archive.erasures.iter().skip(1).rfind(|erasure| erasure.view.is_empty());
-        if let Some(forced) = repeated.filter(|_| self.exceptions.has(Exception::ErasedOverdue)) {
-            held.retain(|number| archive.changes[*number].born > forced.at);
-        }
+        let held = archive.select(|change| nodes.iter().any(|node| change.held.contains_key(node)));
         let view = archive.views.get(&node).cloned().unwrap_or_default();
         let lost = retention::lost(archive, &held, &view, &listed);
         if nodes.first() == Some(&node) {
@@ -327,7 +280,7 @@ impl Run<'_> {
         }
     }
 
-    /// The time from which an edit may be overdue: the first revocation, write-off, change of keepers, lost disk, clone,
+    /// The time from which an edit may be overdue: the first revocation, write-off, lost disk, clone,
     /// or run of faults that may outlast the grace period. A very short grace period can end without any fault.
     fn in_touch_until(&self) -> Time {
         let grace = self.scenario.retention.as_ref().map_or(Time::MAX, |retention| retention.grace.0);
@@ -350,9 +303,9 @@ impl Run<'_> {
         let destructive = destructive.flat_map(|fault| &fault.spans).map(|span| span.from_us);
         let revocations = self.scenario.revoke.iter().map(|revoke| revoke.at.0);
         let commands = self.scenario.commands.iter().filter(|command| match command.kind {
-            // A former keeper's prune can be withdrawn.
-            CommandKind::SetKeepers { .. } => self.exceptions.has(Exception::WithdrawnPrune),
             CommandKind::WriteOff { .. } => self.exceptions.has(Exception::WrittenOff),
+            // Closing a secret strikes the joins that the admin has not heard of.
+            CommandKind::Reissue => self.exceptions.has(Exception::RevokedWitness),
             _ => false,
         });
         destructive
@@ -367,8 +320,6 @@ impl Run<'_> {
     fn check_overdue(&mut self, document: usize) {
         let archive = &self.retention.archives[document];
         let until = self.in_touch_until();
-        let erasures = self.scenario.erase.iter().filter(|erase| self.erased_document(erase) == document);
-        let until = erasures.map(|erase| erase.at.0).fold(until, Time::min);
         let is_contested =
             |number: &usize| archive.past([*number]).iter().any(|below| archive.changes[*below].is_contested);
         let early = archive.select(|change| change.listed.is_some_and(|at| at < until));
@@ -381,78 +332,5 @@ impl Run<'_> {
             )
         });
         self.judge(UNNOTICED, node, document, failure);
-    }
-
-    /// The strings that one of the scenario's own documents has held, and that no other document or name has.
-    fn own_strings(&self, document: usize) -> BTreeSet<String> {
-        let Retention { archives, names, .. } = &self.retention;
-        let archive = &archives[document];
-        let mut strings = BTreeSet::new();
-        for number in (0..archive.changes.len()).filter(|_| document >= names.short_lived.end) {
-            let mut left = Vec::from_iter(Contents::of(&archive.twin(&archive.past([number]))).value);
-            while let Some(value) = left.pop() {
-                match value {
-                    Json::String(text) => _ = strings.insert(text),
-                    Json::List(items) => left.extend(items),
-                    Json::Map(fields) => left.extend(fields.into_values()),
-                    _ => {}
-                }
-            }
-        }
-        let others = archives.iter().enumerate().filter(|(other, _)| *other != document);
-        let others = others.flat_map(|(_, archive)| &archive.changes).map(|change| change.bytes.as_slice());
-        let documents = names.all.iter().map(|name| name.as_str().as_bytes());
-        let nodes = self.world.nodes().iter().map(|node| node.name.as_bytes());
-        let elsewhere = Vec::from_iter(others.chain(documents).chain(nodes));
-        strings.retain(|text| {
-            text.len() >= VALUE_BYTES_MIN && !elsewhere.iter().any(|bytes| contains(bytes, text))
-        });
-        strings
-    }
-
-    fn check_erasures(&mut self, document: usize, nodes: &[usize]) {
-        let archive = &self.retention.archives[document];
-        let is_lost = |erasure: &Erasure| {
-            self.exceptions.has(Exception::EveryCopyLost)
-                && nodes.iter().all(|node| self.has_statement(*node, erasure.statement) == Some(false))
-        };
-        let is_standing = |erasure: &&Erasure| {
-            nodes.iter().all(|node| self.is_standing(*node, erasure.statement)) && !is_lost(erasure)
-        };
-        let Some(erasure) = archive.erasures.iter().rfind(is_standing) else { return };
-        let kept = Contents::of(&archive.twin(&erasure.view));
-        let rewritten = erasure.rewrite.map(|rewrite| Contents::of(&archive.twin(&[rewrite].into())));
-        // The issuer shows a change before it finds that its base rejects it. The erasure leaves that one overdue.
-        let is_valid =
-            |number: &usize| archive.past([*number]).iter().all(|it| archive.changes[*it].listed.is_none());
-        let valid =
-            || Contents::of(&archive.twin(&erasure.view.iter().copied().filter(is_valid).collect())).value;
-        let changed =
-            rewritten.filter(|it| it.value != kept.value && kept.value.is_some() && it.value != valid());
-        let changed = changed.map(|now| format!("the erasure changed {} to {}", kept.text(), now.text()));
-
-        let planned = self.writes.iter().filter(|write| write.document as usize == document);
-        let short =
-            self.retention.values.iter().filter(|(of, _)| *of == document).map(|(_, value)| value.clone());
-        let planned = planned.map(|write| write.value(self.scenario.workload.value.0));
-        let mut values = Vec::from_iter(planned.chain(short).chain(self.own_strings(document)));
-        // A value is erased unless it is still current, or a change that the issuer lacked has it too.
-        values.retain(|value| {
-            let writes = archive.select(|change| contains(&change.bytes, value));
-            value.len() >= VALUE_BYTES_MIN
-                && !writes.is_empty()
-                && writes.is_subset(&erasure.held)
-                && !writes.is_disjoint(&erasure.view)
-        });
-        for &node in nodes {
-            let rows = self.world.node(node).reader().and_then(|reader| rows_of(reader.store()).ok());
-            let left = rows.iter().flat_map(|rows| rows.iter()).find_map(|(table, key, row)| {
-                let value = values.iter().find(|value| contains(row.unwrap_or_default(), value))?;
-                let key = key[..key.len().min(32)].escape_ascii();
-                Some(format!("still has the erased value {value} in the {} row {key}", table.name()))
-            });
-            let left = left.filter(|_| !self.awaits_lost_writer(node));
-            self.judge(ERASURE, node, document, changed.clone().or(left));
-        }
     }
 }

@@ -4,22 +4,23 @@
 //! them.
 //!
 //! An archive numbers a document's changes. A node's *view* is the changes behind its heads, and its *twin* is the
-//! document that they build without pruning. An erasure's `rewrite` is the change that writes the present value again.
+//! document that they build without pruning.
 //! In `harm`, a node is `destroyed` from the loss of its disk until its next start, then `bare` until it has the
 //! initial documents again, and `unsound` while bit rot may keep its store from opening.
 
-use starling_crdt::id::{ChangeHash, DocumentName};
-use starling_crdt::internal::{missed_value_hash, preview_readmission};
+use std::collections::BTreeSet;
+
+use starling_crdt::id::{Actor, ChangeHash, DocumentName};
 use starling_crdt::replica::IncidentKind;
 use starling_crdt::store::Table;
-use starling_crdt::store::tables::{DeltaRecord, OVERDUE, record};
+use starling_crdt::store::tables::{DeltaRecord, OVERDUE, delta_key, record};
 use starling_crdt::view::{KeptOut, ReadFault};
 
 use crate::oracle;
-use crate::oracle::archive::{Changes, Erasure};
+use crate::oracle::archive::Changes;
 use crate::properties::Finding;
 use crate::properties::exceptions::Exception;
-use crate::properties::retention::{self, ERASURE, NO_RESURRECTION, UNNOTICED};
+use crate::properties::retention::{self, NO_RESURRECTION, UNNOTICED};
 use crate::runner::run::Run;
 use crate::world::queue::Time;
 
@@ -29,6 +30,7 @@ const PRUNE_ROWS: [u8; 4] = [0, 2, 5, 6];
 /// One document in one store.
 struct Stored {
     changes: Vec<Vec<u8>>,
+    actors: BTreeSet<Actor>,
     heads: Vec<ChangeHash>,
     exists: bool,
     base: Option<Vec<ChangeHash>>,
@@ -43,6 +45,7 @@ impl Run<'_> {
             self.harm.bare.insert(node);
         }
         self.retention.incidents.retain(|(of, _), _| *of != node);
+        self.end_erase_commands(node);
         self.observe_all(node);
     }
 
@@ -58,9 +61,10 @@ impl Run<'_> {
     pub(in crate::runner) fn observe_step(&mut self, node: usize) {
         let reports = self.world.take_reports(node);
         self.note_erasures(node);
-        self.retention
-            .statuses
-            .extend(reports.statuses.into_iter().map(|(space, status)| ((node, space), status)));
+        for (space, status) in reports.statuses {
+            self.follow_erasure_warnings(node, &status.pending_erasures);
+            self.retention.statuses.insert((node, space), status);
+        }
         let written = reports.keys.iter().flat_map(|key| self.retention.names.in_key(key));
         self.retention.unread.extend(written.map(|document| (node, document)));
         self.retention.prunes += reports.prunes;
@@ -91,12 +95,8 @@ impl Run<'_> {
         match kind {
             IncidentKind::WithdrawnPrune(keeper) => {
                 self.retention.withdrawn.insert(*keeper);
-                if self.is_honest(node) && self.is_orderly_handover() {
-                    self.find(Finding::at(
-                        UNNOTICED,
-                        node,
-                        "withdrew a prune, although its keeper was in touch when it was replaced",
-                    ));
+                if self.is_honest(node) && self.revocations.is_empty() {
+                    self.find(Finding::at(UNNOTICED, node, "withdrew a prune, although nobody was revoked"));
                 }
             }
             IncidentKind::RefusedPrune(_, name) => self
@@ -129,15 +129,17 @@ impl Run<'_> {
             Err(_) => return None,
         };
         let prefix = self.oracle.index_of(reader.store(), name.as_str()).document_rows(name);
-        let mut changes = Vec::new();
-        for (_, row) in oracle::rows(reader.store(), Table::Deltas, &prefix).ok()? {
+        let (mut changes, mut actors) = (Vec::new(), BTreeSet::new());
+        for (key, row) in oracle::rows(reader.store(), Table::Deltas, &prefix).ok()? {
             let delta = record::<DeltaRecord>(&row, "delta record").ok()?;
+            actors.extend(delta_key(&key).map(|(actor, _)| actor));
             changes.extend(delta.changes.into_iter().take(delta.admitted as usize).map(Vec::from));
         }
         let base = reader.pruned(space, name).ok()?.map(|base| base.heads);
         let hidden = reader.kept_out(space, Some(name), None).ok()?.map(|found| found.changes);
         Some(Stored {
             changes,
+            actors,
             exists: exists && !heads.is_empty(),
             heads,
             base,
@@ -148,16 +150,6 @@ impl Run<'_> {
     fn archive(&mut self, node: usize, document: usize, stored: &Stored) {
         let now = self.world.now();
         let name = self.name_of(document);
-        for at in 0..self.retention.archives[document].erasures.len() {
-            let Erasure { statement, issuer, cancelled_on, .. } =
-                &self.retention.archives[document].erasures[at];
-            if !self.is_honest(*issuer)
-                && !cancelled_on.contains(&node)
-                && !self.is_standing(node, *statement)
-            {
-                self.retention.archives[document].erasures[at].cancelled_on.insert(node);
-            }
-        }
         let archive = &mut self.retention.archives[document];
         let mut held = Changes::new();
         let mut left = Vec::from_iter(&stored.changes);
@@ -183,34 +175,38 @@ impl Run<'_> {
         for deletion in
             archive.select(|change| stored.exists && change.deletes && change.shown.contains_key(&node))
         {
-            // The history that a cancelled erasure dropped returns in order. The final check still applies.
-            let is_returning =
-                archive.has_cancelled_erasure(node) && self.exceptions.has(Exception::HiddenRewrite);
-            if retention::undoes(archive, &view, deletion) && !is_returning {
+            if retention::undoes(archive, &view, deletion) {
                 self.retention.undone.entry((document, deletion, node)).or_insert(now);
             }
         }
-        let is_back = |erasure: &Erasure| {
-            erasure.rewrite.is_some_and(|new| view.contains(&new)) && !held.is_disjoint(&erasure.view)
-        };
-        let returned =
-            Vec::from_iter(archive.erasures.iter().filter(|it| is_back(it)).map(|it| it.statement));
         if let Some(before) = archive.views.get(&node).filter(|before| !before.is_subset(&view)) {
             self.retention.replaced_views.insert((node, document), before.clone());
         }
         archive.views.insert(node, view);
         let expiry = (known..archive.changes.len()).find(|number| archive.changes[*number].is_expiry);
+        let settling = Changes::from_iter(
+            (known..archive.changes.len()).filter(|number| archive.changes[*number].settles),
+        );
         let base = stored.base.as_ref().and_then(|heads| archive.numbers(heads));
         archive.current_bases.insert(node, base.clone().unwrap_or_default());
-        if base.is_some_and(|base| archive.bases.insert(base)) && self.is_honest(node) {
-            self.check_twin(node, document);
+        if let Some(base) = base.filter(|base| archive.bases.insert(base.clone())) {
+            let revoked = self.known_as_revoked(node);
+            let archive = &mut self.retention.archives[document];
+            for number in archive.past(base) {
+                let change = &mut archive.changes[number];
+                change.is_pruned_unaware.get_or_insert(!revoked.contains(&change.author));
+            }
+            if self.is_honest(node) {
+                self.check_twin(node, document);
+            }
         }
         if let Some(expiry) = expiry {
             self.check_expiry(node, document, expiry);
         }
-        if self.is_honest(node) && returned.into_iter().any(|erasure| self.is_standing(node, erasure)) {
-            self.judge(ERASURE, node, document, Some("stored an erased change again".to_owned()));
+        if !settling.is_empty() {
+            self.check_settling(node, document, &settling);
         }
+        self.check_stored_signatures(node, &name, &stored.actors);
         self.note_hidden(node, document, &stored.hidden);
         self.count_check(NO_RESURRECTION);
         // Nodes drop a deleted document at different times.
@@ -231,33 +227,13 @@ impl Run<'_> {
         for kept in hidden {
             if let Some(head) = archive.base_head(&kept.change) {
                 archive.replace_base(head);
-                // After an erasure, the record stands for all that the node showed and does not list singly.
-                let version = self.retention.replaced_views.get(&(node, document));
-                let version = version.filter(|view| view.contains(&head) && !archive.erasures.is_empty());
-                let listed =
-                    Changes::from_iter(hidden.iter().filter_map(|kept| archive.number(&kept.change)));
-                archive
-                    .replaced
-                    .entry(head)
-                    .or_default()
-                    .extend(version.iter().flat_map(|view| view.difference(&listed)));
             }
-            // An erased change is listed only to stand for the value that its erasure left without a successor.
-            let number = archive.number(&kept.change);
-            let erasure =
-                number.and_then(|it| archive.erasures.iter().find(|erasure| erasure.view.contains(&it)));
-            archive
-                .missed
-                .extend(erasure.filter(|it| !it.cancelled_on.contains(&node)).iter().flat_map(|it| &it.view));
             for number in archive.named_by(&kept.change) {
                 let change = &mut archive.changes[number];
                 change.listed.get_or_insert(now);
                 change.is_late = self.oracle.hostile.contains(&change.author);
                 change.is_erased |= awaits_erasure && kept.code.as_deref() == Some(OVERDUE);
             }
-        }
-        for missed in std::mem::take(&mut archive.missed) {
-            archive.changes[missed].is_erased |= self.exceptions.has(Exception::TakenOver);
         }
     }
 
@@ -276,25 +252,6 @@ impl Run<'_> {
         let archive = &self.retention.archives[document];
         let hidden = self.stored(node, &self.name_of(document)).map(|stored| stored.hidden);
         hidden.into_iter().flatten().flat_map(|kept| archive.named_by(&kept.change)).collect()
-    }
-
-    /// Returns true if a node lists a change only as missing from the value that remains of concurrent erasures, in a
-    /// record that has no value to readmit.
-    pub(super) fn lists_as_missed(&self, node: usize, document: usize, number: usize) -> bool {
-        let archive = &self.retention.archives[document];
-        let missed = missed_value_hash(ChangeHash(archive.changes[number].hash));
-        let name = self.name_of(document);
-        let space = self.space_id(name.as_str());
-        let has_no_value = || {
-            let reader = self.world.node(node).reader()?;
-            let records =
-                reader.hidden(space, &name, |it| archive.named_by(&it.change).contains(&number)).ok()?;
-            let forced = preview_readmission(reader, (space, &name), &records, true).ok()?;
-            Some(records.iter().all(|it| it.change == missed) && forced.remaining.contains(&missed))
-        };
-        self.exceptions.has(Exception::RivalErasure)
-            && archive.erasures.len() > 1
-            && has_no_value() == Some(true)
     }
 
     /// Counts the changes made by `until` that a node has never had, although an honest node shows them.

@@ -5,7 +5,7 @@
 //! write.
 //!
 //! `apart` is the set of operations that only one side had. An operation is *listed*, or *held*, while its change is in
-//! quarantine. A *rival* is a whole version that lost to a concurrent prune or erasure. The main side has *outlasted*
+//! quarantine. A *rival* is a whole version that lost to a concurrent prune. The main side has *outlasted*
 //! the isolated one if it pruned the document during the partition. Besides the merged value, this checks that no
 //! overdue edit is held needlessly, and that `readmit --force` brings back no erased value.
 //!
@@ -49,9 +49,9 @@ pub(super) struct Heal {
     overruled: BTreeSet<usize>,
 }
 
-/// Returns true if an item stands for a whole version, which lost to a rival prune or erasure.
+/// Returns true if an item stands for a whole version, which lost to a rival prune.
 fn is_rival(item: &QuarantineItem) -> bool {
-    item.reason.starts_with("another ") || item.reason.contains("finished an erasure")
+    item.reason.starts_with("another ")
 }
 
 /// The value of a rival version, unless it was erased or is too long for the listing.
@@ -122,7 +122,6 @@ impl Record {
     ) -> Vec<(u32, String)> {
         let rivals = Vec::from_iter(items.iter().filter(|item| is_rival(item)));
         let versions = Vec::from_iter(rivals.iter().filter_map(|item| listed_version(item)));
-        // An erasure replaces versions too, and drops their values.
         let is_pruned = |item: &&QuarantineItem| {
             item.reason.starts_with("another keeper")
                 && (item.reason.contains("put ") || item.reason.contains("delete the"))

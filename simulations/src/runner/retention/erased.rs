@@ -1,0 +1,116 @@
+//! Checks property 34: an erasure alters no value, and leaves the earlier ones in no row.
+
+use std::collections::BTreeSet;
+
+use starling_crdt::document::Json;
+
+use super::Retention;
+use crate::oracle::archive::{Archive, Changes, Erasure};
+use crate::oracle::contents::Contents;
+use crate::properties::retention::ERASURE;
+use crate::runner::run::Run;
+use crate::world::disk::rows_of;
+
+/// A shorter value may occur in a hash by chance.
+const VALUE_BYTES_MIN: usize = 8;
+
+fn contains(bytes: &[u8], text: &str) -> bool {
+    bytes.windows(text.len()).any(|part| part == text.as_bytes())
+}
+
+fn contents(archive: &Archive, view: &Changes) -> Contents {
+    Contents::of(&archive.twin(view))
+}
+
+impl Run<'_> {
+    /// Checks the changes with which a node has just prepared a document for its erasure.
+    pub(super) fn check_settling(&mut self, node: usize, document: usize, settling: &Changes) {
+        let archive = &self.retention.archives[document];
+        let view = archive.past(settling.iter().copied());
+        let later = view.iter().filter(|number| !archive.past([**number]).is_disjoint(settling));
+        let [before, after] =
+            [&(&view - &later.copied().collect()), &view].map(|view| contents(archive, view));
+        let failure = (before.value != after.value)
+            .then(|| format!("the erasure changed {} to {}", before.text(), after.text()));
+        self.judge(ERASURE, node, document, failure);
+    }
+
+    /// The strings that one of the scenario's own documents has held, and that no other document or name has.
+    fn own_strings(&self, document: usize) -> BTreeSet<String> {
+        let Retention { archives, names, .. } = &self.retention;
+        let archive = &archives[document];
+        let mut strings = BTreeSet::new();
+        for number in (0..archive.changes.len()).filter(|_| document >= names.short_lived.end) {
+            let mut left = Vec::from_iter(Contents::of(&archive.twin(&archive.past([number]))).value);
+            while let Some(value) = left.pop() {
+                match value {
+                    Json::String(text) => _ = strings.insert(text),
+                    Json::List(items) => left.extend(items),
+                    Json::Map(fields) => left.extend(fields.into_values()),
+                    _ => {}
+                }
+            }
+        }
+        let others = archives.iter().enumerate().filter(|(other, _)| *other != document);
+        let others = others.flat_map(|(_, archive)| &archive.changes).map(|change| change.bytes.as_slice());
+        let documents = names.all.iter().map(|name| name.as_str().as_bytes());
+        let nodes = self.world.nodes().iter().map(|node| node.name.as_bytes());
+        let elsewhere = Vec::from_iter(others.chain(documents).chain(nodes));
+        strings.retain(|text| {
+            text.len() >= VALUE_BYTES_MIN && !elsewhere.iter().any(|bytes| contains(bytes, text))
+        });
+        strings
+    }
+
+    /// The values that only changes which the issuer had have written, and that it no longer showed.
+    fn erased_values(&self, document: usize, erasure: &Erasure) -> Vec<String> {
+        let archive = &self.retention.archives[document];
+        let planned = self.writes.iter().filter(|write| write.document as usize == document);
+        let planned = planned.map(|write| write.value(self.scenario.workload.value.0));
+        let short =
+            self.retention.values.iter().filter(|(of, _)| *of == document).map(|(_, value)| value.clone());
+        let kept = contents(archive, &erasure.view).text();
+        let is_erased = |value: &String| {
+            // A change that writes another again does not make its value a new one.
+            let writes = archive
+                .select(|change| contains(&change.bytes, value) && change.repeats.is_disjoint(&erasure.view));
+            value.len() >= VALUE_BYTES_MIN
+                && writes.is_subset(&erasure.held)
+                && !writes.is_disjoint(&erasure.view)
+                && !kept.contains(value)
+        };
+        planned.chain(short).chain(self.own_strings(document)).filter(is_erased).collect()
+    }
+
+    /// Returns true if a value was current again when the keeper erased: a concurrent edit has brought its document back, or
+    /// a revocation hides the write that had replaced it.
+    fn has_returned(&self, node: usize, document: usize, erasure: &Erasure, value: &str) -> bool {
+        let archive = &self.retention.archives[document];
+        let Some(view) = archive.views.get(&node) else { return false };
+        let erased = view & &erasure.view;
+        let bases = archive.bases.iter().map(|heads| archive.past(heads.iter().copied()));
+        bases
+            .filter(|base| erased.is_subset(base))
+            .any(|base| contents(archive, &base).text().contains(value))
+    }
+
+    pub(super) fn check_erasures(&mut self, document: usize, nodes: &[usize]) {
+        for &node in nodes {
+            let erasures = &self.retention.archives[document].erasures;
+            let rows = self.world.node(node).reader().filter(|_| !erasures.is_empty());
+            let Some(rows) = rows.and_then(|reader| rows_of(reader.store()).ok()) else { continue };
+            let finished = erasures.iter().filter(|erasure| self.has_finished(node, erasure.statement));
+            let mut values = finished.flat_map(|erasure| {
+                self.erased_values(document, erasure).into_iter().map(move |it| (erasure, it))
+            });
+            let left = values.find_map(|(erasure, value)| {
+                let (table, key, _) =
+                    rows.iter().find(|(.., row)| contains(row.unwrap_or_default(), &value))?;
+                let key = key[..key.len().min(32)].escape_ascii();
+                (!self.has_returned(node, document, erasure, &value))
+                    .then(|| format!("still has the erased value {value} in the {} row {key}", table.name()))
+            });
+            self.judge(ERASURE, node, document, left);
+        }
+    }
+}
