@@ -59,7 +59,7 @@ class Fleet:
 
     def join_all(self) -> None:
         """Starts the remaining hosts, joins them all to the space of `east`, and waits for a full mesh."""
-        ticket = self.hosts["east"].run("invite")
+        ticket = self.hosts["east"].run("invite", "--uses", str(len(EAST + WEST)))
         for name in EAST[1:] + WEST:
             node = self.hosts.get(name) or self.start(name)
             node.run("join", ticket, "--wait")

@@ -344,9 +344,11 @@ impl From<PlanError> for ServiceError {
                 "name a permanent host that writes the whole space: `starling space retention PERIOD --keeper MEMBER`, \
                  where PERIOD can be `off`",
             ),
-            PlanError::BelowLevel => {
-                (Code::PreconditionFailed, "`starling status` names the members that hold it back")
-            }
+            PlanError::BelowLevel => (
+                Code::PreconditionFailed,
+                "it rises once this node has synced with a member, and none in any of its spaces runs an older release; \
+                 see `starling status`",
+            ),
             PlanError::NothingToErase => {
                 (Code::UnknownDocument, "`starling ls --deleted` lists the documents")
             }

@@ -21,7 +21,8 @@ fn a_run_that_erases_checks_the_retention_properties_instead_of_those_that_need_
 
 #[test]
 fn a_run_that_prunes_nothing_is_undecided() {
-    let record = run(&format!("{ERASURE}[retention]\nperiod = '1h'\ngrace = '1h'\nkeepers = ['node-0']"));
+    let unerased = ERASURE.replace("[[erase]]\nat = \"10s\"\nby = \"node-0\"\n", "");
+    let record = run(&format!("{unerased}[retention]\nperiod = '1h'\ngrace = '1h'\nkeepers = ['node-0']"));
     assert_eq!(
         (record.verdict, record.undecided),
         (Verdict::Undecided, vec!["nothing was pruned: the drain is too short".into()])

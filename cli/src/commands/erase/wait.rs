@@ -43,7 +43,9 @@ pub(super) async fn here(
         let limit = match () {
             () if needs_repeat(&pending) => Duration::ZERO,
             () if !pending.overdue.is_empty() => timeout,
-            () if pending.answered || all_are(MemberState::Own) => APPLY_TIME_MAX,
+            () if pending.answered || (pending.awaited.is_empty() && all_are(MemberState::Own)) => {
+                APPLY_TIME_MAX
+            }
             () if all_are(MemberState::Alive) => timeout.saturating_add(work),
             () => timeout,
         };

@@ -89,9 +89,13 @@ fn set(names: impl IntoIterator<Item = String>) -> Value {
 // Only for 0.8.0: its help lists `--force` for these commands. Those for which its manual shows it still accept it.
 const HIDDEN_FORCE: [&str; 4] = ["revoke", "invite close", "id rotate", "space retention"];
 const REMOVED_FORCE: [&str; 2] = ["grant", "space rotate-admin"];
-// Up to 0.8.0, `watch --exec` skipped a change after ten failures, and `all` meant what `reachable` means.
-const CHANGED_DEFAULTS: [(&str, &str); 2] =
-    [("starling watch", "--tries default 10"), ("starling wait", "--nodes default all")];
+// Up to 0.8.0, `watch --exec` skipped a change after ten failures, and `all` meant what `reachable` means. `grant` gave a revoked
+// reader a writer's role.
+const CHANGED_DEFAULTS: [(&str, &str); 3] = [
+    ("starling grant", "--role default writer"),
+    ("starling watch", "--tries default 10"),
+    ("starling wait", "--nodes default all"),
+];
 
 /// What `old` commands accepted and `new` ones do not.
 pub fn breaks(old: &Value, new: &Value) -> Vec<String> {

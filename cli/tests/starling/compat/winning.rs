@@ -21,8 +21,12 @@ fn files(recording: &Path) -> PathBuf {
     recording.join("winning")
 }
 
-/// Runs every check of this module on one recording.
+/// Runs the checks that every recording must pass.
 pub fn assert_all(recording: &Path) {
+    open(recording);
+}
+
+fn open(recording: &Path) -> [Node; 2] {
     let files = files(recording);
     let start = |name: &str| {
         let directory = files.join(name);
@@ -36,7 +40,7 @@ pub fn assert_all(recording: &Path) {
     let till = start("till");
     all(&till, &[&format!("peers add {}", address(&hub))]);
     assert_winners_outlast_a_write(&hub);
-    assert_withdrawn_version_is_readmitted(&hub, &till);
+    [hub, till]
 }
 
 /// A write replaces the stored value with one that is built from the history.
@@ -61,7 +65,11 @@ fn assert_withdrawn_version_is_readmitted(hub: &Node, till: &Node) {
 
 #[test]
 fn winning_writes_and_a_withdrawn_prune_keep_their_effect() {
-    for release in releases_since("0.7.0") {
-        assert_all(release.path());
+    for (rank, release) in releases_since("0.7.0").enumerate() {
+        let [hub, till] = open(release.path());
+        // After 0.8.0, a change of keepers withdraws nothing.
+        if rank < 2 {
+            assert_withdrawn_version_is_readmitted(&hub, &till);
+        }
     }
 }

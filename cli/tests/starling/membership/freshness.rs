@@ -224,13 +224,10 @@ fn readiness_outlives_a_restart_but_not_the_store() {
 
 #[test]
 fn a_node_that_missed_a_prune_can_end_the_retention_and_the_prune_stays_valid() {
-    let (fleet, hub, till) = Fleet::new();
+    let (fleet, hub, till) = Fleet::at_level();
     (0..2).for_each(|_| drop(text(&hub, "inc s/a /n 1 --confirm 1")));
     let rules = "space retention 5s --expire s/=1d --expire s/a*=2d --dry-run --output json";
     assert_eq!(fleet.admin(&hub, rules).expect(0).json()["covered"], serde_json::json!({"s/": 0, "s/a": 1}));
-    until("the level has risen", TIMEOUT, || {
-        [&hub, &till].iter().all(|node| json(node, "status")["spaces"][0]["level"] == "0.9.0")
-    });
     fleet.admin(&till, "space retention 1h --grace 5s --keeper hub --yes").expect(0);
     until("the policy arrives", TIMEOUT, || json(&hub, "space retention")["policy"].is_object());
     text(&till, "peers block hub");

@@ -15,7 +15,7 @@ fn a_transaction_with_a_held_part_is_neither_confirmed_nor_half_undone() {
 }
 
 fn with_a_held_edit(command: &str, exit_once_discarded: i32) {
-    let (fleet, hub, till) = Fleet::new();
+    let (fleet, hub, till) = Fleet::at_level();
     text(&hub, "inc a /n 100 --confirm 1");
     until("a confirmation", TIMEOUT, || json(&hub, "status")["freshness"][0]["this_run"] == true);
     text(&hub, "peers block till");

@@ -46,6 +46,15 @@ impl Fleet {
         (fleet, hub, till)
     }
 
+    /// Like [`Self::new`], once the space's level has risen.
+    pub(crate) fn at_level() -> (Self, Node, Node) {
+        let (fleet, hub, till) = Self::new();
+        until("the level has risen", TIMEOUT, || {
+            [&hub, &till].iter().all(|node| json(node, "status")["spaces"][0]["level"] == "0.9.0")
+        });
+        (fleet, hub, till)
+    }
+
     pub(crate) fn path(&self, name: &str) -> String {
         self.home.path().join(name).display().to_string()
     }
@@ -262,7 +271,7 @@ fn an_erased_secret_is_in_no_file_after_a_restart() {
 
 #[test]
 fn overdue_edits_raise_a_warning_and_their_holder_readmits_them() {
-    let (fleet, hub, till) = Fleet::new();
+    let (fleet, hub, till) = Fleet::at_level();
     text(&hub, r#"put d/kept {"a":1}"#);
     text(&hub, r#"put d/gone {"a":1}"#);
     text(&hub, "wait --nodes 2 --timeout 60s");
@@ -310,7 +319,7 @@ fn overdue_edits_raise_a_warning_and_their_holder_readmits_them() {
 
 #[test]
 fn an_overdue_edit_that_two_holders_readmit_counts_once() {
-    let (fleet, hub, till) = Fleet::new();
+    let (fleet, hub, till) = Fleet::at_level();
     let other = fleet.start("other");
     connect(&other, &hub);
     connect(&other, &till);
@@ -364,7 +373,7 @@ fn the_check_fails_once_the_last_keeper_has_left() {
 
 #[test]
 fn an_erasure_waits_for_an_absent_writer_and_finishes_by_itself() {
-    let (fleet, hub, till) = Fleet::new();
+    let (fleet, hub, till) = Fleet::at_level();
     text(&hub, &format!(r#"put db {{"password":"{SECRET}"}}"#));
     text(&hub, r#"put db {"password":"new"} --confirm 1 --timeout 60s"#);
     text(&hub, "peers block till");
@@ -454,7 +463,7 @@ fn end_the_keepers_role_with(policy: &str) {
 
 #[test]
 fn a_write_off_says_that_it_ends_the_grace_period_and_lets_an_erasure_finish() {
-    let (fleet, hub, till) = Fleet::new();
+    let (fleet, hub, till) = Fleet::at_level();
     text(&hub, "put db {} --confirm 1 --timeout 60s");
     stop(till);
     fleet.admin(&hub, "erase db --yes --timeout 0s").expect(6);

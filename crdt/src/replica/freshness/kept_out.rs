@@ -52,6 +52,11 @@ impl KeptOut {
         self.0.contains_key(&ItemKey::range_of(name).0.document())
     }
 
+    /// The first halves of the documents' item keys.
+    pub(crate) fn documents(&self) -> impl Iterator<Item = u64> {
+        self.0.keys().map(|document| u64::from_be_bytes(*document))
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

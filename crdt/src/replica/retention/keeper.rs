@@ -247,7 +247,7 @@ mod tests {
             b"\xa4\x00\x19\x17\x70\x02\xa0\x03\x80\x04\xa1\x61a\x82\x19\x13\x88\x81\x82\x00\x07",
         ] {
             let mut keeper = Keeper::resume(codec::decode(row, "keeper").unwrap(), Moment(0));
-            assert_eq!(keeper.advance(Moment(0), 9, &policy, 0), [("a".to_owned(), 7)].into());
+            assert_eq!(keeper.advance(Moment(400_000), 9, &policy, 0), [("a".to_owned(), 7)].into());
         }
     }
 }

@@ -150,7 +150,7 @@ fn a_former_keeper_repeats_no_edit_that_the_others_pruned_after_it_withdrew() {
 
 #[test]
 fn edits_on_a_withdrawn_version_that_no_member_has_wait_with_it() {
-    let (mut mesh, space) = fleet(2, 2, &[1]);
+    let (mut mesh, space) = old_fleet(2, 2, &[1]);
     mesh.put(0, space, "doc", r#"{"list":[],"n":{"$counter":0}}"#);
     append(&mut mesh, 0, space, "first");
     wait(&mut mesh, 3 * PERIOD);

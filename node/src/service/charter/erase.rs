@@ -24,9 +24,9 @@ use crate::service::freshness::ALLOW_STALE;
 use crate::service::warnings::join_names;
 use crate::service::{Service, ServiceError, access::Part, backend::Backend, read, roster::Roster};
 
-/// The pauses while a document loads, or a new level arrives. They add up to about 7 s.
+/// The pauses while a document loads, or a new level arrives. They add up to about 12 s.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
-const RETRIES: u32 = 18;
+const RETRIES: u32 = 28;
 /// Time for the writers to answer before a value is written afresh.
 const ASK_TIME: Duration = Duration::from_secs(8);
 /// Documents that are prepared at once, so that they share commits.

@@ -28,7 +28,7 @@ const PATTERN_COMMANDS: [&str; 3] = ["charter", "dismiss", "members"];
 const OWN: AuthorKey = AuthorKey([1; 32]);
 const SHIP: AuthorKey = AuthorKey([2; 32]);
 
-/// Reports that only a replica can create: a prune, a long document and an incident.
+/// Reports that only a replica can create: a prune, a pending erasure, a long document and an incident.
 fn replica_reports() -> (RecoverySnapshot, Vec<LongDocument>) {
     let mut mesh = Mesh::new(2, 1);
     let id = mesh.shared_space();
@@ -37,8 +37,9 @@ fn replica_reports() -> (RecoverySnapshot, Vec<LongDocument>) {
     let long = mesh.nodes[0].reader.long_documents(id, mesh.clock().wall).expect("a readable store");
     mesh.set_retention(id, [10, 100], &[0]);
     mesh.run(Duration::from_secs(300));
-    let retention = mesh.retention(0, id);
     mesh.partition(&[0], &[1]);
+    mesh.erase(0, id, "long");
+    let retention = mesh.retention(0, id);
     mesh.put(1, id, "unsent", "{}");
     mesh.revoke(0, id, 1).expect("a revocation");
     mesh.heal();

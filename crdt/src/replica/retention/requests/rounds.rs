@@ -239,8 +239,10 @@ pub(in crate::replica::retention) fn run_rounds(
 ) -> Result<Option<Due>, StoreError> {
     let (own, now) = (writer.own_key(), step.now.monotonic);
     let (space, mut node) = writer.space_and_node();
+    let requests = space.retention.terms.requests.clone();
+    let is_short = |request: &&Request| space.kept_out.documents().any(|it| request.documents.contains(&it));
+    let beyond_quota = Vec::from_iter(requests.pending().filter(is_short).map(|request| request.id));
     let (retention, context) = Context::split(space);
-    let requests = retention.terms.requests.clone();
     let is_erasing = retention.erasing_keeper(context.presence) == Some(own);
     let pending = BTreeSet::from_iter(requests.pending().filter(|_| is_erasing).map(|request| request.id));
     let grace = retention.terms.policy.clone().unwrap_or_default().grace();
@@ -295,6 +297,8 @@ pub(in crate::replica::retention) fn run_rounds(
         let names = names(context, &step.transaction, request)?;
         round.awaited =
             retention.awaited(context, request, &names.iter().map(DocumentName::as_str).collect(), &answers);
+        // A receipt is accepted even if the quota has kept out some of its author's changes.
+        round.awaited.extend(beyond_quota.contains(&request.id).then_some(own));
         if !round.awaited.is_empty() {
             return Ok(());
         }
