@@ -268,18 +268,22 @@ fn unpruned_tips(source: Source<'_>) -> Result<Vec<Accepted>, StoreError> {
     let shown = source.shown(&frontier)?;
     let dormant = DormantRecord::of(source.store, source.space, source.name)?;
     let pruned = dormant.map_or_else(|| source.pruned(), |dormant| Ok(dormant.tips))?;
+    let last_shown = |actor: &Actor| shown.get(actor).map_or(0, |tip| tip.seq);
     let mut entries = BTreeMap::new();
     for (actor, tip) in frontier.iter().filter(|(actor, tip)| pruned.get(actor) != Some(tip)) {
         let entry = match shown.get(actor) == Some(tip) {
             true => Accepted::new(source.name, *actor, tip.seq, tip.hash),
-            false => Accepted::hidden(source.name, *actor, tip.seq),
+            false => Accepted::hidden(source.name, *actor, last_shown(actor), tip.seq),
         };
         entries.insert(*actor, entry);
     }
     walk_prefix(source.store, Table::Forks, &source.space.document_rows(source.name), |key, _| {
         if let Some((actor, cut)) = delta_key(key) {
             let last = frontier.get(&actor).map_or(cut, |tip| tip.seq.max(cut));
-            entries.insert(actor, Accepted::hidden(source.name, actor, last));
+            entries.insert(
+                actor,
+                Accepted::hidden(source.name, actor, last_shown(&actor).min(cut.saturating_sub(1)), last),
+            );
         }
         Ok(())
     })?;
@@ -289,5 +293,5 @@ fn unpruned_tips(source: Source<'_>) -> Result<Vec<Accepted>, StoreError> {
 /// An entry that names a document and matches none of its changes.
 fn entry_without_changes(name: &DocumentName) -> Accepted {
     // The sequence number is 1 because entries with 0 encode unrelated records, such as dismissed warnings.
-    Accepted::hidden(name, Actor([0; 16]), 1)
+    Accepted::hidden(name, Actor([0; 16]), 0, 1)
 }

@@ -69,13 +69,15 @@ impl Accepted {
         Self { item: ItemKey::of(document, actor), seq, hash: std::array::from_fn(|at| hash.0[at]) }
     }
 
-    /// The entry with which a request for an erasure lists an actor's hidden changes up to `seq`.
-    pub(crate) fn hidden(document: &DocumentName, actor: Actor, seq: u64) -> Self {
-        Self::new(document, actor, seq, ChangeHash([0; 32]))
+    /// The entry with which a request for an erasure lists an actor's changes up to `seq`, of which those after `shown` are
+    /// hidden. `shown` takes the place of the hash.
+    pub(crate) fn hidden(document: &DocumentName, actor: Actor, shown: u64, seq: u64) -> Self {
+        Self { item: ItemKey::of(document, actor), seq, hash: u128::from(shown).to_be_bytes() }
     }
 
-    pub(crate) fn is_hidden(&self) -> bool {
-        self.hash == [0; 16]
+    /// The last change that a request for an erasure lists as shown; 0 if there is none.
+    pub(crate) fn last_shown(&self) -> u64 {
+        u64::try_from(u128::from_be_bytes(self.hash)).unwrap_or(self.seq)
     }
 
     /// A sortable form of the whole entry.

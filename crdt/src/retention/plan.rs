@@ -193,7 +193,7 @@ impl Rules {
         Prefix::select(source, outline, frontier, |change, _| {
             self.baseline.ledger.contains(source.name, (&change.chunk).into())
                 || erased.contains(&change.chunk)
-                || change.chunk.seq <= self.requests.last_hidden(source.name, change.chunk.actor)
+                || self.requests.was_hidden(source.name, (&change.chunk).into())
         })
     }
 

@@ -64,8 +64,8 @@ pub(crate) struct Requests {
     /// The standing requests, oldest first.
     pub(crate) all: Vec<StatementId>,
     pub(crate) open: Vec<Request>,
-    /// The last hidden change of each item that an answered request lists.
-    hidden: BTreeMap<ItemKey, u64>,
+    /// For each item with hidden changes that an answered request lists: the change before them, and the last of them.
+    hidden: BTreeMap<ItemKey, (u64, u64)>,
 }
 
 impl Requests {
@@ -78,9 +78,9 @@ impl Requests {
         for (id, request, entries) in charter.erasure_requests() {
             let is_answered = ledger.is_some_and(|ledger| ledger.answered.contains(&id));
             let entries = Vec::from_iter(entries.copied());
-            for entry in entries.iter().filter(|entry| is_answered && entry.is_hidden()) {
-                let last = index.hidden.entry(entry.item).or_default();
-                *last = entry.seq.max(*last);
+            for entry in entries.iter().filter(|entry| is_answered && entry.last_shown() < entry.seq) {
+                let (shown, last) = index.hidden.entry(entry.item).or_insert((u64::MAX, 0));
+                (*shown, *last) = (entry.last_shown().min(*shown), entry.seq.max(*last));
             }
             index.all.push(id);
             if index.open.is_empty() && !is_open(id) {
@@ -96,8 +96,8 @@ impl Requests {
             if is_open(id) {
                 let shown = entries
                     .into_iter()
-                    .filter(|entry| !entry.is_hidden())
-                    .map(|it| (it.item, it.seq))
+                    .map(|it| (it.item, it.last_shown()))
+                    .filter(|(_, last)| *last > 0)
                     .collect();
                 index.open.push(Request {
                     id,
@@ -124,10 +124,17 @@ impl Requests {
 
     /// The last of an actor's hidden changes to a document that were erased; 0 if there is none.
     pub(crate) fn last_hidden(&self, name: &DocumentName, actor: Actor) -> u64 {
-        if self.hidden.is_empty() {
-            0
-        } else {
-            self.hidden.get(&ItemKey::of(name, actor)).copied().unwrap_or(0)
-        }
+        self.hidden_of(name, actor).1
+    }
+
+    /// Returns true if a change was erased while it was hidden.
+    pub(crate) fn was_hidden(&self, name: &DocumentName, change: ChangeId) -> bool {
+        let (shown, last) = self.hidden_of(name, change.actor);
+        shown < change.seq && change.seq <= last
+    }
+
+    fn hidden_of(&self, name: &DocumentName, actor: Actor) -> (u64, u64) {
+        let item = (!self.hidden.is_empty()).then(|| ItemKey::of(name, actor));
+        item.and_then(|item| self.hidden.get(&item)).copied().unwrap_or_default()
     }
 }

@@ -120,7 +120,7 @@ impl Retention {
                 edit.commit.unwrap_or(0) < *since
                     && !(edit.is_automatic.is_some() && own_keys.contains(&edit.author))
             };
-            let was_hidden = |edit: &OverdueRecord| edit.id.seq <= requests.last_hidden(&name, edit.id.actor);
+            let was_hidden = |edit: &OverdueRecord| requests.was_hidden(&name, edit.id);
             self.overdue
                 .discard(step, index, &name, &own_keys, |edit| is_earlier(edit) || was_hidden(edit))?;
         }

@@ -59,7 +59,7 @@ fn differences(value: &Json, other: &Json, at: &Pointer, found: &mut Vec<Pointer
         }
         (Json::List(items), Json::List(others)) if items.len() == others.len() => {
             for (position, (item, other)) in items.iter().zip(others).enumerate() {
-                differences(item, other, &at.child(&position.to_string()), found);
+                differences(item, other, &at.child(position.to_string()), found);
             }
         }
         _ => found.push(at.clone()),
