@@ -9,7 +9,7 @@ use super::{Edit, EditError, patched};
 use crate::document::pointer::list_position;
 use crate::document::{Document, Json, PatchStep, Pointer, ReadError};
 use crate::id::ChangeHash;
-use crate::limits::{CHANGE_BYTES_MAX, CHANGE_OPS_MAX};
+use crate::limits::{CHANGE_BYTES_MAX, CHANGE_OPS_MAX, DOCUMENT_DEPTH_MAX, PATCH_READ_BYTES_MAX};
 
 /// The least that a change must contain.
 #[derive(Default)]
@@ -153,26 +153,24 @@ impl Document {
         Ok(cost.fits())
     }
 
-    /// A step can repeat an earlier one or a part of it at no cost, so only the first at each outermost path counts.
     fn may_fit_steps(&self, steps: &[PatchStep]) -> Result<bool, ReadError> {
-        let mut written = BTreeMap::new();
-        for step in steps {
-            if let PatchStep::Add { path, value } | PatchStep::Replace { path, value } = step {
-                let is_add = matches!(step, PatchStep::Add { .. });
-                written.entry(fixed_path(path.steps(), is_add)).or_insert(Cost::of(value).operations);
+        let most = steps.iter().fold(0_u64, |most, step| match step {
+            PatchStep::Add { value, .. } | PatchStep::Replace { value, .. } => {
+                most.saturating_add(Cost::of(value).operations as u64)
             }
-        }
-        let is_outermost =
-            |path: &[String]| (0..path.len()).all(|depth| !written.contains_key(&path[..depth]));
-        let outermost = written.iter().filter(|(path, _)| is_outermost(path));
-        let all: usize = outermost.clone().map(|(_, operations)| operations).sum();
-        let excess = all.saturating_sub(CHANGE_OPS_MAX as usize);
-        if excess == 0 {
+            // It may repeat the whole document, with all that earlier steps have added.
+            PatchStep::Copy { .. } | PatchStep::Move { .. } => {
+                most.saturating_mul(2).saturating_add(self.index.next_op().into())
+            }
+            PatchStep::Remove { .. } | PatchStep::Test { .. } => most,
+        });
+        if most <= CHANGE_OPS_MAX {
             return Ok(true);
         }
-        let current = self.read(None, None)?;
-        let kept = outermost.filter_map(|(path, _)| reusable(&current, path));
-        Ok(excess <= kept.map(|value| Cost::of(value).operations).sum())
+        let mut trial = Trial { value: self.read(None, None)?, operations: 0, read_bytes: 0 };
+        // The writer reports a step that cannot be applied.
+        steps.iter().try_for_each(|step| trial.apply(step).filter(|()| trial.fits()));
+        Ok(trial.fits())
     }
 
     fn value_or_none(&self, pointer: &Pointer, at: Option<&[ChangeHash]>) -> Result<Option<Json>, ReadError> {
@@ -183,18 +181,77 @@ impl Document {
     }
 }
 
-/// The part of a patch step's path that always means the same value. Other steps can shift a list's elements, so the
-/// whole list stands for any of them. An insertion overwrites no element, and keeps its position.
-fn fixed_path(path: &[String], is_add: bool) -> &[String] {
-    match path.iter().position(|step| list_position(step).is_some()) {
-        Some(depth) if !is_add || depth + 1 < path.len() => &path[..depth],
-        _ => path,
+/// A JSON Patch applied to the plain value, which is far cheaper than to the document.
+struct Trial {
+    value: Json,
+    operations: usize,
+    read_bytes: usize,
+}
+
+impl Trial {
+    fn fits(&self) -> bool {
+        self.operations as u64 <= CHANGE_OPS_MAX && self.read_bytes <= PATCH_READ_BYTES_MAX
+    }
+
+    fn apply(&mut self, step: &PatchStep) -> Option<()> {
+        match step {
+            PatchStep::Add { path, value } => self.write(path, value.clone(), true),
+            PatchStep::Replace { path, value } => self.write(path, value.clone(), false),
+            PatchStep::Remove { path } => self.remove(path).map(drop),
+            PatchStep::Move { from, path } if from != path => {
+                let value = self.remove(from)?;
+                self.read_bytes += value.weight();
+                self.write(path, value, true)
+            }
+            PatchStep::Copy { from, path } => {
+                let value = place(&mut self.value, from.steps())?.clone();
+                self.read_bytes += value.weight();
+                self.write(path, value, true)
+            }
+            PatchStep::Move { .. } | PatchStep::Test { .. } => Some(()),
+        }
+    }
+
+    fn write(&mut self, path: &Pointer, value: Json, inserts: bool) -> Option<()> {
+        // The estimates recurse.
+        if path.steps().len() + value.depth() > DOCUMENT_DEPTH_MAX + 1 {
+            return None;
+        }
+        if let Some((parent, step)) = path.split_last()
+            && let Json::List(items) = place(&mut self.value, parent.steps())?
+            && inserts
+        {
+            let position = if step == "-" { items.len() } else { list_position(step)? };
+            self.operations += Cost::of(&value).operations;
+            return (position <= items.len()).then(|| items.insert(position, value));
+        }
+        let old = place(&mut self.value, path.steps())?;
+        let mut cost = Cost::default();
+        cost.add("", &value, &[old]);
+        self.operations += cost.operations;
+        *old = value;
+        Some(())
+    }
+
+    fn remove(&mut self, path: &Pointer) -> Option<Json> {
+        let (parent, step) = path.split_last()?;
+        match place(&mut self.value, parent.steps())? {
+            Json::Map(members) => members.remove(step),
+            Json::List(items) => {
+                list_position(step).filter(|at| *at < items.len()).map(|at| items.remove(at))
+            }
+            _ => None,
+        }
     }
 }
 
-/// The present value of which a patch step at a [`fixed_path`] can keep parts. An insertion keeps nothing.
-fn reusable<'a>(root: &'a Json, path: &[String]) -> Option<&'a Json> {
-    path.iter().try_fold(root, |value, step| if let Json::Map(map) = value { map.get(step) } else { None })
+/// The value at a path. A missing field becomes an empty map.
+fn place<'a>(root: &'a mut Json, path: &[String]) -> Option<&'a mut Json> {
+    path.iter().take(DOCUMENT_DEPTH_MAX + 1).try_fold(root, |value, step| match value {
+        Json::Map(members) => Some(members.entry(step.clone()).or_insert(Json::Map(BTreeMap::new()))),
+        Json::List(items) => items.get_mut(list_position(step)?),
+        _ => None,
+    })
 }
 
 #[cfg(test)]
@@ -241,6 +298,31 @@ mod tests {
                 if op == "add" { PatchStep::Add { path, value } } else { PatchStep::Replace { path, value } };
             let patch = Patch::new(vec![step]).expect("a patch");
             assert_eq!(document.check_cost(&Edit::Patch(patch), None).is_ok(), may_fit, "{row}");
+        }
+    }
+
+    #[test]
+    fn copies_and_moves_count_unless_the_value_is_there_already() {
+        let third = Json::List(vec![Json::Integer(0); CHANGE_OPS_MAX as usize / 3]);
+        let mut document = Document::new();
+        let commit = Commit { actor: Actor([1; 16]), time_seconds: 0, message: None };
+        let value = Json::Map([("l".to_owned(), third)].into());
+        document.edit(commit, &Edit::Put { value, base: None }).expect("written");
+        for (steps, may_fit) in [
+            ("copy /l /a, copy /l /b", true),
+            ("copy /l /a, copy /l /b, copy /a /c/d, copy /b /e", false),
+            ("copy /l /a, copy /l /a, copy /a /l, copy /l /a", true),
+            ("copy /l /l/-, copy /l /l/0, copy /l /l/1", false),
+            ("move /l /a, move /a /b, move /b /c, move /c /d", false),
+            ("move /l /l, move /l /l, move /l /l, move /l /l", true),
+        ] {
+            let step = |text: &str| {
+                let [op, from, path] = text.split(' ').collect::<Vec<_>>()[..] else { panic!("{text}") };
+                let (from, path) = (from.parse().expect("a pointer"), path.parse().expect("a pointer"));
+                if op == "copy" { PatchStep::Copy { from, path } } else { PatchStep::Move { from, path } }
+            };
+            let patch = Patch::new(steps.split(", ").map(step).collect()).expect("a patch");
+            assert_eq!(document.check_cost(&Edit::Patch(patch), None).is_ok(), may_fit, "{steps}");
         }
     }
 }
