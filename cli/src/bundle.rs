@@ -181,13 +181,22 @@ fn decode(file: &Value) -> Option<Content> {
 pub(crate) fn check_path(path: &str) -> Result<(), &'static str> {
     if path.len() > PATH_BYTES_MAX || path.split('/').any(|part| part.len() > SEGMENT_BYTES_MAX) {
         Err("the path is too long")
-    } else if path.split('/').any(|part| part.is_empty() || part.starts_with('.')) {
-        Err("a part of the path is empty or starts with a dot")
+    } else if path.split('/').any(|part| matches!(part, "" | ".") || is_reserved(part)) {
+        Err("a part of the path is empty or reserved")
     } else if path.contains(char::is_control) {
         Err("the path has a control character")
     } else {
         Ok(())
     }
+}
+
+/// Returns true for the names of git's files, which can run commands, of a Kubernetes volume's, and of a sync's own.
+pub(crate) fn is_reserved(name: &str) -> bool {
+    let Some(name) = name.strip_prefix('.').map(str::to_ascii_lowercase) else { return false };
+    name.starts_with("git")
+        || name.starts_with('.')
+        || name.starts_with("starling-")
+        || name.contains(".starling-")
 }
 
 /// The directories that lead to a path, outermost first.
@@ -216,7 +225,20 @@ mod tests {
     fn bad_paths_and_files_are_refused_without_quoting_contents() {
         let good = json!({ "text": "SECRET" });
         let long = "x".repeat(256);
-        let paths = ["", "/x", "x/", "../x", "x/.y", "x\n", "a/b", &long].map(|path| (path, good.clone()));
+        let paths = [
+            "",
+            "/x",
+            "x/",
+            "../x",
+            "./x",
+            "x/.Git/y",
+            ".starling-sync",
+            ".x.starling-sync",
+            "x\n",
+            "a/b",
+            &long,
+        ]
+        .map(|path| (path, good.clone()));
         let files = [
             json!("SECRET"),
             json!({}),

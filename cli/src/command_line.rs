@@ -9,7 +9,7 @@ mod words;
 
 use std::collections::BTreeSet;
 
-use clap::builder::{BoolishValueParser, FalseyValueParser, TypedValueParser};
+use clap::builder::BoolishValueParser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command as ClapCommand, CommandFactory, FromArgMatches, Parser};
@@ -100,10 +100,6 @@ pub(crate) fn parse() -> Result<Cli, clap::Error> {
         let hint = habits::hint(&error, &words::operands(&command));
         habits::advise(error, hint.as_deref())
     })?;
-    if let Some(warning) = prefix_of(&matches).and_then(|prefix| crate::prefix::warning(prefix)) {
-        crate::terminal::output::note(&warning);
-    }
-    unclear_switches(&command, &matches).iter().for_each(|warning| crate::terminal::output::note(warning));
     let mut cli = Cli::from_arg_matches(&matches)?;
     cli.global.allow_stale = matches
         .subcommand()
@@ -136,13 +132,6 @@ pub(crate) fn print(error: &clap::Error) {
     }
 }
 
-fn prefix_of(matches: &ArgMatches) -> Option<&String> {
-    match matches.subcommand() {
-        Some((_, below)) => prefix_of(below),
-        None => matches.try_get_one("prefix").ok()?,
-    }
-}
-
 /// The failure for arguments that do not parse, if they or the environment ask for JSON.
 pub(crate) fn json_failure(error: &clap::Error) -> Option<Failure> {
     let words = Vec::from_iter(
@@ -167,30 +156,6 @@ pub(crate) fn json_failure(error: &clap::Error) -> Option<Failure> {
                 .unwrap_or_else(|| "run the command with --help".to_owned()),
         )
     })
-}
-
-/// A warning for each variable that turns a switch on with a value that means neither yes nor no.
-fn unclear_switches(command: &ClapCommand, matches: &ArgMatches) -> BTreeSet<String> {
-    let switches = command.get_arguments().filter(|arg| {
-        matches!(arg.get_action(), ArgAction::SetTrue)
-            && matches.value_source(arg.get_id().as_str()) == Some(ValueSource::EnvVariable)
-    });
-    let mut warnings = BTreeSet::from_iter(switches.filter_map(|arg| {
-        let variable = arg.get_env()?;
-        let value = std::env::var_os(variable)?;
-        BoolishValueParser::new().parse_ref(command, Some(arg), &value).err()?;
-        Some(format!(
-            "warning: {} is {value:?}, which turns --{} on; use true or false",
-            variable.display(),
-            arg.get_long()?
-        ))
-    }));
-    if let Some((name, below)) = matches.subcommand()
-        && let Some(subcommand) = command.find_subcommand(name)
-    {
-        warnings.extend(unclear_switches(subcommand, below));
-    }
-    warnings
 }
 
 /// Renders a requested help text again, in the program's layout.
@@ -281,8 +246,8 @@ fn with_variable(arg: Arg, prefix: &str) -> Arg {
     let list = matches!(arg.get_action(), ArgAction::Append) && arg.get_long() != Some("set");
     let arg = arg.env(variable).hide_env_values(true);
     let arg = if list { arg.value_delimiter(',') } else { arg };
-    // `STARLING_NO_MDNS=1`, `=yes` and `=true` switch on; empty, `0`, `no`, `off` and `false` do not.
-    if switch { arg.value_parser(FalseyValueParser::new()) } else { arg }
+    // `STARLING_NO_MDNS=1`, `=yes` and `=true` switch on; `0`, `no`, `off` and `false` do not.
+    if switch { arg.value_parser(BoolishValueParser::new()) } else { arg }
 }
 
 fn upper(name: &str) -> String {

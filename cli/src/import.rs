@@ -1,8 +1,8 @@
 //! Turns files into named documents for `starling import`.
 //!
 //! Every format is converted to JSON text, which is measured before a value is built from it. Nothing is changed
-//! silently: an ambiguous value gets a warning, and a record that cannot be read is reported with its file and line
-//! and does not stop the rest. Sending is left to the command.
+//! silently: a record that is ambiguous or cannot be read is reported with its file and line, and does not stop the
+//! rest. Sending is left to the command.
 
 mod bundle;
 mod csv;
@@ -31,15 +31,16 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-pub(crate) use bundle::BundleSource;
+pub(crate) use bundle::{BundleSource, Hidden};
 pub(crate) use directory::Directory;
-pub(crate) use files::{EXPORT_MARKER, FileFormat, Sources};
+pub(crate) use files::{EXPORT_MARKER, FileFormat, Sources, exported_files};
 pub(crate) use lenient::standard_json;
 pub(crate) use lines::Lines;
 pub(crate) use packed::Packed;
 pub(crate) use reader::{Naming, Reader};
 pub(crate) use size::{EXPORT_VALUES_MAX, Size};
 pub(crate) use strict::strict_json;
+pub(crate) use yaml::YamlWords;
 
 /// Largest file or NDJSON line that is read. It is held in memory whole.
 pub(crate) const TEXT_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -105,7 +106,7 @@ pub(crate) struct Fault {
 pub(crate) enum Item {
     /// A document to write.
     Record(Record),
-    /// A record that is not written, because a later one in its file has the same name.
+    /// A record that is not written, because a later one in its file has the same name and takes its place.
     Superseded(Record),
     /// Input that was read, but perhaps not as its author intended.
     Warning(Fault),

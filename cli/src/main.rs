@@ -16,7 +16,6 @@ mod help;
 mod import;
 mod init;
 mod plain;
-mod prefix;
 mod remote;
 mod replace;
 mod signals;

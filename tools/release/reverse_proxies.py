@@ -25,7 +25,8 @@ COMMAND_SECONDS_MAX = 28
 
 
 def nginx(root: Path, port: int) -> list[str]:
-    server = f"server {{ listen 127.0.0.1:{port}; location / {{ proxy_pass http://{API}/; }} }}"
+    location = f"location / {{ if ($request_uri ~ ^(/.*)) {{ proxy_pass http://{API}$1; }} }}"
+    server = f"server {{ listen 127.0.0.1:{port}; {location} }}"
     paths = f"access_log off; client_body_temp_path {root}/body; proxy_temp_path {root}/proxy;"
     (root / "nginx.conf").write_text(f"daemon off; master_process off; pid nginx.pid; events {{}} http {{ {paths} {server} }}")
     return ["nginx", "-p", str(root), "-e", "nginx.log", "-c", "nginx.conf"]

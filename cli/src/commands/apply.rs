@@ -13,7 +13,7 @@ use clap::Args;
 use starling_api::member::Nodes;
 use starling_api::{Client, ClientError, ExitCode as Exit, route};
 
-use crate::import::{BundleSource, Directory, Fault};
+use crate::import::{BundleSource, Directory, Fault, Hidden, YamlWords};
 use crate::remote::backoff::{RECONNECT, random};
 use crate::remote::connect::Session;
 use crate::terminal::args::{ConfirmArgs, Global, MessageArg, confirm_time};
@@ -50,13 +50,22 @@ pub(crate) struct ApplyArgs {
     /// Store the files unchanged in this one document, for `starling sync --bundle`. At most 1 MB.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["prefix", "prune"])]
     bundle: Option<String>,
-    /// Exit with 2 if the writes cannot be one transaction, instead of making them one by one.
+    /// With --bundle: what to do with hidden files. `.git*`, `..*` and `.DS_Store` are always skipped.
+    #[arg(long, value_enum, value_name = "ACTION", requires = "bundle")]
+    hidden: Option<Hidden>,
+    /// The meaning of an unquoted yes, no, on or off in YAML.
+    #[arg(long, value_enum, value_name = "MEANING")]
+    yaml_words: Option<YamlWords>,
+    /// Exit with 2 if the writes cannot be one transaction, even if they only create documents.
     #[arg(long)]
     atomic: bool,
+    /// If the writes cannot be one transaction, make them one by one, even if they change existing documents.
+    #[arg(long, conflicts_with = "atomic")]
+    in_steps: bool,
     /// Also delete the documents under the prefix that have no file.
     #[arg(long)]
     prune: bool,
-    /// Accept a directory without documents.
+    /// Accept a directory without documents, and deletions below an empty subdirectory.
     #[arg(long)]
     allow_empty: bool,
     /// Print the differences, write nothing, and exit with 8 if there are any.
@@ -97,9 +106,19 @@ pub(crate) async fn run(global: &Global, args: ApplyArgs, out: &mut Output) -> O
     if args.bundle.is_some() {
         plan.describe_by_file(&directory, &agreement.documents).map_err(unwritten)?;
     }
-    let writes = Writes::check(&catch_up, plan.lines(&directory), &agreement.documents, args.atomic)
-        .await
-        .map_err(unwritten)?;
+    if !args.allow_empty {
+        plan.check_empty_directories(&directory).map_err(unwritten)?;
+    }
+    let lines = plan.lines(&directory);
+    let changes_existing = plan.names().any(|name| agreement.documents.contains_key(name));
+    let ban = match (args.atomic, changes_existing && !args.in_steps) {
+        (_, true) => {
+            Some("pass --in-steps to make them one by one; readers then see a mix of old and new documents")
+        }
+        (true, _) => Some("without --atomic, new documents are made one by one"),
+        _ => None,
+    };
+    let writes = Writes::check(&catch_up, lines, &agreement.documents, ban).await.map_err(unwritten)?;
     if args.dry_run && !plan.is_empty() {
         plan.print(&directory, &agreement.documents, &Unit::default(), out)?;
         note_not_asked(&agreement);
@@ -147,7 +166,7 @@ fn read(args: &ApplyArgs, prefix: &str) -> Result<Directory, Failure> {
         return Err(Failure::usage(format!("{path} is not a directory"))
             .next("for single files, use `starling import`"));
     }
-    let directory = Directory::read(&args.directory, prefix);
+    let directory = Directory::read(&args.directory, prefix, args.yaml_words);
     check_faults(args, &directory.faults)?;
     input::report_skipped(&directory.skipped, "not JSON, YAML or TOML");
     directory.warnings.iter().take(NAMED_MAX).for_each(|warning| note(&format!("warning: {warning}")));
@@ -159,9 +178,8 @@ fn read(args: &ApplyArgs, prefix: &str) -> Result<Directory, Failure> {
 }
 
 fn read_bundle(args: &ApplyArgs, name: &str) -> Result<Directory, Failure> {
-    let source = BundleSource::read(&args.directory);
+    let source = BundleSource::read(&args.directory, args.hidden);
     check_faults(args, &source.faults)?;
-    source.hidden.iter().for_each(|path| note(&format!("skipped {}: hidden", path.display())));
     if source.bundle.0.is_empty() && !args.allow_empty {
         return Err(Failure::usage(format!(
             "{} has no files; nothing was written",
@@ -169,7 +187,7 @@ fn read_bundle(args: &ApplyArgs, name: &str) -> Result<Directory, Failure> {
         ))
         .next("check the path, or pass --allow-empty"));
     }
-    Directory::single(name, &source.bundle.to_document())
+    Directory::single(&args.directory, name, &source.bundle.to_document())
         .map_err(|why| Failure::usage("invalid name for a bundle").because(why))
 }
 

@@ -48,7 +48,8 @@ const WHOLE_IDLE_TIME_MAX: Duration = Duration::from_millis(20);
 /// patch (patch: RFC 6902), merge (patch: RFC 7396) and delete.
 ///
 /// Without --atomic, a bad line is reported with its number, and the rest are applied, except a later put of the
-/// rules. A put that is too large for one write is made in several. The output of `starling export --format ndjson` is a valid batch.
+/// rules. A new document that is too large for one write is made in several. The
+/// output of `starling export --format ndjson` is a valid batch.
 ///
 /// The command prints a unit ID, with which `starling undo` takes back all its writes.
 #[derive(Debug, Args)]
@@ -70,6 +71,9 @@ pub(crate) struct BatchArgs {
     /// lines with their --request-id.
     #[arg(long, conflicts_with_all = ["always", "wins"])]
     atomic: bool,
+    /// Replace a document that is too large for one write, although readers see it incomplete meanwhile.
+    #[arg(long, conflicts_with = "atomic")]
+    in_steps: bool,
     /// Also record set lines that repeat a list, text, counter or map, as `set --always` does.
     #[arg(long)]
     always: bool,
@@ -110,7 +114,7 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
     let before = Before::read(&session, &space).await;
     let mut is_announced = false;
     let is_remote = matches!(session.address, NodeAddress::Http { .. });
-    let to = Target { session: &session, space: &space, id: args.request_id };
+    let to = Target { session: &session, space: &space, id: args.request_id, in_steps: args.in_steps };
     while let Some(line) = next_good(&mut lines, &mut tally, out).await {
         if !std::mem::replace(&mut is_announced, true) {
             tally.unit.announce(out);
@@ -132,9 +136,6 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
         }
     }
     before.note_if_unchanged(&session, &space, tally.written).await;
-    if tally.has_written_rules {
-        write::review_rules(&session, &space).await;
-    }
     if args.wins && tally.written > 0 && !tally.has_set {
         note("warning: --wins had no effect, because it applies only to lines with \"op\": \"set\"");
     }
@@ -193,7 +194,7 @@ fn lines(file: Option<PathBuf>) -> Result<mpsc::Receiver<Line>, Failure> {
     let (name, source) = open(file)?;
     let (sender, receiver) = mpsc::channel(LINES_READ_MAX);
     std::thread::spawn(move || {
-        for ((place, text), number) in Lines::new(source).zip(1..) {
+        for ((place, text), number) in Lines::new(source, encoding_rs::UTF_8).zip(1..) {
             let read = text.and_then(|text| parse(&text));
             // A large line waits for an empty queue, so that the queue never holds two.
             if read.as_ref().is_ok_and(|read| read.size.is_large()) {
@@ -247,6 +248,7 @@ async fn next_good(
 struct Target<'a> {
     session: &'a Session,
     space: &'a str,
+    in_steps: bool,
     /// The request ID that makes retries idempotent.
     id: Option<String>,
 }
@@ -263,7 +265,7 @@ impl Target<'_> {
     fn large<'a>(&'a self, doc: &'a str, number: u64) -> LargePut<'a> {
         // Use the ID that the node would give this line in a batch.
         let request_id = self.id.as_ref().map(|id| format!("{id}:{number}"));
-        LargePut { client: &self.session.client, space: self.space, doc, request_id }
+        LargePut { client: &self.session.client, space: self.space, doc, request_id, in_steps: self.in_steps }
     }
 
     /// Sends lines in one request until the input is idle, and collects their results. A line that needs a new
@@ -396,7 +398,6 @@ const COMPLAINTS_MAX: usize = 50;
 /// Totals of the lines' results.
 #[derive(Default)]
 struct Tally {
-    has_written_rules: bool,
     /// True if a `set` line was sent.
     has_set: bool,
     /// The writes that `--confirm` waits for.
@@ -415,7 +416,6 @@ impl Tally {
         match &result.outcome {
             Ok(heads) => {
                 self.written += 1;
-                self.has_written_rules |= name == rules::RULES_DOCUMENT;
                 if !out.is_json() {
                     self.printed.print(|| {
                         out.rows(&[], [vec![name.to_owned(), out.heads(heads)]])?;

@@ -6,6 +6,7 @@ mod portable;
 mod spool;
 mod state;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
@@ -16,6 +17,7 @@ use starling_api::internal::json::Plain;
 use starling_api::listing::ListingQuery;
 
 use crate::bundle;
+use crate::import::exported_files;
 use crate::import::rules::RULES_DOCUMENT;
 use crate::remote::reader::Reader;
 use crate::remote::{across, first_sync};
@@ -56,6 +58,8 @@ pub(crate) struct ExportArgs {
     #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
     format: ExportFormat,
     /// Write one file per document into this directory. Special characters in names are written as %XX.
+    ///
+    /// It deletes nothing, and refuses a directory with exported files under the prefix that it would not write again.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     #[command(flatten)]
@@ -81,37 +85,62 @@ pub(crate) async fn run(global: &Global, args: ExportArgs, out: &mut Output) -> 
     first_sync::require(global).await?;
     let spaces = across::matching(global).await?;
     let spaces = spaces.map_or_else(|| vec![None], |spaces| spaces.into_iter().map(Some).collect());
-    // A running node's spaces are all read before anything is written, so that a failure leaves no incomplete export.
+    // Everything is read before anything is written, so that a failure leaves no incomplete export.
     let spool = Spool::new()?;
     let mut spooled = Vec::new();
-    let mut sink = None;
     for (number, label) in (0..).zip(spaces) {
         let selected = label.as_ref().map(|space| space.id.clone()).or_else(|| global.space.clone());
+        let rows = spool.rows(number);
         match Reader::open(&Global { space: selected, ..global.clone() }).await? {
             Reader::Running { client, space } => {
-                let reader =
-                    StateReader { client: &client, space: &space, args: &args, rows: spool.rows(number) };
-                reader.read().await?;
-                spooled.push((label, spool.rows(number)));
+                StateReader { client: &client, space: &space, args: &args, rows }.read().await?;
             }
             Reader::Stopped(store) => {
                 args.hold
                     .require_whole("export", store.is_partial(args.prefix.as_deref().unwrap_or_default()))?;
-                let sink = match &mut sink {
-                    Some(sink) => sink,
-                    None => sink.insert(Sink::open(&args)?),
-                };
-                sink.space = label;
-                from_store(&store, &args, sink, out)?;
+                from_store(&store, &args, &rows)?;
             }
         }
+        spooled.push((label, spool.rows(number)));
     }
-    let mut sink = sink.map_or_else(|| Sink::open(&args), Ok)?;
+    check_leftovers(&args, &spooled)?;
+    let mut sink = Sink::open(&args)?;
     for (label, rows) in spooled {
         sink.space = label;
         from_spool(&rows, &args, &mut sink, out)?;
     }
     sink.end(out)
+}
+
+/// Fails if the directory has an exported file under the prefix that would not be written again. An import would bring its
+/// document back.
+fn check_leftovers(args: &ExportArgs, spaces: &[(Option<SpaceLabel>, Rows<'_>)]) -> Result<(), Failure> {
+    let Some(directory) = args.dir.as_deref().filter(|directory| directory.is_dir()) else { return Ok(()) };
+    let prefix = args.prefix.as_deref().unwrap_or_default();
+    let spaces =
+        BTreeMap::from_iter(spaces.iter().map(|(label, rows)| (qualified(label.as_ref(), ""), rows)));
+    for (name, file) in exported_files(directory) {
+        let start = if spaces.contains_key("") { 0 } else { name.find('/').map_or(0, |slash| slash + 1) };
+        let (space, name) = name.split_at(start);
+        if let Some(rows) = spaces.get(space)
+            && name.starts_with(prefix)
+            && rows.content(name)?.is_none()
+        {
+            return Err(Failure::usage(format!(
+                "{} is no part of this export; nothing was written",
+                file.display()
+            ))
+            .because("an import of the directory would load it too")
+            .next("export to an empty directory, or remove the files of the earlier export"));
+        }
+    }
+    Ok(())
+}
+
+/// A document's name in the export. A space's name becomes one segment.
+fn qualified(space: Option<&SpaceLabel>, name: &str) -> String {
+    let space = space.map(|space| space.text.replace('%', "%25").replace('/', "%2F") + "/");
+    space.unwrap_or_default() + name
 }
 
 fn from_spool(rows: &Rows<'_>, args: &ExportArgs, sink: &mut Sink, out: &mut Output) -> Result<(), Failure> {
@@ -128,21 +157,16 @@ fn from_spool(rows: &Rows<'_>, args: &ExportArgs, sink: &mut Sink, out: &mut Out
     Ok(())
 }
 
-fn from_store(
-    store: &StoppedSpace,
-    args: &ExportArgs,
-    sink: &mut Sink,
-    out: &mut Output,
-) -> Result<(), Failure> {
+fn from_store(store: &StoppedSpace, args: &ExportArgs, rows: &Rows<'_>) -> Result<(), Failure> {
     store.list(args.query(), None, |items| {
         for item in items {
             let name = &item.document.name;
             let content = match (args.wanted(), item.value) {
-                (Wanted::Value, Some(value)) => Content::Value(value),
-                (Wanted::Value, None) => Content::Value(store.export_value(name)?),
-                (Wanted::Automerge, _) => Content::Automerge(store.export_file(name)?),
+                (Wanted::Value, Some(value)) => value.to_string().into_bytes(),
+                (Wanted::Value, None) => store.export_value(name)?.to_string().into_bytes(),
+                (Wanted::Automerge, _) => store.export_file(name)?,
             };
-            sink.document(name, content, out)?;
+            rows.set(name, Some(&content))?;
         }
         Ok(())
     })
@@ -237,13 +261,8 @@ impl Sink {
     }
 
     pub(crate) fn document(&mut self, name: &str, content: Content, out: &mut Output) -> Result<(), Failure> {
-        // A space's name becomes one segment.
-        let qualified = self
-            .space
-            .as_ref()
-            .map(|space| format!("{}/{name}", space.text.replace('%', "%25").replace('/', "%2F")));
         let plain = name;
-        let name = qualified.as_deref().unwrap_or(name);
+        let name = &qualified(self.space.as_ref(), name);
         let is_private = content.is_private();
         if is_private && self.directory.is_none() {
             make_stdout_private()?;
@@ -278,7 +297,7 @@ impl Sink {
                 if plain == RULES_DOCUMENT { self.rules.push(line) } else { out.json_text(&line)? }
             }
             (None, None, Content::Value(value)) => {
-                let member = format!("{}:{value}", Value::from(name));
+                let member = format!("{}:{value}", Value::from(name.as_str()));
                 out.raw(if self.count == 0 { "{" } else { ",\n" })?;
                 out.raw(&member)?;
             }

@@ -38,7 +38,7 @@ pub(crate) struct HistoryArgs {
     #[arg(long, value_name = "MEMBER")]
     pub(crate) author: Option<String>,
     /// Only changes dated at or after this time: 2026-01-31, 2026-01-31T12:00:00Z, or an age such as 24h.
-    #[arg(long, value_name = "TIME", value_parser = moment::time)]
+    #[arg(long, value_name = "TIME", value_parser = moment::time_or_date)]
     pub(crate) since: Option<String>,
     /// Only documents whose name starts with this.
     #[arg(long, value_name = "PREFIX", conflicts_with = "doc")]

@@ -18,7 +18,7 @@ use starling_api::document::{BatchLine, BatchResult};
 use starling_api::{Code, ExitCode as Exit, Heads, Problem};
 
 use crate::import::rules::RULES_DOCUMENT;
-use crate::import::{Fault, FileFormat, Item, Naming, Origin, Reader, Record, Sources, rules};
+use crate::import::{Fault, FileFormat, Item, Naming, Origin, Reader, Record, Sources, YamlWords, rules};
 use crate::remote::connect::Session;
 use crate::terminal::args::{ConfirmArgs, Global, MessageArg};
 use crate::terminal::failure::{Failure, Outcome};
@@ -40,19 +40,16 @@ const COMPLAINTS_MAX: usize = 50;
 /// Import documents from files, or a dump of etcd or Consul.
 ///
 /// Each file becomes one document, named by its path without the extension. Use --key-field or --split for a file
-/// that holds many. Text may be UTF-8 or UTF-16.
+/// that holds many. Text is UTF-8, or UTF-16 with a byte order mark.
 ///
-/// A bad record is reported, and the rest are imported. If a name repeats within a file, the last record is used, with
-/// a warning. If it repeats in a later file, that record is refused. Importing the same files again writes nothing. The
-/// command prints a unit ID, with which `starling undo` takes back all its writes. Warnings do not change the exit
-/// code.
+/// A bad record is reported, and the rest are imported. Records that give one name different values are refused; across
+/// files, the first is imported. Importing the same files again writes nothing. The command prints a unit ID, with which
+/// `starling undo` takes back all its writes.
 ///
-/// A pipe of at least 500 records or 4 MiB is written as it arrives, so each record of a repeated name is written in
-/// turn.
+/// A pipe of at least 500 records or 4 MiB is written as it arrives, and ends at the first name with a second value.
 ///
-/// In YAML, `yes`, `no`, `on`, `off` and `0644` are read as strings, with a warning. So is `1_000`. With
-/// --format kubernetes the former are booleans and an octal number, and a manifest without a namespace is named
-/// `KIND/NAME`.
+/// In YAML, an unquoted `yes`, `no`, `on` or `off` is refused as a value, and `0644` and `1_000` are strings. With
+/// --format kubernetes they are booleans and numbers, and a manifest without a namespace is named `KIND/NAME`.
 ///
 /// CSV cells are always strings. Empty rows and repeated headers are skipped, and a second column `NAME` becomes
 /// `NAME 2`. At a row that looks like a header with other columns, the rest of the file is refused.
@@ -79,9 +76,18 @@ pub(crate) struct ImportArgs {
     /// The input format. By default the file extension decides, and standard input is NDJSON (JSON with --split).
     #[arg(long, value_enum, value_name = "FORMAT")]
     format: Option<FileFormat>,
-    /// The encoding of text that is not UTF-8 or UTF-16, such as windows-1252 or shift_jis.
+    /// The encoding of text without a byte order mark, such as windows-1252, shift_jis or utf-16le.
     #[arg(long, value_name = "NAME", value_parser = encoding)]
     encoding: Option<&'static encoding_rs::Encoding>,
+    /// Use the last record of a name that repeats with different values, as in a log.
+    #[arg(long)]
+    keep_last: bool,
+    /// The meaning of an unquoted yes, no, on or off in YAML.
+    #[arg(long, value_enum, value_name = "MEANING")]
+    yaml_words: Option<YamlWords>,
+    /// Replace a document that is too large for one write, although readers see it incomplete meanwhile.
+    #[arg(long)]
+    in_steps: bool,
     /// Check the input and print the document names, without writing. Needs no node.
     ///
     /// Without `--diff`, it checks no permissions, quotas or rules.
@@ -105,11 +111,19 @@ pub(crate) async fn run(global: &Global, args: ImportArgs, out: &mut Output) -> 
     };
     check_naming(args.format, &naming)?;
     let mut sources = Sources::find(&args.paths, args.format, &naming);
-    sources.set_encoding(args.encoding);
+    sources.set_encoding(args.encoding.unwrap_or(encoding_rs::UTF_8));
     report_skipped(&sources.skipped, "another format; see --format");
-    let unmarked = sources.unmarked_export().filter(|_| naming == Naming::PerFile);
-    let reader = Reader { naming, prefix: args.prefix, header_line: args.header_line.map(NonZeroUsize::get) };
-    let items = unmarked.map(Item::Warning).into_iter().chain(reader.read(&sources.found));
+    if naming == Naming::PerFile && args.format.is_none() {
+        sources.refuse_escaped_names();
+    }
+    let reader = Reader {
+        naming,
+        prefix: args.prefix,
+        header_line: args.header_line.map(NonZeroUsize::get),
+        keeps_last: args.keep_last,
+        yaml_words: args.yaml_words,
+    };
+    let items = reader.read(&sources.found);
     let mut tally = Tally::default();
     if args.diff {
         preview::print(global, items, &mut tally, out).await?;
@@ -128,7 +142,7 @@ pub(crate) async fn run(global: &Global, args: ImportArgs, out: &mut Output) -> 
         if items.peek().is_some() {
             tally.unit.announce(out);
         }
-        Sender { session: &session, space: &space, bar: progress(None, "imported") }
+        Sender { session: &session, space: &space, in_steps: args.in_steps, bar: progress(None, "imported") }
             .send(items, &mut tally, out)
             .await?;
         before.note_if_unchanged(&session, &space, tally.written).await;
@@ -164,6 +178,7 @@ fn check_naming(format: Option<FileFormat>, naming: &Naming) -> Result<(), Failu
 struct Sender<'a> {
     session: &'a Session,
     space: &'a str,
+    in_steps: bool,
     bar: ProgressBar,
 }
 
@@ -206,10 +221,7 @@ impl Sender<'_> {
             Some(rules) if tally.refused > 0 => {
                 tally.fault(&Fault { origin: rules.origin, why: RULES_SKIPPED.to_owned() }, out);
             }
-            Some(rules) => {
-                self.send_batch(vec![rules], tally, out).await?;
-                write::review_rules(self.session, self.space).await;
-            }
+            Some(rules) => self.send_batch(vec![rules], tally, out).await?,
             None => {}
         }
         self.bar.finish_and_clear();
@@ -217,8 +229,13 @@ impl Sender<'_> {
     }
 
     async fn send_large(&self, record: &Record, tally: &mut Tally, out: &mut Output) -> Result<(), Failure> {
-        let put =
-            LargePut { client: &self.session.client, space: self.space, doc: &record.name, request_id: None };
+        let put = LargePut {
+            client: &self.session.client,
+            space: self.space,
+            doc: &record.name,
+            request_id: None,
+            in_steps: self.in_steps,
+        };
         let mut result = put.write(&record.body).await.map_err(interrupted)?;
         accept_unchanged(&self.session.client, self.space, &record.name, &record.body, &mut result).await;
         self.bar.inc(1);
@@ -298,8 +315,6 @@ impl Tally {
 
     fn superseded(&mut self, Record { name, origin, .. }: Record, out: &Output) {
         self.duplicates += 1;
-        let why = format!("skipped a record named {name:?}, because a later one has the same name");
-        self.warn(&Fault { origin: origin.clone(), why });
         if out.is_json() {
             self.superseded.entry(name).or_default().push(origin);
         }

@@ -1,10 +1,10 @@
 //! `starling resolve`: resolves a conflict by choosing one value.
 
 use clap::Args;
-use starling_api::Heads;
-use starling_api::command::quote;
+use starling_api::command::{quote, suggest};
 use starling_api::document::Operation;
 use starling_api::past::{DeedKind, HistoryQuery};
+use starling_api::{Code, ExitCode as Exit, Heads};
 
 use crate::terminal::args::{Global, WriteArgs};
 use crate::terminal::failure::{Failure, Outcome};
@@ -40,6 +40,15 @@ pub(crate) async fn run(global: &Global, args: ResolveArgs, out: &mut Output) ->
     let write = Write::open(global, &args.doc, args.write).await?;
     let client = &write.session.client;
     let before = write.open_conflicts().await;
+    if let Some(open) = before.as_ref().filter(|_| value.is_some())
+        && !open.iter().any(|pointer| format!("{pointer}/").starts_with(&format!("{}/", args.pointer)))
+        && !write.has(&args.pointer).await?
+    {
+        let conflicts = suggest("conflicts").operand(&args.doc);
+        let what = format!("{} has no conflict and no value at {}", args.doc, quote(&args.pointer));
+        return Err(Failure::new(Exit::NotFound, Code::UnknownPointer.name(), what)
+            .next(format!("copy the pointer from `{conflicts}`, or add a field with `starling set`")));
+    }
     let operation = Operation::Resolve { pointer: args.pointer.clone(), value };
     let written = client.operate(&write.space, &write.doc, &operation, &write.options).await?;
     let after = write.open_conflicts().await;

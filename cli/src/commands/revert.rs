@@ -8,7 +8,7 @@ use starling_api::{Code, ExitCode as Exit};
 
 use crate::remote::connect::Session;
 use crate::terminal::args::{Global, WriteArgs};
-use crate::terminal::failure::Outcome;
+use crate::terminal::failure::{Failure, Outcome};
 use crate::terminal::moment;
 use crate::terminal::output::{Output, note};
 use crate::terminal::{differences, prompt};
@@ -37,8 +37,8 @@ pub(crate) struct RevertArgs {
     prefix: Option<String>,
     /// Version to restore: heads, unique prefixes of heads, a time, or an age such as 24h.
     ///
-    /// A time without an offset is UTC. Changes are dated in whole seconds. One that is dated in that very second is kept, with a warning; if the time
-    /// has a fraction, the command exits with 2 instead.
+    /// A time needs an offset, unless this host is on UTC. Changes are dated in whole seconds. One that is dated in that
+    /// very second is kept, with a warning; if the time has a fraction, the command exits with 2 instead.
     #[arg(long, value_name = "HEADS|TIME", value_parser = moment::state)]
     to: String,
     /// Only print what would change.
@@ -54,7 +54,8 @@ pub(crate) struct RevertArgs {
 pub(crate) async fn run(global: &Global, args: RevertArgs, out: &mut Output) -> Outcome {
     bulk::parse_prefix(args.prefix.as_deref())?;
     if moment::is_in_future(&args.to) {
-        note(&format!("warning: {} is in the future, so every change until then is kept", args.to));
+        return Err(Failure::usage(format!("{} is in the future, so nothing would be reverted", args.to))
+            .next("check its offset, or give an age such as 10m"));
     }
     let session = Session::open_to_write(global, &args.write.message)?;
     let space = session.space().await?;

@@ -4,28 +4,39 @@ use std::cmp::Reverse;
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read as _};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+
+use clap::ValueEnum;
 
 use super::files::is_volume_link;
 use super::{Fault, Origin};
-use crate::bundle::{BYTES_MAX, Bundle, Content, check_path};
+use crate::bundle::{BYTES_MAX, Bundle, Content, check_path, is_reserved};
 
 /// Number of files that the error for a large directory names.
 const LARGEST_NAMED: usize = 5;
+
+/// The treatment of files and directories whose names start with a dot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Hidden {
+    /// Deploy them. `starling sync` 0.8.0 cannot read such a bundle.
+    Include,
+    /// Leave them out.
+    Skip,
+}
 
 #[derive(Default)]
 pub(crate) struct BundleSource {
     pub(crate) bundle: Bundle,
     pub(crate) faults: Vec<Fault>,
-    pub(crate) hidden: Vec<PathBuf>,
+    hidden: Option<Hidden>,
     sizes: Vec<(Reverse<u64>, String)>,
     /// Bytes of contents that have been read. Reading stops at the limit.
     read: usize,
 }
 
 impl BundleSource {
-    pub(crate) fn read(root: &Path) -> Self {
-        let mut source = Self::default();
+    pub(crate) fn read(root: &Path, hidden: Option<Hidden>) -> Self {
+        let mut source = Self { hidden, ..Self::default() };
         if let Err(error) = source.walk(root, "") {
             source.faults.push(Origin::of(root).fault(error));
         }
@@ -46,11 +57,16 @@ impl BundleSource {
         let mut entries = fs::read_dir(directory)?.collect::<io::Result<Vec<_>>>()?;
         entries.sort_by_cached_key(fs::DirEntry::file_name);
         for entry in entries {
-            if entry.file_name().as_encoded_bytes().starts_with(b".") {
-                self.hidden.push(entry.path());
-            } else if let Err(error) = self.add(directory, prefix, &entry) {
-                self.faults.push(Origin::of(&entry.path()).fault(error));
-            }
+            let name = entry.file_name();
+            let name = name.to_string_lossy();
+            let added = match (name.starts_with('.'), self.hidden) {
+                (false, _) => self.add(directory, prefix, &entry),
+                _ if is_reserved(&name) || name == ".DS_Store" => Ok(()),
+                (_, Some(Hidden::Skip)) => Ok(()),
+                (_, Some(Hidden::Include)) => self.add(directory, prefix, &entry),
+                (_, None) => Err(io::Error::other("it is hidden; pass --hidden include or --hidden skip")),
+            };
+            self.faults.extend(added.err().map(|error| Origin::of(&entry.path()).fault(error)));
         }
         Ok(())
     }

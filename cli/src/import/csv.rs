@@ -8,35 +8,38 @@ mod rows;
 use serde_json::{Map, Value};
 
 use super::{Fault, Origin, Part, Parts};
-use header::{Header, is_same_title};
-use rows::{Cursor, Flaw, Row, lines};
+use header::Header;
+use rows::{Row, Rows, line_starts};
 
 /// Longest line. Its cells take up to 32 times its length in memory.
 const LINE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// The rows below the header, named by their cell in the column `key`.
 pub(super) fn records(
-    text: String,
+    mut text: String,
     key: &str,
     header_line: Option<usize>,
     origin: Origin,
     warnings: &mut Vec<Fault>,
 ) -> Result<Parts<'static>, Fault> {
-    if let Some(line) =
-        lines(&text).position(|line| line.trim_end_matches(['\n', '\r']).len() > LINE_BYTES_MAX)
-    {
+    if let Some(long) = text.split(['\n', '\r']).find(|line| line.len() > LINE_BYTES_MAX) {
+        let line = line_starts(&text).take_while(|start| text[*start..].as_ptr() <= long.as_ptr()).count();
         let why = format!("too large: the line is longer than {} MiB", LINE_BYTES_MAX >> 20);
-        return Err(origin.at(line + 1).fault(why));
+        return Err(origin.at(line).fault(why));
+    }
+    // Files that were joined have a byte order mark before each header.
+    if text.contains('\u{feff}') {
+        text = text.replace("\n\u{feff}", "\n").replace("\r\u{feff}", "\r");
     }
     let header = match header_line {
         Some(line) => Header::on_line(&text, key, line, &origin, warnings)?,
         None => Header::find(&text, key, &origin, warnings)?,
     };
-    let rows = Some(header.end);
     let doubts = if header_line.is_some() { Doubts::AreData } else { Doubts::AreReported };
     // In a file from `starling export`, column 0 has the document's name and is no field.
     let first_field = usize::from(header.is_export(&text));
-    Ok(Box::new(Table { text, header, first_field, rows, doubts, origin }))
+    let rows = Some(Rows::from_line(text, header.row.last_line + 1, header.row.separator));
+    Ok(Box::new(Table { header, first_field, rows, doubts, origin }))
 }
 
 /// The treatment of later rows that look like a header.
@@ -47,12 +50,11 @@ enum Doubts {
 }
 
 struct Table {
-    text: String,
     header: Header,
     /// The first column that becomes a field.
     first_field: usize,
     /// `None` if the remaining rows cannot be read.
-    rows: Option<Cursor>,
+    rows: Option<Rows<String>>,
     doubts: Doubts,
     origin: Origin,
 }
@@ -62,20 +64,19 @@ impl Iterator for Table {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            let start = self.rows?.at;
-            let row = self.rows.as_mut()?.row(&self.text)?;
+            let row = self.rows.as_mut()?.next()?;
             let origin = self.origin.at(row.line);
             let header = &self.header.row;
             let is_repeat = row.has_titles_of(header);
-            // A row of width 0 is blank. In a table of one column, a repeat of the header could be data.
-            if row.flaw.is_none() && (row.width() == 0 || is_repeat && header.width() > 1) {
+            // In a table of one column, a repeat of the header could be data.
+            if row.flaw.is_none() && is_repeat && header.width() > 1 {
                 continue;
             }
             let as_data = format!("if it is data, use --header-line {}", header.line);
-            return Some(match (row.flaw, self.doubts) {
-                (Some(Flaw::OpenQuote { last_line }), _) => Err(origin.fault(format!(
-                    "invalid CSV: a quote is not closed, so the lines up to {last_line} run into this row"
-                ))),
+            return Some(match (&row.flaw, self.doubts) {
+                (Some(flaw), _) => Err(origin.fault(flaw)),
+                _ if self.header.above.iter().any(|title| row.has_titles_of(title)) => Err(origin
+                    .fault(format!("the row repeats the title above the header; remove it, or {as_data}"))),
                 (_, Doubts::AreReported) if is_repeat => {
                     Err(origin.fault(format!("the row repeats the header; remove it, or {as_data}")))
                 }
@@ -87,14 +88,14 @@ impl Iterator for Table {
                         row.shown()
                     )))
                 }
-                _ => self.part(&row, &self.text[start..self.rows?.at], origin),
+                _ => self.part(&row, origin),
             });
         }
     }
 }
 
 impl Table {
-    fn part(&self, row: &Row, written: &str, origin: Origin) -> Result<Part, Fault> {
+    fn part(&self, row: &Row, origin: Origin) -> Result<Part, Fault> {
         let header = &self.header;
         let columns = self.header.row.cells.len();
         let mismatch =
@@ -113,43 +114,17 @@ impl Table {
             return Err(origin.fault(format!("the row has no `{key}` to name the document")));
         }
         let is_short = row.cells.len() < header.row.width();
-        let warning = is_short
-            .then(|| mismatch("the missing ones are read as empty"))
-            .or_else(|| self.joined_rows(written).map(|why| origin.fault(why)))
-            .or_else(|| self.suspicion(row, &name).map(|why| origin.fault(why)));
+        if is_short && !row.has_line_end {
+            return Err(mismatch(
+                "the file seems to be cut off; if the row is whole, end it with a line break",
+            ));
+        }
+        let warning = is_short.then(|| mismatch("the missing ones are read as empty"));
         let fields: Map<String, Value> = (self.first_field..columns)
             .filter(|column| !header.row.title(*column).is_empty() || !cell(*column).is_empty())
             .map(|column| (header.field(column), cell(column).into()))
             .collect();
         let part = Part::new(Value::Object(fields).to_string(), origin);
         Ok(Part { name: Some(name), warnings: Vec::from_iter(warning), ..part })
-    }
-
-    /// A warning if each line of a row would be a whole row, were it not for its quotes.
-    fn joined_rows(&self, written: &str) -> Option<String> {
-        let columns = self.header.row.cells.len();
-        let count = lines(written).count();
-        let is_whole = |line: &str| line.split(self.header.end.separator).count() == columns;
-        (count > 1 && columns > 1 && self.first_field == 0 && lines(written).all(is_whole)).then(|| {
-            format!("quotes join {count} lines into this row, although each looks like a row; if they are rows, quote the cells that contain a quote, and double it")
-        })
-    }
-
-    /// A warning for a row that is imported, but may not be meant as it is read.
-    fn suspicion(&self, row: &Row, name: &str) -> Option<String> {
-        let header = &self.header;
-        let kind = if matches!(name.to_lowercase().as_str(), "total" | "subtotal" | "grand total" | "sum") {
-            "a row of totals"
-        } else if self.doubts == Doubts::AreReported
-            && is_same_title(name, header.row.title(header.key_column))
-        {
-            "a header"
-        } else if header.above.iter().any(|title| row.has_titles_of(title)) {
-            "a repeated title"
-        } else {
-            let why = "text follows a closing quote, so the quotes are dropped; quote the whole cell and double those inside";
-            return (row.flaw == Some(Flaw::TextAfterQuote)).then(|| why.to_owned());
-        };
-        Some(format!("`{name}` looks like {kind}, but is imported"))
     }
 }

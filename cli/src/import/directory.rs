@@ -8,13 +8,16 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use starling_api::document::BatchLine;
 
-use super::{Fault, FileFormat, Item, Naming, Origin, Packed, Reader, Record, Size, Sources, rules};
+use super::{
+    Fault, FileFormat, Item, Naming, Origin, Packed, Reader, Record, Size, Sources, YamlWords, rules,
+};
+use crate::bundle::directories;
 
 const EMPTY: &str = "the file is empty; remove it, or use a JSON file with {} for an empty document";
 
 /// The readers advise flags of `import`, which `apply` lacks.
 fn without_import_flags(mut fault: Fault) -> Fault {
-    let flag = ["--key-field", "--format", "--encoding", "--split"]
+    let flag = ["--key-field", "--format", "--encoding", "--split", "--keep-last"]
         .iter()
         .filter_map(|flag| fault.why.find(flag))
         .min();
@@ -41,10 +44,10 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
-    pub(crate) fn read(root: &Path, prefix: &str) -> Self {
+    pub(crate) fn read(root: &Path, prefix: &str, yaml_words: Option<YamlWords>) -> Self {
         let mut directory = Self { root: root.to_owned(), prefix: prefix.to_owned(), ..Self::default() };
         let sources = Sources::find(&[root.to_owned()], None, &Naming::PerFile);
-        let reader = Reader { naming: Naming::PerFile, prefix: prefix.to_owned(), header_line: None };
+        let reader = Reader { prefix: prefix.to_owned(), yaml_words, ..Reader::default() };
         for item in reader.read(&sources.found) {
             match item {
                 Item::Record(record) | Item::Superseded(record) => directory.add(record),
@@ -70,12 +73,16 @@ impl Directory {
     }
 
     /// A directory that is stored as one document.
-    pub(crate) fn single(name: &str, value: &Value) -> Result<Self, String> {
+    pub(crate) fn single(root: &Path, name: &str, value: &Value) -> Result<Self, String> {
         rules::check(
             &BatchLine::Put { doc: name.to_owned(), value: serde_json::json!({}), base: None },
             Size::measure("{}", usize::MAX)?,
         )?;
-        Ok(Self { documents: [(name.to_owned(), Packed::of(value))].into(), ..Self::default() })
+        Ok(Self {
+            documents: [(name.to_owned(), Packed::of(value))].into(),
+            root: root.to_owned(),
+            ..Self::default()
+        })
     }
 
     fn add(&mut self, Record { name, body, size, origin }: Record) {
@@ -96,6 +103,19 @@ impl Directory {
     pub(crate) fn nested_root_of(&self, name: &str) -> Option<(String, PathBuf)> {
         let moved = format!("{}{name}", self.prefix);
         self.documents.contains_key(&moved).then(|| (moved, self.root.join(self.prefix.trim_matches('/'))))
+    }
+
+    /// The first directory without files that leads to one of these documents, or to one of these files of a bundle.
+    pub(crate) fn first_empty<'a>(
+        &self,
+        names: impl Iterator<Item = &'a String>,
+    ) -> Option<(&'a String, PathBuf)> {
+        let mut checked = BTreeSet::new();
+        names.into_iter().find_map(|name| {
+            let folders =
+                directories(name.strip_prefix(&self.prefix)?).filter(|folder| checked.insert(*folder));
+            Some((name, folders.map(|folder| self.root.join(folder)).find(|path| is_empty(path))?))
+        })
     }
 
     /// The first of these documents whose file was not read, because it is hidden or has an unknown extension.
@@ -124,4 +144,15 @@ impl Directory {
         }
         files
     }
+}
+
+/// Returns true for a directory that has no files, as a mount point or an unfetched submodule. Hidden ones do not count.
+fn is_empty(path: &Path) -> bool {
+    let holds_nothing = |entry: std::fs::DirEntry| {
+        let name = entry.file_name();
+        name.as_encoded_bytes().starts_with(b".")
+            || name == "lost+found"
+            || entry.file_type().is_ok_and(|kind| kind.is_dir()) && is_empty(&entry.path())
+    };
+    path.read_dir().is_ok_and(|entries| entries.flatten().all(holds_nothing))
 }

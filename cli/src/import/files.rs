@@ -3,18 +3,19 @@
 //! A file named on the command line is read or refused. Directories are walked in name order, skipping hidden entries,
 //! other formats, and symbolic links other than those of a Kubernetes volume.
 
-use encoding_rs::Encoding;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
+use encoding_rs::{Encoding, UTF_8};
 use percent_encoding::percent_decode_str;
-use starling_api::text::{self, Utf8Reader};
+use starling_api::text;
 use starling_crdt::internal::RULES_DOCUMENT;
 use starling_crdt::limits::DOCUMENT_NAME_BYTES_MAX;
 
-use super::{Fault, Naming, Origin, TEXT_BYTES_MAX};
+use super::{Fault, Lines, Naming, Origin, TEXT_BYTES_MAX};
+use crate::copies::paths::components;
 
 /// An empty directory of this name marks the root of an export. It is not a file, so that every file in an export is
 /// a document.
@@ -85,8 +86,8 @@ pub(crate) struct Source {
     /// The document name: the path below the given directory, or the file name, without the extension. Segments are
     /// joined by `/`.
     pub(super) stem: String,
-    /// The encoding of a text without a byte order mark, if it is not UTF-8 or UTF-16.
-    encoding: Option<&'static Encoding>,
+    /// The encoding of a text without a byte order mark.
+    encoding: &'static Encoding,
 }
 
 impl Source {
@@ -98,7 +99,7 @@ impl Source {
             relative.extension().filter(|_| format != FileFormat::Env || !name.starts_with(".env."));
         let stem = &name[..name.len() - extension.map_or(0, |extension| extension.len() + 1)];
         let stem = if place == Place::Export { unescape(stem) } else { stem.to_owned() };
-        Ok(Self { path: path.to_owned(), format, place, stem, encoding: None })
+        Ok(Self { path: path.to_owned(), format, place, stem, encoding: UTF_8 })
     }
 
     /// Returns the length of a regular file, or `None` for a stream.
@@ -116,23 +117,11 @@ impl Source {
         self.length().is_some_and(|length| length > TEXT_BYTES_MAX as u64)
     }
 
-    /// Opens a text. One in a legacy encoding is converted whole.
-    pub(super) fn open(&self) -> Result<Box<dyn Read>, Fault> {
-        let Some(encoding) = self.encoding else { return self.open_bytes() };
-        let mut bytes = self.bytes()?;
-        if Encoding::for_bom(&bytes).is_none() {
-            let wrong = || {
-                Origin::of(&self.path)
-                    .fault(format!("the text is not {}; correct --encoding", encoding.name()))
-            };
-            let text =
-                encoding.decode_without_bom_handling_and_without_replacement(&bytes).ok_or_else(wrong)?;
-            bytes = text.into_owned().into_bytes();
-        }
-        Ok(Box::new(io::Cursor::new(bytes)))
+    pub(super) fn lines(&self) -> Result<Lines, Fault> {
+        Ok(Lines::new(self.open()?, self.encoding))
     }
 
-    fn open_bytes(&self) -> Result<Box<dyn Read>, Fault> {
+    fn open(&self) -> Result<Box<dyn Read>, Fault> {
         if is_standard_input(&self.path) {
             return Ok(Box::new(io::stdin()));
         }
@@ -140,10 +129,7 @@ impl Source {
     }
 
     pub(super) fn bytes(&self) -> Result<Vec<u8>, Fault> {
-        self.read_whole(self.open_bytes()?)
-    }
-
-    fn read_whole(&self, content: impl Read) -> Result<Vec<u8>, Fault> {
+        let content = self.open()?;
         let origin = Origin::of(&self.path);
         if !self.is_too_large() {
             // Growing the buffer would take several times the limit.
@@ -163,13 +149,10 @@ impl Source {
     }
 
     pub(super) fn text(&self) -> Result<String, Fault> {
-        let origin = Origin::of(&self.path);
-        let utf8 = Utf8Reader::new(self.open()?).map_err(|error| origin.fault(error))?;
+        let text = text::decode_as(self.bytes()?, self.encoding)
+            .map_err(|error| Origin::of(&self.path).at(error.line).fault(error))?;
         // A line end inside a cell is data.
-        let decode =
-            if self.format == FileFormat::Csv { text::decode_keeping_line_ends } else { text::decode };
-        decode(self.read_whole(utf8)?)
-            .map_err(|error| origin.at(error.line).fault(format!("{error}, or name it with --encoding")))
+        Ok(if self.format == FileFormat::Csv { text } else { text::with_lf(text) })
     }
 }
 
@@ -209,18 +192,24 @@ impl Sources {
         sources
     }
 
-    pub(crate) fn set_encoding(&mut self, encoding: Option<&'static Encoding>) {
+    pub(crate) fn set_encoding(&mut self, encoding: &'static Encoding) {
         self.found.iter_mut().flatten().for_each(|source| source.encoding = encoding);
     }
 
-    /// A warning if a directory looks like an export that has lost its marker.
-    pub(crate) fn unmarked_export(&self) -> Option<Fault> {
-        let mut sources = self.found.iter().flatten();
-        let source = sources
-            .find(|source| source.place == Place::Directory && unescape(&source.stem) != source.stem)?;
-        let why =
-            "the % escapes stay in the name; if `starling export` wrote this directory, use --format export";
-        Some(Origin::of(&source.path).fault(why))
+    /// Refuses the files of an ordinary directory that have the escapes of an export, because their names are ambiguous.
+    /// Git and some archives drop the empty directory that marks an export.
+    pub(crate) fn refuse_escaped_names(&mut self) {
+        for found in &mut self.found {
+            if let Ok(source) = found
+                && (source.place, source.format) == (Place::Directory, FileFormat::Json)
+                && let Some(name) = exported_name(&source.stem).filter(|name| *name != source.stem)
+            {
+                *found = Err(Origin::of(&source.path).fault(format!(
+                    "the name is ambiguous: use --format export for {name:?}, or --format json for {:?}",
+                    source.stem
+                )));
+            }
+        }
     }
 
     fn format_of_argument(&self, path: &Path) -> Result<FileFormat, Fault> {
@@ -309,4 +298,27 @@ pub(super) fn is_volume_link(directory: &Path, path: &Path) -> bool {
 /// Recovers a document name from an exported path. A `%` at the end of a directory continues a long name.
 fn unescape(stem: &str) -> String {
     percent_decode_str(&stem.replace("%/", "")).decode_utf8().map_or_else(|_| stem.to_owned(), Into::into)
+}
+
+/// The name of the document that an export writes to this path, if there is one.
+fn exported_name(stem: &str) -> Option<String> {
+    let name = unescape(stem);
+    (components(&name, "json").join("/").strip_suffix(".json") == Some(stem)).then_some(name)
+}
+
+/// The files that an earlier export has left in a directory, with the names of their documents. Without the marker, only
+/// a file in exactly the export's layout counts.
+pub(crate) fn exported_files(directory: &Path) -> impl Iterator<Item = (String, PathBuf)> {
+    let is_marked = is_export(directory);
+    let has_layout = |source: &Source| {
+        let Ok(text) = source.text() else { return source.format == FileFormat::Automerge };
+        let value = super::strict_json(&text).ok().filter(serde_json::Value::is_object);
+        value.is_some_and(|value| format!("{value:#}\n") == text)
+    };
+    let sources = Sources::find(&[directory.to_owned()], Some(FileFormat::Export), &Naming::PerFile);
+    let files = sources.found.into_iter().flatten();
+    files
+        .filter(|source| matches!(source.format, FileFormat::Json | FileFormat::Automerge))
+        .filter(move |source| is_marked || has_layout(source))
+        .map(|source| (source.stem, source.path))
 }

@@ -51,7 +51,7 @@ pub(super) fn etcd(dump: &Part, prefix: &str, warnings: &mut Vec<Fault>) -> Resu
         return Err(origin.fault("this is not the output of `etcdctl get -w json`: it has no `header`"));
     }
     if spans::member(&dump.text, "more") == Some("true") {
-        warnings.push(origin.fault("the dump is incomplete; run `etcdctl get` without --limit"));
+        return Err(origin.fault("the dump is incomplete; run `etcdctl get` without --limit"));
     }
     let keys = spans::member(&dump.text, "kvs").unwrap_or_else(|| {
         warnings.push(origin.fault("the dump has no keys; run `etcdctl get` with --prefix"));
@@ -60,9 +60,7 @@ pub(super) fn etcd(dump: &Part, prefix: &str, warnings: &mut Vec<Fault>) -> Resu
     let has_value = |entry| spans::member(entry, "value").is_some();
     if spans::pointed(keys, "/0").is_some() && !spans::inside(keys, '[').into_iter().flatten().any(has_value)
     {
-        let why =
-            "no key has a value, so every document gets an empty one; run `etcdctl get` without --keys-only";
-        warnings.push(origin.fault(why));
+        return Err(origin.fault("no key has a value; run `etcdctl get` without --keys-only"));
     }
     let mut documents = Documents::below(prefix);
     Ok(Box::new(entries(Part::new(keys.to_owned(), origin)).map(move |entry| {

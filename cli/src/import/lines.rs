@@ -2,7 +2,9 @@
 
 use std::io::{self, BufRead, BufReader, Read};
 
-use starling_api::text::{self, Utf8Reader};
+use encoding_rs::{Encoding, UTF_8};
+use encoding_rs_io::DecodeReaderBytesBuilder;
+use starling_api::text::{self, NOT_TEXT};
 
 use super::{TEXT_BYTES_MAX, standard_json};
 
@@ -14,15 +16,24 @@ const SHORT_LINE_BYTES: usize = 1024 * 1024;
 pub(crate) struct Lines {
     /// None after a failure has been reported.
     source: Option<io::Result<Box<dyn BufRead>>>,
+    /// True unless the source is UTF-8. The conversion replaces invalid bytes with U+FFFD.
+    is_converted: bool,
     number: usize,
 }
 
 impl Lines {
-    /// Blocks until the first bytes arrive.
-    pub(crate) fn new(source: impl Read + 'static) -> Self {
-        let source =
-            Utf8Reader::new(source).map(|source| Box::new(BufReader::new(source)) as Box<dyn BufRead>);
-        Self { source: Some(source), number: 0 }
+    /// Blocks until the first bytes arrive. A byte order mark overrides `encoding`.
+    pub(crate) fn new(mut source: impl Read + 'static, encoding: &'static Encoding) -> Self {
+        let mut start = Vec::new();
+        let read = source.by_ref().take(3).read_to_end(&mut start);
+        let encoding = Encoding::for_bom(&start).map_or(encoding, |(marked, _)| marked);
+        let is_converted = encoding != UTF_8;
+        let source = DecodeReaderBytesBuilder::new()
+            .encoding(is_converted.then_some(encoding))
+            .bom_sniffing(false)
+            .build(io::Cursor::new(start).chain(source));
+        let source = read.map(|_| Box::new(BufReader::new(source)) as Box<dyn BufRead>);
+        Self { source: Some(source), is_converted, number: 0 }
     }
 
     fn read(&mut self) -> io::Result<Option<Result<String, String>>> {
@@ -36,8 +47,14 @@ impl Lines {
             bytes.reserve_exact(rest);
             source.by_ref().take(rest as u64).read_until(b'\n', &mut bytes)?;
         }
+        // Every line of a binary file would get the same message.
+        if self.number == 1 && bytes.contains(&0) {
+            return Err(io::Error::other(NOT_TEXT));
+        }
         let line = if bytes.len() < TEXT_BYTES_MAX || bytes.ends_with(b"\n") {
-            text::decode(bytes).map(standard_json).map_err(|error| error.to_string())
+            let text =
+                text::decode(bytes).ok().filter(|text| !(self.is_converted && text.contains('\u{fffd}')));
+            text.map(standard_json).ok_or_else(|| NOT_TEXT.to_owned())
         } else {
             let why = format!("too large: the line is longer than {} MiB", TEXT_BYTES_MAX >> 20);
             // Stop after twice the limit, because the line may never end.
@@ -72,8 +89,23 @@ mod tests {
     #[test]
     fn lines_are_bounded_and_the_one_after_a_long_one_is_read() {
         let text = format!("a\n{}\nb", "x".repeat(TEXT_BYTES_MAX + 1));
-        let lines: Vec<_> = Lines::new(io::Cursor::new(text)).collect();
+        let lines: Vec<_> = Lines::new(io::Cursor::new(text), UTF_8).collect();
         let too_long = Err("too large: the line is longer than 64 MiB".to_owned());
         assert_eq!(lines, [(1, Ok("a\n".to_owned())), (2, too_long), (3, Ok("b".to_owned()))]);
+    }
+
+    #[test]
+    fn invalid_bytes_are_refused_in_every_encoding_and_never_replaced() {
+        let (good, bad) = (|text: &str| Ok(text.to_owned()), || Err(NOT_TEXT.to_owned()));
+        let legacy = encoding_rs::SHIFT_JIS;
+        for (bytes, encoding, expected) in [
+            (&b"\xef\xbf\xbd\n\xff\na"[..], UTF_8, vec![good("\u{fffd}\n"), bad(), good("a")]),
+            (b"\xff\xfe\xe9\0\n\0\0\xd8\n\0a", UTF_8, vec![good("é\n"), bad(), bad()]),
+            (b"\xef\xbb\xbf\xc3\xa9", legacy, vec![good("é")]),
+            (b"\x82\xa0\n\x82", legacy, vec![good("あ\n"), bad()]),
+            (b"a\0\n\0b\0\n\0", UTF_8, vec![bad()]),
+        ] {
+            assert_eq!(Vec::from_iter(Lines::new(bytes, encoding).map(|(_, line)| line)), expected);
+        }
     }
 }

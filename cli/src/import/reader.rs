@@ -7,15 +7,16 @@ use std::iter::once;
 
 use serde::de::IgnoredAny;
 use serde_json::Value;
+use starling_api::text::NOT_TEXT;
 use starling_crdt::document::read_automerge_file;
 
 use super::files::{Place, Source};
 use super::size::FILE_VALUES_MAX;
 use super::syntax::likely_cause;
-use super::yaml::{self, Dialect};
+use super::yaml::{self, Dialect, YamlWords};
 use super::{
-    EXPORT_VALUES_MAX, Fault, FileFormat, Item, Items, Lines, Numbers, Origin, Part, Parts, Record, Size,
-    csv, env, key_value, names, spans, standard_json, strict_json, toml,
+    EXPORT_VALUES_MAX, Fault, FileFormat, Item, Items, Numbers, Origin, Part, Parts, Record, Size, csv, env,
+    key_value, names, spans, standard_json, strict_json, toml,
 };
 
 const NOT_AN_OBJECT: &str = "a document must be an object; to import the items of a list, use --key-field";
@@ -25,9 +26,10 @@ const SEVERAL_DOCUMENTS: &str =
     "the file has several documents: name them with --key-field, or use --format kubernetes for manifests";
 
 /// The rule for naming documents, unless the format has its own names.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) enum Naming {
     /// One document per file, named by its path without the extension.
+    #[default]
     PerFile,
     /// One document per record, named by this member (or JSON pointer) of it.
     KeyField(String),
@@ -36,7 +38,7 @@ pub(crate) enum Naming {
 }
 
 /// Reads documents one at a time.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Reader {
     /// The naming rule.
     pub(crate) naming: Naming,
@@ -44,16 +46,19 @@ pub(crate) struct Reader {
     pub(crate) prefix: String,
     /// The line of a CSV file's header, counted from 1. Without it, the header is detected.
     pub(crate) header_line: Option<usize>,
+    /// True if the last of several records of one name is meant, as in a log.
+    pub(crate) keeps_last: bool,
+    pub(crate) yaml_words: Option<YamlWords>,
 }
 
 impl Reader {
     /// Returns the items of all sources, in order.
     pub(crate) fn read<'a>(&'a self, sources: &'a [Result<Source, Fault>]) -> Items<'a> {
         let items = sources.iter().flat_map(move |source| match source {
-            Ok(source) => names::last_wins(source, move || self.read_source(source)),
+            Ok(source) => names::one_of_each(source, self.keeps_last, move || self.read_source(source)),
             Err(fault) => Box::new(once(Item::Refused(fault.clone()))),
         });
-        if sources.len() > 1 { names::first_file_wins(items) } else { Box::new(items) }
+        if sources.len() > 1 && !self.keeps_last { names::across_files(items) } else { Box::new(items) }
     }
 
     fn read_source<'a>(&'a self, source: &'a Source) -> Items<'a> {
@@ -61,7 +66,8 @@ impl Reader {
         let parts = self.parts(source, &mut warnings).unwrap_or_else(|fault| Box::new(once(Err(fault))));
         let records = parts.flat_map(move |part| {
             let mut warnings = Vec::new();
-            let record = part.and_then(|part| self.record(source, part, &mut warnings));
+            let record =
+                part.and_then(|part| self.record(source, part, &mut warnings)).map_err(with_encoding_flag);
             warnings.into_iter().map(Item::Warning).chain([record.map_or_else(Item::Refused, Item::Record)])
         });
         Box::new(warnings.into_iter().map(Item::Warning).chain(records))
@@ -78,7 +84,7 @@ impl Reader {
             (FileFormat::Consul, _) => return Ok(key_value::consul(json(source)?, &self.prefix)),
             (FileFormat::Etcd, _) => return key_value::etcd(&json(source)?, &self.prefix, warnings),
             (FileFormat::Json, Naming::Split) if source.is_too_large() => {
-                return Ok(spans::members_by_line(Lines::new(source.open()?), origin));
+                return Ok(spans::members_by_line(source.lines()?, origin));
             }
             (FileFormat::Json | FileFormat::Export, _) => {
                 let document = json(source)?;
@@ -102,6 +108,7 @@ impl Reader {
     fn converted(&self, source: &Source, warnings: &mut Vec<Fault>) -> Result<Parts<'_>, Fault> {
         let text = source.text()?;
         let parts = self.convert(source, &text, Numbers::Parsed, warnings)?;
+        let parts = Box::new(parts.map(|part| yaml::refuse_words(part?)));
         if !matches!(self.naming, Naming::KeyField(_)) && source.format != FileFormat::Kubernetes {
             return Ok(parts);
         }
@@ -124,7 +131,7 @@ impl Reader {
                 return Ok(Box::new(yaml(Dialect::Kubectl)?.into_iter().flat_map(kubernetes_objects)));
             }
             FileFormat::Toml => vec![toml::document(text, numbers, &self.naming, &origin)?],
-            _ => yaml(Dialect::Core)?,
+            _ => yaml(Dialect::Core(self.yaml_words))?,
         };
         if self.naming == Naming::PerFile && documents.len() > 1 {
             return Err(origin.fault(SEVERAL_DOCUMENTS));
@@ -135,7 +142,7 @@ impl Reader {
     fn lines(&self, source: &Source) -> Result<Parts<'_>, Fault> {
         let origin = Origin::of(&source.path);
         let unnamed = origin.fault(UNNAMED_LINE);
-        let lines = Lines::new(source.open()?).map(move |(number, text)| match text {
+        let lines = source.lines()?.map(move |(number, text)| match text {
             Ok(text) => Ok(Part::new(text, origin.at(number))),
             Err(why) => Err(origin.at(number).fault(why)),
         });
@@ -225,6 +232,13 @@ impl Reader {
         };
         Ok((name, record))
     }
+}
+
+fn with_encoding_flag(mut fault: Fault) -> Fault {
+    if fault.why == NOT_TEXT {
+        fault.why += ", or name its encoding with --encoding";
+    }
+    fault
 }
 
 /// A whole JSON file, with valid syntax.

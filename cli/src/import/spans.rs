@@ -155,7 +155,9 @@ mod tests {
 
     #[test]
     fn an_export_is_read_by_line_and_a_cut_one_is_noticed() {
-        let read = |text: &'static str| shown(members_by_line(Lines::new(text.as_bytes()), whole("").origin));
+        let read = |text: &'static str| {
+            shown(members_by_line(Lines::new(text.as_bytes(), encoding_rs::UTF_8), whole("").origin))
+        };
         assert_eq!(read("{\"a\":{},\n\"b\":{}}\n"), ["f:1 a={}", "f:2 b={}"]);
         for broken in ["{\"a\":{},\n", "{\"a\":{},\n\"b\":{}", "{\"a\":{}}\n\"b\":{}}"] {
             assert_eq!(read(broken), ["f:1 a={}", "refused"], "{broken}");

@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use super::{FileFormat, Item, Naming, Reader, Sources, TEXT_BYTES_MAX};
+use super::{FileFormat, Item, Naming, Reader, Sources, TEXT_BYTES_MAX, YamlWords};
 
 struct Directory(tempfile::TempDir);
 
@@ -26,7 +26,7 @@ impl Directory {
 
 /// Returns the name and body of each record, and the warnings and errors.
 fn read(naming: Naming, prefix: &str, paths: &[PathBuf]) -> (Vec<(String, String)>, Vec<String>) {
-    read_with(&Reader { naming, prefix: prefix.to_owned(), header_line: None }, None, paths)
+    read_with(&Reader { naming, prefix: prefix.to_owned(), ..Reader::default() }, None, paths)
 }
 
 fn read_with(
@@ -38,9 +38,8 @@ fn read_with(
     let mut faults = Vec::new();
     for item in reader.read(&Sources::find(paths, format, &reader.naming).found) {
         match item {
-            Item::Record(record) | Item::Superseded(record) => {
-                records.push((record.name, record.body.to_string()))
-            }
+            Item::Record(record) => records.push((record.name, record.body.to_string())),
+            Item::Superseded(_) => {}
             Item::Refused(fault) | Item::Warning(fault) => faults.push(fault.to_string()),
         }
     }
@@ -224,9 +223,10 @@ fn a_broken_table_names_the_cause() {
     let directory = Directory::new();
     for (text, cause) in [
         ("name,a\n1,2\n", "no column `id`"),
-        ("id,a\nTotal,2\n", "row of totals"),
+        ("id,a,b\n1,2,3\n4,5", ":3: expected 3 cells, found 2; the file seems to be cut off"),
+        ("id,a\r\n\r\n1,\"Best\" tea\r\n", ":3: invalid CSV: a cell has text or spaces outside"),
+        ("id,a,b\n1, \"x, y\"\n", ":2: invalid CSV: a cell has text or spaces outside"),
         ("id,a,a,a 2\n1,2,3,4\n", "`a` appears twice, so the second is imported as `a 3`"),
-        ("id\ta\r\n1\t\"x\r\n2\ty\r\n3\t12\"\r\n", ":2: quotes join 3 lines"),
         ("id,a\n\n1,2,50\n", ":3: expected 2 cells, found 3"),
         ("id,a\nTotal\n", ":2: expected 2 cells, found 1"),
         ("id,a\n,2\n", ":2: the row has no `id`"),
@@ -234,7 +234,7 @@ fn a_broken_table_names_the_cause() {
         ("id,a\r1,2\r3,\"4\r5,6\r", ":3: invalid CSV: a quote is not closed"),
         ("id,a\n1,\"2\n3,\"4\n5,6\n", ":2: invalid CSV: a quote is not closed"),
         ("id,a\n1,\"2", ":2: invalid CSV: a quote is not closed"),
-        ("id,\"a\n1,2\n", ":1: invalid CSV: a quote in the header"),
+        ("id,\"a\n1,2\n", ":1: invalid CSV: a quote is not closed"),
         ("id,a\n1,\"2\n2\"\n,3\n", ":4: the row has no `id`"),
     ] {
         let (_, faults) = read(key("id"), "", &[directory.file("f.csv", text)]);
@@ -249,9 +249,58 @@ fn a_typed_table_may_have_capitals_and_spaces_after_commas() {
 }
 
 #[test]
-fn yaml_indented_with_no_break_spaces_gets_a_warning() {
-    let (_, faults) = read(Naming::PerFile, "", &[Directory::new().file("f.yaml", "a:\n\u{a0}b: 1\n")]);
-    assert!(matches!(&faults[..], [fault] if fault.contains(":2: a no-break space")), "{faults:?}");
+fn a_no_break_space_is_refused_only_where_yaml_needs_a_space() {
+    for (text, is_refused) in [
+        ("a:\n\u{a0}b: 1\n", true),
+        ("a:\n  b:\u{a0}1\n", true),
+        ("a: 5\u{a0}km\nb: 'Prix:\u{a0}5'\nc: |\n  \u{a0}x\n", false),
+    ] {
+        let (records, faults) = read(Naming::PerFile, "", &[Directory::new().file("f.yaml", text)]);
+        assert_eq!(records.is_empty(), is_refused, "{text}");
+        assert_faults(&faults, if is_refused { &[":2: a no-break space"] } else { &[] });
+    }
+}
+
+#[test]
+fn a_yaml_word_refuses_its_record_unless_its_meaning_is_given() {
+    let directory = Directory::new();
+    let paths =
+        [directory.file("f.yaml", "- {id: a, &k on: 4.20, y: n}\n- {id: b, v: [Off]}\n- {id: c, v: 'no'}")];
+    for (yaml_words, second) in [
+        (None, None),
+        (Some(YamlWords::Booleans), Some("false")),
+        (Some(YamlWords::Strings), Some("\"Off\"")),
+    ] {
+        let (records, faults) =
+            read_with(&Reader { naming: key("id"), yaml_words, ..Reader::default() }, None, &paths);
+        let second = second.map(|value| format!(r#"{{"id":"b","v":[{value}]}}"#));
+        let expected =
+            [Some(r#"{"id":"a","on":4.2,"y":"n"}"#), second.as_deref(), Some(r#"{"id":"c","v":"no"}"#)];
+        assert!(
+            records.iter().map(|(_, body)| body.as_str()).eq(expected.into_iter().flatten()),
+            "{records:?}"
+        );
+        assert_faults(&faults, if yaml_words.is_none() { &[":2: `Off` is a boolean"] } else { &[] });
+    }
+}
+
+#[test]
+fn records_of_one_name_must_be_equal_unless_the_last_is_kept() {
+    let directory = Directory::new();
+    let paths = [
+        directory.file("a.csv", "id,n\nde,21\nfr,20\nde,0\nfr,20\nit,22\n"),
+        directory.file("b.csv", "id,n\nfr,20\nit,4\n"),
+    ];
+    let (records, faults) = read(key("id"), "", &paths);
+    assert_eq!(names(&records), ["fr", "it", "fr"]);
+    assert_faults(
+        &faults,
+        &["a.csv:2: another record", "a.csv:4: another record", "b.csv:3: an earlier file"],
+    );
+    let (records, faults) =
+        read_with(&Reader { naming: key("id"), keeps_last: true, ..Reader::default() }, None, &paths);
+    assert_eq!((names(&records), faults), (vec!["de", "fr", "it", "fr", "it"], vec![]));
+    assert_eq!(records[0].1, r#"{"id":"de","n":"0"}"#);
 }
 
 #[test]
@@ -266,10 +315,10 @@ fn a_header_is_never_guessed_silently() {
         ("code;languages\n1;en,id\n2;de,fr\n", &[], &[":2: the header is ambiguous"]),
         ("language\nid\nfr\n", &[], &[":2: the header is ambiguous"]),
         ("Shop,North\nid,a,b\n1,2,3\n", &["1"], &[":2: this row is read as the header"]),
-        ("Stock,\nid,a\n1,2\nStock,\nid,a\n", &["1", "Stock"], &["from line 1", ":4: `Stock` looks like"]),
+        ("Stock,\nid,a\n1,2\nStock,\nid,a\n", &["1"], &["from line 1", ":4: the row repeats the title"]),
         ("id,a\n1,x\n\u{feff}\"id\",A,\n2,y\n", &["1", "2"], &[]),
         ("id,a\n1,x\na,id\ny,2\n", &["1"], &[":3: the row `a, id` looks like a header"]),
-        ("id,a\nid,Indonesian\n", &["id"], &[":2: `id` looks like a header"]),
+        ("id,a\nid,Indonesian\n", &["id"], &[]),
         ("id\nen\nid\nfr\n", &["en", "fr"], &[":3: the row repeats the header"]),
     ] {
         let (records, faults) = read(key("id"), "", &[directory.file("f.csv", text)]);
@@ -281,7 +330,8 @@ fn a_header_is_never_guessed_silently() {
 #[test]
 fn a_given_header_line_settles_an_ambiguous_table() {
     let directory = Directory::new();
-    let reader = Reader { naming: key("id"), prefix: String::new(), header_line: Some(2) };
+    let reader =
+        Reader { naming: key("id"), prefix: String::new(), header_line: Some(2), ..Reader::default() };
     for (text, expected, causes) in [
         ("\"Shop,North\nid,a\n1,x\nid,a\na,id\n", &["1", "a"][..], &[][..]),
         ("Languages\nid\nid\n", &["id"], &[]),
@@ -296,12 +346,9 @@ fn a_given_header_line_settles_an_ambiguous_table() {
 
 #[test]
 fn spaces_around_a_quoted_cell_are_padding() {
-    let text = "id, \"a\", b\n1, \" x, y\" , \"Best\" tea\n";
+    let text = "id, \"a\", b\n1, \" x\" , \"Best\" tea\n";
     let (records, faults) = read(key("id"), "", &[Directory::new().file("f.csv", text)]);
-    assert_eq!(
-        (pairs(&records), faults),
-        (vec![("1", r#"{"a":" x, y","b":"\"Best\" tea","id":"1"}"#)], vec![])
-    );
+    assert_eq!((pairs(&records), faults), (vec![("1", r#"{"a":" x","b":"\"Best\" tea","id":"1"}"#)], vec![]));
 }
 
 #[test]
@@ -356,7 +403,7 @@ fn read_etcd(entries: &[(&[u8], &[u8])]) -> (Vec<(String, String)>, Vec<String>)
         _ => json!({"key": STANDARD.encode(key), "value": STANDARD.encode(value)}),
     };
     let dump = json!({"header": {}, "kvs": Vec::from_iter(entries.iter().map(entry))});
-    let reader = Reader { naming: Naming::PerFile, prefix: String::new(), header_line: None };
+    let reader = Reader { naming: Naming::PerFile, prefix: String::new(), ..Reader::default() };
     read_with(&reader, Some(FileFormat::Etcd), &[Directory::new().file("f.json", &dump.to_string())])
 }
 
@@ -376,13 +423,15 @@ fn an_etcd_key_that_is_no_name_is_escaped_or_reported() {
     let (records, faults) = read_etcd(&[(b"/a", b"1"), (b"a/", b"2"), (&[b'k'; 513], b"3")]);
     assert_eq!(pairs(&records), [("a", r#"{"value":"1"}"#)]);
     assert_faults(&faults, &[r#"the key "a/" would replace "/a""#, "kkk\" is too long"]);
-    assert_faults(&read_etcd(&[(b"a", b""), (b"b", b"")]).1, &["--keys-only"]);
+    let (records, faults) = read_etcd(&[(b"a", b""), (b"b", b"")]);
+    assert_eq!(records, []);
+    assert_faults(&faults, &["--keys-only"]);
 }
 
 #[test]
 fn a_consul_key_does_not_replace_that_of_another_namespace() {
     let dump = json!([{"key": "a", "value": "MQ==", "namespace": "x"}, {"key": "a", "value": "Mg==", "namespace": "y"}]);
-    let reader = Reader { naming: Naming::PerFile, prefix: String::new(), header_line: None };
+    let reader = Reader { naming: Naming::PerFile, prefix: String::new(), ..Reader::default() };
     let (records, faults) =
         read_with(&reader, Some(FileFormat::Consul), &[Directory::new().file("f.json", &dump.to_string())]);
     assert_eq!(pairs(&records), [("a", r#"{"value":"1"}"#)]);
@@ -427,13 +476,13 @@ fn a_legacy_encoding_is_read_only_when_it_is_named() {
     let directory = tempfile::tempdir().unwrap();
     let paths = [directory.path().join("a.csv")];
     std::fs::write(&paths[0], b"id,name\n1,caf\xe9\n").unwrap();
-    let reader = Reader { naming: key("id"), prefix: String::new(), header_line: None };
+    let reader = Reader { naming: key("id"), prefix: String::new(), ..Reader::default() };
     let read = |encoding| {
         let mut sources = Sources::find(&paths, None, &reader.naming);
         sources.set_encoding(encoding);
         format!("{:?}", Vec::from_iter(reader.read(&sources.found)))
     };
-    assert!(read(Some(encoding_rs::WINDOWS_1252)).contains("café"));
-    assert!(read(Some(encoding_rs::SHIFT_JIS)).contains("correct --encoding"));
-    assert!(read(None).contains("name it with --encoding"));
+    assert!(read(encoding_rs::WINDOWS_1252).contains("café"));
+    assert!(read(encoding_rs::SHIFT_JIS).contains("--encoding"));
+    assert!(read(encoding_rs::UTF_8).contains("--encoding"));
 }

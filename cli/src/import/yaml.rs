@@ -13,6 +13,7 @@ use super::size::{FILE_VALUES_MAX, NESTING_MAX, too_deep, too_many_values};
 use super::syntax::likely_cause;
 use super::{Fault, Naming, Numbers, Origin, Part, spans};
 pub(super) use scalar::Dialect;
+pub(crate) use scalar::YamlWords;
 
 /// Bytes that the anchors and aliases of one file may copy.
 const COPIED_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -25,6 +26,27 @@ const SCALAR_BYTES_MAX: usize = 4 * super::EXPORT_VALUES_MAX;
 
 /// Maximum distinct ambiguous values reported per file.
 const WARNINGS_MAX: usize = 20;
+
+/// The start of the string that stands for an ambiguous word, until the file is cut into records. Its line and the word
+/// follow.
+const WORD_MARK: &str = r#""\u0000ambiguous word "#;
+
+/// Refuses a record that has an ambiguous word.
+pub(super) fn refuse_words(part: Part) -> Result<Part, Fault> {
+    let marked =
+        part.text.split_once(WORD_MARK).and_then(|(_, rest)| rest.split_once('"')?.0.split_once(' '));
+    let Some((line, word)) = marked else { return Ok(part) };
+    Err(part.origin.at(line.parse().unwrap_or(1)).fault(format!(
+        "`{word}` is a boolean in YAML 1.1 and a string in 1.2; quote it, write true or false, or pass --yaml-words \
+         booleans or strings"
+    )))
+}
+
+/// Returns true if a no-break space stands where YAML needs a space, as in text that was copied from a web page.
+fn has_false_space(plain: &str) -> bool {
+    let before = plain.split_once('\u{a0}').map(|(before, _)| before);
+    before.is_some_and(|before| matches!(before, "" | "-") || before.ends_with(':') && !before.contains(' '))
+}
 
 /// The documents of a file, except empty ones.
 pub(super) fn documents(
@@ -41,13 +63,6 @@ pub(super) fn documents(
         block_nesting_limit: NESTING_MAX,
         block_scalar_eof_without_line_feed: true,
     };
-    // Text copied from a web page may have no-break spaces, and then parses differently from how it looks.
-    let misleads = |line: &str| line.trim_ascii_start().starts_with('\u{a0}') || line.contains(":\u{a0}");
-    if text.contains('\u{a0}')
-        && let Some(line) = text.lines().position(misleads)
-    {
-        warnings.push(origin.at(line + 1).fault("a no-break space is read as text, not as a space"));
-    }
     let mut converter = Converter {
         text,
         parser: Parser::new_from_str_with_options(text, options),
@@ -130,6 +145,11 @@ impl<'a> Converter<'a> {
         if event.scalar().is_some_and(|(text, _)| text.len() > SCALAR_BYTES_MAX) {
             return Err(self.at.fault("too large: a string holds at most 1 MiB"));
         }
+        if event.scalar().is_some_and(|(text, style)| style.is_plain() && has_false_space(text)) {
+            return Err(self.at.fault(
+                "a no-break space would be read as text; replace it with a space, or quote the text",
+            ));
+        }
         Ok(event)
     }
 
@@ -164,6 +184,13 @@ impl<'a> Converter<'a> {
         let text = if style.is_omitted() { "" } else { text };
         let value = match event.tag().and_then(standard_tag) {
             Some(tag) => scalar::tagged(text, &tag),
+            None if style.is_plain()
+                && self.dialect == Dialect::Core(None)
+                && scalar::word(text).is_some() =>
+            {
+                self.json.push_str(&format!("{WORD_MARK}{} {text}\"", self.at.line.unwrap_or(1)));
+                return Ok(());
+            }
             None if style.is_plain() => {
                 if let Some(why) = scalar::ambiguity(text, self.dialect)
                     && self.warnings.len() < WARNINGS_MAX

@@ -35,8 +35,13 @@ pub(crate) fn rebuild(directory: &Path) -> Result<Rebuilt, Failure> {
     let _working = activity_indicator("copying readable data");
     let (old, new) = (store_path(directory), directory.join("store.redb.rebuilding"));
     let hopeless = |error: &OpenError| {
+        // Their own messages advise this very repair.
+        let why = match error {
+            OpenError::Corrupt { why, .. } | OpenError::Io { why, .. } => why.clone(),
+            other => other.to_string(),
+        };
         Failure::new(Exit::CheckFailed, "store-damaged", "no part of the store is readable")
-            .caused_by(error)
+            .because(why)
             .next("restore a backup, or move the data directory away, keep identity.pem, and join again")
     };
     let from = RedbStore::read_damaged(&old).map_err(|error| hopeless(&error))?;

@@ -196,6 +196,12 @@ NodeAddress::Unix(_) => format!("run `starling doctor`; {retry}"),
     }
 }
 
+impl From<Box<Problem>> for Failure {
+    fn from(problem: Box<Problem>) -> Self {
+        (*problem).into()
+    }
+}
+
 impl From<Problem> for Failure {
     fn from(problem: Problem) -> Self {
         let exit = problem.exit_code();

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use starling_api::ExitCode as Exit;
 use starling_api::command::Suggestion;
-use starling_api::text::{Utf8Reader, decode};
+use starling_api::text::decode;
 
 use crate::import::rules::RULES_DOCUMENT;
 use crate::import::{standard_json, steps};
@@ -54,14 +54,18 @@ pub(crate) fn value(argument: &str, usage: Suggestion) -> Result<serde_json::Val
 /// Reads all of `source`. Fails if it is longer than `most` bytes.
 pub(crate) fn text(source: impl Read, name: &str, most: u64) -> Result<String, Failure> {
     let mut bytes = Vec::new();
-    Utf8Reader::new(source)
-        .and_then(|source| source.take(most + 1).read_to_end(&mut bytes))
-        .map_err(|error| Failure::usage(format!("cannot read {name}")).caused_by(&error))?;
-    if bytes.len() as u64 > most {
+    // UTF-16 takes up to twice the bytes, and two for its byte order mark.
+    let bytes_max = 2 * most + 2;
+    let read = source.take(bytes_max + 1).read_to_end(&mut bytes);
+    if read.map_err(|error| Failure::usage(format!("cannot read {name}")).caused_by(&error))? as u64
+        > bytes_max
+    {
         return Err(too_long(name, most));
     }
-    decode(bytes)
-        .map_err(|error| Failure::usage(format!("cannot read {name}, line {}", error.line)).caused_by(&error))
+    let text = decode(bytes).map_err(|error| {
+        Failure::usage(format!("cannot read {name}, line {}", error.line)).caused_by(&error)
+    })?;
+    if text.len() as u64 > most { Err(too_long(name, most)) } else { Ok(text) }
 }
 
 fn too_long(name: &str, most: u64) -> Failure {

@@ -4,7 +4,6 @@ use jiff::{SignedDuration, Timestamp, ZonedDateTime, civil, tz::Offset};
 
 use crate::terminal::args;
 use crate::terminal::heads::{HASH_DIGITS, HASH_DIGITS_MIN, are_hashes};
-use crate::terminal::output::note;
 
 /// Converts an age such as `24h` to a timestamp. Other text is returned unchanged.
 pub(crate) fn time(text: &str) -> Result<String, String> {
@@ -13,10 +12,13 @@ pub(crate) fn time(text: &str) -> Result<String, String> {
             return Err("give the offset in place of the zone, as in 2026-01-31T12:00:00+01:00".to_owned());
         }
         let own = ZonedDateTime::now().time_zone().to_offset(utc);
-        if own != Offset::UTC {
-            let offset = utc.to_zoned_datetime(own.to_time_zone()).strftime("%:z");
-            note(&format!(
-                "note: {text} has no offset, so it is read as UTC; this host's offset is {offset}"
+        if own != Offset::UTC && !text.ends_with("[UTC]") {
+            let (time, offset) = (
+                utc.strftime("%Y-%m-%dT%H:%M:%S%.f"),
+                utc.to_zoned_datetime(own.to_time_zone()).strftime("%:z"),
+            );
+            return Err(format!(
+                "it has no offset; write {time}{offset} for this host's time, or {time}Z for UTC"
             ));
         }
     }
@@ -25,6 +27,11 @@ pub(crate) fn time(text: &str) -> Result<String, String> {
         text.parse::<ZonedDateTime>().map_err(|error| format!("{error}; give the offset alone"))?;
     }
     Ok(args::duration(text).ok().and_then(ago).unwrap_or_else(|| text.to_owned()))
+}
+
+/// Like [`time`], but a bare date is a day in UTC on every host.
+pub(crate) fn time_or_date(text: &str) -> Result<String, String> {
+    if civil::Date::strptime("%F", text).is_ok() { Ok(text.to_owned()) } else { time(text) }
 }
 
 /// Reads a time or date that has no offset, as UTC.

@@ -1,7 +1,7 @@
 //! Writes a document that may be too large for one change, for `import` and `batch`.
 //!
-//! One atomic write is tried first. Otherwise the document is emptied and filled in steps, unless it already has the
-//! value.
+//! One atomic write is tried first. Otherwise the document is filled in steps, unless it already has the value. One that
+//! exists is emptied first, which needs the user's consent.
 
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -21,6 +21,8 @@ pub(crate) struct LargePut<'a> {
     pub(crate) doc: &'a str,
     /// Makes the write safe to repeat. Each step gets an id derived from it.
     pub(crate) request_id: Option<String>,
+    /// True if an existing document may change in steps.
+    pub(crate) in_steps: bool,
 }
 
 impl LargePut<'_> {
@@ -46,6 +48,12 @@ impl LargePut<'_> {
         let steps = steps::plan(value).map_err(ClientError::Refused)?;
         match or_stale(self.client, async |client| client.document(self.space, self.doc).await).await {
             Ok(current) if current.value == *value => return Ok(current.heads),
+            // An expiring entry has no entity tag.
+            Ok(current) if current.etag.is_some() && !self.in_steps => {
+                let detail = "too large for one write, so readers would see the existing document incomplete";
+                let hint = "pass --in-steps to accept that, write only the difference with `starling patch`, or split the document";
+                return Err(Problem::new(Code::ChangeTooLarge, detail).with_hint(hint).into());
+            }
             Err(error) if !has_code(&error, &Code::UnknownDocument) => return Err(error),
             _ => {}
         }
@@ -62,7 +70,7 @@ impl LargePut<'_> {
             heads = self.send(step, id.as_ref().map(|id| format!("{id}:{done}"))).await.inspect_err(|_| {
                 if done > 0 {
                     note(&format!(
-                        "{doc}: incomplete after {done} of {count} steps; load it again, or use `starling revert`"
+                        "{doc}: incomplete after {done} of {count} steps; load it again with --in-steps, or use `starling revert`"
                     ));
                 }
             })?;

@@ -7,13 +7,11 @@ mod own_writes;
 use std::io;
 
 use starling_api::ExitCode as Exit;
-use starling_api::client::WriteOptions;
+use starling_api::client::{ReadOptions, WriteOptions};
 use starling_api::command::{quote, suggest};
 use starling_api::document::{Operation, WriteResponse};
-use starling_api::filter::rules::Rules;
 use starling_api::member::{DocumentVersion, WaitQuery};
 
-use crate::import::rules::RULES_DOCUMENT;
 use crate::remote::connect::Session;
 use crate::remote::similar;
 use crate::terminal::args::{Global, WriteArgs};
@@ -76,24 +74,42 @@ impl Write {
 
     /// Applies one operation, and ends the write.
     pub(crate) async fn operate(self, operation: &Operation, out: &mut Output) -> Outcome {
+        if let Operation::Set { pointer, .. }
+        | Operation::Increment { pointer, .. }
+        | Operation::Insert { pointer, .. } = operation
+        {
+            self.check_empty_names(pointer).await?;
+        }
         let written = self.session.client.operate(&self.space, &self.doc, operation, &self.options).await?;
-        if let Operation::Set { pointer, .. } | Operation::Increment { pointer, .. } = operation {
-            if pointer.ends_with('/') || pointer.contains("//") {
-                let advice = if pointer == "/" {
-                    "`starling put` writes a whole document"
-                } else {
-                    "omit the extra slash"
-                };
-                note(&format!(
-                    "warning: the pointer {pointer} has a field with the empty name \"\"; if that is a mistake, {advice}"
-                ));
-            }
-            if !written.changed && self.open_conflicts().await.is_some_and(|open| open.contains(pointer)) {
-                let resolve = suggest("resolve").operand(&self.doc).operand(pointer);
-                note(&format!("note: the conflict stays open; to keep this value, run `{resolve}`"));
-            }
+        if let Operation::Set { pointer, .. } | Operation::Increment { pointer, .. } = operation
+            && !written.changed
+            && self.open_conflicts().await.is_some_and(|open| open.contains(pointer))
+        {
+            let resolve = suggest("resolve").operand(&self.doc).operand(pointer);
+            note(&format!("note: the conflict stays open; to keep this value, run `{resolve}`"));
         }
         self.end(Kind::Part, written.into(), out).await
+    }
+
+    /// Fails if the pointer would create a field with the empty name, as an extra slash or an unset variable does.
+    async fn check_empty_names(&self, pointer: &str) -> Result<(), Failure> {
+        let Some(last) = format!("{pointer}/").rfind("//") else { return Ok(()) };
+        if self.has(&pointer[..=last]).await? {
+            return Ok(());
+        }
+        let advice =
+            if pointer == "/" { "`starling put` writes a whole document" } else { "omit the extra slash" };
+        Err(Failure::usage(format!("the pointer {pointer} would create a field with the empty name \"\""))
+            .next(format!("{advice}; `starling patch` can create such a field")))
+    }
+
+    /// Returns true if the document has a value at the pointer.
+    pub(crate) async fn has(&self, pointer: &str) -> Result<bool, Failure> {
+        let options = ReadOptions { pointer: Some(pointer.to_owned()), ..ReadOptions::default() };
+        match self.session.client.clone().allow_stale().read(&self.space, &self.doc, &options).await {
+            Err(error) if error.exit_code() == Exit::NotFound => Ok(false),
+            read => Ok(read.map(|_| true)?),
+        }
     }
 
     /// The pointers of the document's conflicts, if they can be read.
@@ -164,20 +180,9 @@ impl Write {
                 suggest("rm").operand(&doc)
             ));
         }
-        if doc == RULES_DOCUMENT {
-            review_rules(&session, &space).await;
-        }
         named?;
         written.confirmed.iter().try_for_each(|confirmed| args.confirm.judge(confirmed))?;
         Ok(Exit::Done)
-    }
-}
-
-/// Warns about the impossible prefixes and invalid patterns of the rules, after a write to them.
-pub(crate) async fn review_rules(session: &Session, space: &str) {
-    if let Ok(list) = session.client.rules(space, "").await {
-        list.rules.keys().filter_map(|prefix| crate::prefix::warning(prefix)).for_each(|text| note(&text));
-        Rules::new(list.rules).warnings().iter().for_each(|text| note(&format!("warning: {text}")));
     }
 }
 

@@ -8,6 +8,7 @@ import { BatchFailed, Refused, Unavailable } from "./errors.js";
 import { Follower, type FollowOptions } from "./follower.js";
 import { encode, isPromise, type Json, type JsonObject, keepFloats, type Storable, type StorableObject } from "./json.js";
 import { refuseUnknown } from "./options.js";
+import { hasDotSegment, inPath } from "./paths.js";
 import { WriteOrder } from "./queues.js";
 import { register, type Registration } from "./registration.js";
 import { isUnrepeatable } from "./repeats.js";
@@ -113,13 +114,15 @@ export class SpaceClient {
 
   protected constructor(transport: Transport, name: string) {
     this.#transport = transport;
-    this.#path = `/v1/spaces/${encodeURIComponent(name)}`;
+    this.#path = `/v1/spaces/${inPath(name)}`;
     this.#ownWrites = new OwnWrites(transport, this.#path, () => this.list());
   }
 
   /** Reads a document or an entry. Returns undefined if there is neither. */
   async get(name: string, options: ReadOptions = {}): Promise<Document | undefined> {
     const query = readQuery(options);
+    const stored = hasDotSegment(name) && (await this.#listed(name));
+    if (stored) return stored;
     try {
       const { body, headers } = await this.#transport.call<JsonObject>({ method: "GET", path: this.#route("docs", name), query });
       const heads = headers["starling-heads"];
@@ -129,8 +132,15 @@ export class SpaceClient {
       throw error;
     }
     // The heads did not fit into the header. A listing has them, with the value of the same version.
-    // The node has the document, so this need not wait for a first sync either.
-    const [item] = (await this.#page<Item>("docs", { prefix: name, values: true, limit: 1, allow_stale: true })).items;
+    return this.#listed(name);
+  }
+
+  /** Reads a stored document without its name in the path, and without waiting for a first sync. */
+  async #listed(name: string): Promise<Document | undefined> {
+    const page = await this.#page<Item>("docs", { prefix: name, values: true, limit: 1, allow_stale: true }).catch((error: unknown) => {
+      if (!(error instanceof Refused && error.code === "bad-request")) throw error;
+    });
+    const item = page?.items[0];
     return item?.name === name && item.value ? { value: item.value, heads: item.heads } : undefined;
   }
 
@@ -191,9 +201,10 @@ export class SpaceClient {
 
   /** Deletes a document. */
   async delete(name: string, options: WriteOptions = {}): Promise<Written> {
-    const request = { method: "DELETE", path: this.#route("docs", name) };
     const { ifHeads, ifAbsent, ...commitOptions } = options;
-    const line = asLine("delete", name, { ifHeads, ifAbsent });
+    const isStored = hasDotSegment(name) && (await this.#listed(name));
+    const request = { method: "DELETE", path: isStored ? "" : this.#route("docs", name) };
+    const line = asLine("delete", name, { ifHeads, ifAbsent }) ?? (isStored && { op: "delete", doc: name, if_absent: false });
     return line ? this.#writeLine(line, request, commitOptions) : this.#write(request, options);
   }
 
@@ -313,7 +324,7 @@ export class SpaceClient {
 
   #route(kind: string, name: string): string {
     if (isPromise(name)) throw new TypeError("the name is a promise; await it first");
-    return `${this.#path}/${kind}/${encodeURIComponent(name)}`;
+    return `${this.#path}/${kind}/${inPath(name)}`;
   }
 
   #operation(name: string, operation: object): Request {

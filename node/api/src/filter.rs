@@ -37,8 +37,22 @@ impl Filter {
     /// Parses a filter.
     ///
     /// # Errors
-    /// The position and cause of a syntax error.
+    /// The position and cause of a syntax error, or an invalid pattern.
     pub fn parse(text: &str) -> Result<Self, Box<Problem>> {
+        let filter = Self::parse_stored(text)?;
+        let Some(pattern) = filter.invalid_patterns.first() else { return Ok(filter) };
+        Err(Problem::new(
+            Code::BadRequest,
+            format!("invalid filter: the pattern {pattern:?} is not valid, and would match nothing"),
+        )
+        .with_hint(
+            "write an I-Regexp (RFC 9485), with `[0-9]` for `\\d` and without lookaround or lazy repeats",
+        )
+        .into())
+    }
+
+    /// Like [`Self::parse`], but an invalid pattern matches nothing, as in RFC 9535.
+    fn parse_stored(text: &str) -> Result<Self, Box<Problem>> {
         parse::filter(text).map_err(|SyntaxError { offset, cause }| {
             let position = text.char_indices().take_while(|(at, _)| *at < offset).count() + 1;
             Problem::new(Code::BadRequest, format!("invalid filter at position {position}: {cause}"))

@@ -306,7 +306,7 @@ pub fn with_query(path: &str, members: &[(&str, Option<&str>)]) -> String {
     out
 }
 
-fn encode_name(name: &str) -> String {
+pub(crate) fn encode_name(name: &str) -> String {
     name.split('/').map(encode_segment).collect::<Vec<_>>().join("/")
 }
 

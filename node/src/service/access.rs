@@ -265,6 +265,7 @@ impl Service {
     ) -> Result<(&Backend, SpaceId, String), ServiceError> {
         let prefix = self.narrowed(prefix);
         let (node, space) = self.authorize_space(Role::Reader, space, Part::Named(prefix))?;
+        read::check_prefix(node.reader(), space, prefix)?;
         Ok((node, space, prefix.to_owned()))
     }
 
@@ -279,6 +280,7 @@ impl Service {
             return Ok(None);
         }
         let prefix = self.narrowed(prefix);
+        starling_api::prefix::check_new(prefix)?;
         // Only the role and the prefix are checked here. A scope without a space accepts any ID, so zeros stand in.
         self.scope.check(
             Role::Reader,

@@ -36,6 +36,7 @@ impl Service {
     ) -> Result<ComparedList, ServiceError> {
         let (node, space) =
             self.authorize_space(Role::Reader, space, Part::of(request.doc.as_deref().or(prefix)))?;
+        super::read::check_prefix(node.reader(), space, prefix.unwrap_or_default())?;
         if prefix.is_some() && request.doc.is_some() {
             return Err(refused(Code::BadRequest, "give doc or prefix, not both"));
         }

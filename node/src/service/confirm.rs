@@ -16,7 +16,6 @@ use starling_api::{
 use starling_crdt::{
     id::{AuthorKey, DocumentName, Position, SpaceId},
     internal::{DocumentSet, OwnWrites, Subject, WaitRequest, is_of_store},
-    limits::DOCUMENT_NAME_BYTES_MAX,
     replica::{self, Written},
 };
 use tokio::time::{Instant, sleep_until};
@@ -127,9 +126,7 @@ impl Service {
             }
             (None, None, Some(member::DocumentSet { names: None, prefix: Some(prefix), .. })) => {
                 authorize(Part::Named(prefix))?;
-                if prefix.len() > DOCUMENT_NAME_BYTES_MAX {
-                    return Err(refused(Code::BadRequest, "prefix is longer than any document name"));
-                }
+                starling_api::prefix::check(prefix)?;
                 Subject::Versions(DocumentSet::Under(prefix.clone()))
             }
             (None, None, Some(_)) => {

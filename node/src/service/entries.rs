@@ -13,10 +13,10 @@ use std::{sync::Arc, time::Duration};
 
 use starling_api::{Code, Heads, Problem, document::Written, space::Role};
 use starling_crdt::{
-    document::{Json, Pointer},
+    document::{Edit, Json, Pointer},
     entry::{Entry, EntryError, Put},
     id::{DocumentName, SpaceId},
-    replica::LocalRequest,
+    replica::{LocalRequest, Write},
     view::ReadFault,
 };
 
@@ -61,6 +61,10 @@ impl Service {
         {
             return Err(starling_api::filter::rules::refusal(violation).into());
         }
+        // A process that ends removes only what is still its own.
+        if ttl.is_zero() && holder.is_none() {
+            node.check_removal(space, &name)?;
+        }
         let shown = || node.handle.entries().get(space, name.as_str()).map(|entry| entry.value.clone());
         let before = shown();
         if holder.is_none_or(|holder| node.admit_holder(holder, space, &name, value, ttl)) {
@@ -84,11 +88,8 @@ impl Service {
     /// Fails if the visible entry belongs to another node.
     pub async fn remove_entry(&self, space: &str, name: &str) -> Result<Option<Written>, ServiceError> {
         let (node, id, document) = self.authorize_document(Role::Writer, space, name)?;
-        let Some(entry) = node.visible_entry(id, &document)? else { return Ok(None) };
-        if entry.author != node.key() {
-            let detail = format!("{name:?} is an expiring entry of node {}", report::short_key(entry.author));
-            let hint = "remove it on that node, or stop refreshing it there";
-            return Err(Problem::new(Code::NotAllowed, detail).with_hint(hint).into());
+        if node.visible_entry(id, &document)?.is_none() {
+            return Ok(None);
         }
         self.put_entry(space, name, &Json::Map(Default::default()), Duration::ZERO).await.map(Some)
     }
@@ -115,6 +116,31 @@ impl Service {
 }
 
 impl Backend {
+    /// Refuses the removal of another node's entry.
+    fn check_removal(&self, space: SpaceId, name: &DocumentName) -> Result<(), ServiceError> {
+        let Some(entry) = self.visible_entry(space, name)?.filter(|entry| entry.author != self.key()) else {
+            return Ok(());
+        };
+        let detail = format!("{name:?} is an expiring entry of node {}", report::short_key(entry.author));
+        let hint = "remove it on that node, or stop refreshing it there";
+        Err(Problem::new(Code::NotAllowed, detail).with_hint(hint).into())
+    }
+
+    /// Refuses a write to a part of an entry. It would create a document with only that part, which hides the entry for good.
+    pub(super) fn check_not_entry(&self, write: &Write) -> Result<(), ServiceError> {
+        let Write { space, document: name, edit, .. } = write;
+        match edit {
+            Edit::Put { .. } | Edit::Revert { .. } => Ok(()),
+            Edit::Remove => self.check_removal(*space, name),
+            _ if self.visible_entry(*space, name)?.is_none() => Ok(()),
+            _ => {
+                let detail = format!("{name:?} is an expiring entry, which cannot be changed in part");
+                let hint = "put its whole value with a TTL on the node that has it";
+                Err(Problem::new(Code::PreconditionFailed, detail).with_hint(hint).into())
+            }
+        }
+    }
+
     async fn put_entry(
         &self,
         space: SpaceId,

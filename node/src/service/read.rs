@@ -90,6 +90,16 @@ pub struct AutomergeFile {
     pub heads: Vec<ChangeHash>,
 }
 
+/// Refuses a prefix that no stored or new document can have.
+pub(super) fn check_prefix(reader: &Reader, space: SpaceId, prefix: &str) -> Result<(), ServiceError> {
+    match starling_api::prefix::check_new(prefix) {
+        Err(problem) if reader.list(space, prefix, None, 1, true)?.documents.is_empty() => {
+            Err(problem.into())
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Parses a document name.
 pub fn document_name(text: &str) -> Result<DocumentName, ServiceError> {
     DocumentName::new(text).map_err(|error| refused(Code::BadDocumentName, error.to_string()))

@@ -23,7 +23,7 @@ impl Validator for SpaceRules {
     fn violation(&self, name: &DocumentName, value: &Json, before: Option<&Json>) -> Option<String> {
         let text = value.to_text();
         if name.as_str() == RULES_DOCUMENT {
-            return Rules::parse(&text).fault();
+            return Rules::fault_of_write(&text, before.map(Json::to_text).as_deref());
         }
         self.0.violation_of_text(name.as_str(), &text, before.map(Json::to_text).as_deref())
     }

@@ -86,6 +86,16 @@ impl Plan {
             .next("rename the file, or remove it"))
     }
 
+    /// Fails if a document, or a bundle's file, would be deleted below a directory that exists and has no files.
+    pub(super) fn check_empty_directories(&self, directory: &Directory) -> Result<(), Failure> {
+        let files = self.files.iter().flatten().filter(|file| file.effect == Effect::Deleted);
+        let deleted = self.deletions().chain(files.map(|file| &file.path));
+        let Some((name, empty)) = directory.first_empty(deleted) else { return Ok(()) };
+        Err(Failure::usage(format!("{name} would be deleted, because {} is empty", empty.display()))
+            .because("it may be a submodule that is not fetched, or a drive that is not mounted")
+            .next("fill or remove the directory, or pass --allow-empty"))
+    }
+
     fn creates(&self, name: &str) -> bool {
         self.diffs.iter().any(|diff| diff.doc == name && diff.effect == Effect::Created)
     }

@@ -44,7 +44,8 @@ impl Line<'_> {
 
 pub(super) struct Writes<'a> {
     lines: Vec<Line<'a>>,
-    must_be_atomic: bool,
+    /// The advice of the refusal, if the writes must not be made one by one.
+    ban: Option<&'static str>,
     is_atomic: bool,
 }
 
@@ -54,9 +55,9 @@ impl<'a> Writes<'a> {
         source: &CatchUp<'_>,
         lines: Vec<Line<'a>>,
         current: &Documents,
-        must_be_atomic: bool,
+        ban: Option<&'static str>,
     ) -> Result<Self, Failure> {
-        let mut writes = Self { lines, must_be_atomic, is_atomic: true };
+        let mut writes = Self { lines, ban, is_atomic: true };
         if writes.lines.is_empty() {
             return Ok(writes);
         }
@@ -86,16 +87,14 @@ impl<'a> Writes<'a> {
         Err(violations.fold(refusal(first).into(), Failure::because))
     }
 
-    /// Gives up the transaction, unless the user demands it.
+    /// Gives up the transaction, if that is allowed.
     fn split(&mut self, why: &str) -> Result<(), Failure> {
-        if self.must_be_atomic {
-            return Err(Failure::usage("the writes cannot be one transaction")
-                .because(why)
-                .next("without --atomic, they are made one by one"));
-        }
         if self.lines.len() > 1 {
+            if let Some(advice) = self.ban {
+                return Err(Failure::usage("the writes cannot be one transaction").because(why).next(advice));
+            }
             note(&format!(
-                "warning: the writes are not one transaction, because {why}; an interruption can leave a part"
+                "note: the writes are not one transaction, because {why}; an interruption can leave a part"
             ));
         }
         self.is_atomic = false;

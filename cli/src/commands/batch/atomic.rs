@@ -15,7 +15,7 @@ use crate::terminal::failure::{Failure, Outcome};
 use crate::terminal::output::{Output, note};
 use crate::writing::batches::wrote_nothing;
 use crate::writing::unit::Unit;
-use crate::writing::write::{OwnWrites, review_rules, undelivered};
+use crate::writing::write::{OwnWrites, undelivered};
 
 pub(super) async fn run(global: &Global, args: &BatchArgs, out: &mut Output) -> Outcome {
     let Input { lines, origins, names, .. } = Input::read(args)?;
@@ -67,9 +67,6 @@ pub(super) async fn run(global: &Global, args: &BatchArgs, out: &mut Output) -> 
             out,
         );
     }
-    if tally.has_written_rules {
-        review_rules(&session, &space).await;
-    }
     if committed.confirmed.is_none() {
         committed.confirmed = tally.own_writes.wait(&session, &space).await?;
     }
@@ -90,7 +87,7 @@ impl Input {
     fn read(args: &BatchArgs) -> Result<Self, Failure> {
         let (name, source) = open(args.file.clone())?;
         let mut input = Self::default();
-        for (place, text) in Lines::new(source) {
+        for (place, text) in Lines::new(source, encoding_rs::UTF_8) {
             let origin = format!("{name}:{place}");
             text.and_then(|text| input.add(&text))
                 .map_err(|why| Failure::usage(format!("{origin}: {why}")).because("nothing was written"))?;

@@ -1,7 +1,7 @@
 //! The directory output of `starling export`: writes each document as a file.
 //!
 //! Two documents never share a file. No document name or symbolic link can cause a write outside the directory. Each
-//! file is replaced atomically. Files of deleted documents are not removed.
+//! file is replaced atomically.
 
 use std::io::Write;
 use std::os::fd::OwnedFd;

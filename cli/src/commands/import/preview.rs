@@ -49,9 +49,7 @@ pub(super) async fn print(
         }
         let current = current(&session.client, &space, &name).await?;
         let violation = if name == RULES_DOCUMENT {
-            let new = Rules::new(body.as_object().cloned().unwrap_or_default());
-            new.warnings().into_iter().for_each(|why| tally.warn(&Fault { origin: origin.clone(), why }));
-            new.fault()
+            Rules::fault_of_write(&body.to_string(), current.as_ref().map(Value::to_string).as_deref())
         } else {
             stored.violation_of_write(&name, &body, current.as_ref())
         };

@@ -12,6 +12,9 @@ use std::path::{Path, PathBuf};
 use crate::copies::failures::{already_running, unusable};
 use crate::terminal::failure::Failure;
 
+/// Most symbolic links in a row, as on Linux.
+const LINKS_MAX: usize = 40;
+
 pub(super) struct Lock {
     /// It is empty after a clean exit.
     file: File,
@@ -22,6 +25,10 @@ pub(super) struct Lock {
 
 impl Lock {
     pub(super) fn take(database: &Path) -> Result<Self, Failure> {
+        // SQLite follows links, also to a file that it has yet to create.
+        let follow = |link: &PathBuf| Some(link.with_file_name(link.read_link().ok()?));
+        let target = std::iter::successors(Some(database.to_owned()), follow).take(LINKS_MAX).last();
+        let database = target.as_deref().unwrap_or(database);
         let name = database.file_name().filter(|_| !database.is_dir()).ok_or_else(|| {
             Failure::usage(format!("{} is not the name of a file", database.display()))
                 .next("with --sqlite, --to names the file to make")

@@ -8,13 +8,12 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::iter::from_fn;
 
 use super::LINE_BYTES_MAX;
-use super::rows::{Cursor, Flaw, Row, lines};
+use super::rows::{Row, Rows, line_starts};
 use crate::import::{Fault, Origin};
 
-const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
+const SEPARATORS: [u8; 4] = *b",;\t|";
 
 /// Rows that are searched for the header.
 const HEADER_ROWS_MAX: usize = 50;
@@ -22,9 +21,7 @@ const HEADER_ROWS_MAX: usize = 50;
 pub(super) struct Header {
     pub(super) row: Row,
     pub(super) key_column: usize,
-    /// The start of the next row.
-    pub(super) end: Cursor,
-    /// The skipped rows that are not blank.
+    /// The skipped rows.
     pub(super) above: Vec<Row>,
     /// The column names in lower case.
     titles: BTreeSet<String>,
@@ -52,8 +49,7 @@ impl Header {
                 rival.shown()
             )));
         }
-        let rows = first_rows(text, header.end.separator).map(|(row, _)| row);
-        header.above = rows.take_while(|row| row.line < line).filter(|row| row.width() > 0).collect();
+        header.above = first_rows(text, header.row.separator).take_while(|row| row.line < line).collect();
         warnings.extend(header.above.first().map(|first| {
             origin.at(line).fault(format!(
                 "this row is read as the header, and the text from line {} (`{:.100}`) up to it is skipped; \
@@ -72,11 +68,8 @@ impl Header {
         origin: &Origin,
         warnings: &mut Vec<Fault>,
     ) -> Result<Self, Fault> {
-        let candidates = SEPARATORS.into_iter().filter_map(|separator| {
-            let mut cursor = Cursor::at_line(text, line, separator);
-            cursor.row(text).map(|row| (row, cursor))
-        });
-        let written = lines(text).nth(line.saturating_sub(1)).unwrap_or_default();
+        let candidates = SEPARATORS.into_iter().filter_map(|separator| row_at(text, line, separator));
+        let written = line_starts(text).nth(line.saturating_sub(1)).map_or("", |start| &text[start..]);
         let header = Self::best(candidates, key);
         header
             .ok_or_else(|| no_column(written, key, "in this row", &origin.at(line)))?
@@ -84,14 +77,14 @@ impl Header {
     }
 
     /// A row with nothing but the key is a title, unless the table has one column.
-    fn best(rows: impl Iterator<Item = (Row, Cursor)>, key: &str) -> Option<Self> {
-        let candidates = rows.filter_map(|(row, end)| {
+    fn best(rows: impl Iterator<Item = Row>, key: &str) -> Option<Self> {
+        let candidates = rows.filter_map(|row| {
             let column = |matches: fn(&str, &str) -> bool| {
                 (0..row.cells.len()).find(|column| matches(row.title(*column), key))
             };
             let key_column = column(|title, key| title == key).or_else(|| column(is_same_title))?;
             let titles = row.titles().map(str::to_lowercase).collect();
-            Some(Self { row, key_column, end, above: Vec::new(), titles, renamed: BTreeMap::new() })
+            Some(Self { row, key_column, above: Vec::new(), titles, renamed: BTreeMap::new() })
         });
         // A row with several names is preferred, then the earliest, then the separator that yields the most names.
         candidates.min_by_key(|header| {
@@ -101,28 +94,28 @@ impl Header {
     }
 
     /// Returns an earlier row that is as wide as the header or has the key too, if the file has this separator.
-    fn rival(&self, text: &str, key: &str, separator: char) -> Option<Row> {
-        let width = Cursor::at_line(text, self.row.line, separator).row(text)?.width();
-        if separator != self.end.separator && width < 2 {
+    fn rival(&self, text: &str, key: &str, separator: u8) -> Option<Row> {
+        let width = row_at(text, self.row.line, separator)?.width();
+        if separator != self.row.separator && width < 2 {
             return None;
         }
-        let rows = first_rows(text, separator).map(|(row, _)| row).take_while(|row| row.line < self.row.line);
-        let mut rows = Vec::from_iter(rows);
+        let mut rows = first_rows(text, separator).take_while(|row| row.line < self.row.line).peekable();
         let is_rival =
             |row: &Row| row.width() >= width || row.titles().any(|title| is_same_title(title, key));
-        let first = rows.iter().position(is_rival)?;
+        let first = rows.find(is_rival)?;
         // A single such row is a title if a blank row sets it off, or if it is one cell directly above a wider table.
-        let is_title = match &rows[first + 1..] {
-            [] => rows[first].width() == 1 && width > 1,
-            [next, rest @ ..] => next.width() == 0 && !rest.iter().any(is_rival),
+        let is_title = if rows.peek().map_or(self.row.line, |next| next.line) > first.last_line + 1 {
+            !rows.any(|row| is_rival(&row))
+        } else {
+            rows.peek().is_none() && first.width() == 1 && width > 1
         };
-        (!is_title).then(|| rows.swap_remove(first))
+        (!is_title).then_some(first)
     }
 
     fn checked(mut self, origin: &Origin, warnings: &mut Vec<Fault>) -> Result<Self, Fault> {
         let origin = origin.at(self.row.line);
-        if matches!(self.row.flaw, Some(Flaw::OpenQuote { .. })) {
-            return Err(origin.fault("invalid CSV: a quote in the header is not closed"));
+        if let Some(flaw) = &self.row.flaw {
+            return Err(origin.fault(flaw));
         }
         let fields = Vec::from_iter((0..self.row.cells.len()).map(|column| self.field(column)));
         let taken = BTreeSet::from_iter(&fields);
@@ -168,8 +161,8 @@ impl Header {
     /// Returns true if the header is exactly as `starling export` writes it. Its key is then no field of the documents.
     pub(super) fn is_export(&self, text: &str) -> bool {
         self.has_export_key()
-            && (self.row.line, self.end.separator) == (1, ',')
-            && text[..self.end.at].ends_with("\r\n")
+            && (self.row.line, self.row.separator) == (1, b',')
+            && line_starts(text).nth(self.row.last_line).is_some_and(|end| text[..end].ends_with("\r\n"))
             && self.row.cells[1..].iter().map(|cell| self.unescape(&cell.text)).is_sorted()
     }
 
@@ -193,12 +186,15 @@ fn first_lines(text: &str) -> &str {
     end.map_or(text, |end| &text[..=end])
 }
 
-/// The rows that may be the header, each with the start of the next. Excel's line `sep=;` is not a row.
-fn first_rows(text: &str, separator: char) -> impl Iterator<Item = (Row, Cursor)> {
+/// The rows that may be the header. Excel's line `sep=;` is not a row.
+fn first_rows(text: &str, separator: u8) -> impl Iterator<Item = Row> {
     let first = text.split(['\n', '\r']).next().unwrap_or_default().trim_matches('"');
     let is_directive = first.strip_prefix("sep=").is_some_and(|rest| rest.len() == 1);
-    let mut cursor = Cursor::at_line(text, 1 + usize::from(is_directive), separator);
-    from_fn(move || cursor.row(text).map(|row| (row, cursor))).take(HEADER_ROWS_MAX)
+    Rows::from_line(text, 1 + usize::from(is_directive), separator).take(HEADER_ROWS_MAX)
+}
+
+fn row_at(text: &str, line: usize, separator: u8) -> Option<Row> {
+    Rows::from_line(text, line, separator).next().filter(|row| row.line == line)
 }
 
 fn no_column(text: &str, key: &str, place: &str, origin: &Origin) -> Fault {

@@ -1,25 +1,18 @@
-//! Cuts CSV into rows and cells (RFC 4180), and marks the rows whose quotes are broken.
+//! Reads rows with the `csv` crate, numbers their lines, and marks the broken quotes that the crate lets pass.
 //!
-//! Lines may end in LF, CRLF or CR. Spaces around a quoted cell are padding. Any row may start with a byte order mark,
-//! as in files that were joined.
+//! Lines may end in LF, CRLF or CR. Blank rows are skipped.
+
+use std::io::Cursor;
 
 use super::LINE_BYTES_MAX;
 use super::header::is_same_title;
 
 const LINE_ENDS: [char; 2] = ['\n', '\r'];
 
-/// The lines of a text, each with its end.
-pub(super) fn lines(mut text: &str) -> impl Iterator<Item = &str> {
-    std::iter::from_fn(move || {
-        let after = text.find(LINE_ENDS).map_or("", |at| after_line_end(&text[at..]));
-        let line = &text[..text.len() - after.len()];
-        text = after;
-        Some(line).filter(|line| !line.is_empty())
-    })
-}
-
-fn after_line_end(text: &str) -> &str {
-    text.strip_prefix("\r\n").or_else(|| text.strip_prefix(LINE_ENDS)).unwrap_or(text)
+/// The offset of each line.
+pub(super) fn line_starts(text: &str) -> impl Iterator<Item = usize> {
+    let ends = text.match_indices(LINE_ENDS).filter(|(at, _)| !text[*at..].starts_with("\r\n"));
+    std::iter::once(0).chain(ends.map(|(at, _)| at + 1))
 }
 
 pub(super) struct Cell {
@@ -29,19 +22,15 @@ pub(super) struct Cell {
     pub(super) is_padded: bool,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Flaw {
-    /// A cell such as `"Best" tea`.
-    TextAfterQuote,
-    /// A quote that runs to the end of the file, or to a quote in a later row.
-    OpenQuote { last_line: usize },
-}
-
 pub(super) struct Row {
-    /// The first line, counted from 1.
+    /// The first and the last line, counted from 1.
     pub(super) line: usize,
+    pub(super) last_line: usize,
+    pub(super) separator: u8,
     pub(super) cells: Vec<Cell>,
-    pub(super) flaw: Option<Flaw>,
+    pub(super) has_line_end: bool,
+    /// What is wrong with its quotes.
+    pub(super) flaw: Option<String>,
 }
 
 impl Row {
@@ -69,81 +58,91 @@ impl Row {
     pub(super) fn shown(&self) -> String {
         Vec::from_iter(self.titles()).join(", ")
     }
+
+    /// Adds a cell, and removes its spelling from `written`. Returns false if its quotes are not as RFC 4180 has them.
+    fn push(&mut self, text: &str, written: &mut &str) -> bool {
+        let quoted = |text: &str| format!("\"{}\"", text.replace('"', "\"\""));
+        let mut cell = Cell {
+            text: text.to_owned(),
+            is_quoted: written.starts_with('"'),
+            is_padded: written.starts_with(' '),
+        };
+        let rest =
+            if cell.is_quoted { written.strip_prefix(&quoted(text)) } else { written.strip_prefix(text) };
+        *written = rest.and_then(|rest| rest.get(1..)).unwrap_or_default();
+        // The crate takes a quote that follows a space for text.
+        let opened = text.trim_matches(' ').strip_prefix('"').filter(|_| cell.is_padded);
+        let inside = opened.and_then(|opened| opened.strip_suffix('"')).map(|it| it.replace("\"\"", "\""));
+        if let Some(inside) = inside.filter(|inside| quoted(inside) == text.trim_matches(' ')) {
+            (cell.text, cell.is_quoted) = (inside, true);
+        }
+        self.cells.push(cell);
+        rest.is_some() && opened.is_none_or(|opened| opened.matches('"').count() % 2 == 1)
+    }
 }
 
-/// A position at the start of a row.
-#[derive(Clone, Copy)]
-pub(super) struct Cursor {
-    pub(super) separator: char,
-    pub(super) at: usize,
+pub(super) struct Rows<T> {
+    reader: csv::Reader<Cursor<T>>,
+    record: csv::StringRecord,
+    separator: u8,
+    /// The offset at which the reader began.
+    origin: usize,
+    /// The offset at which the last row's last cell ends, and the line of that.
+    end: usize,
     line: usize,
 }
 
-impl Cursor {
-    /// The start of a line, counted from 1.
-    pub(super) fn at_line(text: &str, line: usize, separator: char) -> Self {
-        let at = lines(text).take(line.saturating_sub(1)).map(str::len).sum();
-        Self { separator, at, line }
+impl<T: AsRef<str> + AsRef<[u8]>> Rows<T> {
+    /// The rows from a line on, counted from 1.
+    pub(super) fn from_line(text: T, line: usize, separator: u8) -> Self {
+        let whole: &str = text.as_ref();
+        let origin = line_starts(whole).nth(line.saturating_sub(1)).unwrap_or(whole.len());
+        let mut source = Cursor::new(text);
+        source.set_position(origin as u64);
+        let reader = csv::ReaderBuilder::new()
+            .delimiter(separator)
+            .has_headers(false)
+            .flexible(true)
+            .from_reader(source);
+        Self { reader, record: csv::StringRecord::new(), separator, origin, end: origin, line }
     }
 
-    pub(super) fn row(&mut self, text: &str) -> Option<Row> {
-        let mut rest = text.get(self.at..).filter(|rest| !rest.is_empty())?.trim_start_matches('\u{feff}');
-        let mut row = Row { line: self.line, cells: Vec::new(), flaw: None };
-        loop {
-            let (cell, flaw) = self.cell(&mut rest);
-            row.flaw = row.flaw.max(flaw);
-            // Only a row of many lines can have more cells. Its last is kept, so that it is refused as too wide.
-            row.cells.truncate(LINE_BYTES_MAX);
-            row.cells.push(cell);
-            let Some(next) = rest.strip_prefix(self.separator) else { break };
-            rest = next;
+    fn row(&mut self) -> Option<Row> {
+        // It cannot fail: the text is in memory and valid, and rows may differ in length.
+        self.reader.read_record(&mut self.record).ok().filter(|has_row| *has_row)?;
+        let text: &str = self.reader.get_ref().get_ref().as_ref();
+        let read = text.get(self.end..self.origin + usize::try_from(self.reader.position().byte()).ok()?)?;
+        let up_to_end = read.trim_end_matches(LINE_ENDS);
+        let written = up_to_end.trim_start_matches(LINE_ENDS);
+        let last_line = self.line + line_starts(up_to_end).count() - 1;
+        let line = last_line + 1 - line_starts(written).count();
+        (self.end, self.line) = (self.end + up_to_end.len(), last_line);
+
+        let has_line_end = read.ends_with(LINE_ENDS);
+        let mut row =
+            Row { line, last_line, separator: self.separator, cells: Vec::new(), has_line_end, flaw: None };
+        let (mut rest, mut is_sound) = (written, true);
+        // Only a row of many lines can have more cells.
+        for cell in self.record.iter().take(LINE_BYTES_MAX + 1) {
+            is_sound &= row.push(cell, &mut rest);
         }
-        self.at = text.len() - after_line_end(rest).len();
-        self.line += 1;
-        Some(row)
-    }
-
-    /// Reads a cell, up to the separator or line end after it.
-    fn cell(&mut self, rest: &mut &str) -> (Cell, Option<Flaw>) {
-        let written = *rest;
-        let is_padded = rest.starts_with(' ');
-        let ends = [self.separator, '\n', '\r'];
-        let length = |text: &str| text.find(ends).unwrap_or(text.len());
-        if let Some(opened) = written.trim_start_matches(' ').strip_prefix('"') {
-            let closed = closing_quote(opened).map(|at| (&opened[..at], &opened[at + 1..]));
-            let (inside, after) = closed.unwrap_or((
-                opened.strip_suffix("\r\n").or_else(|| opened.strip_suffix(LINE_ENDS)).unwrap_or(opened),
-                "",
-            ));
-            let (extra, after) = after.split_at(length(after));
-            let has_extra = !extra.trim().is_empty();
-            let breaks = inside.matches(LINE_ENDS).count() - inside.matches("\r\n").count();
-            let is_open = closed.is_none() || has_extra && breaks > 0;
-            // After a space, quotes around only a part of the cell are ordinary characters.
-            if is_open || !(is_padded && has_extra) {
-                *rest = after;
-                self.line += breaks;
-                let text = inside.replace("\"\"", "\"") + if has_extra { extra } else { "" };
-                let open = is_open.then_some(Flaw::OpenQuote { last_line: self.line });
-                let flaw = open.or(has_extra.then_some(Flaw::TextAfterQuote));
-                return (Cell { text, is_quoted: true, is_padded }, flaw);
+        row.flaw = (!is_sound || !rest.is_empty()).then(|| {
+            if last_line > line || written.matches('"').count() % 2 == 1 {
+                format!("invalid CSV: a quote is not closed, so the lines up to {last_line} run into this row")
+            } else {
+                "invalid CSV: a cell has text or spaces outside its quotes; quote the whole cell, and double the quotes inside"
+                    .to_owned()
             }
-        }
-        let (text, after) = written.split_at(length(written));
-        *rest = after;
-        (Cell { text: text.to_owned(), is_quoted: false, is_padded }, None)
+        });
+        Some(row)
     }
 }
 
-/// The offset of the first quote that is not doubled.
-fn closing_quote(text: &str) -> Option<usize> {
-    let mut at = 0;
-    loop {
-        at += text[at..].find('"')?;
-        if !text[at..].starts_with("\"\"") {
-            return Some(at);
-        }
-        at += 2;
+impl<T: AsRef<str> + AsRef<[u8]>> Iterator for Rows<T> {
+    type Item = Row;
+
+    fn next(&mut self) -> Option<Row> {
+        std::iter::from_fn(|| self.row()).find(|row| row.width() > 0 || row.flaw.is_some())
     }
 }
 
@@ -155,24 +154,22 @@ mod tests {
 
     proptest! {
         #[test]
-        fn valid_input_is_cut_as_the_csv_crate_cuts_it(
-            rows in prop::collection::vec(prop::collection::vec("[aé ,;\t\"\r\n]{0,5}", 2..5), 1..5),
+        fn valid_rows_have_no_flaw_and_keep_their_cells_and_lines(
+            rows in prop::collection::vec(prop::collection::vec("[aé][a ,;\t\"\r\n]{0,5}", 1..5), 1..5),
             separator in prop::sample::select(b",;\t".to_vec()),
-            end in prop::sample::select(vec![csv::Terminator::CRLF, csv::Terminator::Any(b'\n')]),
+            end in prop::sample::select(vec!["\r\n", "\n", "\r", "\n\n"]),
             style in prop::sample::select(vec![csv::QuoteStyle::Always, csv::QuoteStyle::Necessary]),
         ) {
-            let mut writer = csv::WriterBuilder::new();
-            let mut writer = writer.delimiter(separator).terminator(end).quote_style(style).flexible(true).from_writer(Vec::new());
-            rows.iter().for_each(|row| writer.write_record(row).unwrap());
-            let text = String::from_utf8(writer.into_inner().unwrap()).unwrap();
-            let mut reader = csv::ReaderBuilder::new();
-            let reader = reader.delimiter(separator).has_headers(false).flexible(true).from_reader(text.as_bytes());
-            let expected = Vec::from_iter(reader.into_records().map(|row| Vec::from_iter(row.unwrap().iter().map(str::to_owned))));
-
-            let mut cursor = Cursor::at_line(&text, 1, separator.into());
-            let found = Vec::from_iter(std::iter::from_fn(|| cursor.row(&text)));
-            prop_assert!(found.iter().all(|row| row.flaw.is_none()));
-            let found = found.into_iter().map(|row| Vec::from_iter(row.cells.into_iter().map(|cell| cell.text)));
+            let (mut text, mut expected) = (String::new(), Vec::new());
+            for row in rows {
+                let mut writer = csv::WriterBuilder::new().delimiter(separator).quote_style(style).from_writer(Vec::new());
+                writer.write_record(&row).unwrap();
+                expected.push((line_starts(&text).count(), row, None));
+                text += String::from_utf8(writer.into_inner().unwrap()).unwrap().strip_suffix('\n').unwrap();
+                text += end;
+            }
+            let found = Rows::from_line(text, 1, separator)
+                .map(|row| (row.line, Vec::from_iter(row.cells.into_iter().map(|cell| cell.text)), row.flaw));
             prop_assert_eq!(Vec::from_iter(found), expected);
         }
     }

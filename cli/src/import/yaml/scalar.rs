@@ -1,19 +1,35 @@
 //! Resolves a YAML scalar to a JSON value, and warns where YAML versions or readers would disagree about its type.
 
+use clap::ValueEnum;
 use serde_json::{Number, Value};
 
 /// The rules for values on which YAML 1.1 and 1.2 disagree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::import) enum Dialect {
     /// The core schema of YAML 1.2, except that digits with a leading zero stay a string.
-    Core,
+    Core(Option<YamlWords>),
     /// YAML 1.1, as Kubernetes reads it: `yes` is true and `0644` is octal.
     Kubectl,
 }
 
+/// The meaning of an unquoted `yes`, `no`, `on` or `off`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum YamlWords {
+    /// They are true and false, as in YAML 1.1.
+    Booleans,
+    /// They are strings, as in YAML 1.2.
+    Strings,
+}
+
+/// The boolean that `yes`, `no`, `on` or `off` is in YAML 1.1. Few programs read `y` and `n` as booleans.
+pub(super) fn word(text: &str) -> Option<bool> {
+    yaml_1_1(text).filter(|_| text.len() > 1)?.as_bool()
+}
+
 /// The value of a scalar without quotes or tag.
 pub(super) fn plain(text: &str, dialect: Dialect) -> Result<Value, String> {
-    if dialect == Dialect::Kubectl
+    if (dialect == Dialect::Kubectl
+        || dialect == Dialect::Core(Some(YamlWords::Booleans)) && word(text).is_some())
         && let Some(value) = yaml_1_1(text)
     {
         return Ok(value);
@@ -28,7 +44,7 @@ pub(super) fn plain(text: &str, dialect: Dialect) -> Result<Value, String> {
 
 /// The value of a scalar with a `!!` tag. Types that JSON lacks, such as `!!timestamp`, stay strings.
 pub(super) fn tagged(text: &str, tag: &str) -> Result<Value, String> {
-    let value = || plain(text, Dialect::Core);
+    let value = || plain(text, Dialect::Core(Some(YamlWords::Booleans)));
     let typed = match tag {
         "null" => value()?.as_null().map(Value::from),
         "bool" => value()?.as_bool().map(Value::from),
@@ -41,18 +57,12 @@ pub(super) fn tagged(text: &str, tag: &str) -> Result<Value, String> {
 
 /// A warning if many programs, or people, read the scalar as something else.
 pub(super) fn ambiguity(text: &str, dialect: Dialect) -> Option<String> {
-    // A version such as `3.10`, or a commit hash such as `1234e56`.
-    let is_version = text.split_once('.').is_some_and(|(_, minor)| matches!(minor, "10" | "20" | "30"));
+    // A commit hash such as `1234e56`.
     let is_hash = text.len() >= 7 && text.contains('e') && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    if (is_version || is_hash)
-        && let Ok(Some(number)) = number(text)
-    {
-        return Some(format!(
-            "`{text:.40}` is read as the number {number}; quote it if it is a name or a version"
-        ));
+    if is_hash && let Ok(Some(number)) = number(text) {
+        return Some(format!("`{text:.40}` is read as the number {number}; quote it if it is a name"));
     }
-    // Few programs read `y` and `n` as booleans.
-    let other = yaml_1_1(text).filter(|_| dialect == Dialect::Core && text.len() > 1)?;
+    let other = yaml_1_1(text).filter(|other| dialect != Dialect::Kubectl && other.is_number())?;
     Some(format!("`{text}` is read as a string, but means {other} in YAML 1.1; quote it, or write {other}"))
 }
 

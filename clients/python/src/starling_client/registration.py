@@ -9,6 +9,7 @@ from dataclasses import replace
 from threading import Event, Thread
 
 from .backoff import pauses
+from .errors import Refused
 from .transport import FIRST_CONNECT_MAX_S, Request, Transport, next_connect_max_s
 
 # Refreshes per TTL. The entry survives the loss of one.
@@ -46,6 +47,8 @@ def _remove(transport: Transport, put: Request) -> None:
     try:
         transport.attempt(replace(put, query={**put.query, "ttl": "0s"}))
     except Exception as error:  # noqa: BLE001 - The entry expires if it cannot be removed.
+        if isinstance(error, Refused) and error.code == "not-allowed":
+            return  # Another node has taken the entry over.
         log.warning("cannot remove %s, so it stays until it expires: %s", put.path, error)
 
 

@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypedDict
-from urllib.parse import quote, unquote
+from urllib.parse import unquote
 
 from .batch import BatchResult, send
 from .changes import Change
@@ -18,6 +18,7 @@ from .conflicts import Conflict, parse_conflict
 from .encoding import as_object
 from .errors import BatchFailed, Refused
 from .follower import HOLD_DEFAULT_S, Follower, FollowOptions
+from .paths import has_dot_segment, in_path
 from .registration import registered
 from .repeats import is_unrepeatable
 from .replication import Freshness, is_ready, read_freshness
@@ -117,11 +118,13 @@ class Space:
         at_most_once: bool = True,
     ) -> None:
         self._transport = Transport(node, token, ca_cert, retry_s, at_most_once=at_most_once)
-        self._path = f"/v1/spaces/{quote(name, safe='')}"
+        self._path = f"/v1/spaces/{in_path(name)}"
         self._own_writes = OwnWrites(self._transport, self._path, partial(self._items, "docs", {}))
 
     def get(self, name: str, *, allow_stale: bool = False) -> Document | None:
         """Reads a document or an entry. Returns None if there is neither."""
+        if has_dot_segment(name) and (stored := self._listed(name)):
+            return stored
         request = Request("GET", self._route("docs", name), {"allow_stale": allow_stale})
         try:
             value, headers = self._transport.call(request)
@@ -132,9 +135,17 @@ class Space:
         if "Starling-Heads" in headers or "ETag" not in headers:
             return Document(value, [head for head in headers.get("Starling-Heads", "").split(",") if head])
         # The heads did not fit into the header. A listing has them, with the value of the same version.
-        # The node has the document, so this need not wait for a first sync either.
+        return self._listed(name)
+
+    def _listed(self, name: str) -> Document | None:
+        """Reads a stored document without its name in the path, and without waiting for a first sync."""
         query = {"prefix": name, "values": True, "limit": 1, "allow_stale": True}
-        page, _ = self._transport.call(Request("GET", f"{self._path}/docs", query))
+        try:
+            page, _ = self._transport.call(Request("GET", f"{self._path}/docs", query))
+        except Refused as error:
+            if error.code == "bad-request":
+                return None
+            raise
         return next((Document(item["value"], item["heads"]) for item in page["items"] if item["name"] == name), None)
 
     def list(
@@ -206,6 +217,8 @@ class Space:
         """Deletes a document."""
         if line := as_line({"op": "delete", "doc": name}, options):
             return self._write_line(line, options)
+        if has_dot_segment(name) and self._listed(name):
+            return self._write_line({"op": "delete", "doc": name}, options)
         return self._write(Request("DELETE", self._route("docs", name)), options)
 
     def batch(
@@ -356,7 +369,7 @@ class Space:
             query = {**query, "after": page["next"]}
 
     def _route(self, kind: str, name: str) -> str:
-        return f"{self._path}/{kind}/{quote(name, safe='')}"
+        return f"{self._path}/{kind}/{in_path(name)}"
 
     def _operation(self, name: str, operation: Mapping[str, Any]) -> Request:
         return Request("POST", self._route("ops", name), body=operation, is_unrepeatable=is_unrepeatable(operation))

@@ -13,9 +13,9 @@ use hyper::{
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{Client, ClientError, WriteOptions, connection::RequestBody};
-use crate::document::IDEMPOTENCY_HEADER;
+use crate::document::{DocumentList, IDEMPOTENCY_HEADER};
 use crate::internal::backoff::{RECONNECT, random};
-use crate::{NodeAddress, Problem, route};
+use crate::{Code, NodeAddress, Problem, route};
 
 /// Maximum size of a buffered response. It is far above the size of any document.
 const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -187,8 +187,44 @@ impl Client {
         tokio::time::timeout(limit, work).await.unwrap_or_else(|_| Err(self.timed_out(limit)))
     }
 
+    async fn send(&self, request: Request<RequestBody>) -> Result<Response<Incoming>, ClientError> {
+        self.check_path(&request.uri().path()[self.base_path.len()..]).await?;
+        self.send_unchecked(request).await
+    }
+
+    /// Refuses a path that a proxy could turn into another by merging slashes, or resolving `.` and `..`. The path of a
+    /// stored document passes once it has been seen to reach that document.
+    async fn check_path(&self, path: &str) -> Result<(), ClientError> {
+        let is_safe =
+            |path: &str| !path.replace("%2F", "/").split('/').any(|part| matches!(part, "" | "." | ".."));
+        if path.strip_prefix('/').is_none_or(is_safe) {
+            return Ok(());
+        }
+        let read = async |path: String| {
+            let request = self.clone().allow_stale().request(Method::GET, &path)?;
+            let (parts, body) = self.send_unchecked(request).await?.into_parts();
+            Ok::<_, ClientError>(parts.status.is_success().then_some(self.collect(200, body).await?))
+        };
+        if let ["", "v1", "spaces", space, _, name] = path.splitn(6, '/').collect::<Vec<_>>()[..]
+            && is_safe(space)
+            && let Some(page) = read(format!("/v1/spaces/{space}/docs?limit=1&prefix={name}")).await?
+            && let Some(first) = self.parse::<DocumentList>(200, &page)?.items.first()
+            && route::encode_name(&first.name) == name.replace("%2F", "/")
+            && read(format!("/v1/spaces/{space}/docs/{name}?at={}", first.heads)).await?.is_some()
+        {
+            return Ok(());
+        }
+        let detail = format!("a name in {path} is empty, or has an empty, `.` or `..` segment");
+        let hint =
+            "check for an unset variable; `starling batch` can delete a stored document with such a name";
+        Err(Problem::new(Code::BadDocumentName, detail).with_hint(hint).into())
+    }
+
     /// Sends a request, and again while a proxy's rate limit turns it away, for up to half of the request timeout.
-    async fn send(&self, mut request: Request<RequestBody>) -> Result<Response<Incoming>, ClientError> {
+    async fn send_unchecked(
+        &self,
+        mut request: Request<RequestBody>,
+    ) -> Result<Response<Incoming>, ClientError> {
         let began = tokio::time::Instant::now();
         let mut failures = 0;
         loop {

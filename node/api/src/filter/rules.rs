@@ -29,7 +29,7 @@ impl Rules {
     /// Parses the fields of the rules document. An invalid rule refuses every write under its prefix.
     pub fn new(fields: impl IntoIterator<Item = (String, Value)>) -> Self {
         let parse = |source: &Value| {
-            Filter::parse(source.as_str().ok_or("a filter must be a string")?)
+            Filter::parse_stored(source.as_str().ok_or("a filter must be a string")?)
                 .map_err(|problem| problem.detail)
         };
         Self(
@@ -63,12 +63,26 @@ impl Rules {
         }
     }
 
-    /// Describes the first invalid rule.
+    /// Describes the first invalid rule in a new text of the rules document. A rule that `before` has too may keep an
+    /// impossible prefix or pattern, so that it does not block the correction of another.
     #[must_use]
-    pub fn fault(&self) -> Option<String> {
-        self.0
-            .iter()
-            .find_map(|rule| Some(format!("{} is invalid: {}", rule.title(), rule.filter.as_ref().err()?)))
+    pub fn fault_of_write(text: &str, before: Option<&str>) -> Option<String> {
+        let before: Value =
+            before.and_then(|text| crate::internal::json::parse(text).ok()).unwrap_or_default();
+        Self::parse(text).0.iter().find_map(|rule| {
+            let fault = match &rule.filter {
+                Err(fault) => fault.clone(),
+                Ok(_) if before[&rule.prefix] == rule.source => return None,
+                Ok(filter) => match crate::prefix::check_new(&rule.prefix) {
+                    Err(problem) => format!("{}; {}", problem.detail, problem.hint.unwrap_or_default()),
+                    Ok(()) => format!(
+                        "the pattern {:?} is no I-Regexp (RFC 9485)",
+                        filter.invalid_patterns.first()?
+                    ),
+                },
+            };
+            Some(format!("{} is invalid: {fault}", rule.title()))
+        })
     }
 
     /// Describes each invalid pattern.
@@ -162,7 +176,7 @@ pub fn rule_of(violation: &str) -> Option<String> {
     serde_json::Deserializer::from_str(violation.strip_prefix(RULE_PREFIX)?).into_iter().next()?.ok()
 }
 
-/// The problem for a result of [`Rules::violation`] or [`Rules::fault`].
+/// The problem for a result of [`Rules::violation`] or [`Rules::fault_of_write`].
 #[must_use]
 pub fn refusal(violation: String) -> Problem {
     let rule = rule_of(&violation);

@@ -9,7 +9,7 @@ use super::*;
 fn check(value: &Value, matching: &[&str], failing: &[&str]) {
     for (filters, expected) in [(matching, true), (failing, false)] {
         for filter in filters {
-            let matches = Filter::parse(filter).expect(filter).matches("d", value);
+            let matches = Filter::parse_stored(filter).expect(filter).matches("d", value);
             assert_eq!(matches.ok(), Some(expected), "{filter}");
         }
     }
@@ -104,7 +104,8 @@ fn patterns_match_as_rfc_9485_says() {
 #[test]
 fn a_pattern_that_cannot_be_run_gives_no_answer() {
     let late = |filter| {
-        Evaluator::until(Instant::now()).test(&Filter::parse(filter).expect(filter).test, &json!({"a": "x"}))
+        Evaluator::until(Instant::now())
+            .test(&Filter::parse_stored(filter).expect(filter).test, &json!({"a": "x"}))
     };
     assert_eq!([late("!search(@.a, 'x')"), late("@.a == 'x'")], [Err(PatternError::TooSlow), Ok(true)]);
     assert_eq!(Pattern::compile("a{1000}", Extent::Part, 1_000).err(), Some(PatternError::TooLarge));
@@ -112,8 +113,10 @@ fn a_pattern_that_cannot_be_run_gives_no_answer() {
         ("!match('a', @.a)", "a".repeat(FILTER_BYTES_MAX + 1)),
         ("!search(@.a, 'a{2000}')", "a".repeat(1 << 20)),
     ] {
-        let error =
-            Filter::parse(filter).expect(filter).matches("d", &json!({ "a": value })).expect_err(filter);
+        let error = Filter::parse_stored(filter)
+            .expect(filter)
+            .matches("d", &json!({ "a": value }))
+            .expect_err(filter);
         assert_eq!(error.code, Code::LimitReached);
     }
 }
@@ -146,7 +149,7 @@ fn a_bad_filter_gets_its_position_and_cause() {
         ("match(@.a, '(?!a).*')", "12: patterns cannot have look-around"),
         (&"@".repeat(1_025), "1,024 bytes"),
     ] {
-        let error = Filter::parse(filter).err().expect(filter);
+        let error = Filter::parse_stored(filter).err().expect(filter);
         assert!(error.detail.contains(expected), "{filter}: {}", error.detail);
     }
 }
@@ -156,7 +159,7 @@ fn no_part_of_a_filter_causes_a_panic() {
     let filter = r#"!(@..é[1:-2:3]['\''] || count(@[?@.*]) >= -1.5e3) && search(@["\u00e9"], 'é\\.')"#;
     let boundaries = || (0..=filter.len()).filter(|at| filter.is_char_boundary(*at));
     for part in boundaries().flat_map(|start| boundaries().filter_map(move |end| filter.get(start..end))) {
-        if let Ok(filter) = Filter::parse(part) {
+        if let Ok(filter) = Filter::parse_stored(part) {
             filter.matches("d", &json!({"é": [1, [2]]})).expect(part);
         }
     }
@@ -189,7 +192,7 @@ fn mutated_filters_are_refused_or_evaluated_without_a_panic() {
             text.splice(at..(at + below(4)).min(text.len()), piece);
         }
         let text = String::from_iter(text);
-        match Filter::parse(&text) {
+        match Filter::parse_stored(&text) {
             Ok(filter) => accepted += usize::from(filter.matches("d", &value).is_ok()),
             Err(problem) => assert!(problem.detail.starts_with("invalid filter at position"), "{text}"),
         }
@@ -206,4 +209,15 @@ fn rules_name_every_value_that_they_read() {
         Vec::from_iter(rules.paths("d").iter().map(|path| path.join("."))),
         ["a.b", "c", "e", "f", "g", "h", ""]
     );
+}
+
+#[test]
+fn an_invalid_pattern_or_prefix_is_refused_unless_its_rule_is_stored_already() {
+    use super::rules::Rules;
+    assert!(Filter::parse("match(@.a, '(')").is_err_and(|problem| problem.detail.contains("pattern \"(\"")));
+    for bad in [r#""a/": "match(@.a, '(')""#, r#""/a/": "@.a""#, r#""./a/": "@.a""#] {
+        let (alone, beside) = (format!("{{{bad}}}"), format!(r#"{{{bad}, "b/": "@.b"}}"#));
+        assert!(Rules::fault_of_write(&beside, Some("{}")).is_some(), "{bad}");
+        assert_eq!(Rules::fault_of_write(&beside, Some(&alone)), None);
+    }
 }

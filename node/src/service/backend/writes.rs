@@ -87,6 +87,7 @@ impl Backend {
     ) -> Result<(Option<String>, Permits), Rejected> {
         for (index, write) in writes.iter().enumerate() {
             dot_segments::check(self.reader(), &write.outline)
+                .and_then(|()| self.check_not_entry(&write.outline))
                 .map_err(|error| Rejected { error, index: Some(index) })?;
         }
         let id = writes.first_mut().and_then(|first| first.outline.request_id.as_mut());

@@ -143,6 +143,7 @@ impl Scan<'_> {
         rows_max: usize,
     ) -> Result<(Vec<Row>, Option<String>), ServiceError> {
         let prefix = query.prefix.as_deref().unwrap_or_default();
+        super::check_prefix(self.reader, self.space, prefix)?;
         let after = query.after.as_deref();
         let stored =
             self.reader.list(self.space, prefix, after, rows_max, query.deleted || query.at.is_some())?;

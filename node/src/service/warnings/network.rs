@@ -7,6 +7,7 @@ use starling_api::{
     status::Warning,
     warning::{CANNOT_SYNC, NO_PEERS, NOT_LISTENING},
 };
+use starling_crdt::presence::State;
 
 use super::{ADD_PEER_ADVICE, EVENT_WARNING_TIME, NodeSnapshot, join_names};
 
@@ -23,8 +24,14 @@ impl NodeSnapshot {
     }
 
     pub(super) fn cannot_sync(&self) -> Option<Warning> {
-        let is_member =
-            |key| self.spaces.iter().flat_map(|space| &space.members).any(|report| report.member.key == key);
+        // A host that has died also fails its last syncs.
+        let is_member = |key| {
+            let mut members = self.spaces.iter().flat_map(|space| &space.members);
+            members.any(|report| {
+                report.member.key == key
+                    && (report.connected || !matches!(report.state, Some(State::Away | State::Left)))
+            })
+        };
         let failing = self.network.syncs.iter().filter(|(peer, failing)| {
             failing.count >= CANNOT_SYNC_AFTER.0
                 && failing.first.elapsed() >= CANNOT_SYNC_AFTER.1
