@@ -1,15 +1,20 @@
-//! The server of the web console (`starling ui`): embedded files, and a proxy for a fixed set of the node's `GET`
-//! routes.
+//! The server of the web console (`starling ui`): embedded files, a proxy for a fixed set of the node's `GET`
+//! routes, and the views that offer commands.
 //!
 //! It is served behind a secret URL. The node's token never reaches the browser.
 
+mod views;
+
 use std::convert::Infallible;
 
-use hyper::body::Incoming;
+use hyper::body::{Bytes, Incoming};
 use hyper::{Method, Request, StatusCode};
-use starling_api::Client;
+use serde_json::json;
+use starling_api::{Client, ClientError};
 
+use self::views::View;
 use crate::terminal::failure::Failure;
+use crate::terminal::suggest::NodeOptions;
 use crate::web::{self, File, HTML, JSON, Reply, SCRIPT, Server, Site, error, response};
 
 const FILES: &[File] = &[
@@ -20,7 +25,7 @@ const FILES: &[File] = &[
     ("documents.js", SCRIPT, include_str!("console/documents.js")),
     ("folders.js", SCRIPT, include_str!("console/folders.js")),
     ("changes.js", SCRIPT, include_str!("console/changes.js")),
-    ("command.js", SCRIPT, include_str!("console/command.js")),
+    ("holding.js", SCRIPT, include_str!("console/holding.js")),
     ("conflicts.js", SCRIPT, include_str!("console/conflicts.js")),
 ];
 
@@ -28,14 +33,20 @@ pub(crate) struct Console {
     server: Server,
     url: String,
     client: Client,
+    options: NodeOptions,
 }
 
 impl Console {
     /// Listens on loopback. The URL opens the space with this ID, or the first one.
-    pub(crate) async fn bind(client: Client, space: Option<String>, port: u16) -> Result<Self, Failure> {
+    pub(crate) async fn bind(
+        client: Client,
+        options: NodeOptions,
+        space: Option<String>,
+        port: u16,
+    ) -> Result<Self, Failure> {
         let server = Server::bind(port).await?;
         let fragment = space.map(|id| format!("#space={id}")).unwrap_or_default();
-        Ok(Self { url: format!("{}{fragment}", server.url()), server, client })
+        Ok(Self { url: format!("{}{fragment}", server.url()), server, client, options })
     }
 
     pub(crate) fn url(&self) -> &str {
@@ -44,6 +55,27 @@ impl Console {
 
     pub(crate) async fn serve(self) -> Infallible {
         self.server.serve(&self).await
+    }
+
+    /// Reads what a request asks for. Returns `None` if there is no such page.
+    async fn read(&self, file: &str, query: &str) -> Option<Result<Bytes, ClientError>> {
+        let view = || {
+            let query = serde_urlencoded::from_str(query).ok()?;
+            Some(View { client: &self.client, options: &self.options, query })
+        };
+        let read = match file {
+            // The API path is passed in the query string, where a browser does not resolve `..` in a document's name.
+            "api" if is_proxied(query) => return Some(self.client.get_bytes(query).await),
+            "status" => self.client.status().await.map(|mut status| {
+                status.warnings.iter_mut().for_each(|it| it.command = self.options.add_to(&it.command));
+                json!(status)
+            }),
+            "history" => view()?.history().await,
+            "changes" => view()?.changes().await,
+            "conflicts" => view()?.conflicts().await,
+            _ => return None,
+        };
+        Some(read.map(|value| value.to_string().into()))
     }
 }
 
@@ -57,11 +89,10 @@ impl Site for Console {
         if let Some(reply) = web::file(FILES, file) {
             return reply;
         }
-        // The API path is passed in the query string, where a browser does not resolve `..` in a document's name.
-        let Some(path) = request.uri().query().filter(|path| file == "api" && is_proxied(path)) else {
+        let Some(read) = self.read(file, request.uri().query().unwrap_or_default()).await else {
             return error(StatusCode::NOT_FOUND, "the console has no such page");
         };
-        match self.client.get_bytes(path).await {
+        match read {
             Ok(body) => response(StatusCode::OK, JSON, body),
             Err(failed) => match failed.problem() {
                 Some(problem) => error(
@@ -78,7 +109,7 @@ impl Site for Console {
 fn is_proxied(target: &str) -> bool {
     let path = target.split_once('?').map_or(target, |(path, _)| path);
     match path.split('/').collect::<Vec<_>>()[..] {
-        ["", "v1", "status" | "spaces" | "fleet"] => true,
+        ["", "v1", "spaces" | "fleet"] => true,
         ["", "v1", "spaces", _, route] | ["", "v1", "spaces", _, route, _] => {
             ["members", "docs", "history", "diff", "blame", "conflicts", "charter"].contains(&route)
         }

@@ -65,7 +65,9 @@ fn unfinished(failure: Failure) -> Failure {
 async fn perform(world: &mut World, options: Options, out: &mut Output) -> Outcome {
     let mut url = None;
     if options.ui {
-        let console = Console::bind(world.node(0).client.clone(), None, 0).await?;
+        let client = world.node(0).client.clone();
+        let options = crate::terminal::suggest::NodeOptions::address(client.address());
+        let console = Console::bind(client, options, None, 0).await?;
         url = Some(console.url().to_owned());
         tokio::spawn(console.serve());
     }

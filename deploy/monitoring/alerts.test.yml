@@ -243,6 +243,18 @@ tests:
         eval_time: 70m
         exp_samples:
           - {labels: '{alertname="StarlingHostSilent",host="north-3"}', value: 1}
+  - name: HostSilent names the silent host although the targets have a label host
+    interval: 1m
+    input_series:
+      - series: 'starling_host_silent_seconds{job="starling",instance="a",host="hub-1",exported_host="north-3",key="5f949c3f"}'
+        values: 0+60x75
+      - series: 'starling_host_silent_seconds{job="starling",instance="b",host="hub-2",exported_host="north-3",key="5f949c3f"}'
+        values: 0+60x75
+    promql_expr_test:
+      - expr: count by (alertname, host) (ALERTS{alertstate="firing"})
+        eval_time: 70m
+        exp_samples:
+          - {labels: '{alertname="StarlingHostSilent",host="north-3"}', value: 1}
   - name: NotForgetting
     interval: 1m
     input_series:

@@ -35,8 +35,9 @@ groups:
         annotations:
           summary: "Hosts have shut down and not returned"
           runbook: docs/operate/monitoring.md#starlinghostsstopped
+      # If the target has a label `host`, Prometheus renames the metric's own.
       - alert: StarlingHostSilent
-        expr: min by (job, host, key) (starling_host_silent_seconds) > 3600
+        expr: min by (job, host, key) (label_replace(starling_host_silent_seconds, "host", "$1", "exported_host", "(.+)")) > 3600
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -274,6 +274,12 @@ impl Journal {
         }
     }
 
+    /// The results of the assertions up to now.
+    pub(crate) fn so_far(&mut self, now: Time) -> Vec<Checked> {
+        self.advance(now);
+        self.checks.iter().map(Check::so_far).collect()
+    }
+
     /// Checks the final state, after every node has shown it.
     pub(crate) fn end(&mut self, at: Time) {
         self.advance(at);

@@ -146,6 +146,9 @@ pub struct Violation {
     /// The likely cause, if one was found: a fault whose removal makes the violation disappear.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fault: Option<u32>,
+    /// Further faults without each of which it disappears too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_faults: Vec<u32>,
     /// The responsible nodes, if known: first the node that failed, then hostile nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub culprits: Vec<u32>,
@@ -220,6 +223,9 @@ pub struct FaultRecord {
     /// The intervals during which it was active, with the affected nodes.
     #[serde(default)]
     pub spans: Vec<FaultSpan>,
+    /// For churn, the intervals within those in which a node was down.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub outages: Vec<FaultSpan>,
 }
 
 /// One occurrence of a fault.
@@ -247,6 +253,39 @@ pub struct Band {
     pub sides: Vec<Vec<u32>>,
     /// A description.
     pub words: String,
+    /// The nodes that a staged heal took off their sides before the end, in time order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub releases: Vec<Release>,
+}
+
+/// The moment at which a staged heal reconnected a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Release {
+    /// The node.
+    pub node: u32,
+    /// The time.
+    pub at_us: u64,
+}
+
+impl Band {
+    /// Returns true if it isolates each of its nodes: it has only one side, or the shape `isolate`.
+    pub(crate) fn isolates(&self) -> bool {
+        self.sides.len() == 1 || self.words.starts_with("isolate")
+    }
+
+    /// Its sides at a time, without the nodes that are reconnected by then.
+    pub(crate) fn sides_at(&self, at_us: u64) -> Vec<Vec<u32>> {
+        let is_cut = |node: &u32| !self.releases.iter().any(|it| it.node == *node && it.at_us <= at_us);
+        self.sides.iter().map(|side| side.iter().copied().filter(is_cut).collect()).collect()
+    }
+
+    /// The time from which it blocked no link.
+    pub(crate) fn open_us(&self) -> u64 {
+        let is_open = |at: &u64| {
+            self.sides_at(*at).iter().filter(|side| !side.is_empty()).count() <= usize::from(!self.isolates())
+        };
+        self.releases.iter().map(|release| release.at_us).find(is_open).unwrap_or(self.to_us)
+    }
 }
 
 /// Counts of attempted writes, by outcome.
@@ -261,6 +300,7 @@ pub struct Writes {
     /// Unanswered because the process died.
     pub unanswered: u64,
     /// Acknowledged, then lost because a disk was destroyed or rolled back before another honest node had them.
+    /// A transaction counts once for each document that it changed.
     #[serde(default)]
     pub lost_with_disks: u64,
 }
@@ -355,7 +395,21 @@ impl FaultRecord {
     pub(crate) fn action(kind: &str, words: String, span: FaultSpan) -> Self {
         let kind = kind.to_owned();
         let counted = ACTION_UNIT.to_owned();
-        Self { kind, words, drawn: false, occurrences: 1, fired: 1, counted, spans: vec![span] }
+        Self {
+            kind,
+            words,
+            drawn: false,
+            occurrences: 1,
+            fired: 1,
+            counted,
+            spans: vec![span],
+            outages: Vec::new(),
+        }
+    }
+
+    /// Returns true if it takes a node's data away.
+    pub(crate) fn replaces_disk(&self) -> bool {
+        ["wipe", "restore", "bit-rot"].contains(&self.kind.as_str())
     }
 
     /// Returns true if this is an action of the operator, not a fault.

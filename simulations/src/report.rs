@@ -1,6 +1,6 @@
 //! Reports of a run, generated from its [`RunRecord`] alone.
 //!
-//! `words` builds sentences and `figures` formats numbers. `terminal` prints the summary, and `page` renders a
+//! `words` builds sentences and `figures` formats numbers. `summary` has the verdicts and counts, `terminal` prints them, and `page` renders a
 //! self-contained HTML file. `junit`, `stored` and `trace` are machine-readable.
 
 pub(crate) mod coverage;
@@ -12,6 +12,7 @@ pub mod junit;
 pub mod page;
 mod seeds;
 pub mod stored;
+mod summary;
 pub(crate) mod sweep;
 pub mod terminal;
 pub mod trace;
@@ -25,15 +26,15 @@ pub fn verdict(records: &[RunRecord]) -> Verdict {
     records.iter().map(|record| record.verdict).max().unwrap_or_default()
 }
 
-/// The run with the worst verdict. Ties go to the slowest to converge.
+/// The run with the worst verdict. Ties go to the one that lost most, and then to the slowest to converge.
 pub fn worst(records: &[RunRecord]) -> Option<&RunRecord> {
     records.iter().max_by_key(|record| telling(record))
 }
 
-/// The severity of a run, as a sort key: its verdict, then its convergence time.
+/// The severity of a run, as a sort key: its verdict, its losses, then its convergence time.
 #[doc(alias = "severity")]
-pub fn telling(record: &RunRecord) -> (Verdict, u64) {
-    (record.verdict, record.timings.convergence_us.unwrap_or(u64::MAX))
+pub fn telling(record: &RunRecord) -> (Verdict, u64, u64) {
+    (record.verdict, summary::gone(record), record.timings.convergence_us.unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]

@@ -33,7 +33,7 @@ declare -A covered=(
         tools/release/code_blocks.py tools/two_sites.py tools/nodes.py"
     [console]="$browser cli/src/commands/ui.rs node/src/http/cors.rs clients/javascript examples/browser
         tools/release/web/console.mjs tools/release/web/browser.mjs"
-    [lab]="$browser cli/src/commands/lab* tools/release/web/lab.mjs"
+    [lab]="$browser cli/src/commands/lab* simulations/src/report* tools/release/web/lab.mjs tools/release/web/reports.mjs"
 )
 
 libraries=(starling-crdt starling-store starling-api starling-node starling-simulations)
@@ -163,9 +163,10 @@ check_console() {
     echo "screenshots: $cache/screenshots"
 }
 
-# The lab's page in a browser: faults, writes and conflicts.
+# The lab's page in a browser, through faults, writes and conflicts, and the simulator's reports.
 check_lab() {
     run_web_script lab.mjs "$cache/screenshots"
+    run_web_script reports.mjs "$cache/screenshots" "$PWD"
     echo "screenshots: $cache/screenshots"
 }
 

@@ -1,6 +1,6 @@
 //! `starling conflicts`: lists values with conflicting concurrent writes.
 
-mod next_steps;
+pub(crate) mod next_steps;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -51,7 +51,7 @@ struct Line<'a> {
 pub(crate) async fn run(global: &Global, args: ConflictsArgs, out: &mut Output) -> Outcome {
     let session = Session::open(global)?;
     let space = session.space().await?;
-    let mut query = ConflictsQuery { prefix: args.prefix, after: None };
+    let mut query = ConflictsQuery { prefix: args.prefix, after: None, limit: None };
     let mut found = 0;
     let mut first = Vec::new();
     loop {
@@ -95,6 +95,11 @@ pub(crate) async fn run(global: &Global, args: ConflictsArgs, out: &mut Output) 
     Ok(Exit::Done)
 }
 
+/// The lines in which the values differ, if they are texts or bundles.
+pub(crate) fn excerpts(conflict: &Conflict) -> Option<Vec<bundle_diff::Lines>> {
+    excerpt::of(&conflict.values).or_else(|| by_file(conflict))
+}
+
 /// For rival bundles, how each differs from the one that is shown.
 fn by_file(conflict: &Conflict) -> Option<Vec<bundle_diff::Lines>> {
     let shown = conflict.values.iter().find_map(|it| it.value.as_ref())?;
@@ -121,8 +126,7 @@ fn print(line: &Line<'_>, out: &mut Output) -> io::Result<()> {
     let item = line.item;
     let doc = item.doc.as_str();
     let conflict = &item.conflict;
-    let excerpts =
-        out.is_terminal().then(|| excerpt::of(&conflict.values).or_else(|| by_file(conflict))).flatten();
+    let excerpts = out.is_terminal().then(|| excerpts(conflict)).flatten();
     for (rank, value) in conflict.values.iter().enumerate() {
         let shown = if value.shown { "shown" } else { "hidden" };
         let author = value.author_name.clone().unwrap_or_else(|| out.id(&value.author));

@@ -1,6 +1,7 @@
 //! `starling history`: lists the changes to one or all documents.
 
 mod graph;
+pub(crate) mod marks;
 mod screen;
 
 use std::io;

@@ -44,7 +44,7 @@ pub(crate) struct LabArgs {
 #[derive(Debug, Subcommand)]
 enum Command {
     Up(host::UpArgs),
-    /// Show the nodes, the links with faults, and who agrees with whom.
+    /// Show the nodes, the links with faults, who agrees with whom, and the assertions.
     Status,
     /// Print the nodes' addresses as shell variables, for `eval "$(starling lab env)"`.
     Env {

@@ -8,6 +8,7 @@ use crate::remote::connect::Session;
 use crate::terminal::args::Global;
 use crate::terminal::failure::Outcome;
 use crate::terminal::output::{Output, hint};
+use crate::terminal::suggest::NodeOptions;
 
 /// Serve a read-only web console for a node.
 ///
@@ -27,7 +28,7 @@ pub(crate) async fn run(global: &Global, args: UiArgs, out: &mut Output) -> Outc
         Some(space) => Some(client.space(space).await?.id),
         None => client.spaces().await.map(|_| None)?,
     };
-    let console = Console::bind(client, space, args.port.unwrap_or(0)).await?;
+    let console = Console::bind(client, NodeOptions::all(global), space, args.port.unwrap_or(0)).await?;
     if out.is_json() {
         out.json_line(&json!({ "url": console.url() }))?;
     } else {

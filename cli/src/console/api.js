@@ -7,10 +7,12 @@ export const parameters = (values) => String(new URLSearchParams(Object.entries(
 export const exact = (_, value, context) =>
   typeof value === "number" && context && String(value) !== context.source ? JSON.rawJSON(context.source) : value;
 
-/** GETs /v1/SEGMENTS. An error has `status`, and `lost` if the node gave no answer. */
-export async function get(segments, query = {}, signal) {
-  const path = segments.map(encodeURIComponent).join("/");
-  const response = await fetch(`api?/v1/${path}?${parameters(query)}`, { signal }).catch((error) => {
+/** GETs a route of the node, below /v1. */
+export const get = (segments, query = {}, signal) => fetchJson(`api?/v1/${segments.map(encodeURIComponent).join("/")}`, query, signal);
+
+/** GETs a URL of the console's server. An error has `status`, and `lost` if the node gave no answer. */
+export async function fetchJson(path, query, signal) {
+  const response = await fetch(`${path}?${parameters(query)}`, { signal }).catch((error) => {
     const why = error.name === "TimeoutError" ? "it does not answer" : "`starling ui` has stopped";
     throw Object.assign(new Error(why), { lost: true });
   });

@@ -1,36 +1,54 @@
 // Routing and refreshing. The route is the URL's fragment, so every view can be linked and Back works.
 
-import { get, parameters } from "./api.js";
+import { fetchJson, get, parameters } from "./api.js";
 import { changes } from "./changes.js";
 import { conflicts } from "./conflicts.js";
 import { documents } from "./documents.js";
 import { age, card, count, h, link, muted, show } from "./dom.js";
 import { fleet } from "./fleet.js";
+import { showUnlessHeld } from "./holding.js";
 import { charter, members } from "./members.js";
 
 const VIEWS = { fleet, members, documents, changes, conflicts, charter };
-/** With more spaces than this, the console opens on the fleet page. */
-const FLEET_SPACES = 2;
 const SYNCS_SHOWN = 3;
 const REFRESH_MS = 1000;
 const STATUS_TIMEOUT_MS = 8000;
 /** After a slow view, rest this many times as long, so that an open tab does not keep the node busy. */
 const REST_FACTOR = 9;
+const REST_MAX_MS = 5000;
+/** The age from which the page says that it is not current. */
+const STALE_MS = 10_000;
 
 /** @type {(id: string) => any} */
 const byId = (id) => document.getElementById(id);
 const byName = (a, b) => a.name.localeCompare(b.name, "en", { numeric: true });
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+const rest = (tookMs) => sleep(Math.min(Math.max(REFRESH_MS, REST_FACTOR * tookMs), REST_MAX_MS));
 const search = byId("search");
 let spaces = null;
 let viewing = new AbortController();
+/** For the view and the notices above it: when its data was asked for, and whether newer data waits for the reader. */
+const parts = new Map();
+
+function update(id, askedAt, content) {
+  const isShown = showUnlessHeld(byId(id), content);
+  parts.set(id, { askedAt: isShown ? askedAt : parts.get(id)?.askedAt ?? askedAt, isHeld: !isShown });
+  showAge();
+}
+
+function showAge() {
+  const all = [...parts.values()];
+  const ms = Date.now() - Math.min(...all.map(({ askedAt }) => askedAt));
+  const why = all.some(({ isHeld }) => isHeld) ? "Paused while you point at a row or select it. " : ms > STALE_MS ? "Not current. " : "";
+  byId("age").classList.toggle("stale", Boolean(why));
+  show(byId("age"), parts.has("view") && `${why}Updated ${age(ms)} ago`);
+}
 
 /** @returns {Route} */
 function currentRoute() {
   const route = Object.fromEntries(new URLSearchParams(location.hash.slice(1)));
-  const space = spaces?.find(({ id }) => id === route.space) ?? spaces?.[0];
-  const start = spaces?.length > FLEET_SPACES && !route.space ? "fleet" : "members";
-  return { ...route, space: space?.id, view: Object.hasOwn(VIEWS, route.view) ? route.view : start };
+  const start = spaces?.length > 1 && !route.space ? "fleet" : "members";
+  return { ...route, space: route.space ?? spaces?.[0]?.id, view: Object.hasOwn(VIEWS, route.view) ? route.view : start };
 }
 
 const warning = ({ code, message, why, command }) =>
@@ -48,20 +66,20 @@ function firstSync({ space, changes, total, left_ms: left }, all) {
 }
 
 async function refreshStatus() {
-  const signal = AbortSignal.timeout(STATUS_TIMEOUT_MS);
-  const status = await get(["status"], {}, signal).catch(async (error) => {
+  const [signal, askedAt] = [AbortSignal.timeout(STATUS_TIMEOUT_MS), Date.now()];
+  const status = await fetchJson("status", {}, signal).catch(async (error) => {
     // A token that is limited to one space cannot read the node's status.
     if (error.status !== 403) throw error;
     return { spaces: (await get(["spaces"], {}, signal)).items, warnings: [] };
   });
   document.title = status.name ? `${status.name} · Starling` : "Starling";
   show(byId("node"), status.name && `${status.name} · ${status.version}`);
-  const warnings = status.warnings.map(warning);
-  warnings.forEach((item, index) => (item.open = byId("warnings").children[index]?.open));
-  show(byId("warnings"), warnings);
+  // The node counts conflicts in the background, so its count can differ from the list.
+  const warnings = status.warnings.filter(({ code }) => code !== "conflicts" || currentRoute().view !== "conflicts").map(warning);
+  warnings.forEach((item, index) => (item.open = byId("notices").querySelectorAll("details")[index]?.open));
   const syncs = status.first_syncs ?? [];
   const more = syncs.length > SYNCS_SHOWN && muted(`First sync of ${count(syncs.length - SYNCS_SHOWN, "more space")}.`);
-  show(byId("syncs"), syncs.slice(0, SYNCS_SHOWN).map((progress) => firstSync(progress, status.spaces)), more);
+  update("notices", askedAt, [syncs.slice(0, SYNCS_SHOWN).map((progress) => firstSync(progress, status.spaces)), more, warnings]);
   const changed = spaces?.map(({ id }) => id).join() !== status.spaces.map(({ id }) => id).join();
   spaces = status.spaces;
   if (changed) navigate();
@@ -69,18 +87,31 @@ async function refreshStatus() {
 
 async function refreshView(route, signal) {
   const space = spaces?.find(({ id }) => id === route.space);
-  if (!space) return card(h("h1", {}, "No spaces yet"), muted("Run `starling space create` or `starling join`."));
+  if (!spaces) return null;
+  if (!spaces.length) return card(h("h1", {}, "No spaces yet"), muted("Run `starling space create` or `starling join`."));
+  if (!space && route.view !== "fleet") return card(h("h1", {}, "This node has no such space"), muted("It may have left it. Choose another above."));
   const read = (segments, query) => get(["spaces", space.id, ...segments], query, signal);
+  const view = (name, query) => fetchJson(name, { ...query, space: space.id }, signal);
   try {
-    return await VIEWS[route.view]({ route, space, read, signal });
+    return await VIEWS[route.view]({ route, space, read, view, signal });
   } catch (error) {
     return error.lost ? null : card(h("p", { class: "error", role: "alert" }, error.message));
   }
 }
 
-async function navigate() {
+/** Refreshes a view from now on, in place of any other. */
+async function follow(route) {
   viewing.abort();
   const { signal } = (viewing = new AbortController());
+  while (!signal.aborted) {
+    const askedAt = Date.now();
+    const content = !document.hidden && (await refreshView(route, signal));
+    if (content && !signal.aborted) update("view", askedAt, content);
+    await rest(content && route.view !== "members" ? Date.now() - askedAt : 0);
+  }
+}
+
+function navigate() {
   const route = currentRoute();
   const tab = (view) => link(view[0].toUpperCase() + view.slice(1), { space: route.space, view }, view === route.view);
   show(byId("tabs"), Object.keys(VIEWS).map(tab));
@@ -89,15 +120,12 @@ async function navigate() {
   search.hidden = route.view !== "documents" || Boolean(route.doc);
   for (const input of search.querySelectorAll("input")) input.value = route[input.name] ?? "";
   show(byId("view"), muted("Loading…"));
-  while (!signal.aborted) {
-    const began = performance.now();
-    const content = !document.hidden && (await refreshView(route, signal));
-    if (content && !signal.aborted) show(byId("view"), content);
-    const isCostly = content && route.view !== "members";
-    await sleep(Math.max(REFRESH_MS, isCostly ? REST_FACTOR * (performance.now() - began) : 0));
-  }
+  parts.delete("view");
+  follow(route);
 }
 
+setInterval(showAge, REFRESH_MS);
+document.addEventListener("visibilitychange", () => follow(currentRoute()));
 addEventListener("hashchange", () => {
   navigate();
   if (document.activeElement === document.body) document.querySelector("main").focus();
@@ -120,15 +148,18 @@ byId("spaces").addEventListener("change", ({ target }) => {
   location.hash = parameters({ space: target.value, view: currentRoute().view.replace("fleet", "members") });
 });
 
-for (let stale = "", took = 0; ; await sleep(Math.max(REFRESH_MS, Math.min(REST_FACTOR * took, STATUS_TIMEOUT_MS)))) {
+for (let isLost = false, took = 0; ; await rest(isLost ? 0 : took)) {
   if (document.hidden) continue;
   try {
-    const began = performance.now();
+    const began = Date.now();
     await refreshStatus();
-    took = performance.now() - began;
-    stale = ` Showing its state at ${new Date().toISOString().slice(11, 19)} UTC.`;
+    took = Date.now() - began;
+    // The view's own request may still hang on a dead connection.
+    if (isLost) follow(currentRoute());
+    isLost = false;
     show(byId("alert"));
   } catch (error) {
-    show(byId("alert"), `Lost the node: ${error.message}. Retrying.${stale}`);
+    isLost = true;
+    show(byId("alert"), `Lost the node: ${error.message}. Retrying.`);
   }
 }

@@ -1,7 +1,7 @@
 // One document's value, history, diff and blame.
 
-import { edits } from "./changes.js";
-import { author, block, card, clip, count, h, inline, link, muted, pager, table, time } from "./dom.js";
+import { edits, origin } from "./changes.js";
+import { author, block, BLOCK_CHARACTERS, card, clip, command, count, h, inline, link, muted, pager, table, time } from "./dom.js";
 import { folders, trail } from "./folders.js";
 
 const PAGE_ITEMS = 50;
@@ -40,25 +40,28 @@ async function value({ route, read }) {
   const mark = (text) => [" ", h("span", { class: "mark" }, link(text, { space: route.space, view: "conflicts", prefix: route.doc }))];
   // The list also covers what has no field to mark: a deletion of the document, or a value too large to show whole.
   const places = conflicts.map(({ pointer }) => pointer || "the whole document").join(", ");
-  const plain = block(found);
   return card(
     h("p", {}, mark(count(conflicts.length, "conflict")), " at ", h("code", {}, clip(places, PLACES_SHOWN))),
-    plain.textContent.endsWith("…") ? plain : h("pre", {}, marked(found, "", conflicts, mark)));
+    JSON.stringify(found, null, 2).length > BLOCK_CHARACTERS ? block(found) : h("pre", {}, marked(found, "", conflicts, mark)));
 }
 
-async function history({ route, read }, base) {
-  const page = await read(["history", route.doc], { after: route.after, limit: PAGE_ITEMS });
+async function history({ route, view }, base) {
+  const page = await view("history", { doc: route.doc, after: route.after });
   const rows = page.items.map(({ change, rests_on: parents = [], ...item }) => [
-    link(h("code", {}, change.slice(0, 12)), { ...base, at: change }),
-    time(item.claimed_time),
-    author(item),
-    edits(item),
-    parents.length > 0 && link("Diff", { ...base, tab: "diff", from: parents.join(), to: change }),
-    link("Diff to now", { ...base, tab: "diff", from: change }),
+    origin(item),
+    [
+      h("nav", { "aria-label": "Versions" },
+        link(h("code", {}, change.slice(0, 12)), { ...base, at: change }),
+        parents.length > 0 && link("Diff", { ...base, tab: "diff", from: parents.join(), to: change }),
+        link("Diff to now", { ...base, tab: "diff", from: change })),
+      edits(item),
+      item.unit && muted(`part of the bulk write ${item.unit}`),
+    ],
+    command(item.undo, "undoes this change"),
   ]);
   return [
-    table(["Change", "Claimed time", "Author", "Edits", "", ""], rows, "No changes."),
-    page.pruned !== undefined && muted("Earlier changes were pruned or erased."),
+    table(["Time and author", "Change", "Undo"], rows, "No changes.", "changes"),
+    page.pruned && muted("Earlier changes were pruned or erased."),
     pager(route, page.next),
   ];
 }
@@ -81,12 +84,12 @@ async function blame({ route, read }, base) {
   const page = await read(["blame", route.doc], { skip: route.after, limit: PAGE_ITEMS });
   const rows = page.items.map((item) => [
     h("code", {}, item.pointer),
-    [inline(item.value), item.hidden?.length > 0 && muted(`hides ${count(item.hidden.length, "concurrent value")}`)],
+    [inline(item.value), item.hidden?.map((other) => h("p", { class: "muted" }, "hides ", inline(other.value), ` by ${author(other)}`))],
     [author(item), (page.attested ?? []).includes(item.change) && muted("attested by a keeper")],
     time(item.claimed_time),
     link(h("code", {}, item.change.slice(0, 12)), { ...base, at: item.change }),
   ]);
-  return [table(["Pointer", "Value", "Author", "Claimed time", "Change"], rows, "No values."), pager(route, page.next)];
+  return [table(["Pointer", "Value", "Author", "Claimed time", "Change"], rows, "No values.", "folders"), pager(route, page.next)];
 }
 
 const TABS = { value, history, diff, blame };

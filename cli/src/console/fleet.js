@@ -5,7 +5,9 @@ import { age, count, h, link, pager, table } from "./dom.js";
 
 const PAGE_ROWS = 200;
 /** The class that colours each state of a site. */
-const TONES = { ok: "alive", empty: "muted", left: "left", suspect: "suspect", behind: "suspect" };
+const TONES = { ok: "alive", empty: "muted", suspect: "suspect", behind: "suspect" };
+/** A host that has left the space does not count in it, so `left` means that one has stopped. */
+const LABELS = { empty: "no other host", left: "shut down" };
 
 function size(bytes) {
   const power = Math.min(3, Math.floor(Math.log2(Math.max(bytes, 1)) / 10));
@@ -26,7 +28,7 @@ function lag({ hosts, state, lag_changes: changes, lag_ms: ms }) {
 const row = (site) => [
   link(site.name, { space: site.space, view: "members" }),
   [
-    h("strong", { class: TONES[site.state] ?? "away" }, site.state === "empty" ? "no host yet" : site.state),
+    h("strong", { class: TONES[site.state] ?? "away" }, LABELS[site.state] ?? site.state),
     site.hosts > 1 && ` (${site.hosts_alive} of ${site.hosts} alive)`,
   ],
   contact(site),

@@ -1,52 +1,65 @@
 // Shows one document on every node: a row for each field, and a column for each node.
 
-import { count, h, inline, muted } from "./dom.js";
+import { clip, count, h, muted } from "./dom.js";
 import { version } from "./lab-map.js";
 
 const ROWS_MAX = 200;
 /** With more nodes, those that show the same share a column. */
 const COLUMNS_MAX = 6;
 
+/** Characters of a value that a cell shows, and how many of them precede its first difference. */
+const [CELL_CHARACTERS, LEAD] = [60, 15];
+const [LIST, MAP] = ["[…]", "{…}"];
+
 /**
- * Lists the scalars and empty containers of a value, each with its JSON pointer.
+ * Lists the text of each part of a value, by its JSON pointer.
  * @param {any} value
- * @returns {[string, unknown][]}
+ * @returns {[string, string][]}
  */
 function fields(value, pointer = "") {
   const members = value !== null && typeof value === "object" && !JSON.isRawJSON?.(value) ? Object.entries(value) : [];
-  if (!members.length) return [[pointer, value]];
-  // A counter or a text is one field, although JSON shows it as an object.
-  if (members.length === 1 && ["$counter", "$text"].includes(members[0][0])) return [[pointer, members[0][1]]];
-  return members.flatMap(([key, member]) => fields(member, `${pointer}/${key.replaceAll("~", "~0").replaceAll("/", "~1")}`));
+  // A special form, such as a counter, is one field although JSON shows it as an object.
+  if (!members.length || (members.length === 1 && /^\$(counter|text|time|bytes)$/.test(members[0][0]))) return [[pointer, JSON.stringify(value)]];
+  const inner = members.flatMap(([key, member]) => fields(member, `${pointer}/${key.replaceAll("~", "~0").replaceAll("/", "~1")}`));
+  return [[pointer, Array.isArray(value) ? LIST : MAP], ...inner];
 }
 
 /**
- * The most frequent text, or the first of those.
- * @param {(string | undefined)[]} texts
+ * The part of a long text at which it departs from the most similar of the `others`.
+ * @param {string} text
+ * @param {string[]} others
  */
-function usual(texts) {
-  const frequency = (text) => texts.filter((other) => other === text).length;
-  return texts.reduce((best, text) => (frequency(text) > frequency(best) ? text : best));
+function excerpt(text, others) {
+  const shared = (other) => text.split("").findIndex((unit, at) => unit !== other[at]);
+  const departs = Math.max(0, ...others.filter((other) => other !== text).map((other) => (other.startsWith(text) ? text.length : shared(other))));
+  const start = text.length > CELL_CHARACTERS && departs > CELL_CHARACTERS - LEAD ? departs - LEAD : 0;
+  return h("code", {}, start > 0 && "…", clip(text.slice(start), CELL_CHARACTERS));
 }
 
 /**
  * @param {string} pointer
- * @param {(LabCopy & { fields: Map<string, unknown> })[]} copies
- * @param {(LabCopy & { fields: Map<string, unknown> })[][]} columns
+ * @param {(LabCopy & { fields: Map<string, string> })[]} copies
+ * @param {(LabCopy & { fields: Map<string, string> })[][]} columns
  */
 function row(pointer, copies, columns) {
-  const text = (copy) => JSON.stringify(copy.fields.get(pointer));
-  const common = usual(copies.filter((copy) => !copy.error).map(text));
+  const conflictOf = (copy) => copy.conflicts?.find((conflict) => conflict.pointer === pointer);
+  const texts = copies.filter((copy) => !copy.error).map((copy) => copy.fields.get(pointer));
+  const rivals = copies.flatMap((copy) => conflictOf(copy)?.values ?? []).map(({ value }) => JSON.stringify(value));
+  const all = [...new Set([...texts, ...rivals])].filter(Boolean);
+  // The rows below show how two lists or two maps differ.
+  if (!rivals.length && all.length === 1 && [LIST, MAP].includes(all[0])) return [];
   const cells = columns.map(([copy]) => {
     if (copy.error) return h("td", {});
-    const conflict = copy.conflicts?.find((conflict) => conflict.pointer === pointer);
-    const others = conflict?.values.filter((other) => !other.shown) ?? [];
-    const marks = [text(copy) !== common && "differs", conflict && "conflict"].filter(Boolean).join(" ");
+    const [text, conflict] = [copy.fields.get(pointer), conflictOf(copy)];
+    const isUsual = 2 * texts.filter((other) => other === text).length > texts.length;
+    const marks = [!isUsual && "differs", conflict && "conflict"].filter(Boolean).join(" ");
+    const hidden = (other) =>
+      h("small", {}, "or ", "value" in other ? excerpt(JSON.stringify(other.value), all) : "removed", ` by ${other.author_name ?? "another node"}`);
     return h("td", { class: marks || false, title: marks || false },
-      inline(copy.fields.get(pointer), 60) || h("span", { class: "muted" }, conflict ? "…" : "absent"),
-      others.map((other) => h("small", {}, "or ", inline(other.value, 60) || "removed", ` by ${other.author_name ?? "another node"}`)));
+      text ? excerpt(text, all) : h("span", { class: "muted" }, "absent"),
+      conflict?.values.filter((other) => !other.shown).map(hidden));
   });
-  return h("tr", {}, h("th", { scope: "row" }, h("code", {}, pointer || "(document)")), cells);
+  return [h("tr", {}, h("th", { scope: "row" }, h("code", {}, pointer || "(document)")), cells)];
 }
 
 /**
@@ -64,19 +77,23 @@ export function copies(status, items) {
     copies.length > COLUMNS_MAX && !error ? JSON.stringify([version(status, node), value, conflicts]) : node;
   const columns = [...new Set(copies.map(shows))].map((shown) => copies.filter((copy) => shows(copy) === shown));
   /** @param {LabCopy[]} column */
-  const heading = ([{ node, error }, ...others]) => {
+  const heading = ([{ node, error, entry }, ...others]) => {
     const own = version(status, node);
     return h("th", { scope: "col" }, own && h("span", { class: `badge ${own.colour}` }, own.letter), node,
       others.length > 0 && h("small", { title: others.map((other) => other.node).join(", ") }, `and ${others.length} more`),
+      entry && h("small", {}, "expiring entry"),
       error && h("small", { title: error }, status.nodes.find(({ name }) => name === node).state.replace("running", "no answer")));
   };
+  // The fields that differ must be among those that are shown.
+  const rows = pointers.flatMap((pointer) => row(pointer, copies, columns));
+  if (rows.length > ROWS_MAX) rows.sort((a, b) => Number(!a.querySelector("td[class]")) - Number(!b.querySelector("td[class]")));
   return [
     h("table", {},
       h("thead", {}, h("tr", {}, h("th", { scope: "col" }, "Field"), columns.map(heading))),
-      h("tbody", {}, pointers.slice(0, ROWS_MAX).map((pointer) => row(pointer, copies, columns)))),
-    pointers.length > ROWS_MAX && muted(`Showing ${ROWS_MAX} of ${count(pointers.length, "field")}.`),
+      h("tbody", {}, rows.slice(0, ROWS_MAX))),
+    rows.length > ROWS_MAX && muted(`Showing ${ROWS_MAX} of ${count(rows.length, "field")}, those that differ first.`),
     h("p", { class: "muted" },
-      h("span", { class: "key differs" }, "differs"), "from most nodes; ",
+      h("span", { class: "key differs" }, "differs"), "between nodes; ",
       h("span", { class: "key conflict" }, "conflict"), "between concurrent writes"),
   ];
 }

@@ -9,6 +9,7 @@ const CHARACTER = 8.5;
 const COLOURS = 5;
 /** Larger fleets get smaller marks. */
 const ROOMY_NODES_MAX = 12;
+const VERBS = { kill: "Stop", start: "Start", pause: "Pause", resume: "Resume" };
 
 /**
  * The letter and colour that a node shares with those that have the same changes. Undefined if it does not answer.
@@ -42,8 +43,11 @@ export const posts = (route, body) => ({ "data-route": route, "data-body": JSON.
 const control = (label, kind, request, ...shapes) =>
   svg("g", { class: kind, role: "button", tabindex: 0, "aria-label": label, ...request }, svg("title", {}, label), shapes);
 
-/** @param {LabStatus} status */
-export function map(status) {
+/**
+ * @param {LabStatus} status
+ * @param {Record<string, string>} clicks What a click does: the route for a `node`, and the delay for a `link` if it is not cut.
+ */
+export function map(status, clicks) {
   const angle = angles(status.nodes);
   const isCrowded = status.nodes.length > ROOMY_NODES_MAX;
   const size = Math.min(24, 330 / status.nodes.length);
@@ -52,21 +56,22 @@ export function map(status) {
 
   const links = status.links.map(({ a, b, state, delay_ms }) => {
     const [[x1, y1], [x2, y2]] = [at(a), at(b)];
-    const [verb, route] = state === "cut" || state === "slow" ? ["Heal", "heal"] : ["Cut", "cut"];
-    return control(`${verb} ${a} to ${b}`, running.has(a) && running.has(b) ? state : `${state} idle`, posts(route, { a, b }),
+    const verb = state === "cut" || state === "slow" ? "Heal" : clicks.link ? "Slow" : "Cut";
+    const request = posts(verb.toLowerCase(), { a, b, ...(verb === "Slow" && { delay_ms: Number(clicks.link) }) });
+    return control(`${verb} ${a} to ${b}`, running.has(a) && running.has(b) ? state : `${state} idle`, request,
       ["target", "wire"].map((kind) => svg("line", { class: kind, x1, y1, x2, y2 })),
       state === "slow" && svg("text", { x: (x1 + x2) / 2, y: (y1 + y2) / 2 - 10 }, `${delay_ms} ms`));
   });
 
-  const nodes = status.nodes.map(({ name, state }) => {
+  const nodes = status.nodes.map(({ name, state, revoked }) => {
     const [[x, y], [outerX, outerY], own] = [at(name), at(name, RADIUS + size + (isCrowded ? 6 : 11)), version(status, name)];
     // Names run away from the circle, so that they cover no node.
     const cosine = Math.cos(angle.get(name));
     const [label, side] = [{ x: outerX, y: outerY }, Math.abs(cosine) < 0.15 ? "" : cosine > 0 ? " right" : " left"];
-    const [verb, route] = state === "running" || state === "starting" ? ["Stop", "kill"] : ["Start", "start"];
-    return control(`${verb} ${name}`, own?.colour ?? "down", posts(route, { nodes: name }),
+    const route = state === "running" || state === "starting" ? clicks.node : state === "paused" ? "resume" : "start";
+    return control(`${VERBS[route]} ${name}`, own?.colour ?? "down", posts(route, { nodes: name }),
       svg("circle", { cx: x, cy: y, r: size }),
-      svg("text", { class: "letter", x, y }, own?.letter ?? (state === "running" ? "?" : state)),
+      svg("text", { class: "letter", x, y }, own?.letter ?? (revoked ? "revoked" : state === "running" ? "?" : state)),
       svg("text", { class: `name${side}`, ...label }, name));
   });
 

@@ -1,7 +1,7 @@
 // The lab's page: polls the API, and posts faults and writes to it.
 
-import { exact } from "./api.js";
-import { count, h, show } from "./dom.js";
+import { exact, parameters } from "./api.js";
+import { card, count, h, muted, show, time } from "./dom.js";
 import { copies } from "./lab-copies.js";
 import { map, posts } from "./lab-map.js";
 
@@ -14,6 +14,7 @@ const GROUP_BUTTONS_MAX = 6;
 const element = (id) => document.getElementById(id);
 const name = /** @type {HTMLInputElement} */ (element("name"));
 const form = /** @type {HTMLFormElement} */ (element("write"));
+const clicks = /** @type {HTMLFormElement} */ (element("clicks"));
 const field = (name) => /** @type {HTMLInputElement} */ (form.elements.namedItem(name));
 
 /**
@@ -31,10 +32,26 @@ async function call(route, body) {
 }
 
 /** @param {LabStatus} status */
-function agreement({ agreed, agreement }) {
-  if (agreed) return h("span", { class: "pill alive" }, `${count(agreement[0].length, "node")} in agreement`);
-  const text = agreement.length > 1 ? `${agreement.length} versions of the data` : "Waiting for nodes";
-  return h("span", { class: "pill suspect" }, text);
+function agreement({ agreed, agreement, assertions = [] }) {
+  const failed = assertions.filter(({ state }) => state === "failed").length;
+  const apart = agreement.length > 1 ? `${agreement.length} versions of the data` : "Waiting for nodes";
+  const tone = !agreed ? "suspect" : failed ? "muted" : "alive";
+  return [
+    failed > 0 && [h("span", { class: "pill away" }, `${count(failed, "assertion")} failed`), " "],
+    h("span", { class: `pill ${tone}` }, agreed ? `${count(agreement[0].length, "node")} in agreement` : apart),
+  ];
+}
+
+/** @param {LabStatus} status */
+function assertions({ assertions = [] }) {
+  const results = { held: ["alive", "holds"], failed: ["away", "failed"], unchecked: ["muted", "not yet checked"] };
+  const describe = ({ name, condition, state, failure = "", failed_at: at = "" }) => [
+    h("p", {}, h("strong", {}, name, ": ", h("span", { class: results[state][0] }, results[state][1])), " ", h("code", {}, condition)),
+    failure && h("p", { class: "error" }, time(at), `: ${failure}`),
+  ];
+  const isWaiting = assertions.some(({ state }) => state === "unchecked");
+  const note = isWaiting && muted("An assertion is checked once it meets a document in its time. Only `lab run` reaches the end.");
+  return assertions.length > 0 && card(h("h2", {}, "Assertions"), assertions.map(describe), note);
 }
 
 /** @param {LabStatus} status */
@@ -68,7 +85,9 @@ async function refresh() {
     show(element("scenario"), `${count(status.nodes.length, "node")}, space ${status.space}`);
     show(element("agreement"), agreement(status));
     show(element("actions"), actions(status));
-    show(element("map"), map(status));
+    show(element("map"), map(status, Object.fromEntries([...new FormData(clicks)].map(([key, value]) => [key, String(value)]))));
+    show(element("failed"), status.nodes.map(({ name, error }) => error && h("p", {}, `${name} ${error}`)));
+    show(element("assertions"), assertions(status));
     show(element("names"), names.items.map((value) => h("option", { value })));
     show(field("node"), status.nodes.map((node) => h("option", { value: node.name }, node.name)));
     show(element("copies"), view);
@@ -125,6 +144,12 @@ document.addEventListener("click", activate);
 element("map").addEventListener("keydown", (event) => ["Enter", " "].includes(event.key) && activate(event));
 form.addEventListener("submit", write);
 field("op").addEventListener("change", adaptForm);
+clicks.addEventListener("change", refresh);
+// The second click of a double click must not write again.
+form.querySelector("button").addEventListener("click", (event) => event.detail > 1 && event.preventDefault());
+// The URL keeps the document across a reload.
+name.value ||= new URLSearchParams(location.hash.slice(1)).get("doc") ?? "";
+name.addEventListener("input", () => history.replaceState(null, "", `#${parameters({ doc: name.value })}`));
 name.addEventListener("change", refresh);
 // Enter in this input chooses a document, and must not write to it.
 name.addEventListener("keydown", (event) => event.key === "Enter" && event.preventDefault());

@@ -22,7 +22,7 @@ function group({ title, kind, own = undefined, others }) {
   });
   const dot = ({ member, x, y, large }) =>
     svg("g", { class: member.state },
-      svg("title", {}, `${member.name}: ${member.state}`),
+      svg("title", {}, `${member.name}: ${describeState(member)}`),
       svg("circle", { cx: x, cy: y, r: large ? 9 : 4 }),
       large && svg("text", { x, y: y < cy ? y - 15 : y + 25 }, clip(member.name, 14)));
   const links = own ? placed.filter(({ member }) => member.connected) : [];
@@ -80,7 +80,7 @@ export async function members({ space, read }) {
     h("h1", { class: lost.length > 0 && "away" }, summary),
     table(["Name", "State", "Lag", "Heard", "Link", "Role", "Version", "Key"], rows, "No members are known yet.", "members"),
     card(
-      h("div", { class: "pictures" }, pictures(having("self")[0], alive, lost)),
+      h("div", { class: "pictures" }, pictures(having("self")[0], alive, [...lost, ...items.filter((member) => describeState(member) === "shut down")])),
       muted(`${totals}. Lines are this node's connections.`)),
   ];
 }
@@ -99,7 +99,7 @@ export async function charter({ route, read }) {
   ]);
   return [
     h("h1", {}, "Membership log"),
-    table(["Claimed time", "Signed by", "Kind", "Statement", "ID"], rows, "No statements yet."),
+    table(["Claimed time", "Signed by", "Kind", "Statement", "ID"], rows, "No statements yet.", "charter"),
     pager(route, page.next),
   ];
 }

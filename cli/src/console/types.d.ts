@@ -9,6 +9,8 @@ interface Context {
   space: { id: string; documents: number };
   /** GETs a route of the space. */
   read<Answer>(segments: string[], query?: object): Promise<Answer>;
+  /** GETs one of the lists that the console's server prepares for the space. */
+  view<Answer>(name: string, query: object): Promise<Answer>;
 }
 
 interface Page<Item> {
@@ -30,14 +32,19 @@ interface Listed {
 /** A row of the document list. */
 type Row = Partial<Listed> & { folder?: string };
 
+/** A change, or all that a page has of a bulk write. */
 interface Change {
-  doc: string;
+  doc?: string;
+  docs?: string[];
   change: string;
   author: string;
   claimed_time?: string;
-  deletes?: boolean;
-  did?: { op: string; pointer: string; value?: unknown; by?: number; text?: string; characters?: number }[];
-  more?: number;
+  /** A line for each edit, and for each conflict that it has lost. */
+  did?: string[];
+  lost?: string[];
+  concurrent?: boolean;
+  wins?: boolean;
+  undo: string;
   message?: string;
   unit?: string;
   token?: string;
@@ -45,16 +52,18 @@ interface Change {
 
 interface LabStatus {
   space: string;
-  nodes: { name: string; group: string; state: string }[];
+  nodes: { name: string; group: string; state: string; revoked?: boolean; error?: string }[];
   links: { a: string; b: string; state: string; delay_ms?: number }[];
   agreement: string[][];
   agreed: boolean;
+  assertions?: { name: string; condition: string; state: string; failure?: string; failed_at?: string }[];
 }
 
 /** One node's copy of a document in a lab. */
 interface LabCopy {
   node: string;
   value?: object;
+  entry?: boolean;
   conflicts?: { pointer: string; values: { value?: unknown; author_name?: string; shown?: boolean }[] }[];
   error?: string;
 }

@@ -4,7 +4,9 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use starling_api::command::in_space;
+use starling_api::command::{Scope, in_space, quote, scope};
+
+use crate::terminal::args::Global;
 
 /// The start of a command in a message.
 const OPENING: &str = "`starling ";
@@ -22,6 +24,47 @@ pub(crate) fn command(line: impl ToString) -> String {
     match &*SPACE.lock().unwrap_or_else(PoisonError::into_inner) {
         Some(space) => in_space(&line.to_string(), space),
         None => line.to_string(),
+    }
+}
+
+/// The options that select a node. Without them, a pasted command could write to another fleet. A token is never among them.
+#[derive(Clone, Default)]
+pub(crate) struct NodeOptions(Vec<(&'static str, String)>);
+
+impl NodeOptions {
+    /// Those that were typed. Variables are still set when the command is pasted into the same shell.
+    pub(crate) fn typed(global: &Global) -> Self {
+        let mut options = Self::all(global);
+        options.0.retain(|(name, _)| global.given.contains(&name.replace('-', "_")));
+        options
+    }
+
+    /// Also those from variables, for a command that is pasted into another shell.
+    pub(crate) fn all(global: &Global) -> Self {
+        let paths = [
+            ("data-dir", &global.data_dir),
+            ("token-file", &global.token_file),
+            ("ca-cert", &global.ca_cert),
+        ];
+        let paths = paths.into_iter().filter_map(|(name, path)| {
+            Some((name, std::path::absolute(path.as_ref()?).ok()?.display().to_string()))
+        });
+        Self(global.node.clone().map(|node| ("node", node)).into_iter().chain(paths).collect())
+    }
+
+    pub(crate) fn address(node: impl ToString) -> Self {
+        Self(vec![("node", node.to_string())])
+    }
+
+    /// Adds them to a command line, before the subcommand because the arguments may contain `--`.
+    pub(crate) fn add_to(&self, line: &str) -> String {
+        let Some(rest) = line.strip_prefix("starling ") else { return line.to_owned() };
+        let applies = |name| scope(rest) >= if name == "data-dir" { Scope::Directory } else { Scope::Node };
+        let options = self.0.iter().filter(|(name, _)| applies(*name));
+        format!(
+            "starling {}{rest}",
+            String::from_iter(options.map(|(name, value)| format!("--{name} {} ", quote(value))))
+        )
     }
 }
 

@@ -9,6 +9,7 @@ mod entries;
 mod export;
 mod import;
 mod listing;
+mod refusals;
 mod repeats;
 mod reserved_keys;
 mod round_trip;

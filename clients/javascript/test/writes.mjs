@@ -9,6 +9,16 @@ import { until } from "../../../tools/release/web/nodes.mjs";
 import { remoteShop, shop, start, unconfirmed } from "./fixtures.mjs";
 
 describe("writes", { concurrency: true, timeout: 300_000 }, () => {
+  it("refuse a name that a proxy could change", async (test) => {
+    const { space } = await shop(test);
+    for (const name of ["", "a//b", "/a", "a/", "a/../b", "."]) {
+      for (const call of [space.get(name), space.delete(name), space.put(name, {})].map((made) => made.catch((error) => error))) {
+        assert.match((await call).message, /^bad-document-name: the name/);
+      }
+    }
+    assert((await space.put(".a/..b/50% é?", {})).created);
+  });
+
   it("report each line of a batch", async (test) => {
     const { node, space } = await shop(test);
     await space.put("old", {});

@@ -12,6 +12,13 @@ from starling_client import BatchFailed, Confirmation, Freshness, Refused, Space
 
 
 class Writes(NodeTest):
+    def test_a_name_that_a_proxy_could_change_is_refused(self) -> None:
+        for name in ["", "a//b", "/a", "a/", "a/../b", "."]:
+            for call in [self.space.get, self.space.delete, self.space.conflicts]:
+                with self.assertRaisesRegex(Refused, "^bad-document-name: the name"):
+                    call(name)
+        self.assertTrue(self.space.put(".a/..b/50% é?", {}).created)
+
     def test_a_batch_reports_each_line(self) -> None:
         self.space.put("old", {})
         lines = [

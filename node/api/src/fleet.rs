@@ -34,7 +34,7 @@ pub struct Fleet {
     pub hosts: Vec<Host>,
 }
 
-/// A space, described by those of its members that are not hubs.
+/// A space, described by its other members, except those that are written off, are gone or have left it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]

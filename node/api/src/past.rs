@@ -313,6 +313,9 @@ pub struct ConflictsQuery {
     /// Only documents after this one: the `next` of the previous page.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub after: Option<String>,
+    /// End the page with the document that brings it to this many conflicts. The node caps it.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub limit: Option<u32>,
 }
 
 /// A conflict, and the document it is in.

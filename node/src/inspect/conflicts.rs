@@ -16,7 +16,7 @@ use starling_crdt::{
 };
 
 use super::{
-    Inspected, Inspector, PAGE_BYTES_MAX, PAGE_DOCUMENTS_MAX, PAGE_ITEMS_MAX, heads_of, load_problem,
+    Inspected, Inspector, PAGE_BYTES_MAX, PAGE_DOCUMENTS_MAX, heads_of, load_problem, page_items,
     read_problem, store_problem, to_api_value,
 };
 
@@ -71,7 +71,7 @@ impl Inspector<'_> {
                 page_bytes += values.map(|value| value.to_string().len()).sum::<usize>();
                 page.items.push(DocumentConflict { doc: name.to_string(), conflict });
             }
-            let is_full = page.items.len() >= PAGE_ITEMS_MAX || page_bytes >= PAGE_BYTES_MAX;
+            let is_full = page.items.len() >= page_items(query.limit) || page_bytes >= PAGE_BYTES_MAX;
             if is_full || began.elapsed() >= self.page_time_max {
                 page.next = Some(name.to_string());
                 break;

@@ -71,7 +71,8 @@ pub(super) async fn run(node: &Backend) {
             // After a failure the space is counted from the start.
             if let Ok((census, took)) = pass.await {
                 censuses.insert(space, census);
-                worked += took;
+                // A pass that a busy host has stalled must not leave the count old for minutes.
+                worked += took.min(2 * PASS_TIME_MAX);
             }
         }
         let counts: BTreeMap<_, _> =

@@ -61,10 +61,9 @@ impl Service {
         {
             return Err(starling_api::filter::rules::refusal(violation).into());
         }
-        // A process that ends removes only what is still its own.
-        if ttl.is_zero() && holder.is_none() {
-            node.check_removal(space, &name)?;
-        }
+        // A process that ends removes only what is still its own. This node's own entry goes even if another hides it.
+        let allowed =
+            if ttl.is_zero() && holder.is_none() { node.check_removal(space, &name) } else { Ok(()) };
         let shown = || node.handle.entries().get(space, name.as_str()).map(|entry| entry.value.clone());
         let before = shown();
         if holder.is_none_or(|holder| node.admit_holder(holder, space, &name, value, ttl)) {
@@ -74,6 +73,7 @@ impl Service {
         if ttl.is_zero() && before.is_some() {
             saving::save_removal(node).await;
         }
+        allowed?;
         Ok(Written {
             heads: Heads::default(),
             position: report::position(read::position(node.reader())?),

@@ -2,12 +2,7 @@
 //!
 //! It also measures replication lag in time, because under constant writes the counts of changes always differ.
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
-    sync::Mutex,
-    time::Duration,
-};
+use std::{cmp::Reverse, collections::BTreeMap, sync::Mutex, time::Duration};
 
 use starling_api::{
     fleet::{Fleet, Host, Site},
@@ -132,7 +127,7 @@ pub(super) fn hosts<'a>(spaces: impl Iterator<Item = &'a SpaceSnapshot> + Clone)
         host.silent_ms = standing.silence.map(report::millis);
         host.written_off = standing.is_written_off && standing.silence.is_none();
         host.lag_ms = standing.lag.filter(|lag| *lag >= FALLING_BEHIND_AFTER).map(report::millis);
-        // A hub is a host that is in most spaces. Sites omit hubs, so that they show the state of their own hosts.
+        // A hub is a host that is in most spaces.
         host.hub = memberships > 2 && memberships * 2 > count;
         host
     };
@@ -143,10 +138,22 @@ pub(super) fn hosts<'a>(spaces: impl Iterator<Item = &'a SpaceSnapshot> + Clone)
     hosts
 }
 
-fn site(space: &SpaceSnapshot, mut members: Vec<Member>, hubs: &BTreeSet<&str>) -> Site {
-    members.retain(|member| member.state != MemberState::Own && !hubs.contains(member.key.as_str()));
-    let lags = space.lags.iter().filter(|(key, _)| !hubs.contains(key.to_string().as_str()));
-    let lag = lags.map(|(_, lag)| *lag).max().unwrap_or_default();
+/// `members` describes the space's members, in their order.
+fn site(space: &SpaceSnapshot, members: Vec<Member>) -> Site {
+    // Only a member that was written off or is gone has left without a reason.
+    let counts = |report: &MemberReport| {
+        !report.this_node
+            && (report.state != Some(State::Left) || report.reason.is_some())
+            && !space.recovery.report.left_space.contains(&report.member.key)
+    };
+    let (reports, members): (Vec<_>, Vec<_>) =
+        space.members.iter().zip(members).filter(|(report, _)| counts(report)).unzip();
+    let lag = reports
+        .iter()
+        .filter_map(|report| space.lags.get(&report.member.key))
+        .max()
+        .copied()
+        .unwrap_or_default();
     let has = |state| members.iter().any(|member| member.state == state);
     // These are in the order of `SITE_STATES`. If none holds, the state is the last one, `ok`.
     let conditions = [
@@ -194,11 +201,8 @@ impl Service {
         });
         let mut fleet = Fleet::default();
         fleet.hosts = hosts(spaces.iter());
-        let hubs =
-            BTreeSet::from_iter(fleet.hosts.iter().filter(|host| host.hub).map(|host| host.key.as_str()));
-        let describe = |space: &SpaceSnapshot| {
-            site(space, node.describe_members(space.report.id, &space.members), &hubs)
-        };
+        let describe =
+            |space: &SpaceSnapshot| site(space, node.describe_members(space.report.id, &space.members));
         fleet.sites = spaces.iter().map(describe).collect();
         fleet.sites.sort_by_cached_key(|site| {
             let state = SITE_STATES.iter().position(|state| *state == site.state);
@@ -219,6 +223,22 @@ impl Service {
 mod tests {
     use super::*;
     use crate::service::warnings::tests::{member, space};
+
+    #[test]
+    fn a_site_counts_its_members_unless_they_are_written_off_or_have_left() {
+        let state = |state, reason, has_left: bool| {
+            let mut shop = member(2, "shop");
+            (shop.state, shop.reason) = (Some(state), reason);
+            let mut space = space(vec![shop, member(3, "hub")]);
+            space.recovery.report.left_space.extend(has_left.then_some(AuthorKey([2; 32])));
+            let site = site(&space, space.members.iter().map(report::member).collect());
+            format!("{} {}", site.state, site.hosts)
+        };
+        assert_eq!(state(State::Away, Some(Reason::Silent), false), "away 2");
+        assert_eq!(state(State::Left, Some(Reason::Farewell), false), "left 2");
+        assert_eq!(state(State::Left, Some(Reason::Farewell), true), "ok 1");
+        assert_eq!(state(State::Left, None, false), "ok 1");
+    }
 
     #[test]
     fn a_connected_host_that_has_left_has_no_lag() {

@@ -4,7 +4,7 @@ use starling_api::command::quote;
 use std::path::{Path, PathBuf};
 
 use crate::record::{RunRecord, Verdict};
-use crate::report::page::{self, Beside};
+use crate::report::page;
 use crate::report::stored::{self, StoredError};
 use crate::report::terminal::Kept;
 use crate::report::{self, junit};
@@ -37,21 +37,33 @@ pub(super) fn keep(args: &Files<'_>, records: &[RunRecord], program: &str) -> Re
     let pages = if args.report { most_informative(records) } else { Vec::new() };
     let mut kept = vec![Kept::default(); records.len()];
     for (place, record) in records.iter().enumerate() {
-        if args.out.is_some() || record.verdict != Verdict::Held || pages.contains(&place) {
-            let path = store(directory, record)?;
-            kept[place].explain = Some(format!("{program} explain {}", quote(&path.to_string_lossy())));
+        if pages.contains(&place) {
+            kept[place] = with_page(directory, record, &beside(record, records), program)?;
+        } else if args.out.is_some() || record.verdict != Verdict::Held {
+            kept[place].explain = Some(explain(&store(directory, record)?, program));
         }
-    }
-    for place in pages {
-        let record = &records[place];
-        let path = stored::path_of(directory, record, "html");
-        stored::write(&path, &page::page(record, &beside(record, records)))?;
-        kept[place].page = Some(path.to_string_lossy().into_owned());
     }
     if let Some(path) = args.junit {
         stored::write(path, &junit::junit(records))?;
     }
     Ok(kept)
+}
+
+/// Saves a run and its report. `beside` has all runs of its scenario.
+pub(super) fn with_page(
+    directory: &Path,
+    record: &RunRecord,
+    beside: &[&RunRecord],
+    program: &str,
+) -> Result<Kept, StoredError> {
+    let explain = Some(explain(&store(directory, record)?, program));
+    let path = stored::path_of(directory, record, "html");
+    stored::write(&path, &page::page(record, beside))?;
+    Ok(Kept { explain, page: Some(path.to_string_lossy().into_owned()) })
+}
+
+fn explain(path: &Path, program: &str) -> String {
+    format!("{program} explain {}", quote(&path.to_string_lossy()))
 }
 
 /// The index of each scenario's worst run.
@@ -67,9 +79,8 @@ fn most_informative(records: &[RunRecord]) -> Vec<usize> {
     most
 }
 
-fn beside(record: &RunRecord, records: &[RunRecord]) -> Vec<Beside> {
-    let runs = records.iter().filter(|other| same(record, other));
-    runs.map(|run| Beside { seed: run.seed, verdict: run.verdict }).collect()
+fn beside<'a>(record: &RunRecord, records: &'a [RunRecord]) -> Vec<&'a RunRecord> {
+    records.iter().filter(|other| same(record, other)).collect()
 }
 
 fn same(one: &RunRecord, other: &RunRecord) -> bool {

@@ -213,10 +213,12 @@ fn show(
     let verdict = runs.iter().flatten().map(|run| run.verdict).max().unwrap_or(Verdict::Undecided);
     let directory = keep::directory(args.out.as_deref());
     let chart = directory.join(format!("{}-sweep.html", stored::plain_name(&base.scenario.name)));
-    let worst = Vec::from_iter(runs.iter().map(|runs| runs[0].clone()));
-    let files = keep::Files { out: args.out.as_deref(), report: args.report, junit: None };
     let all = || Vec::from_iter(runs.iter().flatten().cloned());
-    let written = keep::keep(&files, &worst, console.program).and_then(|kept| {
+    let written = runs
+        .iter()
+        .map(|runs| keep::with_page(directory, &runs[0], &Vec::from_iter(runs), console.program))
+        .collect::<Result<Vec<_>, _>>();
+    let written = written.and_then(|kept| {
         stored::write(&chart, &crate::report::page::sweep(&base.scenario.name, &rows))?;
         args.csv.iter().try_for_each(|path| stored::write(path, &sweep::csv(&rows)))?;
         args.junit.iter().try_for_each(|path| stored::write(path, &junit::junit(&all())))?;
@@ -247,8 +249,9 @@ fn show(
         }
     }
     writeln!(console.err, "\nchart: {}", chart.display())?;
-    for (one, kept) in combinations.iter().zip(kept) {
-        for file in kept.explain.iter().chain(&kept.page) {
+    for ((one, kept), runs) in combinations.iter().zip(kept).zip(runs) {
+        let is_asked = args.report || args.out.is_some() || runs[0].verdict != Verdict::Held;
+        for file in kept.explain.iter().filter(|_| is_asked).chain(kept.page.iter().filter(|_| args.report)) {
             writeln!(console.err, "{}", harmless(&format!("the worst run with{}: {file}", one.options)))?;
         }
     }

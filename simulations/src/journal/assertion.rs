@@ -10,7 +10,7 @@ use starling_api::filter::Filter;
 use super::Version;
 use super::absences::Absences;
 use super::writes::Gaps;
-use crate::record::data::{Checked, Failure};
+use crate::record::data::{Checked, Failure, display};
 use crate::report::figures::time;
 use crate::scenario::Scenario;
 use crate::scenario::application::{Assertion, When};
@@ -254,23 +254,47 @@ impl Check {
         list.push(format!("the assertion {name:?} {gap}, or set optional = true"));
     }
 
-    /// Its result. `describe` finds the writes behind a version that failed.
+    /// Its result so far, without the writes that led to a failure.
+    pub(super) fn so_far(&self) -> Checked {
+        let describe = |at_us, node, version: &Version| Failure {
+            at_us,
+            node: node as u32,
+            document: version.name.clone(),
+            value: display(version.value.as_ref()),
+            ..Failure::default()
+        };
+        Checked {
+            name: self.assertion.name.clone(),
+            holds: self.assertion.condition(),
+            scope: self.assertion.scope(),
+            checks: self.checks,
+            failure: self.failure(describe),
+            ..Checked::default()
+        }
+    }
+
+    /// Its first failure. `describe` finds the writes behind a version that failed.
+    fn failure(&self, describe: impl Fn(Time, usize, &Version) -> Failure) -> Option<Failure> {
+        let Failed { at, node, what } = self.failure.as_ref()?;
+        let document = self.assertion.prefix.clone();
+        let of_all = Failure { at_us: *at, node: *node as u32, document, ..Failure::default() };
+        Some(match what {
+            Wrong::Value(version) => describe(*at, *node, version),
+            Wrong::Count(count) => Failure { value: count.to_string(), is_count: true, ..of_all },
+            Wrong::Sum(sum) => Failure { value: sum.to_string(), is_sum: true, ..of_all },
+        })
+    }
+
+    /// Its result. `describe` is as for [`Self::failure`].
     pub(super) fn finish(self, end: Time, describe: impl Fn(Time, usize, &Version) -> Failure) -> Checked {
+        let failure = self.failure(describe);
         let Self { assertion, checks, .. } = self;
-        let failure = self.failure.map(|Failed { at, node, what }| {
-            let document = assertion.prefix.clone();
-            let of_all = Failure { at_us: at, node: node as u32, document, ..Failure::default() };
-            match what {
-                Wrong::Value(version) => describe(at, node, &version),
-                Wrong::Count(count) => Failure { value: count.to_string(), is_count: true, ..of_all },
-                Wrong::Sum(sum) => Failure { value: sum.to_string(), is_sum: true, ..of_all },
-            }
-        });
         let met = self.entries.len() as u64;
         let entries = if assertion.entries { met } else { 0 };
         let unchecked = self.nodes.iter().filter(|(_, state)| !state.is_checked);
         Checked {
             holds: assertion.condition(),
+            scope: assertion.scope(),
             checks,
             documents: self.documents.len() as u64,
             entries,

@@ -34,10 +34,16 @@ pub(crate) fn plan(scenario: &Scenario, seed: u64) -> Vec<OwnWrite> {
     for (table, write) in scenario.application.writes.iter().enumerate() {
         let mut draws = Chance::new(seed).stream(Purpose::Workload, STREAM, table as u64);
         // Lint has refused the operations that do not parse.
-        let on_node = |node: usize| Some((node, Rc::new(write.on_node(&nodes[node]).ok()?)));
-        let operations = BTreeMap::from_iter(write.on.candidates(scenario).into_iter().filter_map(on_node));
+        let on_nodes = |repetition| {
+            let on_node = |node: usize| Some((node, Rc::new(write.on_node(&nodes[node], repetition).ok()?)));
+            BTreeMap::from_iter(write.on.candidates(scenario).into_iter().filter_map(on_node))
+        };
+        let (mut operations, is_numbered) = (on_nodes(1), write.is_numbered());
         let confirm_from = write.confirm_from.as_ref().map(|nodes| Rc::from(nodes.candidates(scenario)));
-        for at in write.times(scenario.duration) {
+        for (at, repetition) in write.times(scenario.duration).zip(1..) {
+            if is_numbered {
+                operations = on_nodes(repetition);
+            }
             let mut chosen = Vec::from_iter(operations.keys().copied());
             some_of(&mut chosen, &write.on, &mut draws);
             all.extend(chosen.into_iter().map(|node| OwnWrite {

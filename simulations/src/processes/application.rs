@@ -22,7 +22,7 @@ use super::scripted::Script;
 use super::{Clock, POLL, ProcessError, SPACE};
 use crate::journal::{self, Journal, Version};
 use crate::record::Writes;
-use crate::record::data::{Authored, Conflict, display_conflicting};
+use crate::record::data::{Authored, Checked, Conflict, display_conflicting};
 use crate::scenario::{Role, Scenario};
 
 /// The time for the initial documents to reach every node.
@@ -102,6 +102,11 @@ impl Application {
     pub(super) fn note_pauses(&self, fleet: &Fleet<'_>) {
         let nodes = (0..fleet.size()).filter(|node| !fleet.is_serving(*node));
         self.recorded.borrow_mut().journal.set_paused(self.clock.now(), nodes.collect());
+    }
+
+    /// The results of the assertions up to now.
+    pub(super) fn assertions(&self) -> Vec<Checked> {
+        self.recorded.borrow_mut().journal.so_far(self.clock.now())
     }
 
     /// Returns true if a write is still to be made.

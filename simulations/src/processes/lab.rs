@@ -29,7 +29,9 @@ use self::links::{Links, Pair};
 use self::nodes::Nodes;
 pub use self::plan::Plan;
 use self::schedule::Schedule;
-pub use self::status::{LinkState, LinkStatus, NodeState, NodeStatus, Status};
+pub use self::status::{
+    AssertionState, AssertionStatus, LinkState, LinkStatus, NodeState, NodeStatus, Status,
+};
 use super::application::{self, Application, Contents};
 use super::fleet::Fleet;
 use super::played::Target;

@@ -130,6 +130,9 @@ pub(crate) struct Absence {
 pub(crate) struct Checked {
     pub(crate) name: String,
     pub(crate) holds: String,
+    /// The times and nodes that it is limited to, such as `at the end`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) scope: String,
     pub(crate) checks: u64,
     /// The distinct names that it checked, and the expiring entries under its prefix that it did not.
     #[serde(default)]

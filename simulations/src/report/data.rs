@@ -1,6 +1,7 @@
 //! Report text about what a run did to the documents: conflicts, stale reads and the results of assertions.
 
 use super::figures::{count, several, time};
+use super::summary;
 use crate::record::RunRecord;
 use crate::record::data::{Absence, Checked, Conflict, Data, Failure, Fates, Stale, cut};
 
@@ -40,14 +41,14 @@ fn stale(record: &RunRecord, data: &Data) -> String {
         format!("old values were read by {groups}")
     } else if record.propagation.arrivals == 0 {
         "no write to a document was delivered".to_owned()
-    } else if record.writes.lost_with_disks > 0 || taken(data) > 0 {
+    } else if summary::gone(record) > 0 {
         "the writes that were not lost arrived within a second".to_owned()
     } else if record.has_entries() {
         "the writes to documents arrived within a second".to_owned()
     } else {
         "every write reached every node within a second".to_owned()
     };
-    let recovers = has_fired(&["wipe", "restore", "bit-rot"]);
+    let recovers = record.faults.iter().any(|fault| fault.fired > 0 && fault.replaces_disk());
     delays + if recovers { "; the recovery of a lost disk is not timed" } else { "" }
 }
 
@@ -55,11 +56,6 @@ pub(super) fn lacked(record: &RunRecord, Absence { node, name, from_us, for_us }
     // An assertion about the end sees a single instant.
     let period = if *for_us == 1 { "at".to_owned() } else { format!("for {} from", time(*for_us)) };
     format!("{} lacked {name} {period} {}", record.node_name(*node), time(*from_us))
-}
-
-/// The number of acknowledged changes that a revocation, a fork, a prune or an erasure has taken.
-pub(super) fn taken(data: &Data) -> u64 {
-    data.fates.as_ref().map_or(0, Fates::taken)
 }
 
 fn of_which_confirmed(confirmed: u64) -> String {
@@ -96,11 +92,8 @@ pub(super) fn findings(record: &RunRecord, data: &Data, listed_max: usize) -> Ve
         ));
     }
     if record.writes.lost_with_disks > 0 {
-        // A transaction is one write, and a change of each of its documents. The losses are counted in changes.
-        let all = match data.fates.as_ref().filter(|fates| fates.total > record.writes.acknowledged) {
-            Some(fates) => several(fates.total, "acknowledged change"),
-            None => several(record.writes.acknowledged, "acknowledged write"),
-        };
+        let (all, noun) = summary::acknowledged(record);
+        let all = several(all, noun);
         let confirmed = of_which_confirmed(data.fates.as_ref().map_or(0, |fates| fates.lost_confirmed));
         lines.push((
             "lost",
@@ -134,16 +127,23 @@ pub(super) fn passed_over(record: &RunRecord, checked: &Checked) -> Vec<String> 
 }
 
 pub(super) fn failure(record: &RunRecord, failure: &Failure) -> String {
-    let Failure { at_us, node, document, value, writes_total, .. } = failure;
-    let node = record.node_name(*node);
-    if failure.is_count {
-        return format!("at {}, {node} had {value} under {document:?}", time(*at_us));
+    let writes = (!failure.is_count && !failure.is_sum)
+        .then(|| format!(", after {}", several(failure.writes_total, "write")));
+    format!(
+        "at {}, {}{}",
+        time(failure.at_us),
+        wrong(record.node_name(failure.node), failure),
+        writes.unwrap_or_default()
+    )
+}
+
+/// What a node showed that failed an assertion.
+pub(crate) fn wrong(node: &str, Failure { document, value, is_count, is_sum, .. }: &Failure) -> String {
+    match (is_count, is_sum) {
+        (true, _) => format!("{node} had {value} under {document:?}"),
+        (_, true) => format!("the sum under {document:?} was {value} on {node}"),
+        _ => format!("{node} showed {document} as {value}"),
     }
-    if failure.is_sum {
-        return format!("at {}, the sum under {document:?} was {value} on {node}", time(*at_us));
-    }
-    let writes = several(*writes_total, "write");
-    format!("at {}, {node} showed {document} as {value}, after {writes}", time(*at_us))
 }
 
 /// The lines of a summary, as (label, text), with at most `listed_max` items of each kind.

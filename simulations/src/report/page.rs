@@ -17,24 +17,14 @@ use std::fmt::Write as _;
 
 use super::figures;
 use super::junit::escape;
-use super::words;
+use super::{seeds, summary, words};
 use crate::record::{RunRecord, Verdict};
 use crate::scenario::application::DEFAULTS;
 
-/// A summary of one run of the reported scenario.
-#[doc(alias = "run_summary")]
-#[derive(Clone, Debug)]
-pub struct Beside {
-    /// Its seed.
-    pub seed: u64,
-    /// Its verdict.
-    pub verdict: Verdict,
-}
-
-/// Renders the report for `record`. `beside` lists all runs of the same scenario, for the count in the header.
+/// Renders the report for `record`. `beside` lists all runs of the same scenario, for the header.
 ///
 /// It starts with what happened to the data. Starling's own measurements then fold away below.
-pub fn page(record: &RunRecord, beside: &[Beside]) -> String {
+pub fn page(record: &RunRecord, beside: &[&RunRecord]) -> String {
     let data = record.data.as_ref();
     document(&format!("{}: {}", record.verdict.word(), record.scenario), |out| {
         head(record, beside, out);
@@ -53,7 +43,7 @@ pub fn page(record: &RunRecord, beside: &[Beside]) -> String {
         tiles(record, out);
         fleet::pictures(record, out);
         curves::pictures(record, out);
-        tables(record, out);
+        invariants(record, out);
         // The data has its own section above.
         let details = super::explain::explain(&RunRecord { data: None, ..record.clone() });
         let _ = write!(out, "<section><h2>Details</h2><pre>{}</pre></section></details>", escape(&details));
@@ -62,16 +52,14 @@ pub fn page(record: &RunRecord, beside: &[Beside]) -> String {
 }
 
 fn coverage(record: &RunRecord, out: &mut String) {
-    let lines = super::coverage::lines(record, usize::MAX);
+    let mut lines = vec![("writes", summary::writes(record))];
+    lines.extend(record.expectations.iter().map(|judged| ("expected", words::expectation(record, judged))));
+    lines.extend(super::coverage::lines(record, usize::MAX));
     let rows = String::from_iter(
         lines.iter().map(|(label, text)| format!("<tr><th>{label}</th><td>{}</td></tr>", escape(text))),
     );
-    if !rows.is_empty() {
-        let _ = write!(
-            out,
-            "<section class=\"data\"><h2>What the run exercised</h2><table>{rows}</table></section>"
-        );
-    }
+    let _ =
+        write!(out, "<section class=\"data\"><h2>What the run exercised</h2><table>{rows}</table></section>");
 }
 
 /// Renders the chart of a sweep.
@@ -90,48 +78,58 @@ fn document(title: &str, body: impl FnOnce(&mut String)) -> String {
     out + "</main></body></html>\n"
 }
 
+/// Most violations after the first that the header lists.
+const VIOLATIONS_SHOWN_MAX: usize = 5;
+
 const STYLE: &str = include_str!("page/page.css");
 
-fn head(record: &RunRecord, beside: &[Beside], out: &mut String) {
+fn mark(verdict: Verdict) -> &'static str {
+    match verdict {
+        Verdict::Held => "✓",
+        Verdict::Undecided => "?",
+        Verdict::Violated => "✕",
+    }
+}
+
+fn head(record: &RunRecord, beside: &[&RunRecord], out: &mut String) {
     let word = record.verdict.word();
-    let gone = match record.writes.lost_with_disks + record.data.as_ref().map_or(0, super::data::taken) {
-        0 => String::new(),
-        count => {
-            format!("<span class=\"gone\">{} lost</span>", figures::several(count, "acknowledged write"))
-        }
-    };
+    let gone = summary::losses(record)
+        .map(|losses| format!("<span class=\"gone\">{losses}</span>"))
+        .unwrap_or_default();
     let _ = write!(
         out,
         "<header class=\"{word}\"><div class=\"verdict\"><span class=\"badge\">{mark} {word}</span>{gone}\
          <h1>{name}</h1><span class=\"seed\">seed {seed}</span></div><p class=\"summary\">{summary}</p>\
          <p class=\"cause\">{cause}</p><p class=\"again\"><span>run it again</span><code>{replay}</code></p>",
-        mark = match record.verdict {
-            Verdict::Held => "✓",
-            Verdict::Undecided => "?",
-            Verdict::Violated => "✕",
-        },
+        mark = mark(record.verdict),
         name = escape(&record.scenario),
         seed = number("/seed", record.seed, record.seed.to_string()),
         summary = escape(&record.summary),
         cause = escape(&words::cause(record)),
         replay = escape(&record.replay),
     );
+    for violation in record.violations.iter().skip(1).take(VIOLATIONS_SHOWN_MAX) {
+        let text = format!("{}: {}", words::title(violation), violation.words);
+        let _ = write!(out, "<p class=\"also\">✕ {}</p>", escape(&text));
+    }
+    if let Some(more @ 1..) = record.violations.len().checked_sub(1 + VIOLATIONS_SHOWN_MAX) {
+        let _ = write!(out, "<p class=\"also\">… and {more} more, under Details.</p>");
+    }
     let file = toml::from_str::<toml::Table>(&record.scenario_toml).unwrap_or_default();
     let is_default = |text: &&str| DEFAULTS.iter().any(|(_, line)| *line == format!("learn = '{text}'"));
     if let Some(lesson) = file.get("learn").and_then(toml::Value::as_str).filter(|text| !is_default(text)) {
         let _ = write!(out, "<p class=\"beside\">Lesson: {}</p>", escape(lesson));
     }
     if beside.len() > 1 {
-        let held = beside.iter().filter(|run| run.verdict == Verdict::Held).count();
         let failing = beside.iter().filter(|run| run.verdict != Verdict::Held);
         let seeds: Vec<String> = failing.take(12).map(|run| run.seed.to_string()).collect();
         let failing =
             if seeds.is_empty() { String::new() } else { format!(" Failing seeds: {}.", seeds.join(", ")) };
-        let _ = write!(
-            out,
-            "<p class=\"beside\">{held} of {} runs of this scenario held; this is the worst.{failing}</p>",
-            beside.len()
-        );
+        let verdicts = summary::verdicts(beside.iter().copied());
+        let _ = write!(out, "<p class=\"beside\">{verdicts}; this is the worst.{failing}</p>");
+        for (_, text) in seeds::lines(beside.iter().copied()) {
+            let _ = write!(out, "<p class=\"beside\">{}</p>", escape(&text));
+        }
     }
     if let Some(planted) = &record.planted {
         let _ =
@@ -160,13 +158,8 @@ fn tiles(record: &RunRecord, out: &mut String) {
         expected(record, "converges_within"),
     );
     let writes = record.writes;
-    let mut note =
+    let note =
         format!("of {} attempted", number("/writes/asked", writes.asked, figures::count(writes.asked)));
-    let lost = writes.lost_with_disks;
-    if lost > 0 {
-        let lost = number("/writes/lost_with_disks", lost, figures::count(lost));
-        let _ = write!(note, ", {lost} lost with a disk");
-    }
     tile(
         "writes acknowledged",
         number("/writes/acknowledged", writes.acknowledged, figures::count(writes.acknowledged)),
@@ -211,19 +204,8 @@ fn expected(record: &RunRecord, name: &str) -> String {
     })
 }
 
-fn tables(record: &RunRecord, out: &mut String) {
-    out.push_str("<section class=\"tables\"><div><h2>Expectations</h2><table>");
-    for judged in &record.expectations {
-        let class = if judged.held { "held" } else { "violated" };
-        let _ = write!(
-            out,
-            "<tr class=\"{class}\"><td class=\"words\">{}</td><td class=\"words\">{}</td><td class=\"words\">{}</td></tr>",
-            escape(&judged.name),
-            escape(&judged.bound),
-            escape(&words::measured_in(record, judged)),
-        );
-    }
-    out.push_str("</table></div><div><h2>Invariants</h2><table>");
+fn invariants(record: &RunRecord, out: &mut String) {
+    out.push_str("<section><h2>Invariants</h2><table>");
     // Runs that earlier releases saved list them in another order.
     let mut properties: Vec<_> = record.properties.iter().enumerate().collect();
     properties.sort_by_key(|(_, property)| property.number);
@@ -245,7 +227,7 @@ fn tables(record: &RunRecord, out: &mut String) {
             escape(&property.name)
         );
     }
-    out.push_str("</table></div></section>");
+    out.push_str("</table></section>");
 }
 
 fn foot(record: &RunRecord, out: &mut String) {

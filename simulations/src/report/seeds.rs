@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::data;
 use super::figures::{count, several};
+use super::{data, summary};
 use crate::record::RunRecord;
 use crate::record::data::{Data, Final, SUMMARY_ITEMS_MAX, cut};
 
@@ -20,11 +20,11 @@ pub(crate) fn lines<'a>(runs: impl IntoIterator<Item = &'a RunRecord>) -> Vec<(&
     let mut runs = Vec::from_iter(runs.into_iter().filter_map(|run| Some((run, run.data.as_ref()?))));
     runs.sort_by_key(|(run, _)| run.seed);
     let mut lines = outcomes(&runs);
-    let losing = Vec::from_iter(runs.iter().filter(|(run, _)| run.writes.lost_with_disks > 0));
-    if let Some((worst, _)) = losing.iter().min_by_key(|(run, _)| Reverse(run.writes.lost_with_disks)) {
+    let losing = Vec::from_iter(runs.iter().filter(|(run, _)| summary::gone(run) > 0));
+    if let Some((worst, _)) = losing.iter().min_by_key(|(run, _)| Reverse(summary::gone(run))) {
         let share = format!("{} of {}", losing.len(), several(runs.len() as u64, "run"));
-        let most = several(worst.writes.lost_with_disks, "acknowledged write");
-        lines.push(("lost", format!("{share} lost up to {most} with a disk (seed {})", worst.seed)));
+        let most = summary::losses(worst).unwrap_or_default();
+        lines.push(("lost", format!("{share} lost writes; the worst had {most} (seed {})", worst.seed)));
     }
     let lacked = runs.iter().filter_map(|(run, data)| Some((run, data.lacked_entries.first()?)));
     if let Some((run, absence)) = lacked.min_by_key(|(_, absence)| Reverse(absence.for_us)) {

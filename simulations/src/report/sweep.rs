@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Serialize, Serializer};
 
-use super::figures;
+use super::{figures, stored};
 use crate::record::{RunRecord, Verdict};
 
 /// The runs of one combination. A measurement is the median of them unless its name says otherwise.
@@ -12,6 +12,11 @@ use crate::record::{RunRecord, Verdict};
 pub(crate) struct Row {
     #[serde(serialize_with = "as_map")]
     pub(super) set: Vec<(String, String)>,
+    /// The worst of them, and the file name of that run's report.
+    #[serde(skip)]
+    pub(super) verdict: Verdict,
+    #[serde(skip)]
+    pub(super) page: String,
     pub(super) runs: u64,
     pub(super) held: u64,
     /// `None` if the fleet never converged.
@@ -38,6 +43,7 @@ impl Row {
         Vec::from_iter(self.set.iter().map(|(key, value)| format!("{key}={value}"))).join(" ")
     }
 
+    /// The worst run comes first.
     pub(crate) fn of(keys: &[&str], values: &[String], runs: &[RunRecord]) -> Self {
         let sorted = |measure: &dyn Fn(&RunRecord) -> u64| {
             let mut all = Vec::from_iter(runs.iter().map(measure));
@@ -49,6 +55,12 @@ impl Row {
         let failed = runs.iter().flat_map(|run| &run.data).filter(|data| data.failed_assertions() > 0);
         Self {
             set: keys.iter().map(|key| (*key).to_owned()).zip(values.iter().cloned()).collect(),
+            verdict: super::verdict(runs),
+            page: runs
+                .iter()
+                .take(1)
+                .map(|run| stored::path_of("".as_ref(), run, "html").display().to_string())
+                .collect(),
             runs: runs.len() as u64,
             held: runs.iter().filter(|run| run.verdict == Verdict::Held).count() as u64,
             convergence_us: Some(median(&convergence)).filter(|us| *us < u64::MAX),
@@ -69,7 +81,7 @@ impl Row {
     }
 }
 
-pub(super) fn time_or_never(us: Option<u64>) -> String {
+fn time_or_never(us: Option<u64>) -> String {
     us.map_or_else(|| "never".to_owned(), figures::time)
 }
 
@@ -85,19 +97,23 @@ fn cells<const N: usize>(
     [keys.chain(head).map(str::to_owned).collect()].into_iter().chain(body).collect()
 }
 
+/// The cells that the terminal and the page show.
+pub(super) fn summary_cells(rows: &[Row]) -> Vec<Vec<String>> {
+    cells(rows, ["held", "converged", "slowest", "conflicts", "traffic", "failed assertions"], |row| {
+        [
+            format!("{} of {}", row.held, row.runs),
+            time_or_never(row.convergence_us),
+            time_or_never(row.convergence_max_us),
+            figures::count(row.conflicts),
+            figures::bytes(row.bytes),
+            figures::several(row.failed_assertions, "run"),
+        ]
+    })
+}
+
 /// A table that is wider than a terminal's `columns` becomes a block of lines for each row.
 pub(crate) fn table(rows: &[Row], columns: Option<usize>) -> String {
-    let cells =
-        cells(rows, ["held", "converged", "slowest", "conflicts", "traffic", "failed assertions"], |row| {
-            [
-                format!("{} of {}", row.held, row.runs),
-                time_or_never(row.convergence_us),
-                time_or_never(row.convergence_max_us),
-                figures::count(row.conflicts),
-                figures::bytes(row.bytes),
-                figures::several(row.failed_assertions, "run"),
-            ]
-        });
+    let cells = summary_cells(rows);
     let width = |column: usize| cells.iter().map(|row| row[column].chars().count()).max().unwrap_or_default();
     let widths = Vec::from_iter((0..cells[0].len()).map(width));
     let line = |row: &Vec<String>| {

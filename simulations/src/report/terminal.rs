@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use super::{coverage, data, figures, seeds, words};
+use super::{coverage, data, figures, seeds, summary, words};
 use crate::record::data::SUMMARY_ITEMS_MAX;
 use crate::record::{RunRecord, Verdict};
 
@@ -38,23 +38,7 @@ pub fn harmless(text: &str) -> String {
 /// Formats the summary of several runs. `kept` lists the files written for each.
 pub fn summary(records: &[RunRecord], kept: &[Kept], colour: Colour) -> String {
     let mut out = String::new();
-    let verdict = super::verdict(records);
-    let number = |verdict| records.iter().filter(|record| record.verdict == verdict).count() as u64;
-    let held = number(Verdict::Held);
-    let all = records.len() as u64;
-    let _ = writeln!(
-        out,
-        "{}  {} of {} held{}",
-        badge(verdict, colour),
-        held,
-        figures::several(all, "run"),
-        match (number(Verdict::Violated), number(Verdict::Undecided)) {
-            (0, 0) => String::new(),
-            (violated, 0) => format!(", {violated} violated"),
-            (0, undecided) => format!(", {undecided} could not tell"),
-            (violated, undecided) => format!(", {violated} violated, {undecided} could not tell"),
-        }
-    );
+    let _ = writeln!(out, "{}  {}", badge(super::verdict(records), colour), summary::verdicts(records));
     let few = records.len() <= RUNS_SHOWN_MAX;
     let is_shown = |record: &RunRecord| few || record.verdict != Verdict::Held;
     let none = Kept::default();
@@ -133,9 +117,7 @@ fn run(record: &RunRecord, colour: Colour, out: &mut String) {
         line(out, "planted", &format!("this build has an injected defect: {planted}"));
     }
     for judged in &record.expectations {
-        let measured = words::measured_in(record, judged);
-        let mark = if judged.held { "held" } else { "MISSED" };
-        line(out, "expected", &format!("{} {}: {measured} ({mark})", judged.name, judged.bound));
+        line(out, "expected", &words::expectation(record, judged));
     }
     for fault in record.faults.iter().filter(|fault| !fault.is_action()) {
         let drawn = if fault.drawn { ", drawn" } else { "" };
@@ -173,19 +155,7 @@ fn run(record: &RunRecord, colour: Colour, out: &mut String) {
 }
 
 fn measurements(record: &RunRecord, out: &mut String) {
-    let writes = record.writes;
-    let mut text =
-        format!("{} of {} acknowledged", figures::count(writes.acknowledged), figures::count(writes.asked));
-    if writes.refused > 0 {
-        let _ = write!(text, ", {} refused", figures::count(writes.refused));
-    }
-    if writes.unanswered > 0 {
-        let _ = write!(text, ", {} unanswered", figures::count(writes.unanswered));
-    }
-    if writes.lost_with_disks > 0 {
-        let _ = write!(text, ", {} lost with a disk", figures::count(writes.lost_with_disks));
-    }
-    line(out, "writes", &text);
+    line(out, "writes", &summary::writes(record));
     if let Some(bytes) = record.bytes.last() {
         let text = format!(
             "{} useful, {} redundant, {} control",

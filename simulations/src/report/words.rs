@@ -3,17 +3,21 @@
 use std::collections::BTreeMap;
 
 use super::figures::{count, several, time};
+use super::summary;
 use crate::record::{FaultRecord, Judged, Missed, RunRecord, Verdict, Violation, Waited};
 use crate::scenario::Span;
 
 /// The end of the description of a violation that the links' own packet loss has caused.
 pub(crate) const WITHOUT_LOSS: &str = "; the same seed holds without packet loss";
 
-/// The fault, or the packet loss, without which a violation disappears.
+/// The faults, or the packet loss, without which a violation disappears.
 pub(crate) fn likely_cause(record: &RunRecord, violation: &Violation) -> Option<String> {
     let loss =
         violation.words.ends_with(WITHOUT_LOSS).then(|| "the packet loss that [network] sets".to_owned());
-    loss.or_else(|| blamed(record, violation).map(|blamed| fault(record, blamed)))
+    let others = violation.other_faults.iter().filter_map(|index| record.faults.get(*index as usize));
+    let faults =
+        Vec::from_iter(blamed(record, violation).into_iter().chain(others).map(|it| fault(record, it)));
+    loss.or_else(|| (!faults.is_empty()).then(|| faults.join(" and ")))
 }
 
 /// The verdict in a sentence.
@@ -42,14 +46,13 @@ pub fn measured(judged: &Judged) -> String {
 
 /// Like [`measured`], with the writes of this run that the expectation leaves out.
 pub(crate) fn measured_in(record: &RunRecord, judged: &Judged) -> String {
-    let lost = record.writes.lost_with_disks;
     let mut text = measured(judged);
     if judged.name == "writes_accepted_min" && record.writes.refused > 0 {
         text += ", counting only healthy nodes";
     }
     if ["no_lost_writes", "converges_within", "propagation_p99_max"].contains(&judged.name.as_str()) {
-        if lost > 0 {
-            text += &format!(", not counting {} lost with a disk", count(lost));
+        if let Some(losses) = summary::losses(record) {
+            text += &format!(", not counting {losses}");
         }
         if record.has_entries() {
             text += if judged.name == "no_lost_writes" {
@@ -60,6 +63,12 @@ pub(crate) fn measured_in(record: &RunRecord, judged: &Judged) -> String {
         }
     }
     text
+}
+
+/// An expectation with its measured value and its result.
+pub(crate) fn expectation(record: &RunRecord, judged: &Judged) -> String {
+    let mark = if judged.held { "held" } else { "MISSED" };
+    format!("{} {}: {} ({mark})", judged.name, judged.bound, measured_in(record, judged))
 }
 
 /// The title of a violation: `invariant 3, no-acknowledged-write-lost`.
@@ -98,21 +107,11 @@ pub fn cause(record: &RunRecord) -> String {
         Some(us) => format!(" {subject} honest nodes converged {} after {heal}.", time(us)),
         None => String::new(),
     };
-    let lost = match record.writes.lost_with_disks {
-        0 if has_entries => "and no write to a document lost".to_owned(),
-        0 => "none lost".to_owned(),
-        lost => format!("{} lost with a disk", count(lost)),
-    };
-    let fates = record.data.as_ref().and_then(|data| data.fates.as_ref());
-    let kept = match fates.filter(|fates| fates.taken() > 0) {
-        Some(fates) => format!(
-            " Of {}, {} dropped, hidden or erased, and {} lost with a disk.",
-            several(fates.total, "acknowledged change"),
-            count(fates.taken()),
-            if fates.lost == 0 { "none".to_owned() } else { count(fates.lost) }
-        ),
-        None => format!(" {} acknowledged, {lost}.", several(record.writes.acknowledged, "write")),
-    };
+    let intact = if has_entries { "and no write to a document lost" } else { "none lost" };
+    let kept = summary::losses(record).unwrap_or_else(|| {
+        format!("{} acknowledged, {intact}", several(record.writes.acknowledged, "write"))
+    });
+    let kept = format!(" {kept}.");
     went + &settled + &kept + &filled(record)
 }
 

@@ -31,13 +31,24 @@ pub(super) struct StagedFault {
     pub(super) unmet: u64,
     /// The period and affected nodes of each occurrence that has started.
     pub(super) spans: Vec<FaultSpan>,
+    /// The intervals in which churn kept a node down.
+    pub(super) outages: Vec<FaultSpan>,
     /// Nodes that churn has killed and not yet restarted, as (occurrence, node).
     pub(super) churned: BTreeSet<(usize, usize)>,
 }
 
 impl From<PlannedFault> for StagedFault {
     fn from(PlannedFault { kind, drawn, occurrences }: PlannedFault) -> Self {
-        Self { kind, drawn, occurrences, fired: 0, unmet: 0, spans: Vec::new(), churned: BTreeSet::new() }
+        Self {
+            kind,
+            drawn,
+            occurrences,
+            fired: 0,
+            unmet: 0,
+            spans: Vec::new(),
+            outages: Vec::new(),
+            churned: BTreeSet::new(),
+        }
     }
 }
 
@@ -204,7 +215,7 @@ impl Run<'_> {
         }
         for fault in &mut self.faults {
             fault.churned.clear();
-            for span in &mut fault.spans {
+            for span in fault.spans.iter_mut().chain(&mut fault.outages) {
                 span.to_us = span.to_us.min(now);
             }
         }

@@ -3,7 +3,7 @@
 //! A fault that was merely active nearby is a suspect. The record names it only if the violation disappears without it.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::properties;
 use crate::record::{RunRecord, Waited};
@@ -18,22 +18,20 @@ pub(super) fn verify<E>(
     record: &mut RunRecord,
     run_without: impl Fn(u32) -> Result<RunRecord, E>,
 ) -> Result<(), E> {
-    let mut causes: BTreeMap<String, u32> = BTreeMap::new();
+    let mut causes: BTreeMap<String, BTreeSet<u32>> = BTreeMap::new();
     for suspect in suspects(record) {
-        if record.violations.iter().all(|violation| causes.contains_key(&violation.name)) {
-            break;
-        }
         let control = run_without(suspect)?;
         for violation in &record.violations {
             if control.violations.iter().all(|other| other.name != violation.name) {
-                causes.entry(violation.name.clone()).or_insert(suspect);
+                causes.entry(violation.name.clone()).or_default().insert(suspect);
             }
         }
     }
     for violation in &mut record.violations {
-        violation.fault = causes.get(&violation.name).copied();
+        let mut faults = causes.get(&violation.name).into_iter().flatten().copied();
+        (violation.fault, violation.other_faults) = (faults.next(), faults.collect());
     }
-    blame_lost_writes(record, causes.get(properties::name(2)).copied());
+    blame_lost_writes(record, causes.get(properties::name(2)).and_then(BTreeSet::first).copied());
     Ok(())
 }
 
@@ -52,21 +50,22 @@ pub(super) fn without_loss(scenario: &Scenario) -> Option<Scenario> {
 pub(super) fn verify_loss(record: &mut RunRecord, lossless: &RunRecord) {
     for violation in &mut record.violations {
         if lossless.violations.iter().all(|other| other.name != violation.name) {
-            violation.fault = None;
+            (violation.fault, violation.other_faults) = (None, Vec::new());
             violation.words.push_str(words::WITHOUT_LOSS);
         }
     }
 }
 
-/// The faults to test by rerunning: first those active near a violation, then the most recent.
+/// The faults to test by rerunning: first those active near a violation, then those that can lose writes, then the most recent.
 fn suspects(record: &RunRecord) -> Vec<u32> {
     let mut fired: Vec<_> =
         (0..).zip(&record.faults).filter(|(_, fault)| fault.fired > 0 && !fault.is_action()).collect();
     fired.sort_by_key(|(index, fault)| {
         let near = record.violations.iter().position(|violation| violation.fault == Some(*index));
-        (near.unwrap_or(usize::MAX), Reverse(fault.spans.last().map(|span| span.to_us)))
+        let loses = record.writes.lost_with_disks > 0 && fault.replaces_disk();
+        (near.unwrap_or(usize::MAX), !loses, Reverse(fault.spans.last().map(|span| span.to_us)))
     });
-    fired.truncate(RERUNS_MAX);
+    fired.truncate(if record.violations.is_empty() { 0 } else { RERUNS_MAX });
     fired.into_iter().map(|(index, _)| index).collect()
 }
 

@@ -240,7 +240,7 @@ mod tests {
 
     fn band(fault: u32, from_us: Time, to_us: Time, sides: &[&[u32]]) -> Band {
         let sides = sides.iter().map(|side| side.to_vec()).collect();
-        Band { fault, from_us, to_us, sides, words: String::new() }
+        Band { fault, from_us, to_us, sides, ..Band::default() }
     }
 
     #[test]

@@ -6,7 +6,7 @@
 use super::faults::cut;
 use super::run::{Agenda, Run};
 use super::summarise::span_words;
-use crate::record::Band;
+use crate::record::{Band, Release};
 use crate::scenario::FaultKind;
 use crate::scenario::fault::{FLAPS_MAX, Partition, Shape};
 use crate::world::chance::Purpose;
@@ -106,6 +106,10 @@ impl Run<'_> {
     pub(super) fn release_node(&mut self, fault: usize, time: usize, node: usize) {
         if let Some(handle) = self.handles.get(&(fault, time, usize::MAX)) {
             self.world.release_from_cut(*handle, node);
+            let band =
+                self.bands.iter_mut().find(|band| band.fault == fault as u32 && band.to_us == u64::MAX);
+            band.into_iter()
+                .for_each(|band| band.releases.push(Release { node: node as u32, at_us: self.world.now() }));
         }
     }
 
@@ -114,7 +118,14 @@ impl Run<'_> {
         let sides =
             sides.into_iter().map(|side| side.into_iter().map(|node| node as u32).collect()).collect();
         let from_us = self.world.now();
-        self.bands.push(Band { fault: fault as u32, from_us, to_us: u64::MAX, sides, words });
+        self.bands.push(Band {
+            fault: fault as u32,
+            from_us,
+            to_us: u64::MAX,
+            sides,
+            words,
+            releases: Vec::new(),
+        });
     }
 
     fn close_bands(&mut self, fault: usize, of: Option<usize>) {

@@ -8,6 +8,7 @@ use starling_crdt::internal::WaitReason;
 
 use super::faults::churn_delay;
 use super::run::{Agenda, Run};
+use crate::record::FaultSpan;
 use crate::scenario::FaultKind;
 use crate::world::chance::Purpose;
 use crate::world::disk::Disk;
@@ -153,6 +154,11 @@ impl Run<'_> {
         }
         self.harm.begin(node);
         self.faults[fault].churned.insert((time, node));
+        self.faults[fault].outages.push(FaultSpan {
+            from_us: self.world.now(),
+            to_us: u64::MAX,
+            nodes: vec![node as u32],
+        });
         self.faults[fault].fired += u64::from(self.world.end(node, Death::Killed));
         let at = self.world.now() + churn_delay(&self.world.chance(), fault, node, 2 * round + 1, down.0);
         self.put(at, Agenda::ChurnUp { fault, time, node, round });
@@ -162,6 +168,9 @@ impl Run<'_> {
         let FaultKind::Churn { up, .. } = self.faults[fault].kind else { return };
         self.harm.end(node, self.world.now());
         self.faults[fault].churned.remove(&(time, node));
+        if let Some(outage) = self.faults[fault].outages.iter_mut().rfind(|it| it.nodes == [node as u32]) {
+            outage.to_us = outage.to_us.min(self.world.now());
+        }
         self.start(node);
         self.end_if_complete(fault, time);
         let at = self.world.now() + churn_delay(&self.world.chance(), fault, node, 2 * round + 2, up.0);

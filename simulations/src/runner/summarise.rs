@@ -167,8 +167,8 @@ impl Run<'_> {
         let faults = self.faults.iter().enumerate();
         faults
             .map(|(number, fault)| {
-                let mut spans = fault.spans.clone();
-                spans.iter_mut().for_each(|span| span.to_us = span.to_us.min(now));
+                let (mut spans, mut outages) = (fault.spans.clone(), fault.outages.clone());
+                spans.iter_mut().chain(&mut outages).for_each(|span| span.to_us = span.to_us.min(now));
                 FaultRecord {
                     kind: fault.kind.name().to_owned(),
                     words: self.fault_words(number),
@@ -177,6 +177,7 @@ impl Run<'_> {
                     fired: fault.fired,
                     counted: faults::counted(&fault.kind).to_owned(),
                     spans,
+                    outages,
                 }
             })
             .collect()

@@ -18,9 +18,12 @@ use starling_crdt::id::DocumentName;
 use super::layout::NODE;
 use super::tree::{self, Complaint, Node};
 use super::{NodePlan, Selector, Span};
+use crate::report::figures::time;
 
 /// The placeholder for the name of a node's group.
 const GROUP: &str = "{group}";
+/// The placeholder for the number of a write's repetition.
+const REPETITION: &str = "{n}";
 
 /// The keys that a scenario with its own data or writes may leave out.
 pub(crate) const DEFAULTS: [(&str, &str); 4] = [
@@ -210,6 +213,17 @@ impl Assertion {
             .map(|_| self.sum_min.unwrap_or(f64::MIN)..=self.sum_max.unwrap_or(f64::MAX))
     }
 
+    /// The times and nodes that it is limited to, as text. Empty if it has no limit.
+    pub(crate) fn scope(&self) -> String {
+        let limits = [
+            (self.when == When::End).then(|| "at the end".to_owned()),
+            (!self.on.of.is_empty()).then(|| format!("on {}", self.on.of.join(", "))),
+            self.from.map(|from| format!("from {}", time(from.0))),
+            self.until.map(|until| format!("until {}", time(until.0))),
+        ];
+        Vec::from_iter(limits.into_iter().flatten()).join(" ")
+    }
+
     /// Its filter and its limits, as text.
     pub(crate) fn condition(&self) -> String {
         let min = self.count_min.map(|min| format!("count_min = {min}"));
@@ -235,15 +249,23 @@ impl Write {
             .take_while(move |at| *at < until.0)
     }
 
-    /// Fills in the node's name and group.
-    pub(crate) fn on_node(&self, node: &NodePlan<'_>) -> Result<Operation, String> {
+    /// Returns true if its repetitions differ.
+    pub(crate) fn is_numbered(&self) -> bool {
+        self.op.to_string().contains(REPETITION)
+            || self.condition.as_ref().is_some_and(|it| it.contains(REPETITION))
+    }
+
+    /// Fills in the node's name and group, and the number of the repetition, counted from 1.
+    pub(crate) fn on_node(&self, node: &NodePlan<'_>, repetition: usize) -> Result<Operation, String> {
         let fill = |text: &str| {
             // Both JSON and filters have the placeholders inside of strings.
             let escaped = |name: &str| {
                 let quoted = Value::from(name).to_string();
                 quoted[1..quoted.len() - 1].to_owned()
             };
-            text.replace(NODE, &escaped(&node.name)).replace(GROUP, &escaped(&node.group.name))
+            text.replace(REPETITION, &repetition.to_string())
+                .replace(NODE, &escaped(&node.name))
+                .replace(GROUP, &escaped(&node.group.name))
         };
         let is_transaction = self.op.is_array();
         let parse = |op: &Value| {
@@ -259,6 +281,8 @@ impl Write {
                 "{:?} is written twice: combine its writes in one patch",
                 line.document.as_str()
             ));
+        } else if let Some(name) = lines.iter().find_map(|line| placeholder(line.document.as_str())) {
+            return Err(format!("unknown placeholder {{{name}}}: use {NODE}, {GROUP} or {REPETITION}"));
         } else if is_transaction && (self.always || self.wins || self.ttl.is_some()) {
             return Err("a transaction cannot have \"always\", \"wins\" or \"ttl\"".to_owned());
         }
@@ -295,6 +319,11 @@ impl Write {
             _ => Err("\"ttl\" needs op = \"put\"".to_owned()),
         }
     }
+}
+
+/// The first text between braces.
+fn placeholder(name: &str) -> Option<&str> {
+    Some(name.split_once('{')?.1.split_once('}')?.0)
 }
 
 /// Adds the keys that a scenario with its own data or writes has left out.

@@ -4,6 +4,7 @@
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
+import { mkdirSync, writeFileSync } from "node:fs";
 import { chromium } from "playwright-core";
 import { Node } from "./nodes.mjs";
 
@@ -14,7 +15,17 @@ const LARGE = "18446744073709551615";
 const host = new Node("lab");
 host.env.STARLING_LAB_DIR = host.directory;
 const lab = (...args) => host.run("lab", ...args);
-const { url } = await host.spawn("lab", "up", "--foreground");
+mkdirSync(host.directory, { mode: 0o700 });
+writeFileSync(`${host.directory}/shop.toml`, `version = 1
+name = "shop"
+duration = "1m"
+group = [{ name = "east", count = 3 }, { name = "west", count = 2 }]
+data = [{ json = '{"stock/tea": {"name": "Sencha", "origin": "Uji", "price": 4}}' }]
+assert = [
+  { name = "affordable", prefix = "stock/", holds = "@.price < 6" },
+  { name = "in stock", prefix = "stock/", holds = "@.n > 0", when = "end" },
+]`);
+const { url } = await host.spawn("lab", "up", "--foreground", `${host.directory}/shop.toml`);
 const executablePath = process.env.CHROMIUM ?? execFileSync("which", ["chromium"], { encoding: "utf8" }).trim();
 const browser = await chromium.launch({ executablePath, args: ["--disable-gpu", "--disable-quic"] });
 const page = await browser.newPage({ viewport: { width: 1280, height: 590 } });
@@ -45,8 +56,8 @@ async function write(node, op, pointer, value) {
 }
 
 await page.goto(url);
-await see("No running node has this document", "lab-empty");
-lab("on", "east-0", "put", "stock/tea", '{"name": "Sencha", "origin": "Uji", "price": 4}');
+await see("affordable: holds", "lab-start");
+await see("in stock: not yet checked");
 await write("east-0", "increment", "/n", "12");
 lab("wait");
 
@@ -55,6 +66,7 @@ await button("Heal east-0 to east-1").waitFor();
 assert.match(lab("status"), /9 up, 1 cut\n {2}east-0 - east-1: cut/);
 await button("Heal east-0 to east-1").press("Enter");
 await button("Cut east-0 to east-1").waitFor();
+assert(await button("Cut east-0 to east-1").evaluate((element) => element === document.activeElement));
 
 await button("Cut east from west").click();
 await button("Heal east-0 to west-0").waitFor();
@@ -62,20 +74,52 @@ await write("east-0", "increment", "/n", "-1");
 await write("east-0", "set", "/price", "5");
 await write("west-0", "set", "/price", "6");
 await marked("differs", 4);
-await see("2 versions of the data", "lab");
+await see("2 versions of the data");
+await see(/UTC: west-\d showed stock\/tea as .*"price":6/, "lab");
 
 await button("Heal all").click();
 await marked("conflict", 5);
 await marked("differs", 0);
 await see("5 nodes in agreement");
-lab("slow", "east-0", "west-1", "200ms");
+await see("1 assertion failed");
+await page.getByLabel("A click on a link").selectOption("200");
+await button("Slow east-0 to west-1").press("Enter");
+await page.getByLabel("A click on a node").selectOption("pause");
+await button("Pause east-1").locator("circle").click();
+await see("4 nodes in agreement");
+await button("Resume east-1").locator("circle").click();
+await see("5 nodes in agreement");
+await page.getByLabel("A click on a node").selectOption("kill");
 await button("Stop east-2").locator("circle").click();
-await see("200 ms");
+await see(/^200 ms$/);
 await see("4 nodes in agreement", "lab-conflict");
 await write("east-2", "set", "/price", "7");
 await see("east-2 is stopped");
 await button("Start east-2").locator("circle").click();
 await see("5 nodes in agreement");
+
+// Values that look alike, and an expiring entry.
+lab("cut", "east", "west");
+const address = (end) => `https://example.org/${"a/".repeat(40)}${end}`;
+lab("on", "east-0", "put", "alike", JSON.stringify({ n: { $counter: 5 }, l: ["a"], url: address("one") }));
+lab("on", "west-0", "put", "alike", JSON.stringify({ n: 5, l: { 0: "a" }, url: address("two") }));
+await page.getByLabel("Document", { exact: true }).fill("alike");
+await marked("differs", 6);
+await see("a/two");
+await page.reload();
+await see("a/one", "lab-alike");
+lab("heal");
+lab("on", "east-0", "put", "svc", '{"port":80}', "--ttl", "1h");
+await page.getByLabel("Document", { exact: true }).fill("svc");
+await see("expiring entry");
+await page.getByLabel("Document", { exact: true }).fill("count");
+await write("east-0", "increment", "/n", "1.5");
+await see("whole number");
+await page.getByLabel("JSON value").fill("1");
+await button("Write").dblclick();
+await see('{"$counter":1}');
+await write("east-0", "set", "/done", "true");
+assert.equal(lab("on", "east-0", "get", "count", "/n", "--raw"), "1");
 
 await page.getByLabel("Document", { exact: true }).fill(MARKUP);
 lab("on", "west-1", "put", MARKUP, JSON.stringify({ [MARKUP]: MARKUP }));

@@ -183,7 +183,7 @@ fn difference(name: &str, current: &Documents, wanted: &Packed) -> Result<Docume
 }
 
 async fn conflicted(source: &CatchUp<'_>) -> Result<BTreeSet<String>, ClientError> {
-    let mut query = ConflictsQuery { prefix: Some(source.prefix.to_owned()), after: None };
+    let mut query = ConflictsQuery { prefix: Some(source.prefix.to_owned()), after: None, limit: None };
     let mut names = BTreeSet::new();
     loop {
         let page = or_stale(source.client, async |client| client.space_conflicts(source.space, &query).await)

@@ -9,6 +9,7 @@ use starling_api::space::{Role, Space};
 
 use crate::terminal::args::Global;
 use crate::terminal::output::{Colour, Output};
+use crate::terminal::suggest::NodeOptions;
 
 /// Most conflicts whose commands are printed.
 const CONFLICTS_MAX: usize = 3;
@@ -16,19 +17,27 @@ const CONFLICTS_MAX: usize = 3;
 /// A longer value or pointer would flood the screen.
 const OPERAND_BYTES_MAX: usize = 1_000;
 
-/// Adds a conflict to those that get commands, unless resolving one of them could change what its pointer means.
+/// Adds a conflict to the first few, which get commands.
 pub(super) fn select(first: &mut Vec<DocumentConflict>, next: DocumentConflict) {
+    if first.len() < CONFLICTS_MAX && is_independent(&*first, &next) {
+        first.push(next);
+    }
+}
+
+/// Returns true if a conflict can get commands beside those that are `offered`: resolving one must not change what the
+/// pointer of another means.
+pub(crate) fn is_independent<'a>(
+    offered: impl IntoIterator<Item = &'a DocumentConflict>,
+    next: &DocumentConflict,
+) -> bool {
     let can_shift = |a: &str, b: &str| {
         a.starts_with(&format!("{b}/")) || a.split('/').any(|part| part.parse::<usize>().is_ok())
     };
-    let mut others = first.iter().filter(|other| other.doc == next.doc).map(|other| &other.conflict.pointer);
+    let mut others =
+        offered.into_iter().filter(|other| other.doc == next.doc).map(|other| &other.conflict.pointer);
     let pointer = &next.conflict.pointer;
-    if first.len() < CONFLICTS_MAX
-        && pointer.len() <= OPERAND_BYTES_MAX
+    pointer.len() <= OPERAND_BYTES_MAX
         && !others.any(|other| can_shift(pointer, other) || can_shift(other, pointer))
-    {
-        first.push(next);
-    }
 }
 
 /// Prints the commands for the `first` of `total` conflicts.
@@ -73,37 +82,20 @@ pub(super) fn print(
                     ),
                 ),
             )?;
-            out.next(
-                "    ",
-                &crate::terminal::suggest::command(if may_write(doc) {
-                    on_this_node(command, global)
-                } else {
-                    command
-                }),
-            )?;
+            let options = if may_write(doc) { NodeOptions::typed(global) } else { NodeOptions::default() };
+            out.next("    ", &options.add_to(&crate::terminal::suggest::command(command)))?;
         }
     }
     Ok(())
 }
 
-/// Repeats the typed options that select the node. Without them, the command could write to another fleet.
-fn on_this_node(mut command: Suggestion, global: &Global) -> Suggestion {
-    let text = |path: &Option<std::path::PathBuf>| path.as_ref().map(|path| path.display().to_string());
-    for (id, flag, value) in [
-        ("node", "--node", global.node.clone()),
-        ("data_dir", "--data-dir", text(&global.data_dir)),
-        ("token_file", "--token-file", text(&global.token_file)),
-        ("ca_cert", "--ca-cert", text(&global.ca_cert)),
-    ] {
-        if let Some(value) = value.filter(|_| global.given.contains(id)) {
-            command = command.option(flag, value);
-        }
-    }
-    command
-}
-
 /// The command that keeps a value, and what must be done before it.
-fn keeping(doc: &str, pointer: &str, value: Option<&Value>, is_shown: bool) -> (Suggestion, &'static str) {
+pub(crate) fn keeping(
+    doc: &str,
+    pointer: &str,
+    value: Option<&Value>,
+    is_shown: bool,
+) -> (Suggestion, &'static str) {
     let resolve = suggest("resolve").operand(doc).operand(pointer);
     let is_long = value.is_some_and(|value| value.to_string().len() > OPERAND_BYTES_MAX);
     let command = match value {

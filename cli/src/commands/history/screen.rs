@@ -3,20 +3,17 @@
 //! It marks concurrent changes, and those whose value lost a conflict.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
-use starling_api::document::Conflict;
-use starling_api::past::{ChangeItem, Deed, DeedKind, HistoryQuery};
+use starling_api::past::ChangeItem;
 use starling_api::retention::OldestVersion;
 
-use super::graph::{self, Row};
+use super::marks::{Marks, edits, marks};
 use super::{HistoryArgs, PAGE_ITEMS, describe_pruned, note_late};
 use crate::remote::reader::Reader;
-use crate::terminal::bundle_diff;
-use crate::terminal::changes::{name, words};
+use crate::terminal::changes::name;
 use crate::terminal::escape::one_line;
 use crate::terminal::failure::Failure;
 use crate::terminal::format::when;
@@ -28,9 +25,6 @@ const CHANGES_DEFAULT: usize = 30;
 /// The longest search for the latest changes of a space. It starts with the documents that changed last on this node.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// Most changes that are read below the listed ones, to find those that are concurrent with them.
-const FURTHER_CHANGES_MAX: usize = 1_000;
-
 /// The changes to show.
 #[derive(Default)]
 struct Listing {
@@ -38,16 +32,6 @@ struct Listing {
     has_older: bool,
     is_search_cut_short: bool,
     pruned: Option<OldestVersion>,
-}
-
-/// How the changes of one document relate, by hash. Two documents can have a change with the same hash.
-#[derive(Default)]
-struct Marks {
-    concurrent: BTreeSet<String>,
-    /// The branch lines that `--graph` draws around each change.
-    rows: BTreeMap<String, Row>,
-    /// The places at which an open conflict hides the change's value.
-    lost: BTreeMap<String, Vec<String>>,
 }
 
 pub(super) async fn show(reader: &Reader, args: &HistoryArgs, out: &mut Output) -> Result<(), Failure> {
@@ -116,91 +100,6 @@ fn time(change: &ChangeItem) -> Option<Timestamp> {
     change.writer.claimed_time.as_ref()?.parse().ok()
 }
 
-async fn marks<'a>(reader: &Reader, changes: &'a [ChangeItem]) -> Result<BTreeMap<&'a str, Marks>, Failure> {
-    let mut documents = BTreeMap::<&str, BTreeSet<&str>>::new();
-    for item in changes {
-        documents.entry(&item.doc).or_default().insert(&item.writer.change);
-    }
-    let mut marks = BTreeMap::new();
-    for (doc, listed) in documents {
-        let (conflicts, heads) = reader.conflicts(doc).await;
-        marks.insert(doc, Marks::new(&surrounding(reader, doc, listed, heads).await?, conflicts));
-    }
-    Ok(marks)
-}
-
-impl Marks {
-    fn new(causal: &[ChangeItem], conflicts: Vec<Conflict>) -> Self {
-        let mut marks = Self::default();
-        for (row, item) in graph::draw(causal).into_iter().zip(causal) {
-            marks.concurrent.extend(row.is_concurrent.then(|| item.writer.change.clone()));
-            marks.rows.insert(item.writer.change.clone(), row);
-        }
-        for Conflict { pointer, values, .. } in conflicts {
-            // An edit that outlives a deletion is listed twice: in the merged document, and as its author left it.
-            let winner = values.iter().find(|value| value.shown).and_then(|value| value.change.clone());
-            for change in values.into_iter().filter_map(|value| value.change) {
-                if Some(&change) != winner.as_ref() {
-                    marks.lost.entry(change.clone()).or_default().push(pointer.clone());
-                }
-                marks.concurrent.insert(change);
-            }
-        }
-        marks
-    }
-}
-
-/// A document's newest changes in causal order: the `listed` ones, and as many more as it takes for all branches to
-/// join. A filter or a limit alone would hide some branches, and leave gaps that look like others.
-async fn surrounding(
-    reader: &Reader,
-    doc: &str,
-    mut listed: BTreeSet<&str>,
-    heads: Vec<String>,
-) -> Result<Vec<ChangeItem>, Failure> {
-    let mut changes = Vec::new();
-    let mut query = HistoryQuery::default();
-    // These are the heads and dependencies that are not read yet. With at most one left, all branches have joined.
-    let mut unread = BTreeSet::from_iter(heads);
-    let mut further = 0;
-    loop {
-        query.limit = Some((changes.len() + listed.len()).min(PAGE_ITEMS as usize) as u32);
-        let page = reader.history(Some(doc), &query).await?;
-        for change in page.items {
-            further += usize::from(listed.is_empty());
-            listed.remove(change.writer.change.as_str());
-            unread.remove(&change.writer.change);
-            // An annotated deletion depends on an unlisted change that holds the annotation. `follows` skips that one.
-            unread.extend(if change.follows.is_empty() { &change.rests_on } else { &change.follows }.clone());
-            changes.push(change);
-        }
-        query.after = page.next;
-        if query.after.is_none()
-            || (listed.is_empty() && (unread.len() <= 1 || further >= FURTHER_CHANGES_MAX))
-        {
-            return Ok(changes);
-        }
-    }
-}
-
-/// Describes the write of a bundle: the files that differ from its predecessor if that is listed, or else all files.
-fn by_file(item: &ChangeItem, all: &[ChangeItem]) -> Option<Vec<String>> {
-    let written = |item: &ChangeItem| match &item.did[..] {
-        [Deed { pointer, what: DeedKind::Set { value }, .. }] => bundle_diff::bundle_at(pointer, Some(value)),
-        _ => None,
-    };
-    let new = written(item)?;
-    let parent = all.iter().find(|it| it.doc == item.doc && item.rests_on == [it.writer.change.as_str()]);
-    let mut lines = vec![format!("write {}", bundle_diff::summary(&new))];
-    match parent.and_then(written) {
-        Some(old) => {
-            lines.extend(old.diff(&new).iter().map(|file| format!("  {}", bundle_diff::title(file))))
-        }
-        None => lines.extend(new.0.keys().map(|path| format!("  {path}"))),
-    }
-    Some(lines)
-}
-
 fn print(
     item: &ChangeItem,
     all: &[ChangeItem],
@@ -236,20 +135,7 @@ fn print(
     for (label, text) in labelled.iter().filter_map(|(label, text)| Some((label, text.as_deref()?))) {
         out.indented(&indent, (Some(Colour::Dim), &format!("{label}: {text}")))?;
     }
-    if !item.deletes && item.did.is_empty() && item.more == 0 {
-        let what = if item.rests_on.is_empty() {
-            "create an empty document"
-        } else {
-            "keep or restore the document"
-        };
-        out.pieces(&[(None, &indent), (None, what)])?;
-    } else {
-        let lines = by_file(item, all).unwrap_or_else(|| words(item).collect());
-        lines.iter().try_for_each(|line| out.pieces(&[(None, &indent), (None, line)]))?;
-    }
-    for pointer in marks.lost.get(hash).into_iter().flatten() {
-        let place = if pointer.is_empty() { "the document" } else { pointer };
-        out.indented(&indent, (Some(Colour::Red), &format!("lost: a concurrent change decides {place}")))?;
-    }
+    edits(item, all).iter().try_for_each(|line| out.pieces(&[(None, &indent), (None, line)]))?;
+    marks.losses(item).try_for_each(|line| out.indented(&indent, (Some(Colour::Red), &line)))?;
     row.split.iter().try_for_each(|line| out.line(line))
 }

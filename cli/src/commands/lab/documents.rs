@@ -9,8 +9,9 @@ use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use starling_api::client::WriteOptions;
-use starling_api::document::{ListQuery, Operation};
+use starling_api::document::Operation;
 use starling_api::internal::json::Plain;
+use starling_api::listing::ListingQuery;
 use starling_api::{Client, ClientError, Code};
 use starling_simulations::internal::Lab;
 
@@ -43,6 +44,9 @@ pub(super) async fn write(lab: &Lab<'_>, Write { node, doc, edit }: Write) -> Re
     let client = lab.client(&node)?;
     let edit = Value::from_iter(edit);
     let options = WriteOptions::default();
+    if edit["op"] == "increment" && !edit["by"].is_i64() {
+        return Err(Refusal::bad_request("a counter changes by a whole number, such as 1 or -3"));
+    }
     let invalid = |error| Refusal::bad_request(format!("invalid write: {error}"));
     let written = if matches!(edit["op"].as_str(), Some("put" | "delete")) {
         match Whole::deserialize(edit).map_err(invalid)? {
@@ -59,10 +63,11 @@ pub(super) async fn write(lab: &Lab<'_>, Write { node, doc, edit }: Write) -> Re
 
 /// Lists the first names that exist on any running node.
 pub(super) async fn names(lab: &Lab<'_>) -> Value {
-    let query = ListQuery { limit: Some(NAMES_MAX), ..ListQuery::default() };
-    let pages = read_all(lab, async |client| client.documents(Lab::SPACE, &query).await).await;
+    let mut query = ListingQuery::default();
+    (query.limit, query.entries) = (Some(NAMES_MAX), true);
+    let pages = read_all(lab, async |client| client.list(Lab::SPACE, &query).await).await;
     let items = pages.into_iter().filter_map(|(_, page)| page.ok()).flat_map(|page| page.items);
-    let names: BTreeSet<String> = items.map(|item| item.name).collect();
+    let names: BTreeSet<String> = items.map(|item| item.document.name).collect();
     json!({ "items": Vec::from_iter(names.into_iter().take(NAMES_MAX as usize)) })
 }
 
@@ -90,6 +95,10 @@ pub(super) async fn copies(lab: &Lab<'_>, query: Option<&str>) -> Result<Value, 
 async fn copy(client: &Client, name: &str) -> Result<Value, ClientError> {
     let read = async {
         let document = client.document(Lab::SPACE, name).await?;
+        // An expiring entry has no entity tag, and no conflicts.
+        if document.etag.is_none() {
+            return Ok(json!({ "value": document.value, "conflicts": [], "entry": true }));
+        }
         let conflicts = client.conflicts(Lab::SPACE, name).await?.items;
         Ok(json!({ "value": document.value, "conflicts": conflicts }))
     };

@@ -21,8 +21,8 @@ use crate::terminal::output::{Output, hint};
 
 /// Start a lab, and return once its nodes are ready.
 ///
-/// Without a scenario, it has east-0, east-1, east-2, west-0 and west-1. A scenario gives the groups, links and
-/// data. Only `lab run` plays its faults and writes.
+/// Without a scenario, it has east-0, east-1, east-2, west-0 and west-1. A scenario gives the groups, links, data
+/// and assertions. Only `lab run` plays its faults and writes.
 #[derive(Debug, Args)]
 pub(super) struct UpArgs {
     /// A scenario file, or a name from `starling sim list`.
@@ -68,11 +68,13 @@ fn host(directory: &Directory, args: &UpArgs, ready: impl FnOnce(&Report) -> Res
     Lab::open(plan, &program()?, async |lab| {
         let mut signals = Signals::listen()?;
         let api = Api::bind(lab, args.port.unwrap_or(0)).await?;
+        let mut playing = std::pin::pin!(lab.play());
         let report = api.report().await;
         claim.publish(&report.url)?;
         ready(&report)?;
         tokio::select! {
             () = api.serve(&mut signals) => {}
+            never = &mut playing => match never {},
             () = end_of_input(), if args.until_stdin_closes => {}
         }
         Ok(Exit::Done)

@@ -2,7 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 use starling_api::ExitCode as Exit;
-use starling_simulations::internal::{LabError, LinkState, LinkStatus, NodeStatus, Status};
+use starling_simulations::internal::{
+    AssertionState, AssertionStatus, LabError, LinkState, LinkStatus, NodeStatus, Status,
+};
 
 use crate::terminal::failure::Outcome;
 use crate::terminal::format::counted;
@@ -41,6 +43,7 @@ pub(super) fn status(report: &Report, out: &mut Output) -> Outcome {
         out.line(&format!("  {}", describe_link(link)))?;
     }
     out.sentence(&describe_agreement(status))?;
+    status.assertions.iter().try_for_each(|assertion| out.sentence(&describe_assertion(assertion)))?;
     out.line(&format!("page: {}", report.url))?;
     Ok(Exit::Done)
 }
@@ -51,6 +54,8 @@ pub(super) fn change(report: &Report, out: &mut Output) -> Outcome {
         out.json(report)?;
     } else {
         hint(&format!("links: {}; {}", count_links(&report.status), describe_agreement(&report.status)));
+        let failed = report.status.assertions.iter().filter(|it| it.state == AssertionState::Failed);
+        failed.for_each(|assertion| note(&describe_assertion(assertion)));
     }
     Ok(Exit::Done)
 }
@@ -68,6 +73,15 @@ fn count_links(status: &Status) -> String {
         (count > 0 || state == LinkState::Up).then(|| format!("{count} {}", state.word()))
     });
     Vec::from_iter(counts).join(", ")
+}
+
+fn describe_assertion(AssertionStatus { name, state, failure, failed_at, .. }: &AssertionStatus) -> String {
+    let result = match (failure, failed_at) {
+        (Some(failure), Some(time)) => format!("FAILED at {time}: {failure}"),
+        _ if *state == AssertionState::Held => "holds".to_owned(),
+        _ => "not yet checked".to_owned(),
+    };
+    format!("assertion {name}: {result}")
 }
 
 fn describe_link(link: &LinkStatus) -> String {

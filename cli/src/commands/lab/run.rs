@@ -77,7 +77,7 @@ async fn session(
     let api = Api::bind(lab, 0).await?;
     let report = api.report().await;
     claim.publish(&report.url)?;
-    hint(&format!("the lab is ready: {}", report.url));
+    note(&format!("the lab is ready: {}", report.url));
     let mut command = command(&args.command);
     command.envs(environment::variables(&report, None)?).env("STARLING_LAB_DIR", directory.path());
     let mut faults = std::pin::pin!(lab.play());

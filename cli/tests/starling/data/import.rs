@@ -12,39 +12,39 @@ use tempfile::TempDir;
 use crate::support::{Node, Ran, run, run_with_input};
 
 /// A node, and a working directory for its commands.
-struct Host {
-    node: Node,
+pub(super) struct Host {
+    pub(super) node: Node,
     directory: TempDir,
 }
 
 impl Host {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let (directory, node) = crate::support::spaces::node_with_shop("one");
         Self { node, directory }
     }
 
-    fn path(&self, name: &str) -> String {
+    pub(super) fn path(&self, name: &str) -> String {
         self.directory.path().join(name).display().to_string()
     }
 
-    fn file(&self, name: &str, content: impl AsRef<[u8]>) {
+    pub(super) fn file(&self, name: &str, content: impl AsRef<[u8]>) {
         let path = self.directory.path().join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, content).unwrap();
     }
 
-    fn pipe(&self, line: &str, input: &str) -> Ran {
+    pub(super) fn pipe(&self, line: &str, input: &str) -> Ran {
         let mut command = self.node.command(&line.split_whitespace().collect::<Vec<_>>());
         command.current_dir(&self.directory);
         run_with_input(command, input)
     }
 
-    fn run(&self, line: &str) -> Ran {
+    pub(super) fn run(&self, line: &str) -> Ran {
         self.pipe(line, "")
     }
 
     /// Exports every document, then empties the space.
-    fn take(&self) -> Value {
+    pub(super) fn take(&self) -> Value {
         let documents = self.run("export").expect(0).json();
         self.run("rm --all --yes").expect(0);
         documents
@@ -77,12 +77,8 @@ fn yaml_and_toml_mean_what_they_say_or_get_a_warning() {
     host.imports("f.yaml", merged, json!({"f": {"x": service(1), "web": service(3)}}), &[]);
     host.imports("f.yaml", "3.9: old\n3.10: new\n", json!({"f": {"3.9": "old", "3.10": "new"}}), &[]);
     host.imports("f.yaml", "colour: &theme:dark navy\n", json!({"f": {"colour": "navy"}}), &[]);
-    host.imports(
-        "f.yaml",
-        "a: 0644\nb: yes\n",
-        json!({"f": {"a": "0644", "b": "yes"}}),
-        &[":1: `0644`", ":2: `yes`"],
-    );
+    host.imports("f.yaml", "a: 0644\nb: 4.20\n", json!({"f": {"a": "0644", "b": 4.2}}), &[":1: `0644`"]);
+    host.imports("f.yaml --yaml-words booleans", "on: yes\n", json!({"f": {"on": true}}), &[]);
     assert!(host.run("import --help").expect(0).stdout.contains("`yes`"));
     host.imports("f.yaml", "---\nname: shop\n---\n", json!({"f": {"name": "shop"}}), &[]);
     host.imports("f.yaml --key-field name", "---\nname: shop\n---\n", json!({"shop": {"name": "shop"}}), &[]);

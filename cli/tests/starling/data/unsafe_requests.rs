@@ -14,8 +14,15 @@ fn dot_segments_are_refused_in_new_names_and_reported_in_existing_ones() {
     let old = "tmp/../config/web";
     write_unchecked(directory.path(), old, r#"{"n":1}"#);
     let node = Watched::start(directory.path(), &["--name", "one"]);
-    for name in [".", "..", "a/./b", "a/..", "../a"] {
-        node.refuses(&["put", name, "{}"], Code::BadDocumentName);
+    for name in [".", "..", "a/./b", "a/..", "../a", "a//b"] {
+        assert!(node.run(&["put", name, "{}"]).expect(2).stderr.contains("segment"));
+        let headers = "content-length: 2";
+        node.refuses_request(
+            &format!("PUT /v1/spaces/shop/docs/{name}"),
+            headers,
+            b"{}",
+            Code::BadDocumentName,
+        );
     }
     for command in [&["batch"][..], &["batch", "--dry-run"]] {
         let batch = run_with_input(node.command(command), r#"{"op":"put","doc":"a/../b","value":{}}"#);
@@ -32,7 +39,7 @@ fn dot_segments_are_refused_in_new_names_and_reported_in_existing_ones() {
     assert_eq!(node.run(&["get", old, "/n"]).expect(0).line(), "2");
     node.run(&["rm", old]).expect(0);
     node.run(&["get", "config/web"]).expect(0);
-    node.refuses(&["put", old, "{}"], Code::BadDocumentName);
+    node.run(&["put", old, "{}"]).expect(2);
     assert!(!node.run(&["status"]).expect(0).stdout.contains("unsafe-name"));
 }
 

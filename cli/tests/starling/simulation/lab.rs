@@ -288,3 +288,18 @@ fn nothing_outlives_a_lab_that_is_interrupted_or_killed() {
         home.lab("status --dir own", 7);
     }
 }
+
+#[test]
+fn the_status_shows_an_assertion_once_it_has_broken() {
+    let home = Home::new();
+    let at_end = "assert = [{ name = 'sold out', when = 'end', prefix = 'stock', holds = '@.n == 0' }, ";
+    fs::write(home.0.path().join("shop.toml"), SHOP.replace("assert = [", at_end)).expect("a file");
+    home.lab("up shop.toml", 0);
+    let shows = |text: &str| until(text, TIMEOUT, || home.lab("status", 0).stdout.contains(text));
+    shows("assertion never negative: holds");
+    home.lab("on n-0 inc stock /n -2", 0);
+    shows(r#"showed stock as {"n":-1}"#);
+    shows("assertion sold out: not yet checked");
+    assert!(home.lab("wait", 0).stderr.contains("assertion never negative: FAILED at 20"));
+    fits("lab", &home.lab("status --output json", 0).json());
+}

@@ -95,7 +95,12 @@ impl Client {
         space: &str,
         query: &ConflictsQuery,
     ) -> Result<ConflictsPage, ClientError> {
-        let parameters = [("prefix", query.prefix.as_deref()), ("after", query.after.as_deref())];
+        let limit = query.limit.map(|limit| limit.to_string());
+        let parameters = [
+            ("prefix", query.prefix.as_deref()),
+            ("after", query.after.as_deref()),
+            ("limit", limit.as_deref()),
+        ];
         self.read_json(&route::with_query(&route::space_conflicts(space), &parameters)).await
     }
 }

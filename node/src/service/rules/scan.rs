@@ -224,7 +224,8 @@ mod tests {
             (Some("b2"), None, "b3"),
             (Some("b3"), None, ""),
         ] {
-            let query = ConflictsQuery { prefix: Some("b".to_owned()), after: after.map(str::to_owned) };
+            let query =
+                ConflictsQuery { prefix: Some("b".to_owned()), after: after.map(str::to_owned), limit: None };
             let names = Vec::from_iter(broken.page(space, &query, last).into_iter().map(|item| item.doc));
             assert_eq!(names.join(" "), expected);
         }

@@ -156,7 +156,7 @@ async fn listings_watches_and_batch_lines_stay_within_the_scope_until_revocation
         let page = till.documents("shop", &query).await.expect("a page");
         assert_eq!(Vec::from_iter(page.items.iter().map(|item| &item.name)), ["tmp/a"]);
     }
-    let outside = ConflictsQuery { prefix: Some("s".into()), after: None };
+    let outside = ConflictsQuery { prefix: Some("s".into()), after: None, limit: None };
     assert_eq!(code(till.space_conflicts("shop", &outside).await).1, 403);
 
     let mut watch = till.watch("shop", WatchQuery::default()).await.expect("a watch");

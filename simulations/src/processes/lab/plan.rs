@@ -19,7 +19,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Loads the groups, links and data of a scenario file, a built-in scenario or the default one.
+    /// Loads the groups, links, data and assertions of a scenario file, a built-in scenario or the default one.
     ///
     /// # Errors
     /// If the scenario is missing or invalid, or real processes cannot run it.
@@ -27,6 +27,7 @@ impl Plan {
         let mut loaded = load(path)?;
         loaded.scenario.faults.clear();
         loaded.scenario.random = None;
+        loaded.scenario.application.writes.clear();
         check_support(&loaded)?;
         Ok(Self { loaded, schedule: Vec::new() })
     }

@@ -1,12 +1,15 @@
 //! The status of the nodes and links of `starling lab`, as its API reports it.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::Lab;
 use super::agreement::Agreement;
 use crate::processes::SPACE;
+use crate::record::data::Checked;
+use crate::report;
 
 /// The nodes and links of a lab.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -23,9 +26,41 @@ pub struct Status {
     pub agreement: Vec<Vec<String>>,
     /// True if a node runs, and all that are not stopped, paused or revoked agree.
     pub agreed: bool,
+    /// The scenario's assertions.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub assertions: Vec<AssertionStatus>,
     /// The first failure of the proxies, after which faults may have no effect.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub error: Option<String>,
+}
+
+/// The result of an assertion so far.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct AssertionStatus {
+    /// Its name.
+    pub name: String,
+    /// Its condition, with the times and nodes that it is limited to.
+    pub condition: String,
+    /// Its state.
+    pub state: AssertionState,
+    /// The first value that broke it.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub failure: Option<String>,
+    /// The time of that, RFC 3339.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub failed_at: Option<String>,
+}
+
+/// The state of an assertion.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum AssertionState {
+    /// Every check has passed.
+    Held,
+    /// A check has failed.
+    Failed,
+    /// Its time has not come, or it has met no document.
+    Unchecked,
 }
 
 /// One node.
@@ -149,6 +184,7 @@ impl Lab<'_> {
             links: self.link_statuses(&nodes),
             agreement: sets.into_iter().map(names).collect(),
             agreed,
+            assertions: self.assertions(&nodes),
             error: self.nodes.borrow().fleet.network().counts().error,
             nodes,
         }
@@ -169,6 +205,24 @@ impl Lab<'_> {
                 error: nodes.exit(node),
             })
             .collect()
+    }
+
+    fn assertions(&self, nodes: &[NodeStatus]) -> Vec<AssertionStatus> {
+        let Some((application, origin)) = &*self.application.borrow() else { return Vec::new() };
+        let describe = |Checked { name, holds, scope, checks, failure, .. }| AssertionStatus {
+            name,
+            condition: format!("{holds} {scope}").trim_end().to_owned(),
+            state: match (&failure, checks) {
+                (Some(_), _) => AssertionState::Failed,
+                (None, 0) => AssertionState::Unchecked,
+                (None, _) => AssertionState::Held,
+            },
+            failed_at: failure
+                .as_ref()
+                .map(|it| format!("{:.0}", origin.time + Duration::from_micros(it.at_us))),
+            failure: failure.map(|it| report::data::wrong(&nodes[it.node as usize].name, &it)),
+        };
+        application.assertions().into_iter().map(describe).collect()
     }
 
     fn link_statuses(&self, nodes: &[NodeStatus]) -> Vec<LinkStatus> {

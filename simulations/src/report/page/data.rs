@@ -6,10 +6,10 @@ use std::fmt::Write as _;
 use serde_json::Value;
 
 use super::super::junit::escape;
-use super::super::{data as words, figures};
-use super::frame::{LEFT, TimeAxis, WIDTH, begin, end};
+use super::super::{data as words, figures, summary};
+use super::frame::{LEFT, TimeAxis, WIDTH, begin, end, row_label};
 use crate::record::RunRecord;
-use crate::record::data::{Data, Step, Timeline};
+use crate::record::data::{Data, Step, Timeline, cut};
 
 /// Height of a node's row, and of the row of partitions above them.
 const ROW: f64 = 24.0;
@@ -29,18 +29,19 @@ pub(super) fn section(record: &RunRecord, data: &Data, out: &mut String) {
     }
     for checked in &data.assertions {
         let name = escape(&checked.name);
-        let holds = escape(&checked.holds);
+        let holds = format!("<code>{}</code> {}", escape(&checked.holds), escape(&checked.scope));
+        let holds = holds.trim_end();
         let Some(failure) = &checked.failure else {
             let (class, mark) =
                 if checked.checks == 0 { ("failed", "Never checked:") } else { ("kept", "✓") };
-            let _ = write!(out, "<p class=\"{class}\">{mark} <b>{name}</b> <code>{holds}</code></p>");
+            let _ = write!(out, "<p class=\"{class}\">{mark} <b>{name}</b> {holds}</p>");
             for text in words::passed_over(record, checked) {
                 let _ = write!(out, "<p>{}.</p>", escape(&text));
             }
             continue;
         };
         let how = escape(&words::failure(record, failure));
-        let _ = write!(out, "<p class=\"failed\">✕ <b>{name}</b> <code>{holds}</code>: {how}.</p>");
+        let _ = write!(out, "<p class=\"failed\">✕ <b>{name}</b> {holds}: {how}.</p>");
         let row = |write: &Step| {
             [figures::time(write.at_us), record.node_name(write.node).to_owned(), write.text.clone()]
         };
@@ -53,10 +54,10 @@ pub(super) fn section(record: &RunRecord, data: &Data, out: &mut String) {
         .chain(taken)
         .map(|(write, text)| [figures::time(write.at_us), record.node_name(write.node).to_owned(), text]);
     folded(
-        "Lost writes",
+        &format!("Lost: {}s", summary::acknowledged(record).1),
         ["time", "node", "document"],
         gone,
-        record.writes.lost_with_disks + words::taken(data),
+        summary::gone(record),
         out,
     );
     if let Some(refusal) = &data.first_refusal {
@@ -127,19 +128,24 @@ fn chart(record: &RunRecord, data: &Data, timeline: &Timeline, out: &mut String)
         }
         None => "Equal values have the same colour. Point at one to see the whole document.".to_owned(),
     };
-    begin(&format!("{} on each node", timeline.document), &caption, bottom + 22.0, WIDTH, out);
+    let legend = if labels.len() <= COLOURS { labels.len() } else { 0 };
+    begin(
+        &format!("{} on each node", timeline.document),
+        &caption,
+        bottom + 22.0 + ROW * legend as f64,
+        WIDTH,
+        out,
+    );
     for band in &record.bands {
-        block(("fault", "partition", &band.words), (time.x(band.from_us), time.x(band.to_us)), 0.0, out);
+        let healing = band.releases.first().map_or(band.to_us, |first| first.at_us);
+        block(("fault", "partition", &band.words), (time.x(band.from_us), time.x(healing)), 0.0, out);
+        if healing < band.open_us() {
+            block(("outage", "healing", &band.words), (time.x(healing), time.x(band.open_us())), 0.0, out);
+        }
     }
     for (row, (node, steps)) in rows.iter().enumerate() {
         let y = ROW * (row + 1) as f64;
-        let name = escape(record.node_name(*node));
-        let _ = write!(
-            out,
-            "<text class=\"name\" x=\"{}\" y=\"{}\" text-anchor=\"end\">{name}</text>",
-            LEFT - 8.0,
-            y + 15.0
-        );
+        row_label(record.node_name(*node), y + 15.0, out);
         let ends = steps.iter().skip(1).map(|next| next.at_us).chain([timeline.cut_us.unwrap_or(u64::MAX)]);
         for (step, until) in steps.iter().zip(ends) {
             let (rank, label) = &labels[step.text.as_str()];
@@ -149,7 +155,8 @@ fn chart(record: &RunRecord, data: &Data, timeline: &Timeline, out: &mut String)
         }
         for fault in record.faults.iter().filter(|fault| OUTAGES.contains(&fault.kind.as_str())) {
             let label = if ["wipe", "restore"].contains(&fault.kind.as_str()) { &fault.kind } else { "down" };
-            for span in fault.spans.iter().filter(|span| span.nodes.contains(node)) {
+            let spans = if fault.kind == "churn" { &fault.outages } else { &fault.spans };
+            for span in spans.iter().filter(|span| span.nodes.contains(node)) {
                 block(("outage", label, &fault.words), (time.x(span.from_us), time.x(span.to_us)), y, out);
             }
         }
@@ -161,6 +168,14 @@ fn chart(record: &RunRecord, data: &Data, timeline: &Timeline, out: &mut String)
         let _ = write!(out, "<path class=\"failure\" d=\"M{x:.1} 0V{bottom}\"><title>{words}</title></path>");
     }
     time.marks(bottom, out);
+    // A short block has no room for its label. More values than colours would be ambiguous.
+    for (rank, label) in labels.values().take(legend) {
+        let y = bottom + 22.0 + ROW * *rank as f64;
+        block((&format!("side{rank}"), "", label), (LEFT, LEFT + ROW), y, out);
+        let label = escape(&cut(label, ((WIDTH - LEFT - 2.0 * ROW) / CHARACTER) as usize));
+        let _ =
+            write!(out, "<text class=\"value\" x=\"{}\" y=\"{}\">{label}</text>", LEFT + ROW + 8.0, y + 15.5);
+    }
     end(out);
 }
 

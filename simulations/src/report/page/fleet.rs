@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 
 use super::super::figures;
 use super::super::junit::escape;
-use super::frame::{LEFT, TimeAxis, WIDTH, begin, binned, end, heal};
+use super::frame::{LEFT, TimeAxis, WIDTH, begin, binned, end, heal, row_label};
 use super::islands::{self, Stretch};
 use crate::record::RunRecord;
 
@@ -57,12 +57,7 @@ fn names(record: &RunRecord, rows: &[usize], top: f64, height: f64, out: &mut St
     for (row, node) in rows.iter().enumerate().step_by(every) {
         let y = top + height * row as f64 + height / 2.0 + 3.5;
         let name = record.node_name(u32::try_from(*node).unwrap_or(u32::MAX));
-        let _ = write!(
-            out,
-            "<text class=\"name\" x=\"{}\" y=\"{y:.1}\" text-anchor=\"end\">{}</text>",
-            LEFT - 8.0,
-            escape(name)
-        );
+        row_label(name, y, out);
     }
 }
 
@@ -70,7 +65,7 @@ fn bands(record: &RunRecord, rows: &[usize], out: &mut String) {
     let height = row_height(rows.len()).min(14.0);
     let bottom = 4.0 + height * rows.len() as f64;
     let mut words = format!(
-        "Nodes of one colour could reach each other. With more than {} groups, \
+        "Nodes of one colour could reach each other. One without a colour reached all, and relayed between them. With more than {} groups, \
          some share a colour.",
         islands::COLOURS
     );
@@ -95,7 +90,7 @@ fn bands(record: &RunRecord, rows: &[usize], out: &mut String) {
 /// Draws the interval that one node spent in one island.
 fn stretch_of(record: &RunRecord, stretch: &Stretch, y: f64, height: f64, time: TimeAxis, out: &mut String) {
     let (from, to) = (time.x(stretch.from_us), time.x(stretch.to_us));
-    let (index, end) = stretch.begins;
+    let (index, end) = &stretch.begins;
     let cuts: Vec<&str> = stretch.bands.iter().map(|band| record.bands[*band].words.as_str()).collect();
     let _ = write!(
         out,

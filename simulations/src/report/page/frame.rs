@@ -88,6 +88,23 @@ pub(super) fn begin(title: &str, words: &str, height: f64, width: f64, out: &mut
     );
 }
 
+/// Draws a row's label left of the plot. A long one loses its middle, because names often differ at their ends.
+pub(super) fn row_label(name: &str, y: f64, out: &mut String) {
+    const HALF: usize = 8;
+    let letters = Vec::from_iter(name.chars());
+    let fitted = match letters.len().checked_sub(HALF).filter(|tail| *tail > HALF + 1) {
+        Some(tail) => String::from_iter(letters[..HALF].iter().chain(&['…']).chain(&letters[tail..])),
+        None => name.to_owned(),
+    };
+    let _ = write!(
+        out,
+        "<text class=\"name\" x=\"{}\" y=\"{y:.1}\" text-anchor=\"end\">{}<title>{}</title></text>",
+        LEFT - 8.0,
+        escape(&fitted),
+        escape(name)
+    );
+}
+
 /// Closes a chart.
 pub(super) fn end(out: &mut String) {
     out.push_str("</svg></figure>");

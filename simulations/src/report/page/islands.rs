@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::record::{Band, RunRecord};
+use crate::record::RunRecord;
 
 /// Number of island colours. They repeat if there are more islands at one time.
 pub(super) const COLOURS: usize = 6;
@@ -17,8 +17,8 @@ pub(super) struct Stretch {
     pub(super) colour: usize,
     pub(super) from_us: u64,
     pub(super) to_us: u64,
-    /// The band whose start or end began this interval, and the name of that field.
-    pub(super) begins: (usize, &'static str),
+    /// The band whose start, end or staged heal began this interval, and the path of that time.
+    pub(super) begins: (usize, String),
     /// The bands that were active at the start.
     pub(super) bands: BTreeSet<usize>,
     /// Nodes of the island.
@@ -30,10 +30,13 @@ type Standing = BTreeSet<(usize, usize)>;
 
 /// The islands of each row over time; a node that no cut touches is in none.
 pub(super) fn stretches(record: &RunRecord, rows: &[usize]) -> Vec<Stretch> {
-    let mut edges: BTreeMap<u64, Vec<(usize, &'static str)>> = BTreeMap::new();
+    let mut edges: BTreeMap<u64, Vec<(usize, String)>> = BTreeMap::new();
     for (index, band) in record.bands.iter().enumerate() {
-        edges.entry(band.from_us).or_default().push((index, "from_us"));
-        edges.entry(band.to_us).or_default().push((index, "to_us"));
+        edges.entry(band.from_us).or_default().push((index, "from_us".to_owned()));
+        edges.entry(band.to_us).or_default().push((index, "to_us".to_owned()));
+        for (number, release) in band.releases.iter().enumerate() {
+            edges.entry(release.at_us).or_default().push((index, format!("releases/{number}/at_us")));
+        }
     }
     let times: Vec<u64> = edges.keys().copied().collect();
     let mut open: BTreeSet<usize> = BTreeSet::new();
@@ -41,17 +44,10 @@ pub(super) fn stretches(record: &RunRecord, rows: &[usize]) -> Vec<Stretch> {
     let mut last: BTreeMap<usize, Stretch> = BTreeMap::new();
     let mut done = Vec::new();
     for (place, (at, here)) in edges.iter().enumerate() {
-        for (band, end) in here {
-            if *end == "from_us" {
-                open.insert(*band)
-            } else {
-                open.remove(band)
-            };
-        }
-        // Ignore bands of zero length.
-        open.retain(|band| record.bands[*band].to_us > *at);
+        open.extend(here.iter().map(|(band, _)| *band));
+        open.retain(|band| record.bands[*band].open_us() > *at);
         let to_us = times.get(place + 1).copied().unwrap_or(*at);
-        let islands = coloured(islands(record, &open), &mut known);
+        let islands = coloured(islands(record, &open, *at), &mut known);
         for (row, node) in rows.iter().enumerate() {
             let found = islands.iter().find(|(members, _)| members.contains(node));
             let before = last.remove(&row);
@@ -62,7 +58,7 @@ pub(super) fn stretches(record: &RunRecord, rows: &[usize]) -> Vec<Stretch> {
                     colour: *colour,
                     from_us: *at,
                     to_us,
-                    begins: here[0],
+                    begins: here[0].clone(),
                     bands: open.clone(),
                     members: members.clone(),
                 },
@@ -79,14 +75,14 @@ pub(super) fn stretches(record: &RunRecord, rows: &[usize]) -> Vec<Stretch> {
 }
 
 /// The nodes of each island under the `open` bands.
-fn islands(record: &RunRecord, open: &BTreeSet<usize>) -> Vec<BTreeSet<usize>> {
+fn islands(record: &RunRecord, open: &BTreeSet<usize>, at_us: u64) -> Vec<BTreeSet<usize>> {
     let mut standings: BTreeMap<usize, Standing> = BTreeMap::new();
     for index in open {
         let band = &record.bands[*index];
-        for (side, nodes) in band.sides.iter().enumerate() {
+        for (side, nodes) in band.sides_at(at_us).iter().enumerate() {
             for node in nodes {
                 // Isolated nodes cannot even reach each other.
-                let side = if is_alone(band) { *node as usize } else { side };
+                let side = if band.isolates() { *node as usize } else { side };
                 standings.entry(*node as usize).or_default().insert((*index, side));
             }
         }
@@ -98,11 +94,6 @@ fn islands(record: &RunRecord, open: &BTreeSet<usize>) -> Vec<BTreeSet<usize>> {
     let mut islands: Vec<_> = islands.into_values().collect();
     islands.sort();
     islands
-}
-
-/// Returns true if a partition isolates each of its nodes: it has only one side, or the shape `isolate`.
-fn is_alone(band: &Band) -> bool {
-    band.sides.len() == 1 || band.words.starts_with("isolate")
 }
 
 /// Assigns each island a colour, reusing its previous one if that is free.
@@ -131,9 +122,11 @@ fn coloured(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::record::{Band, Release};
 
     fn record(bands: &[(u64, u64, &[&[u32]])]) -> RunRecord {
         let band = |(from_us, to_us, sides): &(u64, u64, &[&[u32]])| Band {
+            releases: Vec::new(),
             from_us: *from_us,
             to_us: *to_us,
             sides: sides.iter().map(|side| side.to_vec()).collect(),
@@ -176,5 +169,13 @@ mod tests {
         let all = stretches(&record, &[0, 1, 2]);
         assert_eq!(all.iter().filter(|one| one.row == 0).count(), 1, "{all:?}");
         assert_eq!(all.iter().filter(|one| one.row == 1).count(), 3, "{all:?}");
+    }
+
+    #[test]
+    fn a_staged_heal_ends_each_stretch_when_its_links_return() {
+        let releases = [(0, 10), (1, 20), (2, 30)].map(|(node, at_us)| Release { node, at_us }).to_vec();
+        let band = Band { to_us: 40, sides: vec![vec![0], vec![1], vec![2]], releases, ..Band::default() };
+        let found = stretches(&RunRecord { bands: vec![band], ..RunRecord::default() }, &[0, 1, 2]);
+        assert_eq!(Vec::from_iter(found.iter().map(|it| (it.row, it.to_us))), [(0, 10), (1, 20), (2, 20)]);
     }
 }

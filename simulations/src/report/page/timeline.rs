@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use super::super::figures;
 use super::super::junit::escape;
 use super::super::words;
-use super::frame::{LEFT, RIGHT, TimeAxis, WIDTH, begin, end};
+use super::frame::{LEFT, RIGHT, TimeAxis, WIDTH, begin, end, row_label};
 use crate::record::RunRecord;
 
 /// Maximum rows in each chart.
@@ -61,32 +61,40 @@ fn chart(record: &RunRecord, indexes: &[usize], [title, words]: [&str; 2], out: 
         let label = &labels[index];
         let y = 4.0 + height * row as f64;
         let class = if fault.is_action() { "action" } else { "fault" };
-        let _ = write!(
-            out,
-            "<text class=\"name\" x=\"{}\" y=\"{:.1}\" text-anchor=\"end\">{}</text>",
-            LEFT - 8.0,
-            y + 12.5,
-            escape(label)
-        );
-        for (place, span) in fault.spans.iter().enumerate() {
-            let (from, to) = (time.x(span.from_us), time.x(span.to_us));
+        row_label(label, y + 12.5, out);
+        for (path, from_us, to_us) in periods(record, index) {
+            let (from, to) = (time.x(from_us), time.x(to_us));
             let _ = write!(
                 out,
                 "<rect class=\"{class}\" x=\"{from:.1}\" y=\"{:.1}\" width=\"{:.1}\" height=\"{:.1}\" rx=\"3\" \
-                 data-path=\"/faults/{index}/spans/{place}/from_us\" data-value=\"{}\"><title>{}, {} to {}</title></rect>",
+                 data-path=\"{path}/from_us\" data-value=\"{from_us}\"><title>{}, {} to {}</title></rect>",
                 y + 2.0,
                 (to - from).max(3.0),
                 height - 4.0,
-                span.from_us,
                 escape(&words::fault(record, fault)),
-                figures::time(span.from_us),
-                figures::time(span.to_us),
+                figures::time(from_us),
+                figures::time(to_us),
             );
         }
         fired(record, index, y + 12.5, time, out);
     }
     time.marks(bottom, out);
     end(out);
+}
+
+/// The periods in which a fault cut links or kept nodes down, or else was active, each with its path in the record.
+fn periods(record: &RunRecord, index: usize) -> Vec<(String, u64, u64)> {
+    let fault = &record.faults[index];
+    if fault.kind == "partition" && !record.bands.is_empty() {
+        let bands = record.bands.iter().enumerate().filter(|(_, band)| band.fault as usize == index);
+        return bands
+            .map(|(place, band)| (format!("/bands/{place}"), band.from_us, band.open_us()))
+            .collect();
+    }
+    let (name, spans) =
+        if fault.outages.is_empty() { ("spans", &fault.spans) } else { ("outages", &fault.outages) };
+    let spans = spans.iter().enumerate();
+    spans.map(|(place, span)| (format!("/faults/{index}/{name}/{place}"), span.from_us, span.to_us)).collect()
 }
 
 /// Average width of one character of a label, in view box units.
@@ -100,8 +108,8 @@ fn fired(record: &RunRecord, index: usize, y: f64, time: TimeAxis, out: &mut Str
     let (left, right) = (time.x(first) - 8.0, time.x(last).max(time.x(first) + 3.0) + 8.0);
     let width = (RIGHT - right).max(left - LEFT);
     let (x, anchor) = if RIGHT - right >= left - LEFT { (right, "start") } else { (left, "end") };
-    // A revocation can last for most of the run, which leaves more space inside its bar than beside it.
-    let is_inside = fault.is_action() && right - left > 2.0 * width;
+    // One that lasts for most of the run leaves more space inside its bar than beside it.
+    let is_inside = right - left > if fault.is_action() { 2.0 } else { 6.0 } * width;
     let (x, anchor, width) =
         if is_inside { (left + 14.0, "start", right - left - 28.0) } else { (x, anchor, width) };
     // The row label already shows the kind. The description goes before the count, because the end may be truncated.

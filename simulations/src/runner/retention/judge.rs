@@ -262,14 +262,15 @@ impl Run<'_> {
         for ((document, deletion, node), since) in std::mem::take(&mut self.retention.undone) {
             let archive = &self.retention.archives[document];
             let change = &archive.changes[deletion];
-            let has_returned = self.exceptions.has(Exception::WithdrawnPrune)
-                && archive.views.get(&node).is_none_or(|view| !retention::undoes(archive, view, deletion));
+            let has_returned =
+                archive.views.get(&node).is_none_or(|view| !retention::undoes(archive, view, deletion));
             let is_lacked = |other| self.replicates(other, document) && !change.held.contains_key(&other);
             // A withdrawn prune loses for good only the deletions that its keeper had and another member never got.
-            let is_withdrawn = change
-                .held
-                .keys()
-                .any(|holder| self.retention.withdrawn.contains(&self.world.node(*holder).key))
+            let is_withdrawn = self.exceptions.has(Exception::WithdrawnPrune)
+                && change
+                    .held
+                    .keys()
+                    .any(|holder| self.retention.withdrawn.contains(&self.world.node(*holder).key))
                 && (has_returned || self.sound().into_iter().any(is_lacked));
             if self.is_honest(node) && change.listed.is_none() && !is_withdrawn {
                 let at = figures::time(since);

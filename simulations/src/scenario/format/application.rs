@@ -16,7 +16,7 @@ pub(super) const WRITE: Shape = Shape::Table(&[
     must(
         "op",
         Shape::Json,
-        "A line of `starling batch`, or a list of them as one transaction. {node} and {group} are the node's name and group.",
+        "A line of `starling batch`, or a list of them as one transaction. {node} and {group} are the node's name and group, and {n} counts the repetitions from 1.",
     ),
     may("if", Shape::Text, "A --where filter. A node writes only if its copy of the first document matches."),
     may("always", Shape::Flag, "Record a set even if it repeats the node's value, like --always."),

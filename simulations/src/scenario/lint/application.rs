@@ -35,8 +35,12 @@ impl Lint<'_> {
             self.write(write, &index);
             let nodes = self.scenario.nodes();
             let on = write.on.candidates(self.scenario);
-            for node in &on {
-                match write.on_node(&nodes[*node]) {
+            let times = write.times(self.scenario.duration).take(WRITES_MAX + 1).count();
+            let repetitions = 1..=if write.is_numbered() { times.max(1) } else { 1 };
+            for (repetition, node) in
+                repetitions.flat_map(|n| on.iter().map(move |node| (n, node))).take(WRITES_MAX)
+            {
+                match write.on_node(&nodes[*node], repetition) {
                     Ok(operation) => {
                         operation
                             .condition
@@ -45,11 +49,13 @@ impl Lint<'_> {
                         if operation.entry.is_some() { &mut entries } else { &mut names }
                             .extend(operation.documents().cloned());
                     }
-                    Err(words) => self.complain(&["write", &index, "op"], words),
+                    Err(words) => {
+                        self.complain(&["write", &index, "op"], words);
+                        break;
+                    }
                 }
             }
-            writes +=
-                write.times(self.scenario.duration).take(WRITES_MAX + 1).count() * write.on.take(on.len());
+            writes += times * write.on.take(on.len());
         }
         if let Some(name) = entries.intersection(&names).next() {
             let advice = "use two names, or remove the entry with a put that has ttl = \"0s\"";
