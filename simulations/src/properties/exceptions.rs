@@ -12,8 +12,10 @@ pub(crate) enum Exception {
     BareDocument,
     /// An erasure drops the edits that were overdue when it arrived.
     ErasedOverdue,
-    /// After a keeper's revocation, a node shows older versions while it fetches the changes of the withdrawn prune.
-    WithdrawnPrune,
+    /// A node that lacks a revoking node's baseline cannot tell the revoked member's late changes from the pruned ones.
+    DelayedRemoval,
+    /// A new host has written before its first sync, on history that a keeper who did not know of it had pruned.
+    WriteWhileJoining,
     /// A member that was written off is shown as left, and keepers do not wait for it, until its next heartbeat.
     WrittenOff,
     /// Every copy of a document, an erasure, a baseline or a membership was lost with a disk.

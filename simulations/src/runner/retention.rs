@@ -20,8 +20,8 @@ mod observe;
 use std::collections::{BTreeMap, BTreeSet};
 
 use starling_crdt::document::{Edit, Json, Pointer};
-use starling_crdt::id::{AuthorKey, ChangeHash, DocumentName, SpaceId, StatementId};
-use starling_crdt::replica::{Condition, Incident, LocalRequest, RetentionStatus, Write};
+use starling_crdt::id::{ChangeHash, DocumentName, SpaceId, StatementId};
+use starling_crdt::replica::{Condition, Incident, LocalRequest, Prune, RetentionStatus, Write};
 use starling_crdt::store::Table;
 
 use self::erasing::Erasing;
@@ -77,10 +77,10 @@ pub(super) struct Retention {
     replaced_views: BTreeMap<(usize, usize), Changes>,
     /// Each node's last report of its progress.
     pub(super) statuses: BTreeMap<(usize, SpaceId), RetentionStatus>,
+    /// The last baseline that each node has installed.
+    pub(super) installed: BTreeMap<(usize, SpaceId), Prune>,
     /// Each node's latest incidents.
     pub(super) incidents: BTreeMap<(usize, SpaceId), Vec<Incident>>,
-    /// The keepers whose baseline a node has given up.
-    withdrawn: BTreeSet<AuthorKey>,
     /// The first time at which a node showed a deletion undone, by (document, deletion, node).
     undone: BTreeMap<(usize, usize, usize), Time>,
     /// The last time at which each node was told to readmit.

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use starling_crdt::document::{Edit, Json, Pointer};
 use starling_crdt::id::StatementId;
-use starling_crdt::replica::LocalRequest;
+use starling_crdt::replica::{LocalRequest, Prune};
 use starling_crdt::store::Table;
 
 use super::freshness::Guarded;
@@ -24,6 +24,9 @@ use crate::record::{FaultRecord, FaultSpan};
 use crate::scenario::layout::SHARED;
 use crate::world::queue::{SECOND, Time};
 
+/// Time in which a node fetches another keeper's baseline, and then waits for a rival to it.
+const RIVAL_WAIT: Time = 20 * SECOND;
+
 pub(super) struct Revocation {
     space: usize,
     statement: StatementId,
@@ -31,6 +34,8 @@ pub(super) struct Revocation {
     pub(super) admin: usize,
     member: usize,
     accepted: BTreeSet<(String, Hash)>,
+    /// The admin's baseline.
+    baseline: Option<Prune>,
     /// For each node, the time at which it was first seen to hold the statement.
     known: Vec<Option<Time>>,
 }
@@ -72,7 +77,8 @@ impl Run<'_> {
         });
         let at = self.world.now();
         let known = vec![None; self.plans.len()];
-        Some(Revocation { space, statement, at, admin, member, accepted: shown.collect(), known })
+        let baseline = self.baseline(admin, space);
+        Some(Revocation { space, statement, at, admin, member, accepted: shown.collect(), baseline, known })
     }
 
     /// A node's changes in a space, each with its document and time. Only the archives have those that were pruned.
@@ -172,6 +178,20 @@ impl Run<'_> {
         }
     }
 
+    fn baseline(&self, node: usize, space: usize) -> Option<Prune> {
+        self.retention.installed.get(&(node, self.spaces[space].id)).copied()
+    }
+
+    /// Returns true if a node lacks the revoking node's baseline, or has only just got another keeper's in its place.
+    fn awaits_baseline(&self, node: usize, revocation: &Revocation, known_for: Time) -> bool {
+        let needed = revocation.baseline.filter(|_| self.exceptions.has(Exception::DelayedRemoval));
+        needed.is_some_and(|needed| {
+            self.baseline(node, revocation.space).is_none_or(|held| {
+                held.height < needed.height || (held.keeper != needed.keeper && known_for < RIVAL_WAIT)
+            })
+        })
+    }
+
     /// Checks that a write does not build on a change excluded by a revocation that its node knew. Direct dependencies
     /// suffice: they were the heads, and such a change must never be a head.
     pub(super) fn check_write_base(&mut self, node: usize, asked_at: Time, document: &str, heads: &[Hash]) {
@@ -180,7 +200,9 @@ impl Run<'_> {
             Vec::from_iter(written.filter(|(_, born, _)| *born >= asked_at).flat_map(|(.., below)| below));
         let space = self.layout.space_of(document);
         let knew = |revocation: &&Revocation| {
-            revocation.space == space && revocation.known[node].is_some_and(|since| since <= asked_at)
+            let applies =
+                |since| since <= asked_at && !self.awaits_baseline(node, revocation, asked_at - since);
+            revocation.space == space && revocation.known[node].is_some_and(applies)
         };
         let known: Vec<_> = self.revocations.iter().filter(knew).collect();
         let breached = known.iter().find(|revocation| {

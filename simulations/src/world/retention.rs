@@ -4,15 +4,15 @@
 
 use starling_crdt::admin::{Plan, PlanError, Planner};
 use starling_crdt::id::{DocumentName, SpaceId, StatementId};
-use starling_crdt::replica::{Incident, LocalRequest, Output, Reply, RetentionStatus};
+use starling_crdt::replica::{Incident, LocalRequest, Output, Prune, Reply, RetentionStatus};
 
 use super::World;
 
 /// The reports of a process that have not been collected.
 #[derive(Default)]
 pub(crate) struct Reports {
-    /// Number of baselines installed.
-    pub(crate) prunes: u64,
+    /// The baselines installed.
+    pub(crate) prunes: Vec<(SpaceId, Prune)>,
     /// The last reply to [`LocalRequest::Recovery`] in each space.
     pub(crate) incidents: std::collections::BTreeMap<SpaceId, Vec<Incident>>,
     /// The last reply to [`LocalRequest::Retention`] in each space.
@@ -24,7 +24,7 @@ pub(crate) struct Reports {
 impl Reports {
     pub(super) fn note(&mut self, output: &Output) {
         match output {
-            Output::Pruned(..) => self.prunes += 1,
+            Output::Pruned(space, prune) => self.prunes.push((*space, *prune)),
             Output::Reply { reply: Ok(Reply::Recovery(space, recovery)), .. } => {
                 drop(self.incidents.insert(*space, recovery.incidents.clone()))
             }

@@ -67,6 +67,10 @@ impl Readmission {
         self.postponed.insert(name.clone());
     }
 
+    pub(super) fn has(&self, name: &DocumentName) -> bool {
+        self.due.contains(name) || self.postponed.contains(name)
+    }
+
     pub(super) fn forget(&mut self, name: &DocumentName) {
         self.due.remove(name);
         self.postponed.remove(name);

@@ -85,11 +85,25 @@ impl Retention {
         names
     }
 
+    /// Returns true if this node is about to write its edits to a document again. It is not if they wait for the edit of
+    /// an author who is not expected back.
+    fn is_about_to_rewrite(&self, context: Context<'_>, own: AuthorKey, name: &DocumentName) -> bool {
+        let is_expected = |author: AuthorKey| {
+            author != own
+                && context.charter.is_member(author)
+                && !has_departed(context.presence, author)
+                && !self.absent().contains(&author.into())
+        };
+        let own_keys = context.charter.lineage(own);
+        let authors = || self.overdue.of(Some(name)).filter(|edit| edit.is_automatic).map(|edit| edit.author);
+        authors().any(|author| own_keys.contains(&author))
+            && (self.overdue.readmission.has(name) || authors().any(is_expected))
+    }
+
     /// Returns false while an edit may still be written again, and so bring back a value that is to be erased.
-    pub(super) fn may_confirm_erasure(&self, own: AuthorKey) -> bool {
+    pub(super) fn may_confirm_erasure(&self, context: Context<'_>, own: AuthorKey) -> bool {
         let is_rewriting = |name: &DocumentName| {
-            self.terms.requests.naming(name).next().is_some()
-                && self.overdue.of(Some(name)).any(|edit| edit.is_automatic && edit.author == own)
+            self.terms.requests.naming(name).next().is_some() && self.is_about_to_rewrite(context, own, name)
         };
         self.terms.requests.pending().all(|request| {
             self.undecided(request).is_empty() && !self.overdue.names().iter().any(is_rewriting)
@@ -105,26 +119,30 @@ impl Retention {
     pub(super) fn close_requests(
         &mut self,
         step: &mut Step<'_>,
-        (index, charter): (SpaceIndex, &Charter),
+        context @ Context { index, charter, .. }: Context<'_>,
         own: AuthorKey,
         finished: &BTreeSet<StatementId>,
     ) -> Result<(), StoreError> {
-        let Some(open) = &mut self.state.requests else { return Ok(()) };
+        let Some(open) = &self.state.requests else { return Ok(()) };
         let requests = &self.terms.requests;
         let own_keys = charter.lineage(own);
         for name in self.overdue.names() {
-            let naming = requests.naming(&name).filter(|request| finished.contains(&request.id));
-            let Some(since) = naming.filter_map(|request| open.get(&request.id)).max() else { continue };
-            // This node is about to write its automatic edits again.
-            let is_earlier = |edit: &OverdueRecord| {
-                edit.commit.unwrap_or(0) < *since
-                    && !(edit.is_automatic.is_some() && own_keys.contains(&edit.author))
+            let naming = || requests.naming(&name).filter(|request| finished.contains(&request.id));
+            let Some(since) = naming().filter_map(|request| open.get(&request.id)).max() else { continue };
+            let is_rewriting = self.is_about_to_rewrite(context, own, &name);
+            // An edit that a request lists could bring back an erased value.
+            let is_spared = |edit: &OverdueRecord| {
+                is_rewriting
+                    && edit.is_automatic.is_some()
+                    && own_keys.contains(&edit.author)
+                    && !naming().any(|request| request.lists(&name, edit.id))
             };
+            let is_earlier = |edit: &OverdueRecord| edit.commit.unwrap_or(0) < *since && !is_spared(edit);
             let was_hidden = |edit: &OverdueRecord| requests.was_hidden(&name, edit.id);
             self.overdue
                 .discard(step, index, &name, &own_keys, |edit| is_earlier(edit) || was_hidden(edit))?;
         }
-        open.retain(|id, _| !finished.contains(id));
+        self.state.requests.get_or_insert_default().retain(|id, _| !finished.contains(id));
         self.index_requests(charter);
         Ok(())
     }
@@ -153,16 +171,18 @@ impl Retention {
                 || (!self.terms.keepers.contains(key) && (answers.is_past_grace)(*key))
         };
         let unconfirmed =
-            presence.all_members().map(|(key, _)| key).filter(|key| !(answers.has_confirmed)(*key));
-        let (skipped, mut awaited): (BTreeSet<_>, BTreeSet<_>) = unconfirmed.partition(is_skipped);
+            || presence.all_members().map(|(key, _)| key).filter(|key| !(answers.has_confirmed)(*key));
+        let (skipped, mut awaited): (BTreeSet<_>, BTreeSet<_>) = unconfirmed().partition(is_skipped);
         // Any member may hold the last changes of a writer that is skipped.
         if !skipped.iter().any(may_write) {
             awaited.retain(|key| may_write(key) && !is_planted("erase-without-writers"));
         }
-        let is_planner_awaited =
-            presence.member(request.node).is_some() && !(answers.has_confirmed)(request.node);
-        if is_planner_awaited && !answers.has_all_changes && request.lists_unknown_change(items) {
-            awaited.insert(request.node);
+        // The node that planned it has what it lists. After that node's revocation, any member may have the only copy.
+        if !answers.has_all_changes && request.lists_unknown_change(items) {
+            match presence.member(request.node) {
+                Some(_) => awaited.extend((!(answers.has_confirmed)(request.node)).then_some(request.node)),
+                None => awaited.extend(unconfirmed().filter(|key| !has_departed(presence, *key))),
+            }
         }
         awaited
     }

@@ -156,7 +156,7 @@ impl Retention {
         let mark = self.keeper.as_ref().and_then(Keeper::mark).map(|mark| mark.id);
         let rounds = self.keeper.as_ref().and_then(Keeper::started_rounds);
         let erasure_mark = rounds.and_then(|rounds| rounds.mark());
-        let may_erase = self.may_confirm_erasure(own);
+        let may_erase = self.may_confirm_erasure(context, own);
         let marks = self.terms.keepers.iter().flat_map(|key| match self.receipts.of(*key) {
             _ if *key == own => [mark, erasure_mark],
             receipt => receipt.map_or([None; 2], |it| [it.mark, it.erasure_mark.filter(|_| may_erase)]),

@@ -30,7 +30,10 @@ impl Run<'_> {
         let later = view.iter().filter(|number| !archive.past([**number]).is_disjoint(settling));
         let [before, after] =
             [&(&view - &later.copied().collect()), &view].map(|view| contents(archive, view));
-        let failure = (before.value != after.value)
+        // Only `readmit --force` repeats such a change in a deleted document, which that creates again.
+        let is_forced =
+            before.value.is_none() && settling.iter().all(|it| !archive.changes[*it].repeats.is_empty());
+        let failure = (before.value != after.value && !is_forced)
             .then(|| format!("the erasure changed {} to {}", before.text(), after.text()));
         self.judge(ERASURE, node, document, failure);
     }
@@ -83,15 +86,22 @@ impl Run<'_> {
     }
 
     /// Returns true if a value was current again when the keeper erased: a concurrent edit has brought its document back, or
-    /// a revocation hides the write that had replaced it.
+    /// the write that had replaced it is hidden by a revocation, or was discarded. Only then may it be a conflict's hidden value.
     fn has_returned(&self, node: usize, document: usize, erasure: &Erasure, value: &str) -> bool {
         let archive = &self.retention.archives[document];
         let Some(view) = archive.views.get(&node) else { return false };
         let erased = view & &erasure.view;
         let bases = archive.bases.iter().map(|heads| archive.past(heads.iter().copied()));
-        bases
-            .filter(|base| erased.is_subset(base))
-            .any(|base| contents(archive, &base).text().contains(value))
+        let is_repeated = |number| view.iter().any(|it| archive.changes[*it].repeats.contains(number));
+        let has_discarded = erasure
+            .view
+            .difference(view)
+            .any(|number| archive.changes[*number].is_erased && !is_repeated(number));
+        bases.filter(|base| erased.is_subset(base)).map(|base| contents(archive, &base)).any(|contents| {
+            let hidden = contents.conflicts.iter().flatten().flat_map(|conflict| &conflict.values);
+            let mut hidden = hidden.filter_map(|it| it.value.as_ref()).map(Json::to_text);
+            contents.text().contains(value) || (has_discarded && hidden.any(|text| text.contains(value)))
+        })
     }
 
     pub(super) fn check_erasures(&mut self, document: usize, nodes: &[usize]) {

@@ -262,17 +262,7 @@ impl Run<'_> {
         for ((document, deletion, node), since) in std::mem::take(&mut self.retention.undone) {
             let archive = &self.retention.archives[document];
             let change = &archive.changes[deletion];
-            let has_returned =
-                archive.views.get(&node).is_none_or(|view| !retention::undoes(archive, view, deletion));
-            let is_lacked = |other| self.replicates(other, document) && !change.held.contains_key(&other);
-            // A withdrawn prune loses for good only the deletions that its keeper had and another member never got.
-            let is_withdrawn = self.exceptions.has(Exception::WithdrawnPrune)
-                && change
-                    .held
-                    .keys()
-                    .any(|holder| self.retention.withdrawn.contains(&self.world.node(*holder).key))
-                && (has_returned || self.sound().into_iter().any(is_lacked));
-            if self.is_honest(node) && change.listed.is_none() && !is_withdrawn {
+            if self.is_honest(node) && change.listed.is_none() {
                 let at = figures::time(since);
                 let words =
                     format!("showed the document again at {at}, after {}", self.describe(document, deletion));
@@ -321,10 +311,16 @@ impl Run<'_> {
     fn check_overdue(&mut self, document: usize) {
         let archive = &self.retention.archives[document];
         let until = self.in_touch_until();
-        let is_contested =
-            |number: &usize| archive.past([*number]).iter().any(|below| archive.changes[*below].is_contested);
+        let is_joining = |change: &Change| {
+            self.exceptions.has(Exception::WriteWhileJoining)
+                && self.joins_at(change.author).is_some_and(|at| change.born < at + RECONNECT)
+        };
+        let is_excused = |number: &usize| {
+            let past = archive.past([*number]);
+            past.iter().map(|below| &archive.changes[*below]).any(|it| it.is_contested || is_joining(it))
+        };
         let early = archive.select(|change| change.listed.is_some_and(|at| at < until));
-        let first = early.into_iter().find(|number| !is_contested(number));
+        let first = early.into_iter().find(|number| !is_excused(number));
         let node = first.map_or(0, |number| archive.changes[number].author);
         let failure = first.map(|number| {
             format!(

@@ -67,7 +67,10 @@ impl Run<'_> {
         }
         let written = reports.keys.iter().flat_map(|key| self.retention.names.in_key(key));
         self.retention.unread.extend(written.map(|document| (node, document)));
-        self.retention.prunes += reports.prunes;
+        self.retention.prunes += reports.prunes.len() as u64;
+        self.retention
+            .installed
+            .extend(reports.prunes.into_iter().map(|(space, prune)| ((node, space), prune)));
         for (space, incidents) in reports.incidents {
             incidents.iter().for_each(|incident| self.note_incident(node, &incident.kind));
             self.retention.incidents.insert((node, space), incidents);
@@ -93,11 +96,8 @@ impl Run<'_> {
 
     fn note_incident(&mut self, node: usize, kind: &IncidentKind) {
         match kind {
-            IncidentKind::WithdrawnPrune(keeper) => {
-                self.retention.withdrawn.insert(*keeper);
-                if self.is_honest(node) && self.revocations.is_empty() {
-                    self.find(Finding::at(UNNOTICED, node, "withdrew a prune, although nobody was revoked"));
-                }
+            IncidentKind::WithdrawnPrune(_) if self.is_honest(node) && self.revocations.is_empty() => {
+                self.find(Finding::at(UNNOTICED, node, "withdrew a prune, although nobody was revoked"));
             }
             IncidentKind::RefusedPrune(_, name) => self
                 .find(Finding::at(UNNOTICED, node, "refused an honest baseline").in_document(name.as_str())),

@@ -247,7 +247,7 @@ pub(in crate::replica::retention) fn run_rounds(
     let pending = BTreeSet::from_iter(requests.pending().filter(|_| is_erasing).map(|request| request.id));
     let grace = retention.terms.policy.clone().unwrap_or_default().grace();
     let (height, installed) = (retention.height(), retention.installed.as_ref().map(Signed::id));
-    let is_ready = retention.progress != Progress::Unfinished && retention.may_confirm_erasure(own);
+    let is_ready = retention.progress != Progress::Unfinished && retention.may_confirm_erasure(context, own);
     let Retention { keeper, receipts, schedule, .. } = retention;
     // A standby takes over once the keeper before it has departed.
     let interval = (grace / 16).clamp(CHECK_INTERVAL.0, CHECK_INTERVAL.1);

@@ -157,7 +157,7 @@ impl Retention {
 
     fn collect(
         &mut self,
-        Context { index, charter, .. }: Context<'_>,
+        context @ Context { index, .. }: Context<'_>,
         step: &mut Step<'_>,
         own: AuthorKey,
         mut erasures: std::collections::BTreeSet<StatementId>,
@@ -172,7 +172,7 @@ impl Retention {
         self.schedule.has_garbage = false;
         self.fetched = 0;
         if !erasures.is_empty() {
-            self.close_requests(step, (index, charter), own, &erasures)?;
+            self.close_requests(step, context, own, &erasures)?;
             erasures.retain(|id| self.pending.contains(id));
             self.state.own.retain(|id| !erasures.contains(id));
             self.pending.retain(|id| !erasures.contains(id));
