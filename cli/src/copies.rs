@@ -2,6 +2,5 @@
 
 pub(crate) mod failures;
 pub(crate) mod hook;
-pub(crate) mod paths;
 pub(crate) mod spelling;
 pub(crate) mod sqlite;

@@ -13,8 +13,10 @@ mod demo;
 mod dispatch;
 mod fleet;
 mod help;
+mod history;
 mod import;
 mod init;
+mod paths;
 mod plain;
 mod remote;
 mod replace;
@@ -86,6 +88,7 @@ fn run() -> ExitCode {
     }
     let format = cli.global.output;
     suggest::select_space(cli.global.typed_space());
+    suggest::select_node(&cli.global);
     match dispatch::run(&cli.global, cli.command, command_line::command) {
         Ok(exit) => exit.into(),
         Err(failure) => {

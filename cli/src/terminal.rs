@@ -12,6 +12,7 @@ pub(crate) mod heads;
 pub(crate) mod hold;
 pub(crate) mod input;
 pub(crate) mod moment;
+pub(crate) mod next_steps;
 pub(crate) mod output;
 pub(crate) mod prompt;
 pub(crate) mod run;

@@ -223,7 +223,7 @@ pub struct FaultRecord {
     /// The intervals during which it was active, with the affected nodes.
     #[serde(default)]
     pub spans: Vec<FaultSpan>,
-    /// For churn, the intervals within those in which a node was down.
+    /// For a fault that ends processes, the intervals within those in which a node was down.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub outages: Vec<FaultSpan>,
 }

@@ -1,22 +1,20 @@
 //! `starling conflicts`: lists values with conflicting concurrent writes.
 
-pub(crate) mod next_steps;
-
 use std::collections::BTreeSet;
 use std::io;
 
 use clap::Args;
 use serde::Serialize;
 use starling_api::ExitCode as Exit;
-use starling_api::document::{Conflict, ListQuery};
+use starling_api::document::ListQuery;
 use starling_api::past::{BrokenRule, ConflictsQuery, DocumentConflict};
 
 use crate::remote::connect::Session;
 use crate::terminal::args::Global;
-use crate::terminal::bundle_diff;
-use crate::terminal::excerpt;
+use crate::terminal::excerpt::excerpts;
 use crate::terminal::failure::{Failure, Outcome};
 use crate::terminal::format::counted;
+use crate::terminal::next_steps;
 use crate::terminal::output::{Colour, Output, note};
 
 /// List values that have conflicting concurrent writes.
@@ -93,29 +91,6 @@ pub(crate) async fn run(global: &Global, args: ConflictsArgs, out: &mut Output) 
             .next("resolve each with `starling resolve DOC POINTER [JSON]`"));
     }
     Ok(Exit::Done)
-}
-
-/// The lines in which the values differ, if they are texts or bundles.
-pub(crate) fn excerpts(conflict: &Conflict) -> Option<Vec<bundle_diff::Lines>> {
-    excerpt::of(&conflict.values).or_else(|| by_file(conflict))
-}
-
-/// For rival bundles, how each differs from the one that is shown.
-fn by_file(conflict: &Conflict) -> Option<Vec<bundle_diff::Lines>> {
-    let shown = conflict.values.iter().find_map(|it| it.value.as_ref())?;
-    let shown = bundle_diff::bundle_at(&conflict.pointer, Some(shown))?;
-    let sides = conflict.values.iter().map(|it| {
-        let Some(value) = &it.value else { return Some(vec![(None, "  (deleted)".to_owned())]) };
-        let bundle = bundle_diff::bundle_at(&conflict.pointer, Some(value))?;
-        Some(
-            [
-                vec![(None, format!("  {}", bundle_diff::summary(&bundle)))],
-                bundle_diff::lines(&shown, &bundle),
-            ]
-            .concat(),
-        )
-    });
-    sides.collect()
 }
 
 /// Prints a conflict as one JSON record, or as one line per value with the winner first.

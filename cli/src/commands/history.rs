@@ -1,7 +1,5 @@
 //! `starling history`: lists the changes to one or all documents.
 
-mod graph;
-pub(crate) mod marks;
 mod screen;
 
 use std::io;
@@ -12,6 +10,7 @@ use starling_api::charter::{KeptRun, LateChanges, LateQuery};
 use starling_api::past::{ChangeItem, HistoryPage, HistoryQuery};
 use starling_api::retention::OldestVersion;
 
+use crate::history::PAGE_ITEMS;
 use crate::remote::reader::Reader;
 use crate::terminal::args::Global;
 use crate::terminal::changes::{name, words};
@@ -19,9 +18,6 @@ use crate::terminal::failure::Outcome;
 use crate::terminal::format::when;
 use crate::terminal::moment;
 use crate::terminal::output::{Output, note};
-
-/// Changes requested per page.
-const PAGE_ITEMS: u64 = 1_000;
 
 /// List the changes to documents, newest first.
 ///

@@ -27,6 +27,7 @@ pub(crate) struct IncArgs {
 pub(crate) async fn run(global: &Global, args: IncArgs, out: &mut Output) -> Outcome {
     let operation = Operation::Increment { pointer: args.pointer.clone(), by: args.by };
     let write = Write::open(global, &args.doc, args.write).await?;
+    write.check_empty_names(&args.pointer).await?;
     let written = write.session.client.operate(&write.space, &args.doc, &operation, &write.options).await?;
     if written.created && !out.is_terminal() {
         note(&format!("created the counter {} in {}", args.pointer, args.doc));

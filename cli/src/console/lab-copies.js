@@ -33,7 +33,9 @@ function excerpt(text, others) {
   const shared = (other) => text.split("").findIndex((unit, at) => unit !== other[at]);
   const departs = Math.max(0, ...others.filter((other) => other !== text).map((other) => (other.startsWith(text) ? text.length : shared(other))));
   const start = text.length > CELL_CHARACTERS && departs > CELL_CHARACTERS - LEAD ? departs - LEAD : 0;
-  return h("code", {}, start > 0 && "…", clip(text.slice(start), CELL_CHARACTERS));
+  // A counter's JSON would wrap inside its number.
+  const counter = /^\{"\$counter":(-?\d+)\}$/.exec(text);
+  return h("code", {}, counter ? `counter ${counter[1]}` : [start > 0 && "…", clip(text.slice(start), CELL_CHARACTERS)]);
 }
 
 /**

@@ -68,6 +68,15 @@ function actions({ nodes, links }) {
   ];
 }
 
+/** @type {LabStatus | undefined} */
+let shown;
+
+/** The map's controls hold the chosen actions, so it must not wait for the next answer. */
+function drawMap() {
+  const chosen = Object.fromEntries([...new FormData(clicks)].map(([key, value]) => [key, String(value)]));
+  if (shown) show(element("map"), map(shown, chosen));
+}
+
 /** Counts refreshes, so that a slow one does not replace a newer one's result. */
 let [started, drawn] = [0, 0];
 
@@ -85,7 +94,8 @@ async function refresh() {
     show(element("scenario"), `${count(status.nodes.length, "node")}, space ${status.space}`);
     show(element("agreement"), agreement(status));
     show(element("actions"), actions(status));
-    show(element("map"), map(status, Object.fromEntries([...new FormData(clicks)].map(([key, value]) => [key, String(value)]))));
+    shown = status;
+    drawMap();
     show(element("failed"), status.nodes.map(({ name, error }) => error && h("p", {}, `${name} ${error}`)));
     show(element("assertions"), assertions(status));
     show(element("names"), names.items.map((value) => h("option", { value })));
@@ -144,7 +154,7 @@ document.addEventListener("click", activate);
 element("map").addEventListener("keydown", (event) => ["Enter", " "].includes(event.key) && activate(event));
 form.addEventListener("submit", write);
 field("op").addEventListener("change", adaptForm);
-clicks.addEventListener("change", refresh);
+clicks.addEventListener("change", drawMap);
 // The second click of a double click must not write again.
 form.querySelector("button").addEventListener("click", (event) => event.detail > 1 && event.preventDefault());
 // The URL keeps the document across a reload.

@@ -9,9 +9,10 @@ use starling_api::command::{Suggestion, in_space, suggest};
 use starling_api::past::{ChangeItem, ConflictsQuery, DocumentConflict, HistoryQuery};
 use starling_api::{Client, ClientError};
 
-use crate::commands::conflicts::{excerpts, next_steps};
-use crate::commands::history::marks::{self, Marks};
+use crate::history::marks::{self, Marks};
 use crate::remote::reader::Reader;
+use crate::terminal::excerpt::excerpts;
+use crate::terminal::next_steps;
 use crate::terminal::suggest::NodeOptions;
 
 const PAGE_CHANGES: usize = 50;

@@ -5,6 +5,8 @@
 mod header;
 mod rows;
 
+use std::iter::Peekable;
+
 use serde_json::{Map, Value};
 
 use super::{Fault, Origin, Part, Parts};
@@ -38,7 +40,7 @@ pub(super) fn records(
     let doubts = if header_line.is_some() { Doubts::AreData } else { Doubts::AreReported };
     // In a file from `starling export`, column 0 has the document's name and is no field.
     let first_field = usize::from(header.is_export(&text));
-    let rows = Some(Rows::from_line(text, header.row.last_line + 1, header.row.separator));
+    let rows = Some(Rows::from_line(text, header.row.last_line + 1, header.row.separator).peekable());
     Ok(Box::new(Table { header, first_field, rows, doubts, origin }))
 }
 
@@ -54,7 +56,7 @@ struct Table {
     /// The first column that becomes a field.
     first_field: usize,
     /// `None` if the remaining rows cannot be read.
-    rows: Option<Rows<String>>,
+    rows: Option<Peekable<Rows<String>>>,
     doubts: Doubts,
     origin: Origin,
 }
@@ -64,19 +66,31 @@ impl Iterator for Table {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            let row = self.rows.as_mut()?.next()?;
+            let rows = self.rows.as_mut()?;
+            let row = rows.next()?;
             let origin = self.origin.at(row.line);
             let header = &self.header.row;
             let is_repeat = row.has_titles_of(header);
+            let is_directive =
+                row.width() == 1 && row.title(0).trim_end_matches(header.separator as char) == "sep=";
             // In a table of one column, a repeat of the header could be data.
-            if row.flaw.is_none() && is_repeat && header.width() > 1 {
+            if row.flaw.is_none() && (is_repeat || is_directive) && header.width() > 1 {
                 continue;
             }
+            // The title of a joined file can differ from the first one's, by its month for example.
+            let is_title = !self.header.above.is_empty()
+                && self.doubts == Doubts::AreReported
+                && row.width() == 1
+                && header.width() > 1
+                && rows.peek().is_some_and(|next| next.has_titles_of(header));
             let as_data = format!("if it is data, use --header-line {}", header.line);
             return Some(match (&row.flaw, self.doubts) {
                 (Some(flaw), _) => Err(origin.fault(flaw)),
-                _ if self.header.above.iter().any(|title| row.has_titles_of(title)) => Err(origin
-                    .fault(format!("the row repeats the title above the header; remove it, or {as_data}"))),
+                _ if is_title || self.header.above.iter().any(|title| row.has_titles_of(title)) => {
+                    Err(origin.fault(format!(
+                        "the row repeats the title above the header; remove it, or {as_data}"
+                    )))
+                }
                 (_, Doubts::AreReported) if is_repeat => {
                     Err(origin.fault(format!("the row repeats the header; remove it, or {as_data}")))
                 }

@@ -46,7 +46,8 @@ pub(crate) struct Directory {
 impl Directory {
     pub(crate) fn read(root: &Path, prefix: &str, yaml_words: Option<YamlWords>) -> Self {
         let mut directory = Self { root: root.to_owned(), prefix: prefix.to_owned(), ..Self::default() };
-        let sources = Sources::find(&[root.to_owned()], None, &Naming::PerFile);
+        let mut sources = Sources::find(&[root.to_owned()], None, &Naming::PerFile);
+        sources.refuse_escaped_names();
         let reader = Reader { prefix: prefix.to_owned(), yaml_words, ..Reader::default() };
         for item in reader.read(&sources.found) {
             match item {

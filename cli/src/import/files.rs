@@ -15,7 +15,7 @@ use starling_crdt::internal::RULES_DOCUMENT;
 use starling_crdt::limits::DOCUMENT_NAME_BYTES_MAX;
 
 use super::{Fault, Lines, Naming, Origin, TEXT_BYTES_MAX};
-use crate::copies::paths::components;
+use crate::paths::components;
 
 /// An empty directory of this name marks the root of an export. It is not a file, so that every file in an export is
 /// a document.
@@ -205,7 +205,8 @@ impl Sources {
                 && let Some(name) = exported_name(&source.stem).filter(|name| *name != source.stem)
             {
                 *found = Err(Origin::of(&source.path).fault(format!(
-                    "the name is ambiguous: use --format export for {name:?}, or --format json for {:?}",
+                    "the name is ambiguous: for {name:?}, mark the directory as an export with a file \
+                     {EXPORT_MARKER}/.gitkeep, or use --format export; --format json reads it as {:?}",
                     source.stem
                 )));
             }

@@ -202,6 +202,19 @@ fn yaml_scalars_and_merges_have_known_values() {
 }
 
 #[test]
+fn the_lines_above_the_header_of_a_joined_csv_file_are_no_records() {
+    let directory = Directory::new();
+    let cases: [(_, _, &[_]); 2] =
+        [("sep=,", "sep=,", &[]), ("March", "April", &["from line 1", "repeats the title"])];
+    for (first, second, expected) in cases {
+        let text = format!("{first}\nid,n\na,1\n{second}\nid,n\nb,2\n");
+        let (records, faults) = read(key("id"), "", &[directory.file("f.csv", &text)]);
+        assert_eq!(pairs(&records), [("a", r#"{"id":"a","n":"1"}"#), ("b", r#"{"id":"b","n":"2"}"#)]);
+        assert_faults(&faults, expected);
+    }
+}
+
+#[test]
 fn csv_is_read_as_spreadsheets_save_it() {
     let directory = Directory::new();
     for separator in [",", ";", "\t", "|"] {

@@ -22,8 +22,12 @@ pub(crate) async fn name(client: &Client, space: &str, doc: &str) -> Option<Stri
 
 /// Adds a next step to the failure to find a document.
 pub(crate) async fn explain(error: ClientError, client: &Client, space: &str, doc: &str) -> Failure {
-    let code = error.problem().filter(|problem| problem.hint.is_none()).map(|problem| problem.code);
-    if code != Some(Code::UnknownDocument) && !(code == Some(Code::BadDocumentName) && doc.ends_with('/')) {
+    let is_lookup = error.problem().is_some_and(|problem| match problem.code {
+        Code::UnknownDocument => problem.hint.is_none(),
+        Code::BadDocumentName => doc.ends_with('/'),
+        _ => false,
+    });
+    if !is_lookup {
         return error.into();
     }
     let next = if !names(client, space, doc, 1).await.is_empty() {

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use gix_imara_diff::{Algorithm, Diff, InternedInput};
-use starling_api::document::ConflictValue;
+use starling_api::document::{Conflict, ConflictValue};
 
+use crate::terminal::bundle_diff;
 use crate::terminal::output::Colour;
 
 /// Lines shown before and after a disputed one.
@@ -13,8 +14,31 @@ const CONTEXT: usize = 2;
 
 type Excerpt = Vec<(Option<Colour>, String)>;
 
+/// The lines in which the values differ, if they are texts or bundles.
+pub(crate) fn excerpts(conflict: &Conflict) -> Option<Vec<Excerpt>> {
+    of(&conflict.values).or_else(|| by_file(conflict))
+}
+
+/// For rival bundles, how each differs from the one that is shown.
+fn by_file(conflict: &Conflict) -> Option<Vec<Excerpt>> {
+    let shown = conflict.values.iter().find_map(|it| it.value.as_ref())?;
+    let shown = bundle_diff::bundle_at(&conflict.pointer, Some(shown))?;
+    let sides = conflict.values.iter().map(|it| {
+        let Some(value) = &it.value else { return Some(vec![(None, "  (deleted)".to_owned())]) };
+        let bundle = bundle_diff::bundle_at(&conflict.pointer, Some(value))?;
+        Some(
+            [
+                vec![(None, format!("  {}", bundle_diff::summary(&bundle)))],
+                bundle_diff::lines(&shown, &bundle),
+            ]
+            .concat(),
+        )
+    });
+    sides.collect()
+}
+
 /// One excerpt for each value; `None` unless all are texts and they differ.
-pub(crate) fn of(values: &[ConflictValue]) -> Option<Vec<Excerpt>> {
+fn of(values: &[ConflictValue]) -> Option<Vec<Excerpt>> {
     let texts = values.iter().map(|value| {
         value.value.as_ref()?.as_object().filter(|fields| fields.len() == 1)?.get("$text")?.as_str()
     });

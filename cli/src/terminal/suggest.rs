@@ -2,7 +2,7 @@
 //!
 //! A command in a message stands between backticks. `starling_api::command` builds those that have arguments.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 use starling_api::command::{Scope, in_space, quote, scope};
 
@@ -25,6 +25,20 @@ pub(crate) fn command(line: impl ToString) -> String {
         Some(space) => in_space(&line.to_string(), space),
         None => line.to_string(),
     }
+}
+
+/// The options that go with a typed `--node`.
+static NODE: OnceLock<NodeOptions> = OnceLock::new();
+
+pub(crate) fn select_node(global: &Global) {
+    if global.given.iter().any(|name| name == "node") {
+        NODE.get_or_init(|| NodeOptions::typed(global));
+    }
+}
+
+/// Adds the selected node to a command that follows up a write. Other advice may be meant for another node.
+pub(crate) fn on_this_node(line: impl ToString) -> String {
+    NODE.get().cloned().unwrap_or_default().add_to(&line.to_string())
 }
 
 /// The options that select a node. Without them, a pasted command could write to another fleet. A token is never among them.

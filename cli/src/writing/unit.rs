@@ -15,6 +15,7 @@ use crate::remote::first_sync::or_stale;
 use crate::terminal::args::MessageArg;
 use crate::terminal::failure::Failure;
 use crate::terminal::output::{Output, note};
+use crate::terminal::suggest::on_this_node;
 
 const ID_BYTES: usize = 8;
 
@@ -70,11 +71,11 @@ impl Unit {
         match &self.0 {
             Some(_) if out.is_json() => {}
             Some(id) if io::stderr().is_terminal() => {
-                note(&format!("to take this back: `{}`", suggest("undo").operand(id)));
+                note(&format!("to take this back: `{}`", on_this_node(suggest("undo").operand(id))));
             }
             Some(id) => note(&format!(
                 "unit {id} (to take it back: {})",
-                crate::terminal::suggest::command(suggest("undo").operand(id))
+                crate::terminal::suggest::command(on_this_node(suggest("undo").operand(id)))
             )),
             None => {}
         }

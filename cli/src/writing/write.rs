@@ -17,6 +17,7 @@ use crate::remote::similar;
 use crate::terminal::args::{Global, WriteArgs};
 use crate::terminal::failure::{Failure, Outcome};
 use crate::terminal::output::{Colour, Output, hint, note};
+use crate::terminal::suggest::on_this_node;
 
 pub(crate) use self::confirm::{
     few_names, is_final, left_out, names, note_left_out, unconfirmed, undelivered, warn_of_too_few,
@@ -74,25 +75,22 @@ impl Write {
 
     /// Applies one operation, and ends the write.
     pub(crate) async fn operate(self, operation: &Operation, out: &mut Output) -> Outcome {
-        if let Operation::Set { pointer, .. }
-        | Operation::Increment { pointer, .. }
-        | Operation::Insert { pointer, .. } = operation
-        {
+        if let Operation::Set { pointer, .. } | Operation::Insert { pointer, .. } = operation {
             self.check_empty_names(pointer).await?;
         }
         let written = self.session.client.operate(&self.space, &self.doc, operation, &self.options).await?;
-        if let Operation::Set { pointer, .. } | Operation::Increment { pointer, .. } = operation
+        if let Operation::Set { pointer, .. } = operation
             && !written.changed
             && self.open_conflicts().await.is_some_and(|open| open.contains(pointer))
         {
-            let resolve = suggest("resolve").operand(&self.doc).operand(pointer);
+            let resolve = on_this_node(suggest("resolve").operand(&self.doc).operand(pointer));
             note(&format!("note: the conflict stays open; to keep this value, run `{resolve}`"));
         }
         self.end(Kind::Part, written.into(), out).await
     }
 
     /// Fails if the pointer would create a field with the empty name, as an extra slash or an unset variable does.
-    async fn check_empty_names(&self, pointer: &str) -> Result<(), Failure> {
+    pub(crate) async fn check_empty_names(&self, pointer: &str) -> Result<(), Failure> {
         let Some(last) = format!("{pointer}/").rfind("//") else { return Ok(()) };
         if self.has(&pointer[..=last]).await? {
             return Ok(());
@@ -129,7 +127,7 @@ impl Write {
         let more = if pointers.len() > POINTERS_MAX { " and more" } else { "" };
         note(&format!(
             "note: still in conflict: {named}{more}; see `{}`",
-            suggest("conflicts").operand(&self.doc)
+            on_this_node(suggest("conflicts").operand(&self.doc))
         ));
     }
 

@@ -323,12 +323,12 @@ const CLI_LAYERS: Layers = &[
     &["commands", "help"],
     &["demo"],
     &["console", "copies", "writing"],
-    &["fleet"],
+    &["fleet", "history"],
     &["remote"],
     &["stopped", "signals", "web"],
     &["terminal"],
     &["import"],
-    &["bundle", "plain", "prefix", "replace"],
+    &["bundle", "paths", "plain", "replace"],
 ];
 
 /// Returns true for a file of tests, which may import any layer.

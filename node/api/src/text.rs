@@ -63,7 +63,19 @@ pub fn decode_as(bytes: Vec<u8>, encoding: &'static Encoding) -> Result<String, 
 #[doc(hidden)]
 #[must_use]
 pub fn with_lf(text: String) -> String {
-    if text.contains("\r\n") { text.replace("\r\n", "\n") } else { text }
+    if !text.contains("\r\n") {
+        return text;
+    }
+    // In place, because the text may be large.
+    let mut bytes = text.into_bytes();
+    bytes.dedup_by(|byte, previous| {
+        let is_crlf = (*previous, *byte) == (b'\r', b'\n');
+        if is_crlf {
+            *previous = b'\n';
+        }
+        is_crlf
+    });
+    String::from_utf8(bytes).expect("only ASCII bytes were removed")
 }
 
 /// Reads and decodes a small file, and keeps CRLF. The compatibility guarantees do not cover this function.

@@ -18,7 +18,7 @@ pub struct Progress {
 /// Checks that hostile peers have not delayed honest writes past the deadline.
 pub fn check_progress(progress: &Progress) -> Option<Finding> {
     let words = format!(
-        "lacks {} acknowledged writes after {} s although the only fault is a hostile peer",
+        "lacks {} acknowledged changes after {} s although the only fault is a hostile peer",
         progress.overdue,
         ARRIVES_WITHIN / 1_000_000
     );

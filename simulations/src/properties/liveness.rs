@@ -36,7 +36,7 @@ pub fn check(settled: &Settled) -> Vec<Finding> {
                 2,
                 *node,
                 format!(
-                    "lacks {missing} acknowledged writes after a drain of {seconds} s, which may be too short"
+                    "lacks {missing} acknowledged changes after a drain of {seconds} s, which may be too short"
                 ),
             )
         })

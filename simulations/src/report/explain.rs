@@ -94,7 +94,11 @@ fn expectations(record: &RunRecord, out: &mut String) {
 fn lost_with_disks(record: &RunRecord, listed: &[Step], out: &mut String) {
     let all = record.writes.lost_with_disks;
     if all > 0 {
-        let _ = writeln!(out, "\nlost with a disk: {}", figures::several(all, "acknowledged write"));
+        let _ = writeln!(
+            out,
+            "\nlost with a disk: {}",
+            figures::several(all, super::summary::acknowledged(record).1)
+        );
     }
     for Step { at_us, node, text } in listed.iter().take(LINES_MAX) {
         let _ = writeln!(out, "  {} wrote {text} at {}", record.node_name(*node), figures::time(*at_us));
@@ -162,7 +166,7 @@ fn waited(record: &RunRecord, out: &mut String) {
             "  {} waited up to {} for {}, since {} ({})",
             record.node_name(waited.node),
             figures::time(waited.longest_us),
-            figures::several(waited.late, "write"),
+            figures::several(waited.late, "change"),
             figures::time(waited.since_us),
             words::because(record, waited.fault),
         );
@@ -215,7 +219,7 @@ mod tests {
             "west-1 is missing write 41 by west-1 in config/web",
             "acknowledged at 1 min 30 s",
             "lose-unsynced (power fails at west-1)",
-            "east-0 waited up to 58 s for 2 writes",
+            "east-0 waited up to 58 s for 2 changes",
             "run it again:  starling sim run sample.toml --seed 7",
         ] {
             assert!(text.contains(part), "{part} in\n{text}");
@@ -245,7 +249,7 @@ mod tests {
         record.waits.push(wait(4, 1, 7, 2_000_000));
         let text = explain(&record);
         assert!(text.contains("5\u{202f}443 deliveries (of which 3 are kept) that arrived late"), "{text}");
-        assert!(text.contains("west-1 waited up to 2 s for 7 writes"), "{text}");
+        assert!(text.contains("west-1 waited up to 2 s for 7 changes"), "{text}");
         assert!(text.contains("… and 19 more"), "{text}");
     }
 

@@ -123,8 +123,11 @@ fn head(record: &RunRecord, beside: &[&RunRecord], out: &mut String) {
     if beside.len() > 1 {
         let failing = beside.iter().filter(|run| run.verdict != Verdict::Held);
         let seeds: Vec<String> = failing.take(12).map(|run| run.seed.to_string()).collect();
-        let failing =
-            if seeds.is_empty() { String::new() } else { format!(" Failing seeds: {}.", seeds.join(", ")) };
+        let failing = if seeds.is_empty() {
+            String::new()
+        } else {
+            format!(" Seeds that did not hold: {}.", seeds.join(", "))
+        };
         let verdicts = summary::verdicts(beside.iter().copied());
         let _ = write!(out, "<p class=\"beside\">{verdicts}; this is the worst.{failing}</p>");
         for (_, text) in seeds::lines(beside.iter().copied()) {

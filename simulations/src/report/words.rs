@@ -337,7 +337,11 @@ mod tests {
         let mut record = super::super::sample::held();
         assert!(cause(&record).contains(" acknowledged, none lost."), "{}", cause(&record));
         record.writes.lost_with_disks = 3;
-        assert!(cause(&record).contains(" acknowledged, 3 lost with a disk"), "{}", cause(&record));
+        assert!(
+            cause(&record).contains("3 of 358 acknowledged writes lost with a disk"),
+            "{}",
+            cause(&record)
+        );
     }
 
     #[test]

@@ -15,8 +15,8 @@ use super::planted;
 use super::run::Run;
 use crate::record::coverage::{Coverage, Period};
 use crate::record::{
-    FaultRecord, Judged, NodeRecord, Propagation, Quantile, RECORD_VERSION, RunRecord, Timings, Violation,
-    Writes,
+    FaultRecord, FaultSpan, Judged, NodeRecord, Propagation, Quantile, RECORD_VERSION, RunRecord, Timings,
+    Violation, Writes,
 };
 use crate::report::{figures, words};
 use crate::scenario::load::digest;
@@ -169,6 +169,9 @@ impl Run<'_> {
             .map(|(number, fault)| {
                 let (mut spans, mut outages) = (fault.spans.clone(), fault.outages.clone());
                 spans.iter_mut().chain(&mut outages).for_each(|span| span.to_us = span.to_us.min(now));
+                if super::strike::dies(&fault.kind) {
+                    outages.extend(spans.iter().flat_map(|span| self.outages_in(span)));
+                }
                 FaultRecord {
                     kind: fault.kind.name().to_owned(),
                     words: self.fault_words(number),
@@ -181,6 +184,16 @@ impl Run<'_> {
                 }
             })
             .collect()
+    }
+
+    /// A crash waits for a disk operation, so each node goes down at its own time.
+    fn outages_in(&self, span: &FaultSpan) -> Vec<FaultSpan> {
+        let outage = |node: &u32| {
+            let mut ends = self.world.node(*node as usize).ends.iter().copied();
+            let from_us = ends.find(|at| (span.from_us..=span.to_us).contains(at)).unwrap_or(span.from_us);
+            FaultSpan { from_us, to_us: span.to_us, nodes: vec![*node] }
+        };
+        span.nodes.iter().map(outage).collect()
     }
 
     /// Formats a set of nodes, using group names for complete groups.

@@ -69,6 +69,8 @@ pub struct Node {
     pub hostile: Option<Hostility>,
     /// Number of process starts.
     pub starts: u64,
+    /// The times at which its processes ended.
+    pub(crate) ends: Vec<Time>,
     pub(super) sync: Time,
     pub(super) capacity: Option<u64>,
     /// Indexes of its seed nodes.
@@ -143,6 +145,7 @@ impl Node {
             disk: setup.disk,
             hostile: setup.hostile,
             starts: 0,
+            ends: Vec::new(),
             sync: setup.sync,
             capacity: setup.capacity,
             seeds: setup.seeds,

@@ -135,6 +135,7 @@ impl World {
             self.announce_leave(node);
         }
         let Some(process) = self.nodes[node].process.take() else { return false };
+        self.nodes[node].ends.push(self.now);
         self.nodes[node].paused = false;
         let armed = self.nodes[node].trouble.kill_at.take().is_some();
         let loss = match death {

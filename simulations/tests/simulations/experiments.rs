@@ -78,6 +78,15 @@ fn a_node_that_is_down_or_paused_is_checked_only_on_its_return() {
 }
 
 #[test]
+fn a_crashed_node_is_down_from_the_end_of_its_process() {
+    let place = Place::new("outage");
+    let fault =
+        run(&place, 0, &with_fault("kind = 'crash', on = 'b', at = '6s', for = '8s'"))["faults"][0].take();
+    assert_eq!(fault["spans"][0]["from_us"], 6_000_000);
+    assert!((6_000_001..14_000_000).contains(&fault["outages"][0]["from_us"].as_u64().unwrap()), "{fault}");
+}
+
+#[test]
 fn entries_are_counted_as_they_expire_and_vanish_with_a_process() {
     let place = Place::new("counts");
     let restart = with_fault("kind = 'wipe', on = 'b', at = '5100ms', for = '1s'");
@@ -119,7 +128,8 @@ fn every_summary_counts_lost_writes() {
         assert!(!text.contains("every write reached"), "{text}");
     }
     assert!(
-        all[0].contains("0, not counting 2 lost with a disk") && all[1].contains("b-0 wrote orders at 8 s")
+        all[0].contains("0, not counting 2 of 3 acknowledged writes lost with a disk")
+            && all[1].contains("b-0 wrote orders at 8 s")
     );
 }
 

@@ -212,7 +212,7 @@ await see("/after");
 assert.equal(await page.getByRole("row", { name: "item/" }).count(), 0);
 await follow("Documents");
 await see("item/");
-assert.deepEqual((await firstCells()).filter((name) => name.endsWith("/")), ["config/", "item/", "svc/"]);
+assert.deepEqual((await firstCells()).filter((name) => name.endsWith("/")), ["config/", "item/", "prices/", "svc/"]);
 await follow("item/");
 await follow("Next page");
 await see("1000060");

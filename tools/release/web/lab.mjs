@@ -117,7 +117,7 @@ await write("east-0", "increment", "/n", "1.5");
 await see("whole number");
 await page.getByLabel("JSON value").fill("1");
 await button("Write").dblclick();
-await see('{"$counter":1}');
+await see("counter 1");
 await write("east-0", "set", "/done", "true");
 assert.equal(lab("on", "east-0", "get", "count", "/n", "--raw"), "1");
 

@@ -37,14 +37,14 @@ await open("invariant", 0, ".html", "report", `${checkout}/simulations/tests/sam
 assert.match(await text("header"), /VIOLATED[^]*Detected at/);
 assert(await page.locator("tr.violated").first().isVisible());
 
-const stuck = await open("never", 8, ".html", "run", "three-sites-staged-heal", "--set", "drain=1ms", "--set", "fault.0.for=10m", "--report");
+const stuck = await open("never", 8, ".html", "run", "three-sites-staged-heal", "--set", "drain=1ms", "--set", "fault.0.for=3m", "--set", "fault.0.heal_over=0s", "--set", "expect.converges_within=1ms", "--report");
 assert(stuck.includes(await text(".cause")));
 assert.match(await text(".tiles div"), /converged after the heal\s+never/);
 
 await open("sweep", 8, "-sweep.html", "run", "flag-in-two-datacentres", "--set", "expect.converges_within=100ms,30s");
 assert.deepEqual(await page.locator("td a").allInnerTexts(), ["✕ violated", "✓ held"]);
 await page.locator("td a").first().click();
-assert.match(await text("header"), /VIOLATED[^]*converges_within 100ms/);
+assert.match(await text("header"), /VIOLATED[^]*converges_within at most 100ms/);
 
 await open("scope", 0, ".html", "run", "flag-in-two-datacentres", "--report");
 await open("stolen", 0, ".html", "run", "stolen-host", "--report");

@@ -91,7 +91,7 @@ impl Plan {
         let files = self.files.iter().flatten().filter(|file| file.effect == Effect::Deleted);
         let deleted = self.deletions().chain(files.map(|file| &file.path));
         let Some((name, empty)) = directory.first_empty(deleted) else { return Ok(()) };
-        Err(Failure::usage(format!("{name} would be deleted, because {} is empty", empty.display()))
+        Err(Failure::usage(format!("{name} would be deleted, because {} has no files", empty.display()))
             .because("it may be a submodule that is not fetched, or a drive that is not mounted")
             .next("fill or remove the directory, or pass --allow-empty"))
     }

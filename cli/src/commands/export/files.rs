@@ -11,9 +11,9 @@ use rustix::fs::{CWD, Mode, OFlags, mkdirat, openat};
 use rustix::io::Errno;
 
 use crate::bundle::Content;
-use crate::copies::paths::components;
 use crate::copies::spelling::Spellings;
 use crate::import::EXPORT_MARKER;
+use crate::paths::components;
 use crate::replace::replace_file;
 use crate::terminal::failure::Failure;
 

@@ -10,8 +10,9 @@ use jiff::Timestamp;
 use starling_api::past::ChangeItem;
 use starling_api::retention::OldestVersion;
 
-use super::marks::{Marks, edits, marks};
-use super::{HistoryArgs, PAGE_ITEMS, describe_pruned, note_late};
+use super::{HistoryArgs, describe_pruned, note_late};
+use crate::history::PAGE_ITEMS;
+use crate::history::marks::{Marks, edits, marks};
 use crate::remote::reader::Reader;
 use crate::terminal::changes::name;
 use crate::terminal::escape::one_line;

@@ -23,7 +23,7 @@ use super::access::with_execute_bits;
 use super::files::{Files, Wanted};
 use super::template::Template;
 use crate::bundle::{Bundle, Content, has_private_file};
-use crate::copies::paths::components;
+use crate::paths::components;
 use crate::terminal::failure::Failure;
 use crate::terminal::output::note;
 

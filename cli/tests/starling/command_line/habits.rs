@@ -43,16 +43,17 @@ fn a_mistake_or_a_command_without_effect_is_explained_in_a_pipe() {
     let file = file.display();
     typed(&node, &format!("import {file} --prefix app/")).expect(0);
     for (line, code, expected) in [
-        ("conflicts /app --fail-if-any", 0, "no name can start with \"/app\"; try app"),
-        ("history --prefix app//", 0, "try app/"),
-        ("rm --prefix /app/ --yes", 0, "nothing to delete"),
+        ("conflicts /app --fail-if-any", 2, "no name can start with \"/app\""),
+        ("history --prefix app//", 2, "try app/"),
+        ("rm --prefix /app/ --yes", 2, "try app/"),
+        ("rm --prefix absent/ --yes", 0, "nothing to delete"),
         ("rm absent --if-exists", 0, "nothing to delete"),
         ("batch", 0, "nothing was changed"),
         (&format!("apply {} --prefix app/", files.path().display()), 0, "nothing was changed"),
         ("export absent/", 0, "nothing was exported"),
         ("space create shop --exist-ok", 0, "nothing was created"),
         ("dismiss struck", 0, "nothing was dismissed"),
-        ("set app/web / 1", 0, "the empty name"),
+        ("set app/web / 1", 2, "the empty name"),
         ("config show", 0, "the running node was started with"),
         ("put app/web {} --if-absent", 5, "the document already exists"),
         ("put foo bar", 2, r#"starling put foo '{"value":"bar"}'"#),
@@ -105,6 +106,8 @@ fn an_outage_and_its_conflicts_get_advice_that_works() {
         .expect(0);
     let conflicts = || typed(&office, "conflicts").stdout;
     until("both conflict", TIMEOUT, || conflicts().contains("web") && conflicts().contains("it's"));
+    typed(&office, "resolve web /m 5").expect(3);
+    typed(&office, "set web /m 4").expect(0);
     let stderr = typed(&office, "resolve web /m 5").expect(0).stderr;
     assert!(stderr.contains("no conflict at /m") && stderr.contains("still in conflict: /n"), "{stderr}");
 

@@ -32,13 +32,6 @@ fn bad_requests_have_stable_codes_and_harm_nothing() {
         (&["put", "good", "{\"a\":18446744073709551616}"], Code::BadValue),
         (&["put", "good", "{\"a\":{\"$counter\":\"x\"}}"], Code::BadValue),
         (&["put", "good", &deep], Code::DocumentTooDeep),
-        (&["put", "a//b", "{}"], Code::BadDocumentName),
-        (&["put", "", "{}"], Code::BadDocumentName),
-        (&["get", ""], Code::BadDocumentName),
-        (&["set", "", "/a", "1"], Code::BadDocumentName),
-        (&["rm", ""], Code::BadDocumentName),
-        (&["history", ""], Code::BadDocumentName),
-        (&["revert", "", "--to", "1h"], Code::BadDocumentName),
         (&["put", &long_name, "{}"], Code::BadDocumentName),
         (&["get", "good", "no-slash"], Code::BadPointer),
         (&["get", "good", "/absent"], Code::UnknownPointer),
@@ -58,6 +51,21 @@ fn bad_requests_have_stable_codes_and_harm_nothing() {
     for (args, code) in rows {
         node.refuses(args, *code);
     }
+    // The client refuses these itself, because a proxy could change their paths.
+    let unsafe_names: [&[&str]; 7] = [
+        &["put", "a//b", "{}"],
+        &["put", "", "{}"],
+        &["get", ""],
+        &["set", "", "/a", "1"],
+        &["rm", ""],
+        &["history", ""],
+        &["revert", "", "--to", "1h"],
+    ];
+    for args in unsafe_names {
+        let failure = node.run(&[&["--output", "json"], args].concat()).expect(2).failure();
+        assert_eq!(failure["code"], Code::BadDocumentName.name(), "{args:?}: {failure}");
+    }
+    node.refuses_request("PUT /v1/spaces/shop/docs/a//b", "content-length: 2", b"{}", Code::BadDocumentName);
     let text = node.run(&["get", "good", "--raw"]).expect(0).stdout;
     assert_eq!(text, "{\"n\":1,\"text\":\"x\"}\n", "no refused write left a trace");
     node.run(&["put", "good", "{\"n\":2}"]).expect(0);

@@ -163,14 +163,14 @@ fn a_dry_import_prints_names_and_complains_with_file_and_line() {
             .expect(0);
     assert_eq!(ran.stdout, "x/a\nx/b\n");
 
-    // A name may repeat within a file, but not across files.
+    // A name may repeat only with an equal value.
     let bad = directory.path().join("bad.ndjson");
     let lines = "{\"id\":\"c\"}\n{\"id\":1,\"id\":2}\nnonsense\n{\"id\":\"a\"}\n{\"id\":\"c\",\"n\":2}\n";
     fs::write(&bad, lines).expect("a file");
     let files = [good.display().to_string(), bad.display().to_string()];
     let ran = run(["import", "--dry-run", "--key-field", "id", &files[0], &files[1]]).expect(2);
-    assert_eq!(ran.stdout, "a\nb\nc\nc\n");
-    for line in [2, 3, 4] {
+    assert_eq!(ran.stdout, "a\nb\na\n");
+    for line in [1, 2, 3, 5] {
         assert!(ran.stderr.contains(&format!("{}:{line}: ", bad.display())), "{}", ran.stderr);
     }
 

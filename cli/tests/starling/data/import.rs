@@ -159,14 +159,15 @@ fn a_ticket_survives_an_editor_and_a_mail_client() {
 }
 
 #[test]
-fn only_the_last_record_of_a_name_is_written() {
+fn only_the_last_record_of_a_name_is_written_on_request() {
     let host = Host::new();
     // With many records between the two, the file is read twice.
     for between in [0, 600] {
         let others: String = (0..between).map(|id| format!("{{\"id\":{id}}}\n")).collect();
         host.file("f.ndjson", format!("{{\"id\":\"door\",\"open\":true}}\n{others}{{\"id\":\"door\"}}\n"));
-        let ran = host.run("--output json import f.ndjson --key-field id").expect(0);
-        assert!(ran.stderr.contains("f.ndjson:1: skipped a record named \"door\""), "{}", ran.stderr);
+        let refused = host.run("import f.ndjson --key-field id --dry-run").expect(2).stderr;
+        assert!(refused.contains("f.ndjson:1: another record of this file gives \"door\""), "{refused}");
+        let ran = host.run("--output json import f.ndjson --key-field id --keep-last").expect(0);
         assert_eq!(ran.stdout.lines().count(), between + 2);
         assert_eq!(host.run("get door").expect(0).json(), json!({"id": "door"}));
         assert_eq!(
@@ -176,7 +177,7 @@ fn only_the_last_record_of_a_name_is_written() {
     }
     let stream =
         host.pipe("import - --key-field id --dry-run", &fs::read_to_string(host.path("f.ndjson")).unwrap());
-    assert!(stream.expect(0).stderr.contains("-:602: replaces an earlier record named \"door\""));
+    assert!(stream.expect(2).stderr.contains("-:602: an earlier record gives \"door\""));
 }
 
 #[test]
@@ -185,11 +186,12 @@ fn kubernetes_manifests_and_mounts_are_imported() {
     let both = "kind: Service\nmetadata:\n  name: shop\n---\nkind: Deployment\nmetadata:\n  name: shop\n";
     let shop = |kind| json!({"kind": kind, "metadata": {"name": "shop"}});
     host.imports(
-        "f.yaml --key-field /metadata/name",
+        "f.yaml --key-field /metadata/name --keep-last",
         both,
         json!({"shop": shop("Deployment")}),
-        &["\"shop\""],
+        &[],
     );
+    host.run("import f.yaml --key-field /metadata/name").expect(2);
     let documents = json!({"service/shop": shop("Service"), "deployment/shop": shop("Deployment")});
     host.imports("f.yaml --format kubernetes", both, documents, &[]);
     let list = "items:\n- {kind: Pod, metadata: {name: a, namespace: b}, mode: 0644, tty: yes}\nkind: List\n";
@@ -220,9 +222,11 @@ fn dumps_of_consul_and_etcd_are_decoded() {
         json!({"app/db": {"port": 5432}, "text": {"value": "1.10"}, "binary": {"value": {"$bytes": "/w=="}}});
     host.imports("consul.json --format consul", consul, documents, &["flags of \"text\""]);
     let etcd = r#"{"header":{"revision":3},"kvs":[{"key":"L2FwcC9kYg==","value":"eyJwb3J0Ijo1NDMyfQ=="},
-        {"key":"YQ==","lease":5}],"more":true,"count":3}"#;
+        {"key":"YQ==","lease":5}],"count":2}"#;
+    host.file("cut.json", etcd.replace("\"count\"", "\"more\":true,\"count\""));
+    assert!(host.run("import cut.json --format etcd").expect(2).stderr.contains("incomplete"));
     let documents = json!({"app/db": {"port": 5432}, "a": {"value": ""}});
-    host.imports("etcd.json --format etcd", etcd, documents, &["lease", "incomplete"]);
+    host.imports("etcd.json --format etcd", etcd, documents, &["lease"]);
     for format in ["consul", "etcd"] {
         let ran = host.run(&format!("import {format}.json --key-field key")).expect(2);
         assert!(ran.stderr.contains(&format!("--format {format}")), "{}", ran.stderr);
@@ -292,8 +296,8 @@ fn every_export_loads_back_with_the_same_names_and_values() {
         assert!(copy.take() == documents, "{export} | {load}");
     }
     fs::remove_dir(copy.path("json/.starling-export")).unwrap();
-    let ordinary = copy.run("import json --dry-run");
-    assert!(ordinary.stdout.contains("Meeting%20notes\n") && ordinary.stderr.contains("--format export"));
+    let ordinary = copy.run("import json --dry-run").expect(2);
+    assert!(ordinary.stderr.contains("Meeting%20notes") && ordinary.stderr.contains("--format export"));
     copy.run("import json --format export").expect(0);
     assert!(copy.take() == documents);
 }
@@ -309,10 +313,10 @@ fn a_document_larger_than_one_write_is_loaded_in_order_and_once() {
     let lines = format!("{}\n{put}\n{}\n", set("/before"), set("/after"));
     value["after"] = json!(1);
 
-    assert_eq!(host.pipe("batch --request-id a", &lines).expect(0).stdout.lines().count(), 3);
+    assert_eq!(host.pipe("batch --request-id a --in-steps", &lines).expect(0).stdout.lines().count(), 3);
     assert!(host.run("get minutes").expect(0).json() == value);
     let heads = host.run("get minutes --heads").expect(0).stdout;
-    host.pipe("batch --request-id a", &lines).expect(0);
+    host.pipe("batch --request-id a --in-steps", &lines).expect(0);
     host.pipe("batch", &host.run("export --format ndjson").expect(0).stdout).expect(0);
     assert_eq!(host.run("get minutes --heads").expect(0).stdout, heads);
 }
@@ -356,12 +360,12 @@ fn toml_is_split_within_256_mib() {
 }
 
 #[test]
-fn a_version_a_hash_and_a_partly_quoted_cell_get_a_warning() {
+fn a_hash_gets_a_warning_and_a_partly_quoted_cell_is_refused() {
     let host = Host::new();
     let read = json!({"3.10": {"id": 3.1, "sha": 1234e56}});
-    host.imports("f.yaml --key-field id", "- {id: 3.10, sha: 1234e56}\n", read, &["`3.10`", "`1234e56`"]);
-    let read = json!({"1": {"id": "1", "n": "Best tea"}});
-    host.imports("f.tsv --key-field id", "id\tn\n1\t\"Best\" tea\n", read, &["closing quote"]);
+    host.imports("f.yaml --key-field id", "- {id: 3.10, sha: 1234e56}\n", read, &["`1234e56`"]);
+    host.file("f.tsv", "id\tn\n1\t\"Best\" tea\n");
+    assert!(host.run("import f.tsv --key-field id").expect(2).stderr.contains("quote"));
 }
 
 #[test]

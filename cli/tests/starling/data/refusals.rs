@@ -65,7 +65,7 @@ fn nothing_is_deleted_below_an_empty_directory() {
         host.run(&apply).expect(0);
         fs::remove_file(host.path("source/sites/north/b.json")).unwrap();
         host.file("source/sites/.git", "");
-        host.refuses(&apply, 2, "source/sites is empty");
+        host.refuses(&apply, 2, "source/sites has no files");
         host.run(&format!("{apply} --allow-empty")).expect(0);
         host.run(&apply).expect(0);
     }
@@ -105,6 +105,10 @@ fn an_export_refuses_a_directory_with_a_file_that_it_would_leave_behind() {
     host.refuses("export --dir dump", 2, "dump/a/b%3Ab.json");
     assert_eq!(fs::read_to_string(host.path("dump/a/ann.json")).unwrap(), "{}\n");
     assert!(host.run("import dump --dry-run").expect(2).stderr.contains("--format export"));
+    host.refuses("apply dump --prefix copy/", 2, ".starling-export/.gitkeep");
+    host.file("dump/.starling-export/.gitkeep", "");
+    host.run("apply dump --prefix copy/").expect(0);
+    host.run("get copy/a/b:b").expect(0);
 }
 
 #[test]
@@ -128,7 +132,7 @@ fn a_time_needs_an_offset_unless_the_host_is_on_utc() {
 fn a_mistyped_pointer_prefix_or_pattern_is_refused() {
     let host = Host::new();
     host.run(r#"put web {"limits":{},"odd":{"":1}}"#).expect(0);
-    for line in ["set web /limits/ 1", "inc web //n 1", "set web / {}"] {
+    for line in ["set web /limits/ 1", "inc web /limits/ 1", "set web / {}"] {
         host.refuses(line, 2, "empty name");
     }
     host.refuses("resolve web /limtis 1", 3, "starling conflicts");

@@ -153,16 +153,16 @@ fn a_line_with_too_many_values_is_refused_with_its_transaction() {
 }
 
 #[test]
-fn rules_in_a_repository_are_named_and_previewed_and_a_broken_pattern_is_reported() {
+fn rules_in_a_repository_are_named_and_previewed_and_a_broken_pattern_is_refused() {
     let (home, node) = node_with_shop("one");
     let path = |name: &str| format!("{}/repository/{name}", home.path().display());
     std::fs::create_dir(path("")).expect("a directory");
     std::fs::write(path(".starling-rules.yaml"), "tea: '@.tags[?match(@, \"[a-z\")]'").expect("a file");
     std::fs::write(path("tea.yaml"), "tags: [a]").expect("a file");
     assert!(node.run(&["import", &path(""), "--dry-run"]).expect(0).stderr.contains(".starling-rules.yaml"));
-    let warning = "invalid pattern \"[a-z\"";
-    assert!(node.run(&["import", &path(".starling-rules.yaml")]).expect(0).stderr.contains(warning));
-    assert!(node.run(&["set", ".starling-rules", "/other", "\"@.n\""]).expect(0).stderr.contains(warning));
-    assert!(node.run(&["doctor"]).stdout.contains("[a-z"));
+    let import_rules = || node.run(&["import", &path(".starling-rules.yaml")]);
+    assert!(import_rules().expect(2).stderr.contains("the pattern \"[a-z\""));
+    std::fs::write(path(".starling-rules.yaml"), "tea: '@.tags[?match(@, \"[b-z]\")]'").expect("a file");
+    import_rules().expect(0);
     assert!(node.run(&["import", &path(""), "--dry-run", "--diff"]).expect(2).stderr.contains("must match"));
 }

@@ -118,6 +118,16 @@ fn an_import_is_previewed_traced_and_undone_from_another_node() {
 }
 
 #[test]
+fn the_offered_undo_names_the_node_that_was_given() {
+    let (home, node) = node_with_shop("one");
+    let address = format!("unix:{}/api.sock", home.path().display());
+    let batch = starling(["--node", &address, "batch"]);
+    let ran = run_with_input(batch, r#"{"op":"put","doc":"a","value":{}}"#).expect(0);
+    assert!(ran.stderr.contains(&format!("starling --node {address} undo u")), "{}", ran.stderr);
+    assert_eq!(ok(&node, "get a").trim(), "{}");
+}
+
+#[test]
 fn deletions_are_restored_and_nothing_is_undone_twice() {
     let (_directory, node) = node_with_shop("hub");
     let start = json!({ "n": { "$counter": 10 }, "log": [1] });

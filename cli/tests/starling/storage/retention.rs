@@ -392,12 +392,11 @@ fn an_erasure_waits_for_an_absent_writer_and_finishes_by_itself() {
     assert_eq!(json(&hub, "get db"), json!({"n": {"$counter": 1}, "password": "new"}));
     assert_eq!((warning(&hub, "erasure-waits"), text(&till, "history db")), (None, String::new()));
 
-    for (value, warns) in [("flase", true), ("YES", false)] {
+    for (value, exit) in [("flase", 2), ("YES", 0)] {
         let mut command = hub.command(&["erase", "db", "--admin-key", &fleet.path("admin.pem")]);
         command.env("STARLING_ERASE_DRY_RUN", value);
-        let ran = crate::support::run_with_input(command, "").expect(0);
-        assert!(ran.stdout.contains("would erase"));
-        assert_eq!(ran.stderr.contains("which turns --dry-run on"), warns, "{}", ran.stderr);
+        let ran = crate::support::run_with_input(command, "").expect(exit);
+        assert_eq!(ran.stdout.contains("would erase"), exit == 0);
     }
 }
 

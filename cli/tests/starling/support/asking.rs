@@ -74,6 +74,10 @@ pub fn listing(node: &Node) -> BTreeMap<String, String> {
 /// Waits until every node lists these documents, with the same heads.
 pub fn until_equal(nodes: &[&Node], names: &[&str], most: Duration) {
     until(&format!("all nodes hold {names:?} alike"), most, || {
+        // A node refuses a listing until its first sync.
+        if nodes.iter().any(|node| node.run(&["ls", "--limit", "1"]).code == Some(9)) {
+            return false;
+        }
         let first = listing(nodes[0]);
         first.keys().eq(names) && nodes[1..].iter().all(|node| listing(node) == first)
     });

@@ -205,16 +205,25 @@ impl Client {
             let (parts, body) = self.send_unchecked(request).await?.into_parts();
             Ok::<_, ClientError>(parts.status.is_success().then_some(self.collect(200, body).await?))
         };
-        if let ["", "v1", "spaces", space, _, name] = path.splitn(6, '/').collect::<Vec<_>>()[..]
-            && is_safe(space)
+        let parts = Vec::from_iter(path.splitn(6, '/'));
+        let document = match parts[..] {
+            ["", "v1", "spaces", space, _, name] if is_safe(space) => {
+                Some((space, name, name.replace("%2F", "/")))
+            }
+            _ => None,
+        };
+        // No stored name has an empty segment.
+        if let Some((space, name, plain)) = &document
+            && !plain.split('/').any(str::is_empty)
             && let Some(page) = read(format!("/v1/spaces/{space}/docs?limit=1&prefix={name}")).await?
             && let Some(first) = self.parse::<DocumentList>(200, &page)?.items.first()
-            && route::encode_name(&first.name) == name.replace("%2F", "/")
+            && route::encode_name(&first.name) == *plain
             && read(format!("/v1/spaces/{space}/docs/{name}?at={}", first.heads)).await?.is_some()
         {
             return Ok(());
         }
-        let detail = format!("a name in {path} is empty, or has an empty, `.` or `..` segment");
+        let name = document.map_or(format!("a name in {path}"), |(.., plain)| format!("the name {plain:?}"));
+        let detail = format!("{name} has an empty, `.` or `..` segment");
         let hint =
             "check for an unset variable; `starling batch` can delete a stored document with such a name";
         Err(Problem::new(Code::BadDocumentName, detail).with_hint(hint).into())

@@ -45,7 +45,7 @@ fn divergence(record: &RunRecord, out: &mut String) {
         curve(&record.divergence, "divergence", "missing", "c0", "missing", |at| at.at_us, |at| at.missing);
     Chart {
         title: "Divergence",
-        words: "Writes missing, summed over all honest nodes.".into(),
+        words: "Changes missing, summed over all honest nodes.".into(),
         curves: vec![curve],
         unit: figures::count,
     }

@@ -155,7 +155,8 @@ fn chart(record: &RunRecord, data: &Data, timeline: &Timeline, out: &mut String)
         }
         for fault in record.faults.iter().filter(|fault| OUTAGES.contains(&fault.kind.as_str())) {
             let label = if ["wipe", "restore"].contains(&fault.kind.as_str()) { &fault.kind } else { "down" };
-            let spans = if fault.kind == "churn" { &fault.outages } else { &fault.spans };
+            let is_recorded = fault.kind == "churn" || !fault.outages.is_empty();
+            let spans = if is_recorded { &fault.outages } else { &fault.spans };
             for span in spans.iter().filter(|span| span.nodes.contains(node)) {
                 block(("outage", label, &fault.words), (time.x(span.from_us), time.x(span.to_us)), y, out);
             }

@@ -112,11 +112,11 @@ fn lag(record: &RunRecord, rows: &[usize], out: &mut String) {
     let bottom = 4.0 + height * rows.len() as f64;
     let most = samples(record).map(|(_, _, missing)| missing).max().unwrap_or_default().max(0);
     let mut words =
-        "Acknowledged writes that each node did not have yet. Hatched: the process was down.".to_owned();
+        "Acknowledged changes that each node did not have yet. Hatched: the process was down.".to_owned();
     if rows.len() < record.nodes.len() {
         let _ = write!(words, " Showing the worst {} of {} nodes.", rows.len(), record.nodes.len());
     }
-    begin("Missing writes", &words, bottom + 46.0, WIDTH, out);
+    begin("Missing changes", &words, bottom + 46.0, WIDTH, out);
     out.push_str(
         "<defs><pattern id=\"down\" width=\"5\" height=\"5\" patternUnits=\"userSpaceOnUse\" patternTransform=\"rotate(45)\">\
          <path class=\"hatch\" d=\"M0 0V5\"/></pattern></defs>",

@@ -21,7 +21,7 @@ const FURTHER_CHANGES_MAX: usize = 1_000;
 pub(crate) struct Marks {
     pub(crate) concurrent: BTreeSet<String>,
     /// The branch lines that `--graph` draws around each change.
-    pub(super) rows: BTreeMap<String, Row>,
+    pub(crate) rows: BTreeMap<String, Row>,
     /// The places at which an open conflict hides the change's value.
     lost: BTreeMap<String, Vec<String>>,
 }

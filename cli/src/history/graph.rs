@@ -6,21 +6,21 @@ use starling_api::past::ChangeItem;
 
 /// The drawing for one change. A lane is two characters wide.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Row {
+pub(crate) struct Row {
     /// Joins the lanes that start from this change. Stands above it.
-    pub(super) join: Option<String>,
+    pub(crate) join: Option<String>,
     /// Precedes the change's first line.
-    pub(super) head: String,
+    pub(crate) head: String,
     /// Precedes its other lines.
-    pub(super) body: String,
+    pub(crate) body: String,
     /// Opens a lane for each further dependency. Stands below it.
-    pub(super) split: Option<String>,
+    pub(crate) split: Option<String>,
     /// True if a listed change neither follows nor precedes it.
-    pub(super) is_concurrent: bool,
+    pub(crate) is_concurrent: bool,
 }
 
 /// Draws the newest changes of a document. They must be in causal order, with none left out between them.
-pub(super) fn draw(changes: &[ChangeItem]) -> Vec<Row> {
+pub(crate) fn draw(changes: &[ChangeItem]) -> Vec<Row> {
     let indexes = BTreeMap::from_iter(changes.iter().zip(0..).map(|(it, index)| (&it.writer.change, index)));
     let parents = |change: &ChangeItem| {
         let hashes = change.rests_on.iter().chain(&change.follows);

@@ -18,7 +18,7 @@ const CONFLICTS_MAX: usize = 3;
 const OPERAND_BYTES_MAX: usize = 1_000;
 
 /// Adds a conflict to the first few, which get commands.
-pub(super) fn select(first: &mut Vec<DocumentConflict>, next: DocumentConflict) {
+pub(crate) fn select(first: &mut Vec<DocumentConflict>, next: DocumentConflict) {
     if first.len() < CONFLICTS_MAX && is_independent(&*first, &next) {
         first.push(next);
     }
@@ -41,7 +41,7 @@ pub(crate) fn is_independent<'a>(
 }
 
 /// Prints the commands for the `first` of `total` conflicts.
-pub(super) fn print(
+pub(crate) fn print(
     global: &Global,
     first: &[DocumentConflict],
     total: usize,
