@@ -7,6 +7,6 @@ export default defineConfig(
   globalIgnores(["**/target", "**/dist"]),
   js.configs.recommended,
   { files: ["**/*.mjs"], languageOptions: { globals: globals.node } },
-  { files: ["**/*.js", "tools/release/web/{console,lab}.mjs"], languageOptions: { globals: globals.browser } },
+  { files: ["**/*.js", "tools/release/web/{console,lab,reports}.mjs"], languageOptions: { globals: globals.browser } },
   { files: ["**/*.ts"], extends: [typescript.configs.recommended] },
 );

@@ -114,6 +114,8 @@ class Host(Node):
                     case ["starling", *args]:
                         command = self.command(*args, binary=self._installed.binary)
                         subprocess.check_output(command, timeout=self.timeout)
+                    case ["cp", source, _] if source.endswith("/tokens.json") and not Path(source).exists():
+                        pass
                     case ["mv" | "cp", _, _] as command:
                         subprocess.check_call(command)
                     case _:

@@ -80,8 +80,8 @@ fn a_node_that_is_down_or_paused_is_checked_only_on_its_return() {
 #[test]
 fn a_crashed_node_is_down_from_the_end_of_its_process() {
     let place = Place::new("outage");
-    let fault =
-        run(&place, 0, &with_fault("kind = 'crash', on = 'b', at = '6s', for = '8s'"))["faults"][0].take();
+    let fleet = with_fault("kind = 'crash', on = 'b', at = '6s', for = '8s'");
+    let fault = run(&place, 0, &(fleet + SWITCH))["faults"][0].take();
     assert_eq!(fault["spans"][0]["from_us"], 6_000_000);
     assert!((6_000_001..14_000_000).contains(&fault["outages"][0]["from_us"].as_u64().unwrap()), "{fault}");
 }

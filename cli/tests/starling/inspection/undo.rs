@@ -226,6 +226,8 @@ fn a_revert_names_what_is_ambiguous_or_not_its_authors() {
     sync(&hub, "shop-1");
     ok(&shop, "set a /v 2");
     sync(&hub, "shop-1");
+    // A time in the future is refused for that.
+    boundary();
     let dated = ok(&hub, "history a").split('\t').nth(2).expect("a time").to_owned();
     let ambiguous = run(&hub, &format!("revert a --to {}", dated.replace('Z', ".5Z"))).expect(2);
     assert!(ambiguous.stderr.contains(&dated), "{}", ambiguous.stderr);
