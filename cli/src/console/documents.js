@@ -47,16 +47,15 @@ async function value({ route, read }) {
 
 async function history({ route, view }, base) {
   const page = await view("history", { doc: route.doc, after: route.after });
-  const rows = page.items.map(({ change, rests_on: parents = [], ...item }) => [
+  /** @param {Change} item */
+  const versions = ({ change, rests_on: parents = [] }) =>
+    h("nav", { "aria-label": "Versions" },
+      link(h("code", {}, change.slice(0, 12)), { ...base, at: change }),
+      parents.length > 0 && link("Diff", { ...base, tab: "diff", from: parents.join(), to: change }),
+      link("Diff to now", { ...base, tab: "diff", from: change }));
+  const rows = page.items.map((item) => [
     origin(item),
-    [
-      h("nav", { "aria-label": "Versions" },
-        link(h("code", {}, change.slice(0, 12)), { ...base, at: change }),
-        parents.length > 0 && link("Diff", { ...base, tab: "diff", from: parents.join(), to: change }),
-        link("Diff to now", { ...base, tab: "diff", from: change })),
-      edits(item),
-      item.unit && muted(`part of the bulk write ${item.unit}`),
-    ],
+    [versions(item), edits(item), item.unit && muted(`part of the bulk write ${item.unit}`)],
     command(item.undo, "undoes this change"),
   ]);
   return [

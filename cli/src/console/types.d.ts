@@ -37,6 +37,7 @@ interface Change {
   doc?: string;
   docs?: string[];
   change: string;
+  rests_on?: string[];
   author: string;
   claimed_time?: string;
   /** A line for each edit, and for each conflict that it has lost. */

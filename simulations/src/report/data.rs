@@ -137,7 +137,7 @@ pub(super) fn failure(record: &RunRecord, failure: &Failure) -> String {
     )
 }
 
-/// What a node showed that failed an assertion.
+/// The value with which a node failed an assertion.
 pub(crate) fn wrong(node: &str, Failure { document, value, is_count, is_sum, .. }: &Failure) -> String {
     match (is_count, is_sum) {
         (true, _) => format!("{node} had {value} under {document:?}"),

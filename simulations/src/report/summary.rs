@@ -39,7 +39,7 @@ pub(crate) fn acknowledged(record: &RunRecord) -> (u64, &'static str) {
     }
 }
 
-/// What is gone, if anything: `14 of 20 acknowledged changes lost with a disk`.
+/// The losses, if any: `14 of 20 acknowledged changes lost with a disk`.
 pub(crate) fn losses(record: &RunRecord) -> Option<String> {
     let (all, noun) = acknowledged(record);
     let kinds =

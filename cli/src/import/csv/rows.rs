@@ -29,7 +29,7 @@ pub(super) struct Row {
     pub(super) separator: u8,
     pub(super) cells: Vec<Cell>,
     pub(super) has_line_end: bool,
-    /// What is wrong with its quotes.
+    /// The error in its quotes.
     pub(super) flaw: Option<String>,
 }
 

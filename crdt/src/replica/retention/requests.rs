@@ -23,7 +23,7 @@ use crate::store::StoreError;
 use crate::store::retention::OverdueRecord;
 use crate::store::tables::SpaceIndex;
 
-/// What is known of the members, for one request.
+/// The state of the members, for one request.
 struct Answers<'a> {
     has_confirmed: &'a dyn Fn(AuthorKey) -> bool,
     is_past_grace: &'a dyn Fn(AuthorKey) -> bool,
