@@ -12,6 +12,7 @@ use starling_crdt::replica::{LocalRequest, Nodes, PendingErasure, Refusal, Reply
 
 use super::Due;
 use crate::oracle::archive::{Changes, Erasure};
+use crate::properties::exceptions::Exception;
 use crate::record::{FaultRecord, FaultSpan};
 use crate::runner::run::{Agenda, Run};
 use crate::world::queue::{SECOND, Time};
@@ -169,9 +170,9 @@ impl Run<'_> {
                 continue;
             }
             let document = self.erased_document(&self.scenario.erase[command.event]);
-            let hidden = Changes::from_iter(
-                (0..self.world.nodes().len()).flat_map(|node| self.listed(node, document)),
-            );
+            let nodes =
+                (0..self.world.nodes().len()).filter(|_| self.exceptions.has(Exception::ErasedOverdue));
+            let hidden = Changes::from_iter(nodes.flat_map(|node| self.listed(node, document)));
             let archive = &mut self.retention.archives[document];
             // The value must survive. The issuer's hidden changes need not, nor edits that are already overdue anywhere.
             for number in (&erasure.held | &hidden).difference(&erasure.view) {
