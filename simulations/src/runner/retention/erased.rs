@@ -1,6 +1,6 @@
 //! Checks property 34: an erasure alters no value, and leaves the earlier ones in no row.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use starling_crdt::document::Json;
 
@@ -25,6 +25,18 @@ fn contents(archive: &Archive, view: &Changes) -> Contents {
 impl Run<'_> {
     /// Checks the changes with which a node has just prepared a document for its erasure.
     pub(super) fn check_settling(&mut self, node: usize, document: usize, settling: &Changes) {
+        let archive = &self.retention.archives[document];
+        // A node that writes its overdue edits again may put other edits between two preparations.
+        let edits = archive.select(|change| !change.settles && !change.repeats.is_empty());
+        let mut preparations = BTreeMap::<usize, Changes>::new();
+        for number in settling {
+            let earlier = archive.past([*number]).intersection(&edits).count();
+            preparations.entry(earlier).or_default().insert(*number);
+        }
+        preparations.values().for_each(|changes| self.check_preparation(node, document, changes));
+    }
+
+    fn check_preparation(&mut self, node: usize, document: usize, settling: &Changes) {
         let archive = &self.retention.archives[document];
         let view = archive.past(settling.iter().copied());
         let later = view.iter().filter(|number| !archive.past([**number]).is_disjoint(settling));
