@@ -149,6 +149,13 @@ def may_have_applied(error: Exception) -> bool:
     return "_is_unsent" not in vars(error)
 
 
+def suggests_stale_connection(error: Exception) -> bool:
+    """Takes an error on a kept connection. Some proxies send a 408 when they close an idle one."""
+    if isinstance(error, Refused):
+        return error.status == 408
+    return isinstance(error, OSError | http.client.HTTPException) and "_is_unsent" not in vars(error)
+
+
 def precedes_request_id(error: Exception) -> bool:
     """Returns true if a final error can arise before the node looks up the request ID of an earlier attempt."""
     return not isinstance(error, Refused) or error.code is None or error.status in (401, 403)

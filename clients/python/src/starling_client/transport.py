@@ -1,4 +1,8 @@
-"""HTTP requests to a node, over its socket, TCP or TLS. Each has its own connection, so threads can share this."""
+"""HTTP requests to a node, over its socket, TCP or TLS. Threads can share a transport.
+
+Only reads are sent on a kept connection. If one fails, nothing tells whether the request arrived, and a write's second
+attempt could reach a node that does not know the first.
+"""
 
 import http.client
 import json
@@ -24,13 +28,17 @@ from .errors import (
     is_transient,
     may_have_applied,
     precedes_request_id,
+    suggests_stale_connection,
 )
+from .pool import Pool, Pooled
 from .slots import CALLS_MAX, LOCAL_WAITS_MAX, TOKEN_WAITS_MAX, Slots
 
 # Longest silence on a connection. The node answers `busy` after 30 s, and an idle watch sends a comment every 15 s.
 SILENCE_MAX_S = 45.0
 # Allows for two lost SYN packets, which TCP repeats after 1 s and 3 s.
 FIRST_CONNECT_MAX_S = 5.0
+# Longest silence on a kept connection, which a NAT may have dropped. A slower read starts again on a new one.
+KEPT_SILENCE_MAX_S = 5.0
 
 NO_REPLAY = (
     "the write may have been applied, and the node that answered its retry did not confirm that;"
@@ -60,6 +68,8 @@ class Request:
     is_unrepeatable: bool = False
     # Asks for the answer to an earlier attempt. A node that has none writes nothing, and refuses.
     replay_only: bool = False
+    # Set by an attempt: the time that it lost on a stale connection, which does not count towards `retry_s`.
+    stale_s: float = 0
 
     def target(self) -> str:
         query = {**self.query, "replay_only": self.replay_only}
@@ -131,12 +141,18 @@ class Transport:
         self.node = node if self._socket else redact(re.sub(r"://.*@", "://(hidden)@", node))
         self._tls = ssl.create_default_context(cafile=ca_cert) if self._url.scheme == "https" else None
         self._token = token
+        self._pool = Pool()
         self._calls = Slots(CALLS_MAX)
         self._waits = Slots(TOKEN_WAITS_MAX if token else LOCAL_WAITS_MAX)
         # When and why a call last ran out of retries, unless one has succeeded since.
         self._outage: tuple[float, str] | None = None
 
     def connection(self, timeout: float = SILENCE_MAX_S) -> http.client.HTTPConnection:
+        """For a write or a watch. It closes the kept connections, because the address may now lead to another node."""
+        self._pool.clear()
+        return self._new_connection(timeout)
+
+    def _new_connection(self, timeout: float) -> http.client.HTTPConnection:
         if self._socket:
             return UnixConnection(self._socket, timeout)
         if self._tls:
@@ -159,9 +175,46 @@ class Transport:
 
     def read(self, request: Request) -> tuple[bytes, http.client.HTTPMessage]:
         """Makes one attempt, and returns the body and the headers."""
-        with closing(self.connection(request.silence_max_s + request.wait_s)) as connection:
-            response = self.send(connection, request)
-            return response.read(), response.headers
+        timeout = request.silence_max_s + request.wait_s
+        if request.method == "GET":
+            return self._read_on_kept(request) or self._exchange(Pooled(self._new_connection(timeout)), request)
+        # A client that only writes has no use for an idle connection.
+        if self._pool.is_empty():
+            with closing(self._new_connection(timeout)) as connection:
+                response = self.send(connection, request)
+                return response.read(), response.headers
+        return self._exchange(Pooled(self.connection(timeout)), request)
+
+    def _read_on_kept(self, request: Request) -> tuple[bytes, http.client.HTTPMessage] | None:
+        """Returns None if no connection is kept, or it turns out to be stale."""
+        if not (kept := self._pool.take()):
+            return None
+        began = time.monotonic()
+        kept.connection.sock.settimeout(min(request.silence_max_s, KEPT_SILENCE_MAX_S) + request.wait_s)
+        try:
+            return self._exchange(kept, request)
+        except Exception as error:
+            if not suggests_stale_connection(error):
+                raise
+        # The others have been idle for longer, and each could cost the same wait.
+        self._pool.clear()
+        request.stale_s = time.monotonic() - began
+        return None
+
+    def _exchange(self, pooled: Pooled, request: Request) -> tuple[bytes, http.client.HTTPMessage]:
+        """Sends the request and reads the whole response. Then it keeps the connection or closes it."""
+        try:
+            response = self.send(pooled.connection, request)
+            body = response.read()
+        except BaseException as error:
+            # After other errors, a balancer gets the chance to choose another node.
+            if isinstance(error, Refused) and error.code == "unknown-document":
+                self._pool.keep(pooled)
+            else:
+                pooled.connection.close()
+            raise
+        self._pool.keep(pooled)
+        return body, response.headers
 
     def attempt(self, request: Request) -> tuple[Any, http.client.HTTPMessage]:
         """Makes one attempt, and returns the decoded body and the headers."""
@@ -195,9 +248,11 @@ class Transport:
             if is_in_doubt and request.is_unrepeatable:
                 request = replace(request, replay_only=self._at_most_once)
             can_retry = time.monotonic() + connect_max_s < deadline
+            attempted = replace(request, connect_max_s=connect_max_s if can_retry else request.connect_max_s)
             try:
-                return attempt(replace(request, connect_max_s=connect_max_s) if can_retry else request)
+                return attempt(attempted)
             except Exception as error:
+                deadline += attempted.stale_s
                 self._raise_if_final(request, error, is_in_doubt=is_in_doubt)
                 is_in_doubt = is_in_doubt or may_have_applied(error)
                 remaining = deadline - time.monotonic()
