@@ -192,8 +192,9 @@ pub fn repair(store: &dyn StoreRead, mend: Mending<'_>) -> Result<Report, StoreE
 /// Repeats `pass` until nothing repairable is left, at most `REPAIR_PASSES` times. Returns the first report.
 fn repeated(mut pass: impl FnMut() -> Result<Report, StoreError>) -> Result<Report, StoreError> {
     let first = pass()?;
+    let is_sound = first.findings.is_empty();
     for _ in 1..REPAIR_PASSES {
-        if !pass()?.findings.iter().any(|finding| finding.mendable) {
+        if is_sound || !pass()?.findings.iter().any(|finding| finding.mendable) {
             break;
         }
     }
