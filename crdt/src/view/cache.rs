@@ -1,6 +1,6 @@
 //! An LRU cache of per-document values, with a byte budget.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
 use super::DocumentKey;
 use crate::limits::DROPPED_REMEMBERED_MAX;
@@ -32,7 +32,8 @@ impl Built {
 /// A bounded cache by document.
 #[derive(Clone, Debug)]
 pub struct ViewCache<T> {
-    entries: BTreeMap<DocumentKey, Entry<T>>,
+    /// Never iterated, so its random order reaches no output.
+    entries: HashMap<DocumentKey, Entry<T>>,
     by_use: BTreeMap<u64, DocumentKey>,
     /// Number of entries of each size, for finding the largest.
     sizes: BTreeMap<usize, usize>,
@@ -48,7 +49,7 @@ pub struct ViewCache<T> {
 /// Recent evictions due to the budget.
 #[derive(Clone, Debug, Default)]
 struct Evictions {
-    recent_keys: BTreeSet<DocumentKey>,
+    recent_keys: HashSet<DocumentKey>,
     /// The same keys, oldest first. Rebuilt keys stay here until they age out.
     order: VecDeque<DocumentKey>,
     count: u64,
@@ -98,7 +99,7 @@ impl<T> ViewCache<T> {
     /// Creates an empty cache with a budget of `bytes_max` bytes, which [`ViewCache::trim`] enforces.
     pub fn new(bytes_max: usize) -> Self {
         Self {
-            entries: BTreeMap::new(),
+            entries: HashMap::new(),
             by_use: BTreeMap::new(),
             sizes: BTreeMap::new(),
             bytes: 0,
@@ -238,6 +239,7 @@ impl<T> ViewCache<T> {
             }
         }
         self.uses_at_last_sweep = self.uses;
+        self.entries.shrink_to(2 * self.entries.len());
     }
 
     /// Drops everything.

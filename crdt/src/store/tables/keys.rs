@@ -5,7 +5,7 @@ use minicbor::{Decode, Encode};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, StatementId};
 
 /// Number of a space within one store.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Encode, Decode)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Encode, Decode)]
 #[cbor(transparent)]
 pub struct SpaceIndex(#[n(0)] pub u32);
 
