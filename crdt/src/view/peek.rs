@@ -1,11 +1,11 @@
 //! Reads small documents without caching them, so that a scan does not evict the documents that are in use.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{BuiltView, Size};
 use crate::document::{Json, PlainDocument, replayed_value};
 use crate::history::{Source, StoredChange, changes_up_to, frontier};
-use crate::id::DocumentName;
+use crate::id::{ChangeHash, DocumentName};
 use crate::limits::CHECK_BYTES_MAX;
 use crate::store::tables::{DocumentRecord, SpaceIndex};
 use crate::store::{StoreRead, Table};
@@ -50,6 +50,33 @@ pub fn peek_short(
     record: &DocumentRecord,
 ) -> Option<Json> {
     (record.changes <= SHORT_CHANGES_MAX).then(|| peek_replayed(Source { store, space, name }, record))?
+}
+
+/// Like [`peek_replayed`], for the version at a time, with its heads. There are none if the document did not exist yet.
+pub(super) fn peek_at(
+    source: Source<'_>,
+    record: &DocumentRecord,
+    time_seconds: i64,
+) -> Option<(Option<Json>, Vec<ChangeHash>)> {
+    if source.has_rows(Table::Quarantine).ok()? {
+        return None;
+    }
+    let mut changes = stored_history(source, record, HISTORY_BYTES_MAX)?;
+    let (mut earlier, mut heads) = (BTreeSet::new(), BTreeSet::new());
+    changes.retain(|StoredChange { chunk, .. }| {
+        let is_earlier =
+            chunk.time <= time_seconds && chunk.dependencies.iter().all(|hash| earlier.contains(hash));
+        if is_earlier {
+            earlier.insert(chunk.hash);
+            heads.retain(|head| !chunk.dependencies.contains(head));
+            heads.insert(chunk.hash);
+        }
+        is_earlier
+    });
+    let heads = Vec::from_iter(heads);
+    let value =
+        replayed_value(changes.iter().map(|change| (&change.chunk, change.bytes.as_slice())), &heads)?;
+    Some(((!heads.is_empty()).then_some(value), heads))
 }
 
 /// Every stored change, also the quarantined ones, if the history is not pruned.

@@ -26,6 +26,10 @@ impl Inspector<'_> {
     /// # Errors
     /// A problem if the document is unknown.
     pub fn conflicts(&mut self, name: &DocumentName) -> Inspected<ConflictList> {
+        self.conflicts_of(name, &mut self.reader.witness(self.space).map_err(|fault| load_problem(&fault))?)
+    }
+
+    fn conflicts_of(&mut self, name: &DocumentName, witness: &mut Witness<'_>) -> Inspected<ConflictList> {
         let outcome = self.with_document(name, |document, _| {
             let found = document.conflicts().map_err(|error| read_problem(&error))?;
             let values = found.iter().flat_map(|conflict| &conflict.values);
@@ -39,10 +43,9 @@ impl Inspector<'_> {
         if found.is_empty() {
             return Ok(list);
         }
-        let mut witness = self.reader.witness(self.space).map_err(|fault| load_problem(&fault))?;
         // Check that the reported authors signed these changes. A keeper attests those of pruned changes.
         let authors = witness.authors(name, changes).map_err(|error| store_problem(&error))?;
-        let reported = found.iter().map(|conflict| self.conflict(conflict, &authors, &mut witness));
+        let reported = found.iter().map(|conflict| self.conflict(conflict, &authors, witness));
         list.items = reported.collect::<Inspected<_>>()?;
         Ok(list)
     }
@@ -56,6 +59,7 @@ impl Inspector<'_> {
         let listed = self.reader.list(self.space, prefix, query.after.as_deref(), PAGE_DOCUMENTS_MAX, false);
         let listed = listed.map_err(|fault| load_problem(&fault))?;
         let mut page = ConflictsPage { next: listed.next, ..ConflictsPage::default() };
+        let witness = &mut self.reader.witness(self.space).map_err(|fault| load_problem(&fault))?;
         let mut page_bytes = 0;
         let began = Instant::now();
         for (name, _) in listed.documents {
@@ -63,7 +67,7 @@ impl Inspector<'_> {
             if self.reader.actors(self.space, &name).map_err(|fault| load_problem(&fault))? < 2 {
                 continue;
             }
-            let found = self.if_still_listed(&name, |this| this.conflicts(&name))?;
+            let found = self.if_still_listed(&name, |this| this.conflicts_of(&name, witness))?;
             page.wins.extend(found.wins);
             for conflict in found.items {
                 let values = conflict.values.iter().filter_map(|value| value.value.as_ref());

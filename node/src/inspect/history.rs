@@ -62,7 +62,8 @@ impl Inspector<'_> {
             self.change_filter(query.author.as_deref(), query.since.as_deref(), query.unit.as_deref())?;
         changes.hashes = query.changes.as_deref().map(moment::hash_prefixes).transpose()?.unwrap_or_default();
         let history_filter = HistoryFilter { changes, limit: page_items(query.limit) };
-        let Some(name) = name else { return self.space_changes(history_filter, query) };
+        let witness = &mut self.reader.witness(self.space).map_err(|fault| load_problem(&fault))?;
+        let Some(name) = name else { return self.space_changes(history_filter, query, witness) };
         if query.prefix.is_some() {
             return Err(problem(Code::BadRequest, "prefix applies only to the history of a space"));
         }
@@ -70,7 +71,7 @@ impl Inspector<'_> {
             return Err(problem(Code::BadRequest, "per_document applies only to the history of a space"));
         }
         let after = query.after.as_deref().map(parse_document_cursor).transpose()?;
-        let part = self.part(name, &history_filter, after, PAGE_BYTES_MAX)?;
+        let part = self.part(name, &history_filter, after, PAGE_BYTES_MAX, witness)?;
         let next = part.resume_after.map(|hash| hash.to_string());
         let mut page = HistoryPage { items: part.items, next, pruned: None };
         if page.next.is_none() {
@@ -86,6 +87,7 @@ impl Inspector<'_> {
         &mut self,
         mut history_filter: HistoryFilter,
         query: &HistoryQuery,
+        witness: &mut Witness<'_>,
     ) -> Inspected<HistoryPage> {
         let mut cursor = query.after.as_deref().map(parse_space_cursor).transpose()?.unwrap_or_default();
         let mut page = HistoryPage::default();
@@ -110,9 +112,9 @@ impl Inspector<'_> {
             history_filter.limit = per_document.unwrap_or(room);
             let bytes_max = if per_document.is_some() { PAGE_BYTES_MAX } else { PAGE_BYTES_MAX - bytes };
             let part = match name.as_str().starts_with(query.prefix.as_deref().unwrap_or_default()) {
-                true => {
-                    self.if_still_listed(&name, |this| this.part(&name, &history_filter, after, bytes_max))?
-                }
+                true => self.if_still_listed(&name, |this| {
+                    this.part(&name, &history_filter, after, bytes_max, witness)
+                })?,
                 false => PagePart::default(),
             };
             room -= part.items.len();
@@ -156,18 +158,26 @@ impl Inspector<'_> {
         history_filter: &HistoryFilter,
         after: Option<ChangeHash>,
         bytes_max: usize,
+        witness: &mut Witness<'_>,
     ) -> Inspected<PagePart> {
+        if let Some(authors) = history_filter.changes.authors.as_ref().filter(|_| after.is_none())
+            && !self
+                .reader
+                .may_have_author(self.space, name, authors, witness)
+                .map_err(|fault| load_problem(&fault))?
+        {
+            return Ok(PagePart::default());
+        }
         if let Some(since) = history_filter.changes.since
             && self.is_unchanged_after(name, since - 1)?
         {
             return Ok(PagePart::default());
         }
-        let mut witness = self.reader.witness(self.space).map_err(|fault| load_problem(&fault))?;
         // These filters usually match few documents, and need no build to rule out the others.
         let mut selected = None;
         if history_filter.changes.unit.is_some() || !history_filter.changes.hashes.is_empty() {
             self.reader.document(self.space, name).map_err(|fault| load_problem(&fault))?;
-            let found = self.reader.matching_changes(self.space, name, &history_filter.changes, &mut witness);
+            let found = self.reader.matching_changes(self.space, name, &history_filter.changes, witness);
             if selected.insert(found.map_err(|fault| load_problem(&fault))?).is_empty() {
                 return Ok(PagePart::default());
             }
@@ -179,7 +189,7 @@ impl Inspector<'_> {
             let outcome = reader.recent(
                 self.space,
                 name,
-                |view, _| self.part_of(view, name, history_filter, &range, bytes_max, &mut witness),
+                |view, _| self.part_of(view, name, history_filter, &range, bytes_max, witness),
                 |part| super::is_final(part) && !part.as_ref().is_ok_and(|part| part.ends_at_snapshot),
             );
             let (part, found) = outcome.map_err(|fault| load_problem(&fault))?;

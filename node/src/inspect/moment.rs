@@ -121,16 +121,15 @@ impl super::Inspector<'_> {
         let Some(seconds) = seconds else {
             return self.with_document(name, |document, _| read(document, document.heads()))?;
         };
-        let (value, heads) = match self
-            .reader
-            .version_at(self.space, name, seconds)
-            .map_err(|fault| super::load_problem(&fault))?
+        let (value, heads) = if let Some(version) = self.reader.peek_at(self.space, name, seconds) {
+            version
+        } else if let Some(version) =
+            self.reader.version_at(self.space, name, seconds).map_err(|fault| super::load_problem(&fault))?
         {
-            Some(version) => read(&version, version.heads()),
-            None => {
-                self.with_document(name, |document, _| read(document, heads_up_to(document, seconds)?))?
-            }
-        }?;
+            read(&version, version.heads())?
+        } else {
+            self.with_document(name, |document, _| read(document, heads_up_to(document, seconds)?))??
+        };
         self.check_not_erased(name, &heads)?;
         Ok((value, heads))
     }

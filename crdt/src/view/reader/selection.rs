@@ -92,6 +92,23 @@ impl Reader {
         Ok(names)
     }
 
+    /// Returns false if the actors in a document's frontier show that none of its stored changes is by these authors.
+    ///
+    /// # Errors
+    /// [`ReadFault`].
+    pub fn may_have_author(
+        &self,
+        space: SpaceId,
+        name: &DocumentName,
+        authors: &BTreeSet<AuthorKey>,
+        witness: &mut Witness<'_>,
+    ) -> Result<bool, ReadFault> {
+        let frontier = Source { store: self.store(), space: self.space(space)?.index, name }.frontier()?;
+        // A pruned actor may have no certificate, and an unknown document has no actor. A full read handles both.
+        let may_match = |actor| witness.author(actor).ok().is_none_or(|author| authors.contains(&author));
+        Ok(frontier.is_empty() || frontier.into_keys().any(may_match))
+    }
+
     /// The hashes of a document's shown changes that match a filter.
     ///
     /// # Errors

@@ -9,11 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ReadFault, Reader};
 use crate::chunk::ChangeChunk;
-use crate::document::Document;
+use crate::document::{Document, Json};
 use crate::history::{Frontier, Source, Stream};
 use crate::id::{ChangeHash, DocumentName, SpaceId};
 use crate::store::tables::{FrontierRecord, QuarantineRecord, record};
 use crate::store::{StoreError, Table};
+use crate::view::peek::peek_at;
 use crate::view::{BuiltView, Size};
 
 impl Reader {
@@ -111,6 +112,17 @@ impl Reader {
             return Ok(None);
         }
         Ok(BuiltView::version(source, tips_at(source, time_seconds)?)?)
+    }
+
+    /// The value and the heads of a small document at a time, without a build. `None` if it needs one, or has a fault.
+    pub fn peek_at(
+        &self,
+        space: SpaceId,
+        name: &DocumentName,
+        time_seconds: i64,
+    ) -> Option<(Option<Json>, Vec<ChangeHash>)> {
+        let source = Source { store: self.store(), space: self.space(space).ok()?.index, name };
+        peek_at(source, &source.record().ok()??, time_seconds)
     }
 
     /// Returns true if the headers of its changes show that the document's version at a time is the current one.
