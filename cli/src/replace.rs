@@ -20,16 +20,17 @@ pub(crate) fn replace_file(
         .inspect_err(|_| _ = unlinkat(directory, temporary, AtFlags::empty()))?)
 }
 
-/// The first half of [`replace_file`].
+/// The first half of [`replace_file`]. Returns the open file.
 pub(crate) fn create_temporary(
     directory: &impl AsFd,
     name: &OsStr,
     mode: Mode,
     write: impl FnOnce(&mut File) -> io::Result<()>,
-) -> io::Result<()> {
+) -> io::Result<File> {
     // A crash may have left one, and a failure must leave none, because the disk may be full.
     let remove = || _ = unlinkat(directory, name, AtFlags::empty());
     remove();
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-    write(&mut File::from(openat(directory, name, flags, mode)?)).inspect_err(|_| remove())
+    let mut file = File::from(openat(directory, name, flags, mode)?);
+    write(&mut file).inspect_err(|_| remove()).map(|()| file)
 }

@@ -392,9 +392,11 @@ impl Job<'_> {
                 }
             }
         });
-        self.mirror.repair(self.stamps.changed(&self.mirror.files));
+        let mut stale = self.stamps.changed(&self.mirror.files);
+        self.mirror.repair(stale.clone());
         let written = self.mirror.write(&self.session.client, &self.space, check).await;
-        self.stamps = Stamps::of(&self.mirror.files);
+        stale.append(&mut self.mirror.files.take_written());
+        self.stamps.refresh(&self.mirror.files, &stale);
         // One file that cannot be written must not keep the others from taking effect, unless they are a bundle.
         if !self.mirror.files.is_command_due() || (self.mirror.files.is_bundle && written.is_err()) {
             return written;

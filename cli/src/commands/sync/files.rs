@@ -73,6 +73,7 @@ pub(super) struct Files {
     /// True once a pass has changed a file or had no failure. Before that, the command has nothing to work on.
     is_usable: bool,
     position: Option<String>,
+    written: BTreeSet<String>,
     // Held for the lifetime of the sync.
     _lock: File,
 }
@@ -157,6 +158,7 @@ impl Files {
             is_bundle: false,
             is_usable: false,
             position: None,
+            written: BTreeSet::new(),
             _lock: lock,
         })
     }
@@ -244,45 +246,8 @@ impl Files {
         let was_announced = self.record.is_announced;
         self.claim(&wanted, versions)?;
         let mut record = self.record.clone();
-        let mut changed = 0;
-        let mut removed = 0;
-        let (writes, removals): (Vec<_>, Vec<_>) = wanted.iter().partition(|(_, content)| content.is_some());
-        let needed = BTreeSet::from_iter(writes.iter().flat_map(|(path, _)| directories(path)));
-        let mut staged = BTreeMap::new();
-        if self.is_bundle && failures.is_empty() {
-            staged = self.stage_all(&wanted).map_err(|failure| failures.push(failure)).unwrap_or_default();
-        }
-        let mut spellings = Spellings::default();
-        self.record
-            .files
-            .iter()
-            .filter(|path| !wanted.contains_key(*path))
-            .for_each(|path| spellings.add(path));
-        for (path, content) in removals.into_iter().chain(writes) {
-            if content.is_some() {
-                if let Err(why) = spellings.check(&self.path, path) {
-                    // The file belongs to the other path, and must outlive this document.
-                    record.files.remove(path);
-                    failures.push(format!("{path}: {why}"));
-                    continue;
-                }
-                spellings.add(path);
-            }
-            let is_done = (failures.is_empty() || !self.is_bundle) && {
-                let done = match (content, staged.get(path)) {
-                    (Some(_), Some(temporary)) => self.install(temporary, path),
-                    (Some(content), None) => self.write(path, content, self.access_to(content)),
-                    (None, _) => self.remove(path, &needed, &mut record),
-                };
-                done.map_err(|error| failures.push(format!("{path}: {error}"))).is_ok()
-            };
-            changed += u64::from(is_done);
-            removed += u64::from(is_done && content.is_none());
-            if is_done && content.as_ref().is_none_or(|content| !content.is_private) {
-                record.private.remove(path);
-            }
-        }
-        failures.extend(self.sync_directories(staged.keys().copied()).err().map(|error| error.to_string()));
+        self.written.extend(wanted.keys().cloned());
+        let (changed, removed) = self.replace(&wanted, &mut record, &mut failures);
         if !failures.is_empty() {
             self.remove_temporaries();
             // A file that could not be created leaves the record, or the sync would own whatever appears there later.
@@ -305,6 +270,69 @@ impl Files {
         }
         self.save(record)?;
         self.report(failures)
+    }
+
+    /// Removes and writes files. Returns the numbers of all that it has changed, and of those removed.
+    fn replace(&self, wanted: &Wanted, record: &mut Record, failures: &mut Vec<String>) -> (u64, u64) {
+        let removals =
+            Vec::from_iter(wanted.iter().filter(|(_, content)| content.is_none()).map(|(path, _)| path));
+        let writes = wanted.iter().filter_map(|(path, content)| Some((path, content.as_ref()?)));
+        let writes =
+            Vec::from_iter(writes.enumerate().map(|(number, (path, content))| (number, path, content)));
+        let needed = BTreeSet::from_iter(writes.iter().flat_map(|(_, path, _)| directories(path)));
+        let mut staged = BTreeMap::new();
+        if self.is_bundle && failures.is_empty() {
+            staged = self
+                .stage_all(&writes, &removals)
+                .map_err(|failure| failures.push(failure))
+                .unwrap_or_default();
+        }
+        let mut removed = 0;
+        for path in removals {
+            if (failures.is_empty() || !self.is_bundle)
+                && self
+                    .remove(path, &needed, record)
+                    .map_err(|error| failures.push(format!("{path}: {error}")))
+                    .is_ok()
+            {
+                removed += 1;
+                record.private.remove(path);
+            }
+        }
+        let mut spellings = Spellings::default();
+        self.made().filter(|path| !wanted.contains_key(*path)).for_each(|path| spellings.add(path));
+        let mut installed = Vec::new();
+        for &(number, path, content) in &writes {
+            if let Err(why) = spellings.check(&self.path, path) {
+                // The file belongs to the other path, and must outlive this document.
+                record.files.remove(path);
+                failures.push(format!("{path}: {why}"));
+                continue;
+            }
+            spellings.add(path);
+            if self.is_bundle && !failures.is_empty() {
+                continue;
+            } else if !staged.contains_key(path) {
+                staged = self.stage_next(&writes[number..]);
+            }
+            let Some(temporary) = staged.remove(path) else { continue };
+            if let Err(error) = temporary.and_then(|temporary| self.install(&temporary, path)) {
+                failures.push(format!("{path}: {error}"));
+                continue;
+            }
+            installed.push(path);
+            if !content.is_private {
+                record.private.remove(path);
+            }
+        }
+        failures
+            .extend(self.sync_directories(installed.iter().copied()).err().map(|error| error.to_string()));
+        (removed + installed.len() as u64, removed)
+    }
+
+    /// Takes the paths that a pass has tried to write or remove since the last call.
+    pub(super) fn take_written(&mut self) -> BTreeSet<String> {
+        std::mem::take(&mut self.written)
     }
 
     fn report(&self, failures: Vec<String>) -> Result<(), Failure> {

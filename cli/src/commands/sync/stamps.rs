@@ -23,6 +23,14 @@ impl Stamps {
         Self(files.made().map(|path| (path.clone(), stamp(files, path))).collect())
     }
 
+    /// Stamps the files again that are new or in `stale`, and forgets those that the sync no longer has.
+    pub(super) fn refresh(&mut self, files: &Files, stale: &BTreeSet<String>) {
+        let known = |path: &String| self.0.get(path).copied().filter(|_| !stale.contains(path));
+        let stamps =
+            files.made().map(|path| (path.clone(), known(path).unwrap_or_else(|| stamp(files, path))));
+        self.0 = stamps.collect();
+    }
+
     pub(super) fn changed(&self, files: &Files) -> BTreeSet<String> {
         self.0
             .iter()

@@ -8,9 +8,15 @@ use rustix::fs::{
     self as raw, AtFlags, FileType, Mode, OFlags, accessat, mkdirat, renameat, statat, unlinkat,
 };
 
-use super::{Access, Files, Wanted, open};
+use super::{Access, Files, open};
 use crate::bundle::{Content, directories};
 use crate::replace::create_temporary;
+
+/// Most files that are staged together. The lowest usual limit on open files is 256.
+const OPEN_FILES_MAX: usize = 128;
+
+/// The temporary path of each staged file, by its final path.
+type Staged<'a> = BTreeMap<&'a String, io::Result<String>>;
 
 /// A path up to its last `/`, inclusive.
 fn folder(path: &str) -> &str {
@@ -19,29 +25,48 @@ fn folder(path: &str) -> &str {
 
 impl Files {
     pub(super) fn write(&self, path: &str, content: &Content, access: Access) -> io::Result<()> {
-        self.install(&self.stage(path, content, access, "")?, path)?;
+        let (temporary, file) = self.stage(path, content, access, "")?;
+        file.sync_all()?;
+        self.install(&temporary, path)?;
         self.parent(path)?.0.sync_all()
     }
 
-    /// Stages the new files, and checks that the old ones can be removed. Returns the temporary paths by path.
-    pub(super) fn stage_all<'a>(&self, wanted: &'a Wanted) -> Result<BTreeMap<&'a String, String>, String> {
-        let mut staged = BTreeMap::new();
-        for (index, (path, content)) in wanted.iter().enumerate() {
-            let failed = |error: io::Error| format!("{path}: {error}");
-            if let Some(content) = content {
-                staged.insert(
-                    path,
-                    self.stage(path, content, self.access_to(content), &index.to_string()).map_err(failed)?,
-                );
-            } else if let Ok((parent, _)) = self.parent(path) {
-                accessat(parent, ".", raw::Access::WRITE_OK, AtFlags::EACCESS)
-                    .map_err(|error| failed(error.into()))?;
-            }
-        }
-        Ok(staged)
+    /// Stages the first few of these files durably, each with a number of its own. Writing them all before the first sync
+    /// lets the file system commit them together.
+    pub(super) fn stage_next<'a>(&self, writes: &[(usize, &'a String, &Content)]) -> Staged<'a> {
+        let written = Vec::from_iter(writes.iter().take(OPEN_FILES_MAX).map(|(number, path, content)| {
+            (*path, self.stage(path, content, self.access_to(content), &number.to_string()))
+        }));
+        let sync = |(temporary, file): (String, fs::File)| file.sync_all().map(|()| temporary);
+        written.into_iter().map(|(path, staged)| (path, staged.and_then(sync))).collect()
     }
 
-    fn stage(&self, path: &str, content: &Content, access: Access, suffix: &str) -> io::Result<String> {
+    /// Stages all the new files, and checks that the old ones can be removed.
+    pub(super) fn stage_all<'a>(
+        &self,
+        writes: &[(usize, &'a String, &Content)],
+        removals: &[&String],
+    ) -> Result<Staged<'a>, String> {
+        for path in removals {
+            if let Ok((parent, _)) = self.parent(path) {
+                accessat(parent, ".", raw::Access::WRITE_OK, AtFlags::EACCESS)
+                    .map_err(|error| format!("{path}: {}", io::Error::from(error)))?;
+            }
+        }
+        let staged = writes.chunks(OPEN_FILES_MAX).flat_map(|writes| self.stage_next(writes));
+        staged
+            .map(|(path, result)| Ok((path, Ok(result.map_err(|error| format!("{path}: {error}"))?))))
+            .collect()
+    }
+
+    /// Returns the temporary path, and the file, which is not synced yet.
+    fn stage(
+        &self,
+        path: &str,
+        content: &Content,
+        access: Access,
+        suffix: &str,
+    ) -> io::Result<(String, fs::File)> {
         // An old file may still be in the place of a directory.
         let is_taken =
             |above: &&str| matches!(self.kind(above), Ok(Some(kind)) if kind != FileType::Directory);
@@ -58,12 +83,11 @@ impl Files {
             old.map(|stat| (stat, open(&parent, name, OFlags::RDONLY).ok().filter(|_| !content.is_private)));
         // Nobody may open the file before it has its final mode.
         let first_mode = if old.is_some() || access.mode.is_some() { 0o600 } else { 0o666 };
-        create_temporary(&parent, new.as_ref(), Mode::from_raw_mode(first_mode), |file| {
+        let file = create_temporary(&parent, new.as_ref(), Mode::from_raw_mode(first_mode), |file| {
             access.apply(file, old.as_ref())?;
-            file.write_all(&content.bytes)?;
-            file.sync_all()
+            file.write_all(&content.bytes)
         })?;
-        Ok(format!("{}{new}", folder(beside)))
+        Ok((format!("{}{new}", folder(beside)), file))
     }
 
     /// The rename is durable once its directory is synced.
