@@ -29,7 +29,7 @@ mod undo;
 mod watch;
 mod writes;
 
-use std::{io, net::SocketAddr};
+use std::{io, net::SocketAddr, sync::Arc};
 
 use axum::{Extension, Router, http::Uri, middleware};
 use starling_api::{Code, Problem, route};
@@ -37,6 +37,7 @@ use tokio::net::TcpListener;
 
 pub(crate) use exposure::Exposure;
 pub use listen::ListenError;
+use tokens::WithoutToken;
 
 use crate::config::{Config, Origins};
 use crate::driver::handle::NodeHandle;
@@ -52,6 +53,8 @@ struct Routers {
     unix: Router,
     tcp: Router,
     monitoring: Router,
+    /// The service of the callers on the first two.
+    service: Option<Service>,
 }
 
 /// The API's listeners, bound but not yet served. Connections wait in the backlog until then.
@@ -138,14 +141,11 @@ impl Http {
 
     /// Serves a service, and runs its warning monitor, until both are stopped.
     pub(crate) async fn run(self, service: Service, metrics: Metrics, shutdown: Shutdown) {
-        let authenticated = |without_token| {
-            let state = (service.clone(), without_token);
-            routes::routes().layer(middleware::from_fn_with_state(state, tokens::authenticate))
-        };
         let routes = Routers {
-            unix: authenticated(tokens::WithoutToken::Everything),
-            tcp: authenticated(self.exposure.serves()),
+            unix: routes::routes(),
+            tcp: routes::routes(),
             monitoring: routes::monitoring().layer(Extension(service.read_only())),
+            service: Some(service.clone()),
         };
         tokio::join!(service.monitor(), self.serve_routes(routes, metrics, shutdown));
     }
@@ -156,17 +156,21 @@ impl Http {
             metrics.set_certificate(certificate.status());
         }
         // Each listener has its own limits, so that TCP clients cannot lock the operator out of the socket.
-        let on_unix = guarded(routes.unix, guard::Guard::new(metrics.clone()));
+        let guard = |service, without_token| guard::Guard::new(metrics.clone(), service, without_token);
+        let on_unix = guarded(routes.unix, guard(routes.service.clone(), WithoutToken::Everything));
         let unix = async {
             if let Some(socket) = &self.unix {
                 serve::serve(&socket.listener, on_unix, shutdown.clone()).await;
             }
         };
-        let on_tcp = cors::allow(guarded(routes.tcp, guard::Guard::new(metrics.clone())), &self.origins);
+        let mut tcp_guard = guard(routes.service, self.exposure.serves());
+        tcp_guard.rejects_cross_origin = matches!(self.exposure, Exposure::LoopbackWithoutToken);
+        let origins = if tcp_guard.rejects_cross_origin { &Origins::default() } else { &self.origins };
+        let on_tcp = cors::allow(guarded(routes.tcp, tcp_guard), origins);
         let tcp = self.serve_tcp(on_tcp, &metrics, shutdown.clone());
         let monitoring = async {
             if let Some(listener) = &self.monitoring {
-                let routes = guarded(routes.monitoring, guard::Guard::new(metrics.clone()));
+                let routes = guarded(routes.monitoring, guard(None, WithoutToken::Everything));
                 serve::serve(listener, routes, shutdown.clone()).await;
             }
         };
@@ -179,11 +183,9 @@ impl Http {
             listen::close_stalled_connections(listener);
         }
         match &self.exposure {
-            Exposure::LoopbackWithoutToken => {
-                let routes = routes.layer(middleware::from_fn(guard::reject_cross_origin));
-                serve::serve(listener, routes, shutdown).await;
+            Exposure::LoopbackWithoutToken | Exposure::Loopback | Exposure::BehindProxy => {
+                serve::serve(listener, routes, shutdown).await
             }
-            Exposure::Loopback | Exposure::BehindProxy => serve::serve(listener, routes, shutdown).await,
             Exposure::Tls(certificate) => {
                 let listener = exposure::TlsListener(listener, certificate);
                 tokio::select! {
@@ -210,7 +212,7 @@ fn guarded(routes: Router, guard: guard::Guard) -> Router {
         .method_not_allowed_fallback(|| async {
             refused(Code::MethodNotAllowed, "the route exists, but not for this method")
         })
-        .layer(middleware::from_fn_with_state(guard, guard::limit_and_log))
+        .layer(middleware::from_fn_with_state(Arc::new(guard), guard::handle))
 }
 
 fn no_route(path: &str) -> ServiceError {

@@ -1,4 +1,4 @@
-//! Middleware for every request: origin checks, concurrency limits, metrics and logging.
+//! The one middleware of every request: origin checks, concurrency limits, authentication, metrics and logging.
 
 use std::{net::IpAddr, panic::AssertUnwindSafe, sync::Arc, time::Instant};
 
@@ -10,27 +10,57 @@ use axum::{
 };
 use futures::FutureExt as _;
 use starling_api::{Code, Problem, route};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
+use super::answer::discard;
 use super::limits::{CONNECTIONS_MAX, REQUESTS_MAX};
+use super::tokens::{LatestCaller, WithoutToken, authenticate};
 use crate::monitoring::metrics::Metrics;
-use crate::service::{ServiceError, refused};
+use crate::service::{Service, ServiceError, refused};
 
-/// The request limiter and metrics of one listener.
-#[derive(Clone)]
+/// The policy, request limiter and metrics of one listener.
 pub(super) struct Guard {
     metrics: Metrics,
-    requests: Arc<Semaphore>,
+    requests: Semaphore,
+    /// The service of the API's callers. The monitoring listener has none.
+    service: Option<Service>,
+    without_token: WithoutToken,
+    /// True on the port that needs no token. A browser can reach loopback TCP, and no page of another origin may use
+    /// that port, even one served from another local port.
+    pub(super) rejects_cross_origin: bool,
 }
 
 impl Guard {
-    pub(super) fn new(metrics: Metrics) -> Self {
-        Self { metrics, requests: Arc::new(Semaphore::new(REQUESTS_MAX)) }
+    pub(super) fn new(metrics: Metrics, service: Option<Service>, without_token: WithoutToken) -> Self {
+        Self {
+            metrics,
+            requests: Semaphore::new(REQUESTS_MAX),
+            service,
+            without_token,
+            rejects_cross_origin: false,
+        }
+    }
+
+    /// Runs a request's handler, unless the request is refused.
+    async fn run(&self, mut request: Request, next: Next) -> Result<Response, ServiceError> {
+        if self.rejects_cross_origin {
+            check_origin(request.uri(), request.headers())?;
+        }
+        let _slot = is_limited(&request).then(|| self.slot(&request)).transpose()?;
+        let service = self.service.as_ref().filter(|_| request.extensions().get::<MatchedPath>().is_some());
+        let _permits = match service.map(|service| authenticate(service, self.without_token, &mut request)) {
+            Some(Err(error)) => {
+                discard(request).await;
+                return Err(error);
+            }
+            permits => permits,
+        };
+        Ok(next.run(request).await)
     }
 
     /// Acquires a request slot, which is held until the permit is dropped.
-    fn slot(&self, request: &Request) -> Result<OwnedSemaphorePermit, ServiceError> {
-        if request.extensions().get::<ExcessConnection>().is_some() {
+    fn slot(&self, request: &Request) -> Result<SemaphorePermit<'_>, ServiceError> {
+        if request.extensions().get::<Connection>().is_some_and(|connection| connection.is_excess) {
             return Err(refused(
                 Code::Busy,
                 format!("the limit of {CONNECTIONS_MAX} connections is reached"),
@@ -38,29 +68,27 @@ impl Guard {
         }
         let full =
             |_| refused(Code::Busy, format!("the limit of {REQUESTS_MAX} concurrent requests is reached"));
-        self.requests.clone().try_acquire_owned().map_err(full)
+        self.requests.try_acquire().map_err(full)
     }
 }
 
-/// Marks requests on a connection that exceeds the connection limit.
-#[derive(Clone, Copy)]
-pub(super) struct ExcessConnection;
+/// The connection of a request, among its extensions.
+#[derive(Clone)]
+pub(super) struct Connection {
+    /// True if it exceeds the connection limit.
+    pub(super) is_excess: bool,
+    pub(super) caller: LatestCaller,
+}
 
-/// Limits, counts and logs one request. A panic in the handler becomes a problem response and fails only that request.
-pub(super) async fn limit_and_log(State(guard): State<Guard>, request: Request, next: Next) -> Response {
+/// Runs, counts and logs one request. A panic in the handler becomes a problem response and fails only that request.
+pub(super) async fn handle(State(guard): State<Arc<Guard>>, request: Request, next: Next) -> Response {
     let started = Instant::now();
     let matched = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
     let route = known_route(matched);
     let method = request.method().clone();
-    let slot = is_limited(&request).then(|| guard.slot(&request)).transpose();
-    let response = match slot {
-        Err(refused) => refused.into_response(),
-        Ok(_slot) => {
-            let answered = AssertUnwindSafe(next.run(request)).catch_unwind().await;
-            let failed = |_| refused(Code::Internal, "the handler of this request failed").into_response();
-            answered.unwrap_or_else(failed)
-        }
-    };
+    let answered = AssertUnwindSafe(guard.run(request, next)).catch_unwind().await;
+    let failed = |_| Err(refused(Code::Internal, "the handler of this request failed"));
+    let response = answered.unwrap_or_else(failed).into_response();
     let status = response.status().as_u16();
     guard.metrics.http_request(route, status);
     let micros = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX);
@@ -97,15 +125,6 @@ pub(super) fn is_limited(request: &Request) -> bool {
 /// Returns the route's static pattern, so that client input never becomes a metric label.
 fn known_route(matched: Option<&str>) -> &'static str {
     route::ALL.iter().find(|known| Some(**known) == matched).copied().unwrap_or("other")
-}
-
-/// Rejects cross-origin requests from web pages, on the port that needs no token. A browser can reach loopback TCP, and
-/// no page of another origin may use that port, even one served from another local port.
-pub(super) async fn reject_cross_origin(request: Request, next: Next) -> Response {
-    match check_origin(request.uri(), request.headers()) {
-        Ok(()) => next.run(request).await,
-        Err(refused) => refused.into_response(),
-    }
 }
 
 /// The relation between the requesting page's origin and the target (W3C Fetch Metadata).

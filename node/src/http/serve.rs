@@ -2,7 +2,7 @@
 
 use std::{io, pin::pin, sync::Arc};
 
-use axum::{Extension, Router};
+use axum::Router;
 use futures::{
     FutureExt as _,
     future::{self, BoxFuture},
@@ -22,7 +22,7 @@ use tokio::{
 use tower::util::MapRequest;
 
 use super::{
-    guard::ExcessConnection,
+    guard::Connection,
     limits::{
         ACCEPT_PAUSE, CONNECTIONS_MAX, EXCESS_CONNECTION_TIME_MAX, EXCESS_CONNECTIONS_MAX,
         HANDSHAKE_TIME_MAX, HEADER_TIME_MAX, STOP_TIME_MAX,
@@ -65,7 +65,8 @@ impl Listener for TcpListener {
 pub(super) async fn serve<L: Listener>(listener: &L, router: Router, mut shutdown: Shutdown) {
     let connection_slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let excess = Arc::new(Semaphore::new(EXCESS_CONNECTIONS_MAX));
-    let refusing = router.clone().layer(Extension(ExcessConnection));
+    // Otherwise axum builds a route's handler and layers again for each request.
+    let router = router.with_state(());
     // By hyper's default, a client that half-closes its connection counts as disconnected. Its request is dropped, so
     // its write may or may not be applied.
     let mut protocol = http1::Builder::new();
@@ -87,14 +88,15 @@ pub(super) async fn serve<L: Listener>(listener: &L, router: Router, mut shutdow
         match accepted {
             Ok(stream) => {
                 if let Ok(slot) = connection_slots.clone().try_acquire_owned() {
-                    let connection = connection(protocol.clone(), stream, router.clone(), shutdown.clone());
+                    let connection =
+                        connection(protocol.clone(), stream, (router.clone(), false), shutdown.clone());
                     tasks.spawn(async move {
                         connection.await;
                         drop(slot);
                     });
                 } else {
                     let connection =
-                        connection(one_request.clone(), stream, refusing.clone(), shutdown.clone());
+                        connection(one_request.clone(), stream, (router.clone(), true), shutdown.clone());
                     tasks.spawn(async move {
                         // A client that has sent no request by then gets no response.
                         timeout(EXCESS_CONNECTION_TIME_MAX, connection).await.ok();
@@ -134,7 +136,7 @@ fn is_about_the_client(error: &io::Error) -> bool {
 async fn connection<S>(
     protocol: http1::Builder,
     handshake: Handshake<S>,
-    router: Router,
+    (router, is_excess): (Router, bool),
     mut shutdown: Shutdown,
 ) where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -149,7 +151,7 @@ async fn connection<S>(
     // Authentication records each request's caller here. The connection is closed shortly after the latest caller's
     // token expires or is revoked, even if the client has stopped sending or reading.
     let caller = LatestCaller::none();
-    let for_requests = caller.clone();
+    let for_requests = Connection { is_excess, caller: caller.clone() };
     let router = MapRequest::new(router, move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(for_requests.clone());
         request

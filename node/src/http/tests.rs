@@ -41,7 +41,7 @@ async fn run(routes: Router) -> Running {
     let tcp = http.tcp_address().expect("a TCP address");
     let metrics = Metrics::new();
     let (trigger, shutdown) = shutdown::channel();
-    let routes = Routers { unix: routes.clone(), tcp: routes, monitoring: Router::new() };
+    let routes = Routers { unix: routes.clone(), tcp: routes, monitoring: Router::new(), service: None };
     let server = tokio::spawn(http.serve_routes(routes, metrics.clone(), shutdown));
     Running { directory, tcp, metrics, trigger, server }
 }

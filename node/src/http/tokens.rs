@@ -1,10 +1,8 @@
 //! Bearer authentication (RFC 6750), and the routes that manage tokens.
 
 use axum::{
-    extract::{Request, State},
+    extract::Request,
     http::{HeaderMap, StatusCode, header},
-    middleware::Next,
-    response::Response,
 };
 use starling_api::{
     Code, route,
@@ -13,7 +11,7 @@ use starling_api::{
 use tokio::{sync::watch, time::sleep};
 
 use super::{
-    answer::{JsonBody, JsonResponse, JsonResult, PathParams, discard, ok},
+    answer::{JsonBody, JsonResponse, JsonResult, PathParams, ok},
     guard,
     limits::LAPSE_TIME_MAX,
 };
@@ -63,39 +61,30 @@ pub(super) enum WithoutToken {
 }
 
 /// Gives the request the service of its caller. A token limits it to that token's scope and allowance, on every listener.
-pub(super) async fn authenticate(
-    State((service, without_token)): State<(Service, WithoutToken)>,
-    mut request: Request,
-    next: Next,
-) -> Result<Response, ServiceError> {
+/// The request counts towards the allowance until the result is dropped.
+pub(super) fn authenticate(
+    service: &Service,
+    without_token: WithoutToken,
+    request: &mut Request,
+) -> Result<Option<impl Sized + use<>>, ServiceError> {
     let token = bearer_token(request.headers());
     let has_token = token.is_some();
     let caller = match (token, without_token) {
         (Some(secret), WithoutToken::Everything) => service.authenticate(secret).map_err(needless_token),
         (Some(secret), _) => service.authenticate(secret),
-        (None, WithoutToken::Everything) => Ok(service),
+        (None, WithoutToken::Everything) => Ok(service.clone()),
         (None, WithoutToken::Probes) if [route::HEALTH, route::READY].contains(&request.uri().path()) => {
             Ok(service.read_only())
         }
         (None, _) => Err(unauthenticated("this listener requires a bearer token")),
-    };
+    }?;
     request.headers_mut().remove(header::AUTHORIZATION);
-    let admitted = caller.and_then(|caller| {
-        if let Some(latest) = request.extensions().get::<LatestCaller>() {
-            latest.set(has_token.then(|| caller.clone()));
-        }
-        let is_counted = has_token && guard::is_limited(&request);
-        Ok((is_counted.then(|| caller.begin_request()).transpose()?, caller))
-    });
-    let (_permits, caller) = match admitted {
-        Ok(admitted) => admitted,
-        Err(error) => {
-            discard(request).await;
-            return Err(error);
-        }
-    };
+    if let Some(connection) = request.extensions().get::<guard::Connection>() {
+        connection.caller.set(has_token.then(|| caller.clone()));
+    }
+    let permits = (has_token && guard::is_limited(request)).then(|| caller.begin_request()).transpose()?;
     request.extensions_mut().insert(caller);
-    Ok(next.run(request).await)
+    Ok(permits)
 }
 
 /// Returns the token that a request sends. A malformed one is returned as empty, so that it never counts as no token.

@@ -13,9 +13,9 @@ use tokio::runtime::{Builder, Runtime};
 /// 200,000 changes. 32 times that exceeds the document size limit. Unused stack takes address space but no memory.
 pub(crate) const BUILDING_STACK_BYTES: usize = 64 * 1024 * 1024;
 
-/// Number of task polls after which a worker checks for I/O events and wake-ups from the replica thread. One poll of a
-/// large batch takes up to 0.5 ms, so tokio's default of 61 delays a concurrent small request by 10 to 20 ms.
-const EVENT_INTERVAL: u32 = 2;
+/// Number of task polls after which a busy worker checks for I/O events and wake-ups from the replica thread. A check is
+/// a system call, and tokio's default of 61 would let a task with long polls delay a small request.
+const EVENT_INTERVAL: u32 = 16;
 
 /// Builds the node's async runtime, with one worker per core except for the replica's core.
 ///

@@ -9,9 +9,7 @@ mod turns;
 
 use std::{
     collections::BTreeMap,
-    future::poll_fn,
     sync::Arc,
-    task::Poll,
     time::{Duration, Instant},
 };
 
@@ -54,9 +52,8 @@ const BATCH_ID_BYTES_MAX: usize = REQUEST_ID_BYTES_MAX - 21;
 /// Maximum number of ready results sent in one chunk. The results of one commit become ready together.
 const RESULTS_TOGETHER_MAX: usize = 256;
 
-/// Lines read or submitted before yielding to other requests on the thread. hyper polls for results twice before it
-/// yields, so a batch runs for twice this many lines, which is under half a millisecond.
-const LINES_PER_YIELD: usize = 32;
+/// Lines read or submitted before yielding to other requests on the thread. They take under half a millisecond.
+const LINES_PER_YIELD: usize = 64;
 
 /// One line of a batch.
 #[derive(Debug)]
@@ -314,17 +311,10 @@ impl Batch {
     }
 }
 
-/// Yields to the back of the worker's run queue. tokio's `yield_now` would resume ahead of tasks that are ready.
+/// Resumes once the worker has run the ready tasks and checked for I/O events. `yield_now` alone would end at hyper's
+/// next poll, which follows at once.
 async fn yield_to_ready_tasks() {
-    let mut waited = false;
-    poll_fn(|context| {
-        if std::mem::replace(&mut waited, true) {
-            return Poll::Ready(());
-        }
-        context.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
+    tokio::spawn(tokio::task::yield_now()).await.ok();
 }
 
 /// Queues a write, and returns its outcome to wait for.
