@@ -85,8 +85,10 @@ impl Retention {
             }
             // Only a node that the keeper waited for can be sure that the keeper still has the dormant documents.
             let is_sibling = self.installed.as_ref().is_some_and(|old| old.generation == header.generation);
-            let keeps =
-                (is_sibling && self.state.dormant.is_some()) || self.receipts.has_confirmed(own, header.mark);
+            // A receipt stops confirming the mark of a keeper that has lost its role, whose baseline may still arrive.
+            let was_awaited = self.receipts.has_confirmed(own, header.mark)
+                || self.receipts.of(header.author()).is_some_and(|it| it.mark == Some(header.mark));
+            let keeps = (is_sibling && self.state.dormant.is_some()) || was_awaited;
             self.state.dormant = keeps.then_some(header.mark);
             let has_answers =
                 self.terms.requests.pending().any(|it| baseline.ledger.answered.contains(&it.id));
