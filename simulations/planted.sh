@@ -18,7 +18,7 @@ all=(announce-before-persist write-on-after-failed-commit never-recover skip-sig
     never-retry-seed talk-without-end ignore-merge-tags ignore-stamps delete-by-clearing edit-any-record
     admit-pruned-changes drop-overdue-silently merge-rivals-silently expire-without-sync
     prune-past-later-changes prune-without-waiting readmit-twice lose-increments-in-base new-host-confirms
-    snapshot-often list-often "")
+    confirm-orphans snapshot-often list-often "")
 # The random search must find each of these from fresh seeds, and the drills' model the last one.
 searched=(scrub-too-early erase-without-writers drop-deletion-early trust-any-heartbeat)
 # It does not reach this one, so that runs only by name. docs/internals/testing.md gives the reason.

@@ -7,6 +7,7 @@
 //! `router` chooses the recipients, and the caller sends to them. Gossip is best effort, and anti-entropy delivers
 //! whatever it misses.
 
+pub(crate) mod outgoing;
 pub(crate) mod router;
 pub(crate) mod screener;
 
@@ -22,7 +23,7 @@ use crate::charter::{StatementError, VerifiedStatement};
 use crate::codec::{self, CodecError};
 use crate::delta::{Announcement, Delta, DeltaFault, VerifiedAnnouncement, VerifiedDelta};
 use crate::entry::Version;
-use crate::exchange::confirm::{Ack, ConfirmRequest, Envelope, Signed};
+use crate::exchange::confirm::{Ack, ConfirmRequest, Envelope, PushedAnswer, PushedRequest, Signed};
 use crate::exchange::retention::RetentionAnswer;
 use crate::exchange::{MessageError, Request, Response};
 use crate::history::ItemKey;
@@ -33,7 +34,7 @@ use crate::proof::VerifiedFork;
 use crate::seal::{self, EpochKey, OpenError};
 
 /// Maximum deltas in one frame. A frame is admitted in one step, and forwarded only as a whole.
-pub(crate) const FRAME_DELTAS_MAX: usize = 16;
+const FRAME_DELTAS_MAX: usize = 128;
 
 /// One gossip payload, before encryption.
 #[derive(Clone, PartialEq, Debug, Encode, Decode)]
@@ -48,9 +49,16 @@ pub enum Frame {
         #[n(1)]
         delta: Delta,
     },
-    /// Deltas of one step, with their incarnation while it is recent.
+    /// Deltas of one author, with their incarnation while it is recent, and a request if the author waits.
     #[n(17)]
-    Deltas(#[n(0)] Option<Incarnation>, #[cbor(n(1), decode_with = "decode_deltas")] Vec<Delta>),
+    Deltas(
+        #[n(0)] Option<Incarnation>,
+        #[cbor(n(1), decode_with = "decode_deltas")] Vec<Delta>,
+        #[n(2)] Option<Box<PushedRequest>>,
+    ),
+    /// A neighbour's answer to such a request. It is never forwarded.
+    #[n(18)]
+    Confirmed(#[n(0)] PushedAnswer),
     /// A delta too large for gossip, to be fetched from the peer that forwards this frame.
     #[n(1)]
     Announcement {
@@ -231,8 +239,10 @@ pub type ScreenedStatement = Result<VerifiedStatement, StatementError>;
 pub enum ScreenedFrame {
     /// A delta.
     Delta(ScreenedDelta),
-    /// Several deltas of one author, each validated separately.
-    Deltas(Vec<ScreenedDelta>),
+    /// Several deltas of one author, each validated separately, and its request for confirmation.
+    Deltas(Vec<ScreenedDelta>, Option<Box<PushedRequest>>),
+    /// A neighbour's answer to such a request.
+    Confirmed(PushedAnswer),
     /// A delta to be fetched.
     Announcement(ScreenedAnnouncement),
     /// A put of an expiring entry.

@@ -187,6 +187,11 @@ impl DocumentName {
         Self::checked(&name.into())
     }
 
+    /// A name from the text of another, which needs no check.
+    pub(crate) fn known(name: &str) -> Self {
+        Self(name.into())
+    }
+
     fn checked(name: &str) -> Result<Self, IdError> {
         if name.is_empty() {
             return Err(IdError::BadName("is empty"));

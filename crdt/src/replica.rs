@@ -55,7 +55,7 @@ pub use interface::load::LoadResult;
 pub use interface::options::Options;
 pub use interface::output::*;
 pub use interface::recovery::{Affected, AwaitedSync, Incident, IncidentKind, Recovery};
-pub use interface::request::{LocalRequest, Nodes, WriteOptions, WriteRequest};
+pub use interface::request::{Confirmation, LocalRequest, Nodes, WriteOptions, WriteRequest};
 pub use interface::retention::{ErasureStatus, PendingErasure, Prune, RetentionStatus, Usage};
 pub use interface::status::*;
 pub use maintenance::purge::finish_leaving;
@@ -75,4 +75,5 @@ pub struct Replica<S: Store> {
     probe_at: Moment,
     /// No timer runs before this, because the last step has failed.
     timers_after: Moment,
+    pacing: sync::pacing::Pacing,
 }

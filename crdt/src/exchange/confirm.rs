@@ -1,6 +1,7 @@
-//! The signed messages of write confirmation, by which a writer learns which members have stored its changes durably.
+//! The gossiped messages of write confirmation, by which a writer learns which members have stored its changes durably.
 //!
-//! The request is gossiped, and the acknowledgements travel back over any number of hops.
+//! A [`PushedRequest`] travels with the changes, and neighbours answer it over their authenticated connections. A
+//! [`ConfirmRequest`] is signed, and so are its acknowledgements, which travel back over any number of hops.
 
 use std::ops::Deref;
 
@@ -22,6 +23,41 @@ pub(crate) const ACK_BYTES_MAX: usize = 1_024;
 
 /// The author's heartbeat counter and a serial number. The pair increases with every request, also across restarts.
 pub(crate) type RequestNumber = (u64, u64);
+
+/// Asks the author's neighbours what [`super::Request::Confirm`] does, in the frame that has the changes.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct PushedRequest {
+    #[n(0)]
+    pub(crate) author: AuthorKey,
+    /// A random number, so that no earlier answer fits.
+    #[n(1)]
+    pub(crate) nonce: u64,
+    #[cbor(n(2), decode_with = "decode_documents")]
+    pub(crate) documents: Vec<DocumentHeads>,
+    /// The fingerprint of the author's items.
+    #[n(3)]
+    pub(crate) items: u64,
+}
+
+impl PushedRequest {
+    pub(crate) fn digest(&self) -> [u8; 32] {
+        Signable::new("starling/pushed-request").bytes(&codec::encode(self)).hash()
+    }
+}
+
+/// The answer to a [`PushedRequest`].
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct PushedAnswer {
+    /// Without it, equal answers of two neighbours would be duplicates.
+    #[n(0)]
+    pub(crate) author: AuthorKey,
+    /// The digest of the request, which is not signed and which a relay could have altered.
+    #[cbor(n(1), with = "minicbor::bytes")]
+    pub(crate) request: [u8; 32],
+    /// As in [`super::Response::Confirmed`].
+    #[n(2)]
+    pub(crate) held: Vec<bool>,
+}
 
 /// A request for members to confirm that they have stored some changes durably.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
@@ -253,6 +289,7 @@ impl<T> Deref for Signed<T> {
 mod tests {
     use super::*;
     use crate::exchange::versions::DocumentSet;
+    use crate::gossip::Frame;
 
     #[test]
     fn bodies_are_encoded_as_the_protocol_says() {
@@ -309,6 +346,22 @@ mod tests {
         let answer = Answer { is_included: true, statements: [6; 8], neighbours: vec![to.into()] };
         let added = [&[4, 0x83, 0xf5, 0x48][..], &[6; 8], &[0x81, 0x1b], &[9; 8]].concat();
         assert!(codec::encode(&Ack { answer: Some(answer), ..ack }).ends_with(&added));
+    }
+
+    #[test]
+    fn pushed_frames_are_encoded_as_the_protocol_says() {
+        let author = AuthorKey([9; 32]);
+        let documents = vec![DocumentHeads { document: "a".parse().unwrap(), heads: Vec::new() }];
+        let request = PushedRequest { author, nonce: 1, documents, items: 2 };
+        let body = [&[0x84, 0x58, 32][..], &[9; 32], &[1, 0x81, 0x82, 0x61, b'a', 0x80, 2]].concat();
+        assert_eq!(request.digest(), Signable::new("starling/pushed-request").bytes(&body).hash());
+        let frame = Frame::Deltas(None, Vec::new(), Some(request.into()));
+        assert_eq!(codec::encode(&frame), [&[0x82, 17, 0x83, 0xf6, 0x80][..], &body].concat());
+
+        let frame = Frame::Confirmed(PushedAnswer { author, request: [8; 32], held: vec![false, true] });
+        let parts =
+            [&[0x82, 18, 0x81, 0x83, 0x58, 32][..], &[9; 32], &[0x58, 32], &[8; 32], &[0x82, 0xf4, 0xf5]];
+        assert_eq!(codec::encode(&frame), parts.concat());
     }
 
     #[test]

@@ -574,6 +574,6 @@ mod tests {
             encode(&list),
             [&[0x82, 24, 41, 0x83, 0x58, 32][..], &[1; 32], &[0x50], &[2; 16], &[3]].concat()
         );
-        assert_eq!(encode(&Frame::Deltas(None, Vec::new())), [0x82, 17, 0x82, 0xf6, 0x80]);
+        assert_eq!(encode(&Frame::Deltas(None, Vec::new(), None)), [0x82, 17, 0x82, 0xf6, 0x80]);
     }
 }

@@ -51,7 +51,7 @@ type Span = (ItemKey, Option<ItemKey>);
 /// one salt, `summed_salt`, so that it need not hash every item.
 type FingerprintTerm = (ItemKey, u32);
 
-pub(crate) fn offered(key: ItemKey, item: &Item) -> OfferedItem {
+pub(crate) fn offered(key: ItemKey, item: Item<'_>) -> OfferedItem {
     let mut hash = [0; 8];
     hash.copy_from_slice(&item.tip.hash.0[..8]);
     OfferedItem { key, seq: item.tip.seq, hash }

@@ -123,14 +123,15 @@ impl Screener {
                 let screened = self.screen_deltas([Ok((delta, incarnation))].into_iter()).pop();
                 screened.map(ScreenedFrame::Delta).ok_or(Refused::Crash)
             }
-            Frame::Deltas(incarnation, deltas) => {
+            Frame::Deltas(incarnation, deltas, request) => {
                 let incarnation = incarnation.map(|attached| self.verified(attached)).transpose()?;
                 if deltas.iter().any(|delta| delta.space != space) {
                     return Err(Refused::ForeignSpace);
                 }
                 let deltas = deltas.into_iter().map(|delta| Ok((delta, incarnation.clone())));
-                Ok(ScreenedFrame::Deltas(self.screen_deltas(deltas)))
+                Ok(ScreenedFrame::Deltas(self.screen_deltas(deltas), request))
             }
+            Frame::Confirmed(answer) => Ok(ScreenedFrame::Confirmed(answer)),
             Frame::Announcement { incarnation, announcement } => {
                 let attached = incarnation.map(|attached| self.verified(attached)).transpose()?;
                 let known = attached.clone().or_else(|| self.incarnation(announcement.actor));

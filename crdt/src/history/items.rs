@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
 use sha2::{Digest, Sha256};
@@ -61,14 +60,34 @@ impl ItemKey {
 }
 
 /// One actor's progress in one document: an entry of the document's version vector.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Item {
-    /// The document.
-    pub document: Arc<DocumentName>,
+#[derive(Clone, Copy)]
+pub struct Item<'a> {
+    /// The rest of [`Items::names`], from the document's name on.
+    names: &'a str,
     /// The actor.
     pub actor: Actor,
     /// Sequence number and hash of the actor's last admitted change, not counting changes that a fork cuts off.
     pub tip: FrontierRecord,
+}
+
+impl<'a> Item<'a> {
+    pub(crate) fn name(&self) -> &'a str {
+        self.names.split(NAME_END).next().unwrap_or_default()
+    }
+
+    /// The document.
+    pub fn document(&self) -> DocumentName {
+        DocumentName::known(self.name())
+    }
+}
+
+/// An item as it is stored.
+#[derive(Clone, Copy, Debug)]
+struct Slot {
+    /// The position of its document's name in [`Items::names`].
+    name: usize,
+    actor: Actor,
+    tip: FrontierRecord,
 }
 
 /// A 64-bit fingerprint of one item under a salt.
@@ -87,18 +106,23 @@ pub fn item_fingerprint(salt: u64, key: ItemKey, tip: &FrontierRecord) -> u64 {
 #[derive(Clone, Debug)]
 pub struct Items {
     salt: u64,
-    items: BTreeMap<ItemKey, Item>,
+    /// The position of each item in `slots`. A B-tree's nodes are a third empty, so it holds nothing larger.
+    positions: BTreeMap<ItemKey, u32>,
+    /// A removed item stays here, and its name in `names`, until [`Self::compact`].
+    slots: Vec<Slot>,
+    /// Each document's name once, followed by [`NAME_END`].
+    names: String,
     fingerprint: u64,
     /// For each value of a key's first two bytes, the sum of those items' terms under `salt`. Empty in a small space.
     bucket_sums: Vec<u32>,
-    /// Sum of the lengths of the items' document names.
-    name_bytes: usize,
 }
 
 /// Number of items from which a space keeps sums per bucket. Hashing this many takes a few milliseconds.
 const SUMMED_ITEMS_MIN: usize = 32_768;
-/// Memory per item without its name's text: a slot in a map that is two thirds full, and the name's allocation.
-const ITEM_BYTES: usize = 176;
+/// Memory per entry of a map of positions that is two thirds full.
+const POSITION_BYTES: usize = 32;
+/// No name has a control character.
+const NAME_END: char = '\n';
 const BUCKETS: usize = 1 << 16;
 
 /// An item's term in the fingerprint of a range: the first four bytes of its own fingerprint.
@@ -120,28 +144,65 @@ impl Items {
         let (salt, _) = space.0.split_first_chunk::<8>().unwrap_or((&[0; 8], &[]));
         Self {
             salt: u64::from_be_bytes(*salt),
-            items: BTreeMap::new(),
+            positions: BTreeMap::new(),
+            slots: Vec::new(),
+            names: String::new(),
             fingerprint: 0,
             bucket_sums: Vec::new(),
-            name_bytes: 0,
         }
     }
 
     /// Sets an item's tip, adding the item if it is new. It overwrites unconditionally: the caller ensures that `tip`
     /// is the latest.
-    pub fn raise(&mut self, document: &Arc<DocumentName>, actor: Actor, tip: FrontierRecord) {
+    pub fn raise(&mut self, document: &DocumentName, actor: Actor, tip: FrontierRecord) {
         let key = ItemKey::of(document, actor);
-        let item = Item { document: document.clone(), actor, tip };
-        let old = self.items.insert(key, item).map(|old| old.tip);
-        self.name_bytes += if old.is_none() { document.as_str().len() } else { 0 };
+        let slot = self.positions.get(&key).map(|position| &mut self.slots[*position as usize]);
+        let old = slot.map(|slot| std::mem::replace(&mut slot.tip, tip));
+        if old.is_none() {
+            self.insert(key, document.as_str(), actor, tip);
+        }
         self.update_sums(key, old, Some(tip));
-        if self.bucket_sums.is_empty() && self.items.len() >= SUMMED_ITEMS_MIN {
+        if self.bucket_sums.is_empty() && self.len() >= SUMMED_ITEMS_MIN {
             let mut sums = vec![0_u32; BUCKETS];
             for (key, term) in self.item_terms(self.salt, ItemKey::LOWEST, None) {
                 sums[bucket_of(key)] = sums[bucket_of(key)].wrapping_add(term);
             }
             self.bucket_sums = sums;
         }
+    }
+
+    fn insert(&mut self, key: ItemKey, name: &str, actor: Actor, tip: FrontierRecord) {
+        let first = self.positions.range(key.first_of_document()..).next();
+        let first =
+            first.filter(|(other, _)| other.document() == key.document()).map(|(_, position)| *position);
+        let name = match first.filter(|position| self.at(*position).name() == name) {
+            Some(position) => self.slots[position as usize].name,
+            None => {
+                let start = self.names.len();
+                self.names.push_str(name);
+                self.names.push(NAME_END);
+                start
+            }
+        };
+        // 2^32 slots would take 256 GiB.
+        self.positions.insert(key, self.slots.len() as u32);
+        self.slots.push(Slot { name, actor, tip });
+    }
+
+    fn at(&self, position: u32) -> Item<'_> {
+        let Slot { name, actor, tip } = self.slots[position as usize];
+        Item { names: &self.names[name..], actor, tip }
+    }
+
+    /// Frees the memory of removed items.
+    fn compact(&mut self) {
+        let mut kept = Self::new(SpaceId([0; 32]));
+        for (key, item) in self.range(ItemKey::LOWEST, None) {
+            kept.insert(key, item.name(), item.actor, item.tip);
+        }
+        // Keys that arrive in order leave a B-tree's nodes half empty, unless they are collected.
+        (self.positions, self.slots, self.names) =
+            (kept.positions.into_iter().collect(), kept.slots, kept.names);
     }
 
     fn update_sums(&mut self, key: ItemKey, old: Option<FrontierRecord>, new: Option<FrontierRecord>) {
@@ -181,16 +242,19 @@ impl Items {
     }
 
     /// Replaces all items of a document with `tips`.
-    pub fn replace(&mut self, document: &Arc<DocumentName>, tips: &BTreeMap<Actor, FrontierRecord>) {
-        let (first, range_end) = ItemKey::range_of(document);
-        let of_document = self.range(first, range_end).filter(|(_, item)| item.document == *document);
-        let old_keys: Vec<ItemKey> = of_document.map(|(key, _)| key).collect();
-        for key in old_keys {
-            let old = self.items.remove(&key).map(|old| old.tip);
-            self.name_bytes = self.name_bytes.saturating_sub(document.as_str().len());
-            self.update_sums(key, old, None);
+    pub fn replace(&mut self, document: &DocumentName, tips: &BTreeMap<Actor, FrontierRecord>) {
+        let (first, end) = ItemKey::range_of(document);
+        let is_removed =
+            |item: &Item<'_>| item.name() == document.as_str() && !tips.contains_key(&item.actor);
+        let removed = self.range(first, end).filter(|(_, item)| is_removed(item));
+        for (key, tip) in Vec::from_iter(removed.map(|(key, item)| (key, item.tip))) {
+            self.positions.remove(&key);
+            self.update_sums(key, Some(tip), None);
         }
         tips.iter().for_each(|(actor, tip)| self.raise(document, *actor, *tip));
+        if self.slots.len() - self.len() > self.len() / 2 {
+            self.compact();
+        }
     }
 
     /// An order-independent sum over all items. Equal sets have equal fingerprints.
@@ -199,8 +263,8 @@ impl Items {
     }
 
     /// The item at `key`.
-    pub fn item(&self, key: ItemKey) -> Option<&Item> {
-        self.items.get(&key)
+    pub fn item(&self, key: ItemKey) -> Option<Item<'_>> {
+        self.positions.get(&key).map(|position| self.at(*position))
     }
 
     /// Items from `start` (inclusive) to `end` (exclusive; `None` if unbounded).
@@ -208,29 +272,29 @@ impl Items {
         &self,
         start: ItemKey,
         end: Option<ItemKey>,
-    ) -> impl DoubleEndedIterator<Item = (ItemKey, &Item)> {
+    ) -> impl DoubleEndedIterator<Item = (ItemKey, Item<'_>)> {
         let end = match end {
             Some(end) if end <= start => Bound::Excluded(start),
             Some(end) => Bound::Excluded(end),
             None => Bound::Unbounded,
         };
         let bounds = (Bound::Included(start), end);
-        self.items.range(bounds).map(|(key, item)| (*key, item))
+        self.positions.range(bounds).map(|(key, position)| (*key, self.at(*position)))
     }
 
     /// Estimated memory, in bytes.
     pub(crate) fn approximate_bytes(&self) -> u64 {
-        (self.items.len() * ITEM_BYTES + self.name_bytes) as u64
+        (self.len() * POSITION_BYTES + size_of_val(&self.slots[..]) + self.names.len()) as u64
     }
 
     /// Number of items.
     pub fn len(&self) -> usize {
-        self.items.len()
+        self.positions.len()
     }
 
     /// Returns true if there are no items.
     pub fn is_empty(&self) -> bool {
-        self.items.is_empty()
+        self.positions.is_empty()
     }
 }
 
@@ -241,7 +305,7 @@ mod tests {
 
     #[test]
     fn replaced_items_leave_no_trace_in_the_fingerprint() {
-        let name = |name: &str| Arc::new(DocumentName::new(name).expect("a sound name"));
+        let name = |name: &str| DocumentName::new(name).expect("a sound name");
         let tip = |seq| FrontierRecord { seq, hash: ChangeHash([seq as u8; 32]) };
         let one = Actor([1; 16]);
         let two = Actor([2; 16]);
@@ -256,6 +320,26 @@ mod tests {
         assert_eq!((items.len(), items.fingerprint()), (2, expected.fingerprint()));
         items.replace(&name("a"), &BTreeMap::new());
         items.replace(&name("b"), &BTreeMap::new());
-        assert_eq!((items.len(), items.fingerprint()), (0, 0));
+        assert_eq!((items.len(), items.fingerprint(), items.approximate_bytes()), (0, 0, 0));
+    }
+
+    #[test]
+    fn items_keep_their_names_while_the_memory_of_others_is_freed() {
+        let name = |number: u64| DocumentName::new(format!("ü/{number}")).expect("a sound name");
+        let tips =
+            |seq| [1, 2].map(|byte| (Actor([byte; 16]), FrontierRecord { seq, hash: ChangeHash([7; 32]) }));
+        let mut items = Items::new(SpaceId([7; 32]));
+        for number in 0..1_000 {
+            items.replace(&name(number + 10), &tips(number + 10).into());
+            items.replace(&name(number), &BTreeMap::new());
+        }
+        for (key, item) in items.range(ItemKey::LOWEST, None) {
+            assert_eq!(
+                (item.document(), key),
+                (name(item.tip.seq), ItemKey::of(&item.document(), item.actor))
+            );
+        }
+        assert_eq!(items.len(), 20);
+        assert!(items.slots.len() <= 30 && items.names.lines().count() <= 15, "{items:?}");
     }
 }

@@ -18,7 +18,7 @@ use super::state::space::Space;
 use super::state::spaces::Spaces;
 use super::sync::sessions::Connected;
 use super::sync::sessions::failures::SyncFailures;
-use crate::charter::{InviteState, Label, Member, StatementBody};
+use crate::charter::{InviteState, Member, StatementBody};
 use crate::codec;
 use crate::id::{AuthorKey, Position, SpaceId};
 use crate::presence::{Beacon, Progress, Reason, Sighting, SightingRecord, State};
@@ -285,16 +285,9 @@ impl Reporter<'_> {
     }
 
     fn name_of(&self, key: AuthorKey) -> Option<String> {
-        if key == self.own {
-            return Some(self.options.name.as_str().to_owned());
-        }
-        self.spaces.values().find_map(|space| {
-            let announced = space.presence.member(key).and_then(|sighting| sighting.beacon.as_ref());
-            let announced = announced.map(|beacon| beacon.facts.name.as_str().to_owned());
-            let named =
-                || space.charter.member(key)?.name.as_ref().map(|name| Label::as_str(name).to_owned());
-            announced.or_else(named)
-        })
+        let name =
+            if key == self.own { Some(self.options.name.clone()) } else { self.spaces.name_of(key, None) };
+        name.map(|name| name.as_str().to_owned())
     }
 }
 

@@ -8,6 +8,7 @@
 pub(super) mod compare;
 mod lag;
 pub(super) mod notices;
+pub(super) mod pacing;
 pub(super) mod routes;
 pub(super) mod server;
 pub(super) mod sessions;

@@ -28,9 +28,9 @@ fn key_of(item: ItemKey) -> DocumentKey {
 }
 
 /// A document's name, if this node has any change to it.
-pub(crate) fn name_of(items: &Items, document: DocumentKey) -> Option<&DocumentName> {
+pub(crate) fn name_of(items: &Items, document: DocumentKey) -> Option<DocumentName> {
     let (key, first) = items.range(ItemKey((u128::from(document) << 64).to_be_bytes()), None).next()?;
-    (key_of(key) == document).then_some(&*first.document)
+    (key_of(key) == document).then(|| first.document())
 }
 
 /// An open request.

@@ -224,15 +224,11 @@ impl Mesh {
         let inputs = std::mem::take(&mut self.nodes[index].inbox);
         let mut at = self.clock();
         at.wall.0 += self.clock_offsets_ms.get(&index).copied().unwrap_or_default();
-        let mut heartbeats = Vec::new();
         let mut withheld = BTreeMap::new();
         let mut effects = Vec::new();
         let node = &mut self.nodes[index];
         for output in node.replica.advance(at, inputs).expect("memory stores do not fail") {
             match output {
-                Output::Publish { topic, payload, except, .. } if !except.is_empty() => {
-                    heartbeats.push((topic, payload, except))
-                }
                 Output::Withhold(token, except) => _ = withheld.insert(token.0, except),
                 Output::SyncFailures { peer, count } => _ = node.sync_failures.insert(peer, count),
                 Output::TopicMembers(topics) => {
@@ -260,9 +256,6 @@ impl Mesh {
             self.trace.update(format!("{} {index} {effect:?}", self.now));
             self.effect(index, effect, &withheld);
         }
-        for (topic, payload, except) in heartbeats {
-            self.spread(index, topic, &payload, index, &except);
-        }
     }
 
     fn effect(&mut self, index: usize, effect: Output, withheld: &BTreeMap<u64, Vec<AuthorKey>>) {
@@ -277,9 +270,9 @@ impl Mesh {
             Output::Unsubscribe(topic) => {
                 self.nodes[index].topics.remove(&topic);
             }
-            Output::Publish { topic, payload, .. } => {
+            Output::Publish { topic, payload, except, .. } => {
                 self.published.push((topic, payload.clone()));
-                self.spread(index, topic, &payload, index, &[]);
+                self.spread(index, topic, &payload, index, &except);
             }
             Output::Verdict { token, verdict } => {
                 if let Some((topic, payload, from)) = self.held.remove(&(index, token.0))

@@ -1,5 +1,7 @@
 //! Many concurrent waits for write confirmation: their cost in requests and time.
 
+mod pushed;
+
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;

@@ -75,11 +75,11 @@ fn a_step_is_gossiped_in_few_messages() {
     mesh.disconnect(0, 2);
     mesh.run(Duration::from_secs(30));
     let before = mesh.published.len();
-    write_all(&mut mesh, space, (0..20).map(name), Some("{}"));
+    write_all(&mut mesh, space, (0..150).map(name), Some("{}"));
     assert_eq!(mesh.published.len() - before, 2);
     // Too soon for anti-entropy.
     mesh.run(Duration::from_millis(45));
-    assert_eq!(mesh.contents(2, space).len(), 20);
+    assert_eq!(mesh.contents(2, space).len(), 150);
 }
 
 /// Counts the rows that range reads return.

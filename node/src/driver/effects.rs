@@ -38,13 +38,11 @@ impl Outlet {
         let mut replies = Vec::new();
         let mut changes = Vec::new();
         let mut others = Vec::new();
-        let mut heartbeats = Vec::new();
         let must_reread = outputs.iter().any(may_hide_changes);
         for output in outputs {
             match output {
                 Output::Reply { ticket, reply } => replies.push((ticket, reply)),
                 Output::Changed(change) => changes.push(change),
-                Output::Publish { ref except, .. } if !except.is_empty() => heartbeats.push(output),
                 output if output.updates_state() => self.release_one(output),
                 output => others.push(output),
             }
@@ -66,8 +64,7 @@ impl Outlet {
         if !changes.is_empty() {
             self.handle.announce_changes(changes);
         }
-        // A heartbeat follows the changes that it reports.
-        others.into_iter().chain(heartbeats).for_each(|output| self.release_one(output));
+        others.into_iter().for_each(|output| self.release_one(output));
     }
 
     fn metrics(&self) -> &Metrics {

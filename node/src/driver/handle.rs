@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use starling_crdt::id::{AuthorKey, SpaceId};
-use starling_crdt::replica::{DocumentChange, LocalRequest, Refusal, Reply, RequestTicket};
+use starling_crdt::replica::{DocumentChange, LocalRequest, Refusal, Reply, RequestTicket, WriteRequest};
 use starling_crdt::view::Reader;
 use tokio::sync::{broadcast, oneshot};
 
 use crate::driver::entry_cache::LiveEntries;
+use crate::driver::inbox::Caller;
 use crate::driver::latest_reports::RecoveryReports;
 use crate::driver::notifier::{Notifier, Subscription};
 use crate::driver::value_cache::ValueCache;
@@ -34,11 +35,20 @@ pub enum AskError {
     Stopped,
 }
 
+/// The receiver of a reply. It fails if the node stops first.
+pub type Replied = oneshot::Receiver<Result<Reply, Refusal>>;
+
 /// Drop guard that notifies the replica when the caller stops waiting for a reply.
 struct NotifyOnDrop<'a> {
     inbox: &'a Inbox,
     ticket: RequestTicket,
     space: Option<SpaceId>,
+}
+
+impl NotifyOnDrop<'_> {
+    async fn wait_for(self, replied: Replied) -> Result<Reply, AskError> {
+        replied.await.map_err(|_| AskError::Stopped)?.map_err(AskError::Refused)
+    }
 }
 
 impl Drop for NotifyOnDrop<'_> {
@@ -113,18 +123,27 @@ impl NodeHandle {
         let space = request.space();
         let (reply, replied) = oneshot::channel();
         let ticket = self.inbox.push_request(request, reply)?;
-        let _notify_on_drop = NotifyOnDrop { inbox: &self.inbox, ticket, space };
-        replied.await.map_err(|_| AskError::Stopped)?.map_err(AskError::Refused)
+        NotifyOnDrop { inbox: &self.inbox, ticket, space }.wait_for(replied).await
+    }
+
+    /// Queues a write. If it has a confirmation, the future is the wait for that, which fails if the write does.
+    pub(crate) fn submit_write(
+        &self,
+        request: WriteRequest,
+    ) -> Result<(Replied, Option<impl Future<Output = Result<Reply, AskError>>>), AskError> {
+        let (reply, replied) = oneshot::channel();
+        let (confirmation, confirmed) = request.confirm.map(|_| oneshot::channel()).unzip();
+        let request = LocalRequest::from(request);
+        let space = request.space();
+        let ticket = self.inbox.push_request(request, Caller { reply, confirmation })?;
+        Ok((replied, confirmed.map(|it| NotifyOnDrop { inbox: &self.inbox, ticket, space }.wait_for(it))))
     }
 
     /// Queues a request and returns a receiver for the reply. The receiver fails if the node stops first.
     ///
     /// # Errors
     /// [`AskError::Busy`] or [`AskError::Stopped`]. The request was not queued.
-    pub fn submit(
-        &self,
-        request: LocalRequest,
-    ) -> Result<oneshot::Receiver<Result<Reply, Refusal>>, AskError> {
+    pub fn submit(&self, request: LocalRequest) -> Result<Replied, AskError> {
         let (reply, replied) = oneshot::channel();
         self.inbox.push_request(request, reply)?;
         Ok(replied)

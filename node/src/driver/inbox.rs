@@ -26,6 +26,19 @@ use crate::driver::handle::AskError;
 
 type ReplySender = oneshot::Sender<Result<Reply, Refusal>>;
 
+/// The channels for the replies to one request.
+pub(crate) struct Caller {
+    pub(super) reply: ReplySender,
+    /// For the second reply, which a write with a confirmation gets if it succeeds.
+    pub(super) confirmation: Option<ReplySender>,
+}
+
+impl From<ReplySender> for Caller {
+    fn from(reply: ReplySender) -> Self {
+        Self { reply, confirmation: None }
+    }
+}
+
 /// The replica's inbox.
 #[derive(Default)]
 pub(crate) struct Inbox {
@@ -41,7 +54,7 @@ struct State {
     local: Lanes,
     remote: Lanes,
     precedence: Precedence,
-    replies: BTreeMap<RequestTicket, ReplySender>,
+    replies: BTreeMap<RequestTicket, Caller>,
     /// Unanswered writes that were not part of a flood. Each gives its space priority if it succeeds.
     occasional_writes: BTreeMap<RequestTicket, SpaceId>,
     last_ticket: u64,
@@ -61,12 +74,12 @@ impl State {
         &mut self,
         request: LocalRequest,
         bytes: usize,
-        reply: ReplySender,
+        caller: impl Into<Caller>,
         now: Instant,
     ) -> RequestTicket {
         self.last_ticket += 1;
         let ticket = RequestTicket(self.last_ticket);
-        self.replies.insert(ticket, reply);
+        self.replies.insert(ticket, caller.into());
         let space = request.space();
         let writes = matches!(request, LocalRequest::Write(_));
         self.local.push(space, Input::Local { ticket, request }, bytes, now);
@@ -129,7 +142,7 @@ impl Inbox {
     pub(crate) fn push_request(
         &self,
         request: LocalRequest,
-        reply: ReplySender,
+        caller: impl Into<Caller>,
     ) -> Result<RequestTicket, AskError> {
         let mut state = self.state();
         if state.closed {
@@ -139,16 +152,19 @@ impl Inbox {
         if !state.local.has_capacity(request.space(), bytes) {
             return Err(AskError::Busy);
         }
-        let ticket = state.push(request, bytes, reply, Instant::now());
+        let ticket = state.push(request, bytes, caller, Instant::now());
         self.wake(state);
         Ok(ticket)
     }
 
-    /// Notifies the replica that the caller has stopped waiting. Does nothing if the reply was already sent.
+    /// Notifies the replica that the caller has stopped waiting for its last reply. Does nothing if that was already sent.
     pub(crate) fn give_up(&self, ticket: RequestTicket, space: Option<SpaceId>) {
         let mut state = self.state();
+        let Some(Caller { reply, confirmation }) = state.replies.remove(&ticket) else { return };
+        // The write holds its caller's place in the queue until it is answered.
+        state.replies.extend(confirmation.map(|_| (ticket, reply.into())));
         // If the queue is full, the request runs until it times out.
-        if state.replies.remove(&ticket).is_some() && !state.closed && state.local.has_capacity(space, 0) {
+        if !state.closed && state.local.has_capacity(space, 0) {
             state.local.push(space, Input::GivenUp { ticket, space }, 0, Instant::now());
             self.wake(state);
         }
@@ -241,13 +257,16 @@ impl Inbox {
         let mut state = self.state();
         let now = Instant::now();
         replies.iter().for_each(|(ticket, reply)| state.answered(*ticket, reply, now));
-        let waiting: Vec<_> =
-            replies.into_iter().map(|(ticket, reply)| (state.replies.remove(&ticket), reply)).collect();
+        let waiting = Vec::from_iter(replies.into_iter().filter_map(|(ticket, reply)| {
+            let Caller { reply: waiting, confirmation } = state.replies.remove(&ticket)?;
+            state
+                .replies
+                .extend(confirmation.filter(|_| reply.is_ok()).map(|second| (ticket, second.into())));
+            Some((waiting, reply))
+        }));
         drop(state);
         for (waiting, reply) in waiting {
-            if let Some(waiting) = waiting {
-                waiting.send(reply).ok();
-            }
+            waiting.send(reply).ok();
         }
     }
 

@@ -34,7 +34,7 @@ const SHORT_LANE_BYTES: usize = 1024 * 1024;
 /// The number of inputs that one counts as: one for each delta of a gossip message, or write of a transaction.
 pub(super) fn weight(input: &Input) -> usize {
     match input {
-        Input::Gossip { frame: ScreenedFrame::Deltas(deltas), .. } => deltas.len().max(1),
+        Input::Gossip { frame: ScreenedFrame::Deltas(deltas, _), .. } => deltas.len().max(1),
         Input::Local { request: LocalRequest::Write(request), .. } => request.writes.len().max(1),
         _ => 1,
     }
@@ -287,7 +287,8 @@ mod tests {
         let now = Instant::now();
         let mut lanes = Lanes::default();
         for _ in 0..2 {
-            let message = ScreenedFrame::Deltas(vec![ScreenedDelta::Refused(Refused::Crash); LANE_SHARE]);
+            let message =
+                ScreenedFrame::Deltas(vec![ScreenedDelta::Refused(Refused::Crash); LANE_SHARE], None);
             let from = AuthorKey([1; 32]);
             let token = MessageToken(1);
             lanes.push(space, Input::gossip(from, token, (space, message)), 0, now);

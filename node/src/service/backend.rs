@@ -193,6 +193,13 @@ impl Backend {
             let _permits = self.acquire_within(resource, 1, timeout).await?;
             request(timeout.saturating_sub(began.elapsed())).await
         };
+        self.until_lapsed(asking).await
+    }
+
+    async fn until_lapsed(
+        &self,
+        asking: impl Future<Output = Result<Reply, ServiceError>>,
+    ) -> Result<Reply, ServiceError> {
         tokio::select! {
             reply = asking => reply,
             error = self.lapsed() => Err(error),
@@ -369,10 +376,7 @@ impl Backend {
         let timeout = wait.timeout;
         let request =
             |timeout| self.request(LocalRequest::Wait { space, wait: WaitRequest { timeout, ..wait } });
-        match self.ask_peers(Resource::Waits, timeout, request).await? {
-            Reply::Waited(waited) => Ok(waited),
-            other => Err(unexpected(&other)),
-        }
+        as_waited(self.ask_peers(Resource::Waits, timeout, request).await?)
     }
 
     /// Compares with a member over an existing connection.
@@ -453,6 +457,13 @@ pub(super) fn random(bytes: &mut [u8]) -> Result<(), ServiceError> {
     getrandom::fill(bytes).map_err(|error| {
         refused(Code::Internal, format!("cannot get random bytes from the operating system: {error}"))
     })
+}
+
+fn as_waited(reply: Reply) -> Result<Waited, ServiceError> {
+    match reply {
+        Reply::Waited(waited) => Ok(waited),
+        other => Err(unexpected(&other)),
+    }
 }
 
 fn to_service_error(error: AskError) -> ServiceError {

@@ -14,9 +14,10 @@ use starling_api::{
     space::Role,
 };
 use starling_crdt::{
-    id::{AuthorKey, DocumentName, Position, SpaceId},
+    charter::Label,
+    id::{AuthorKey, Position, SpaceId},
     internal::{DocumentSet, OwnWrites, Subject, WaitRequest, is_of_store},
-    replica::{self, Written},
+    replica::{self, Confirmation},
 };
 use tokio::time::{Instant, sleep_until};
 
@@ -98,7 +99,11 @@ impl Service {
             fetches,
             timeout: deadline.saturating_duration_since(Instant::now()),
         };
-        let mut answer = if has_heads { ask(node, id, wait).await? } else { without_heads() };
+        let needs_sync = fetches || nodes == replica::Nodes::All;
+        let mut answer = match has_heads {
+            true => answer(node, id, needs_sync, node.wait(id, wait).await).await?,
+            false => without_heads(),
+        };
         let last = read::position(node.reader())?;
         answer.position = Some(Position { commit: last.commit + 1, ..last }.to_string());
         Ok(answer)
@@ -257,48 +262,56 @@ fn others(nodes: Nodes, own: usize) -> replica::Nodes {
     }
 }
 
-/// Waits until enough other nodes each have all of these writes, or until the timeout.
-pub(super) async fn wait(
+impl From<Confirm> for Confirmation {
+    fn from(Confirm { nodes, timeout }: Confirm) -> Self {
+        Self { nodes: others(nodes, 0), timeout }
+    }
+}
+
+/// Reports the wait that followed a write, if it had one.
+pub(super) async fn confirmed(
     node: &Backend,
     space: SpaceId,
-    writes: Vec<(DocumentName, &Written)>,
-    Confirm { nodes, timeout }: Confirm,
-) -> Confirmed {
-    let mut documents = BTreeMap::new();
-    for (name, written) in writes {
-        // A write that changed nothing relies on all earlier ones.
-        let change = written.heads.first().copied().filter(|_| written.changed && written.heads.len() == 1);
-        documents.insert(name, Some(OwnWrites { since: written.position.commit, change }));
-    }
-    let wait = WaitRequest::new(Subject::Documents(documents), others(nodes, 0), timeout);
+    confirm: Option<Confirm>,
+    waited: Option<Result<replica::Waited, ServiceError>>,
+) -> Option<Confirmed> {
+    let nodes = confirm?.nodes;
     let failed = |error: ServiceError| Confirmed {
         problem: Some(error.into_problem()),
         ..Waited::default().into_confirmed(nodes)
     };
-    ask(node, space, wait).await.map_or_else(failed, |answer| answer.into_confirmed(nodes))
+    let answer = answer(node, space, nodes == Nodes::All, waited?).await;
+    Some(answer.map_or_else(failed, |answer| answer.into_confirmed(nodes)))
 }
 
-async fn ask(node: &Backend, space: SpaceId, wait: WaitRequest) -> Result<Waited, ServiceError> {
-    let needs_sync = wait.fetches || wait.nodes == replica::Nodes::All;
-    // `OnlyCopy` means that overdue edits keep the data from other nodes. It is reported inside the answer.
-    let outcome = match node.wait(space, wait).await {
-        Err(error) if error.code() != Code::OnlyCopy => return Err(error),
-        outcome => outcome,
-    };
-    let members = node.members(space).await?;
-    let named = |keys: Vec<_>| Vec::from_iter(keys.into_iter().map(|key| report::holder(key, &members)));
-    let mut answer = Waited { holders: named(vec![node.key()]), ..Waited::default() };
-    match outcome {
-        Ok(waited) => {
-            answer.satisfied = waited.satisfied;
-            answer.holders.extend(named(waited.holders));
-            answer.missing = named(waited.missing);
-            answer.not_waited_for = named(waited.not_waited_for);
-            if !answer.satisfied && (needs_sync || answer.missing.is_empty()) {
-                answer.problem = node.freshness().awaited_sync(space).await;
-            }
+/// Reports a wait. `needs_sync` is true if it cannot succeed before this node's first sync.
+async fn answer(
+    node: &Backend,
+    space: SpaceId,
+    needs_sync: bool,
+    outcome: Result<replica::Waited, ServiceError>,
+) -> Result<Waited, ServiceError> {
+    let replica::Waited { satisfied, holders, missing, not_waited_for, names } = match outcome {
+        Ok(waited) => waited,
+        // Overdue edits keep the data from other nodes. That is reported inside the answer.
+        Err(undelivered) if undelivered.code() == Code::OnlyCopy => {
+            let holders = vec![report::named(node.key(), Some(&node.status().await?.name))];
+            return Ok(Waited { holders, problem: Some(undelivered.into_problem()), ..Waited::default() });
         }
-        Err(undelivered) => answer.problem = Some(undelivered.into_problem()),
+        Err(error) => return Err(error),
+    };
+    let named = |keys: Vec<_>| {
+        Vec::from_iter(keys.into_iter().map(|key| report::named(key, names.get(&key).map(Label::as_str))))
+    };
+    let mut answer = Waited {
+        satisfied,
+        holders: named([node.key()].into_iter().chain(holders).collect()),
+        missing: named(missing),
+        not_waited_for: named(not_waited_for),
+        ..Waited::default()
+    };
+    if !satisfied && (needs_sync || answer.missing.is_empty()) {
+        answer.problem = node.freshness().awaited_sync(space).await;
     }
     Ok(answer)
 }

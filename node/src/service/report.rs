@@ -294,8 +294,14 @@ pub(crate) fn watch_event(change: &DocumentChange) -> WatchEvent {
 
 /// Pairs a key with its member's name, or with its first digits if it is unknown.
 pub(super) fn holder(key: AuthorKey, members: &[MemberReport]) -> Holder {
-    let found = members.iter().find(|report| report.member.key == key);
-    Holder { key: key.to_string(), name: found.map_or_else(|| short_key(key), |report| member(report).name) }
+    named(
+        key,
+        members.iter().find(|report| report.member.key == key).and_then(|report| report.name.as_deref()),
+    )
+}
+
+pub(super) fn named(key: AuthorKey, name: Option<&str>) -> Holder {
+    Holder { key: key.to_string(), name: name.map_or_else(|| short_key(key), str::to_owned) }
 }
 
 #[cfg(test)]

@@ -106,25 +106,24 @@ impl Service {
             annotation.with_unit(&unit).map_err(|error| refused(Code::Internal, error.to_string()))?;
         let options =
             replica::WriteOptions::from(self.with_token_name(annotation)).with_replay_only(replay_only);
-        let WriteOutcome { written: first, others, unit: first_unit, is_replay, .. } = node
-            .write(space, WriteRequest::transaction(writes, options))
+        let mut request = WriteRequest::transaction(writes, options);
+        request.confirm = confirm.map(Into::into);
+        let (WriteOutcome { written: first, others, unit: first_unit, is_replay, .. }, waited) = node
+            .write(space, request)
             .await
             .map_err(|Rejected { error, index }| index.into_iter().fold(error, ServiceError::at_index))?;
         let all = std::iter::once(&first).chain(&others);
         let latest = all.clone().max_by_key(|written| written.position.commit).unwrap_or(&first);
         let mut committed =
             Committed::new(first_unit.unwrap_or(unit), report::position(latest.position), Vec::new());
-        for (name, written) in names.iter().zip(all.clone()) {
+        for (name, written) in names.iter().zip(all) {
             let mut result = LineResult::default();
             result.doc = name.as_str().to_owned();
             result.heads = report::heads(&written.heads);
             result.changed = written.changed;
             committed.results.push(result);
         }
-        if let Some(confirm) = confirm {
-            let writes = names.into_iter().zip(all).collect();
-            committed.confirmed = Some(confirm::wait(node, space, writes, confirm).await);
-        }
+        committed.confirmed = confirm::confirmed(node, space, confirm, waited).await;
         Ok((committed, is_replay))
     }
 }

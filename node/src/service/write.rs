@@ -88,17 +88,15 @@ impl Service {
         {
             options = options.with_restored(value);
         }
-        let write = Write { space: id, document: document.clone(), edit, condition, request_id };
+        let write = Write { space: id, document, edit, condition, request_id };
         // A value that has to wait takes far less memory as text.
         let part = if node.handle.has_backlog() { Part::packed(write) } else { write.into() };
-        let stored =
-            node.write(id, WriteRequest::single(part, options)).await.map_err(|rejected| rejected.error)?;
+        let mut request = WriteRequest::single(part, options);
+        request.confirm = confirm.map(Into::into);
+        let (stored, waited) = node.write(id, request).await.map_err(|rejected| rejected.error)?;
         let starling_crdt::replica::WriteOutcome { written, next_base: base, counter, is_replay, .. } =
             stored;
-        let confirmed = match confirm {
-            Some(confirm) => Some(confirm::wait(node, id, vec![(document, &written)], confirm).await),
-            None => None,
-        };
+        let confirmed = confirm::confirmed(node, id, confirm, waited).await;
         Ok(WriteOutcome { written, confirmed, base, counter, is_replay })
     }
 }

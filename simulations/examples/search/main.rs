@@ -14,11 +14,15 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use std::{fs, thread};
 
 use clap::Parser;
+use mimalloc::MiMalloc;
 use rustix::time::{ClockId, clock_gettime};
 use starling_simulations::internal::shrunk;
 use starling_simulations::record::{RunRecord, Verdict};
 use starling_simulations::runner::Stage;
 use starling_simulations::scenario::{Loaded, load_text};
+
+#[global_allocator]
+static GLOBAL: MiMalloc = MiMalloc;
 
 /// Draws a scenario from each seed, and runs it. Exits 1 at the first violation, which it shrinks and saves.
 #[derive(Parser)]

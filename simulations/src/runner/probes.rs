@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use starling_api::member::Nodes;
+use starling_api::client::Confirm;
+use starling_api::member;
 use starling_crdt::id::DocumentName;
 use starling_crdt::presence::State;
-use starling_crdt::replica::{self, LocalRequest, Refusal, Reply};
+use starling_crdt::replica::{Confirmation, LocalRequest, Nodes, Refusal, Reply};
 
 use super::run::Run;
 use crate::oracle::chunk::Hash;
@@ -39,6 +40,16 @@ enum Probe {
     Confirm { write: u64, covered: Vec<Version>, asked: usize },
 }
 
+/// A client's demand for confirmation, as the replica takes it.
+pub(super) fn confirmation_of(Confirm { nodes, timeout }: Confirm) -> Confirmation {
+    let nodes = match nodes {
+        member::Nodes::All => Nodes::All,
+        member::Nodes::Reachable => Nodes::Reachable,
+        member::Nodes::AtLeast(count) => Nodes::Count(count as usize),
+    };
+    Confirmation { nodes, timeout }
+}
+
 impl Run<'_> {
     /// Updates the fleet's health, and asks some nodes of a healthy fleet for their member lists.
     pub(super) fn probe_members(&mut self) {
@@ -65,30 +76,38 @@ impl Run<'_> {
         }
     }
 
-    /// Waits for confirmation of an acknowledged write, if the workload asks for it.
-    pub(super) fn confirm(&mut self, node: usize, write: u64, document: &DocumentName, heads: &[Hash]) {
+    /// Checks the confirmation of an acknowledged write, if the workload asks for it. `ticket` is that of the write.
+    pub(super) fn confirm(
+        &mut self,
+        (node, ticket): (usize, u64),
+        write: u64,
+        document: &DocumentName,
+        heads: &[Hash],
+    ) {
         let is_whole_space = self.scenario.workload.confirm_space;
         self.probes.recent.push_front((write, document.clone(), heads.to_vec()));
         self.probes.recent.truncate(if is_whole_space { RECENT_MAX } else { 1 });
-        let Some(confirm) = self.scenario.workload.confirmation(write) else { return };
+        let Some(confirm) = self.scenario.workload.confirmation(write).map(confirmation_of) else { return };
         let space = self.layout.space_of(document.as_str());
-        let (nodes, asked) = match confirm.nodes {
-            Nodes::All => (replica::Nodes::All, self.layout.spaces[space].members.len() - 1),
-            Nodes::Reachable => (replica::Nodes::Reachable, self.layout.spaces[space].members.len() - 1),
-            Nodes::AtLeast(count) => (replica::Nodes::Count(count as usize), count as usize),
+        let asked = match confirm.nodes {
+            Nodes::All | Nodes::Reachable => self.layout.spaces[space].members.len() - 1,
+            Nodes::Count(count) => count,
         };
-        let wait = LocalRequest::wait(
-            self.spaces[space].id,
-            (!is_whole_space).then(|| document.clone()),
-            nodes,
-            confirm.timeout,
-        );
         let covered = self.probes.recent.iter().filter(|(number, document, heads)| {
             *number == write
                 || (self.layout.space_of(document.as_str()) == space
                     && self.has_version(node, document, heads))
         });
-        self.probe(node, wait, Probe::Confirm { write, covered: covered.cloned().collect(), asked });
+        let probe = Probe::Confirm { write, covered: covered.cloned().collect(), asked };
+        if is_whole_space {
+            self.probe(
+                node,
+                LocalRequest::wait(self.spaces[space].id, None, confirm.nodes, confirm.timeout),
+                probe,
+            );
+        } else {
+            self.probes.pending.insert(ticket, (self.world.now(), probe));
+        }
     }
 
     fn has_version(&self, node: usize, document: &DocumentName, heads: &[Hash]) -> bool {

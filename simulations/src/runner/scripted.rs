@@ -8,13 +8,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use starling_api::member::Nodes;
 use starling_crdt::document::{Annotation, Edit};
 use starling_crdt::internal::{OwnWrites, Subject, WaitRequest};
-use starling_crdt::replica::{
-    self, Condition, LocalRequest, Refusal, Reply, Write, WriteOptions, WriteRequest,
-};
+use starling_crdt::replica::{Condition, LocalRequest, Refusal, Reply, Write, WriteOptions, WriteRequest};
 
+use super::probes::confirmation_of;
 use super::run::{Agenda, Run};
 use crate::journal::{self, OwnWrite};
 use crate::scenario::FaultKind;
@@ -136,7 +134,7 @@ impl Run<'_> {
         self.validator(*node, operation.documents())?.violation(operation.document(), value, None)
     }
 
-    fn submit_own(&mut self, OwnWrite { node, operation, .. }: &OwnWrite) -> Option<u64> {
+    fn submit_own(&mut self, OwnWrite { node, operation, confirm_from, .. }: &OwnWrite) -> Option<u64> {
         if let Some((put, _)) = &operation.entry {
             return self
                 .world
@@ -150,17 +148,19 @@ impl Run<'_> {
             request_id: None,
         }));
         let mut options = WriteOptions::default().with_check(self.validator(*node, operation.documents()));
-        if operation.is_transaction {
-            let writes = writes.into_iter().map(Into::into).collect();
-            return self.world.submit(*node, WriteRequest::transaction(writes, options).into());
-        }
-        let write = writes.pop()?;
-        if operation.wins {
-            options.annotation = Annotation::default().with_wins(&write.edit);
-        } else if operation.always {
-            options.annotation = Annotation::default().with_always(&write.edit);
-        }
-        self.world.submit(*node, WriteRequest::single(write, options).into())
+        let mut request = if operation.is_transaction {
+            WriteRequest::transaction(writes.into_iter().map(Into::into).collect(), options)
+        } else {
+            let write = writes.pop()?;
+            if operation.wins {
+                options.annotation = Annotation::default().with_wins(&write.edit);
+            } else if operation.always {
+                options.annotation = Annotation::default().with_always(&write.edit);
+            }
+            WriteRequest::single(write, options)
+        };
+        request.confirm = operation.confirm.filter(|_| confirm_from.is_none()).map(confirmation_of);
+        self.world.submit(*node, request.into())
     }
 
     pub(super) fn own_write_replied(
@@ -178,7 +178,7 @@ impl Run<'_> {
         if !is_confirmation {
             self.record_own_write(at, &write, reply);
             if reply.is_ok()
-                && let Some(ticket) = self.request_confirmation(&write)
+                && let Some(ticket) = self.request_confirmation(&write, ticket)
             {
                 self.application
                     .scripts
@@ -233,29 +233,20 @@ impl Run<'_> {
         }
     }
 
+    /// Returns the ticket whose next reply confirms a write. That is the write's own, unless the members are named.
     fn request_confirmation(
         &mut self,
         OwnWrite { node, operation, confirm_from, .. }: &OwnWrite,
+        ticket: u64,
     ) -> Option<u64> {
-        let confirm = operation.confirm?;
-        let nodes = match confirm.nodes {
-            Nodes::All => replica::Nodes::All,
-            Nodes::Reachable => replica::Nodes::Reachable,
-            Nodes::AtLeast(count) => replica::Nodes::Count(count as usize),
-        };
-        if confirm_from.is_none() && !operation.is_transaction {
-            let document = Some(operation.document().clone());
-            let wait = LocalRequest::wait(self.founding.space, document, nodes, confirm.timeout);
-            return self.world.submit(*node, wait);
-        }
+        let confirm = confirmation_of(operation.confirm?);
+        let Some(group) = confirm_from else { return Some(ticket) };
         // Among its own writes, one that changed nothing may have left no document.
         let own = operation.is_transaction.then_some(OwnWrites { since: 0, change: None });
         let subject = Subject::Documents(operation.documents().map(|name| (name.clone(), own)).collect());
-        let mut wait = WaitRequest::new(subject, nodes, confirm.timeout);
-        if let Some(group) = confirm_from {
-            let others = group.iter().filter(|other| *other != node);
-            wait.groups.push(others.map(|other| self.world.node(*other).key).collect());
-        }
+        let mut wait = WaitRequest::new(subject, confirm.nodes, confirm.timeout);
+        let others = group.iter().filter(|other| *other != node);
+        wait.groups.push(others.map(|other| self.world.node(*other).key).collect());
         self.world.submit(*node, LocalRequest::Wait { space: self.founding.space, wait })
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use starling_crdt::replica::{Refusal, Reply, WriteOutcome};
+use starling_crdt::replica::{LocalRequest, Refusal, Reply, WriteOutcome};
 
 use super::reading::Written;
 use super::run::Run;
@@ -65,7 +65,13 @@ impl Run<'_> {
         if !harmed && write.number.is_multiple_of(READ_EVERY) && self.has_recovered(node) {
             self.read_locally(node, write.document);
         }
-        let request = self.request(&write);
+        let mut request = self.request(&write);
+        let workload = &self.scenario.workload;
+        if let LocalRequest::Write(request) = &mut request
+            && !workload.confirm_space
+        {
+            request.confirm = workload.confirmation(write.number).map(super::probes::confirmation_of);
+        }
         if let PlannedEdit::Counter(by) = write.what
             && !write.repeats
         {
@@ -98,7 +104,8 @@ impl Run<'_> {
             let heads = Vec::from_iter(written.heads.iter().map(|head| head.0));
             self.note_acknowledged(at, node, self.layout.name(document), &heads);
         }
-        let Some(asked) = self.clients.asked.get_mut(&ticket) else { return };
+        // A second reply is that of the write's confirmation.
+        let Some(asked) = self.clients.asked.get_mut(&ticket).filter(|asked| !asked.answered) else { return };
         asked.answered = true;
         let asked_at = asked.at;
         let planned = asked.planned;
@@ -123,7 +130,7 @@ impl Run<'_> {
                 self.clients.fair.1 += u64::from(fair);
                 let heads: Vec<[u8; 32]> = written.heads.iter().map(|head| head.0).collect();
                 self.check_write_base(node, asked_at, self.layout.name(write.document).as_str(), &heads);
-                self.acknowledged(at, node, &write, heads, written.changed);
+                self.acknowledged(at, (node, ticket), &write, heads, written.changed);
                 None
             }
             Ok(_) => return,
@@ -141,7 +148,7 @@ impl Run<'_> {
     fn acknowledged(
         &mut self,
         at: Time,
-        node: usize,
+        (node, ticket): (usize, u64),
         write: &PlannedWrite,
         heads: Vec<[u8; 32]>,
         changed: bool,
@@ -172,7 +179,7 @@ impl Run<'_> {
             return;
         }
         self.note_written(node, write, &heads);
-        self.confirm(node, write.number, name, &heads);
+        self.confirm((node, ticket), write.number, name, &heads);
         let mut is_held = !heads.is_empty();
         for head in &heads {
             self.oracle.ledger.acknowledge(name.as_str(), head, at);

@@ -37,8 +37,8 @@ impl Message {
         };
         match &self.screened {
             Some((space, ScreenedFrame::Delta(delta))) => (*space, ScreenedFrame::Delta(as_seen(delta))),
-            Some((space, ScreenedFrame::Deltas(deltas))) => {
-                (*space, ScreenedFrame::Deltas(deltas.iter().map(as_seen).collect()))
+            Some((space, ScreenedFrame::Deltas(deltas, request))) => {
+                (*space, ScreenedFrame::Deltas(deltas.iter().map(as_seen).collect(), request.clone()))
             }
             Some((space, frame)) => (*space, frame.clone()),
             None => screener.screen_gossip(self.topic, &self.payload),
@@ -57,7 +57,7 @@ impl Message {
 fn deltas_in(message: &ScreenedFrame) -> &[ScreenedDelta] {
     match message {
         ScreenedFrame::Delta(delta) => std::slice::from_ref(delta),
-        ScreenedFrame::Deltas(deltas) => deltas,
+        ScreenedFrame::Deltas(deltas, _) => deltas,
         _ => &[],
     }
 }

@@ -40,8 +40,6 @@ fn handle<S: Store>(
     outputs.iter().for_each(note);
     // `note` has applied those that matter. Every simulated peer is a member, and relays are not modelled.
     outputs.retain(|output| !output.updates_state());
-    // A heartbeat that skips some leaves goes first.
-    outputs.sort_by_key(|output| !matches!(output, Output::Publish { except, .. } if !except.is_empty()));
     Ok(outputs)
 }
 

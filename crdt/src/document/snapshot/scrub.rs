@@ -21,7 +21,6 @@ use crate::document::index::{ChangeRef, Effect, Index, Kind, NONE, OpRef};
 use crate::document::merge::Scope;
 use crate::document::{Document, digest};
 use crate::id::ChangeHash;
-use crate::planted::is_planted;
 
 const BLANK: &str = "\u{fffd}";
 
@@ -82,8 +81,7 @@ impl Snapshot {
         let changes = || (0..).zip(&snapshot.changes);
         let past = index.clock(changes().filter(|(at, _)| is_erased[*at as usize]).map(|(at, _)| at));
         let is_behind = |at: ChangeRef| is_erased[at as usize] || !scope.clock(at).includes(&past);
-        if changes().any(|(at, change)| !change.in_horizon && is_behind(at)) && !is_planted("scrub-too-early")
-        {
+        if changes().any(|(at, change)| !change.in_horizon && is_behind(at)) {
             return Err(Unscrubbed::Concurrent);
         }
         let shown = Document::restore(erased).and_then(|version| Shown::of(&version));

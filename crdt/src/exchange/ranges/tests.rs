@@ -1,7 +1,5 @@
 //! In-memory tests of reconciliation with honest and dishonest peers.
 
-use std::sync::Arc;
-
 use super::*;
 use crate::exchange::{Request, Response, encode_message};
 use crate::id::{Actor, ChangeHash, DocumentName, SpaceId};
@@ -10,7 +8,7 @@ use crate::store::tables::FrontierRecord;
 fn items(numbers: impl Iterator<Item = (u64, u64)>) -> Items {
     let mut items = Items::new(SpaceId([1; 32]));
     for (number, seq) in numbers {
-        let document = Arc::new(DocumentName::new(format!("d/{number}")).unwrap());
+        let document = DocumentName::new(format!("d/{number}")).unwrap();
         let mut hash = [0; 32];
         hash[..8].copy_from_slice(&(number * 1_000 + seq).to_be_bytes());
         items.raise(&document, Actor([1; 16]), FrontierRecord { seq, hash: ChangeHash(hash) });
@@ -69,7 +67,7 @@ fn sums_per_bucket_find_the_same_differences_without_hashing_every_item() {
     let count = 33_000;
     let mine = items((0..count).filter(|n| n % 10_000 != 3).map(|n| (n, 2)));
     let mut theirs = items((0..count).map(|n| (n, 2)));
-    let name = |number: u64| Arc::new(DocumentName::new(format!("d/{number}")).unwrap());
+    let name = |number: u64| DocumentName::new(format!("d/{number}")).unwrap();
     theirs.raise(&name(7), Actor([1; 16]), FrontierRecord { seq: 3, hash: ChangeHash([7; 32]) });
     theirs.replace(&name(8), &BTreeMap::new());
     let salt = mine.summed_salt().expect("a large space");
@@ -97,7 +95,7 @@ fn sums_per_bucket_find_the_same_differences_without_hashing_every_item() {
 fn equal_numbers_with_other_hashes_are_a_fork() {
     let mine = items((0..40).map(|n| (n, 1)));
     let mut theirs = mine.clone();
-    let document = Arc::new(DocumentName::new("d/7").unwrap());
+    let document = DocumentName::new("d/7").unwrap();
     theirs.raise(&document, Actor([1; 16]), FrontierRecord { seq: 1, hash: ChangeHash([7; 32]) });
     assert_eq!(reconcile(&mine, &theirs).0.forked, vec![ItemKey::of(&document, Actor([1; 16]))]);
 }

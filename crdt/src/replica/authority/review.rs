@@ -20,7 +20,6 @@ pub(crate) mod state;
 mod sweep;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use self::evaluate::Exclusions;
 use crate::document::RULES;
@@ -163,7 +162,7 @@ pub(crate) fn review(
         space.evaluate(&step.transaction, document, history, own)?;
     if is_forked {
         // Nodes hold different branches, so their items can match only without the cut changes.
-        space.items.replace(&Arc::new(document.clone()), &history.tips_without(&withheld));
+        space.items.replace(document, &history.tips_without(&withheld));
         if !losers.is_empty() || excluded.keys().any(|hash| history.shows(hash)) {
             space.forks.schedule_recovery(step.now.monotonic, document, losers);
         }

@@ -54,6 +54,7 @@ impl<S: Store> Replica<S> {
             reloaded: false,
             probe_at: now.monotonic,
             timers_after: now.monotonic,
+            pacing: Default::default(),
         })
     }
 
@@ -96,6 +97,7 @@ impl<S: Store> Replica<S> {
     pub fn advance(&mut self, now: Now, inputs: Vec<Input>) -> Result<Vec<Output>, StoreError> {
         let mut outputs = self.handle_all(now, inputs)?;
         self.core.entries.report(&self.core.spaces, &mut outputs);
+        self.pacing.publish(now.monotonic, !self.core.waits.is_idle(), &mut outputs);
         Ok(outputs)
     }
 
@@ -146,10 +148,12 @@ impl<S: Store> Replica<S> {
     /// # Errors
     /// [`StoreError`] as for [`Replica::advance`].
     pub fn leave(&mut self, now: Now) -> Result<Vec<Output>, StoreError> {
-        self.run_transaction(now, |core, step| {
+        let mut outputs = self.run_transaction(now, |core, step| {
             core.leave(step);
             Ok(())
-        })
+        })?;
+        self.pacing.publish(now.monotonic, true, &mut outputs);
+        Ok(outputs)
     }
 
     fn run_transaction(
@@ -167,7 +171,10 @@ impl<S: Store> Replica<S> {
         step.outputs = reloaded;
         let worked = work(&mut self.core, &mut step);
         let finished = worked.and(self.core.finish(&mut step)).and(step.abort.take().map_or(Ok(()), Err));
-        let Step { mut transaction, outputs, source_peers, wants_probe, .. } = step;
+        if finished.is_ok() {
+            self.core.request_confirmations(&mut step);
+        }
+        let Step { mut transaction, outputs, outgoing, source_peers, wants_probe, .. } = step;
         if !transaction.is_empty() {
             let checked = self.core.documents.validation_queue().checked(commit);
             let meta = MetaRecord { commit, arrival: self.core.arrival, checked };
@@ -198,6 +205,7 @@ impl<S: Store> Replica<S> {
         match failure {
             None => {
                 self.core.commit_uncertain = false;
+                self.pacing.add(outgoing);
                 if batch.is_empty() {
                     self.core.documents.trim();
                 } else {
@@ -206,6 +214,7 @@ impl<S: Store> Replica<S> {
                 Ok(outputs)
             }
             Some(_) if is_planted("announce-before-persist") => {
+                self.pacing.add(outgoing);
                 self.stale = self.core.load_store(&self.store, now).is_err();
                 Ok(outputs)
             }
@@ -246,6 +255,7 @@ impl<S: Store> Replica<S> {
         for output in &mut outputs {
             match output {
                 Output::Ask { peer, id, .. } => self.core.on_request_unsent(now.monotonic, *peer, *id),
+                Output::Reply { ticket, reply: Ok(Reply::Written(_)) } => self.core.waits.cancel(*ticket),
                 // Recompute the status without this step's writes.
                 Output::Reply { reply: Ok(Reply::Status(status)), .. } => {
                     **status = self.core.status(now.monotonic);
@@ -268,7 +278,7 @@ impl<S: Store> Replica<S> {
 
     /// Returns the time at which the next step is due if no input arrives.
     pub fn next_wakeup(&self) -> Moment {
-        self.core.next_wakeup().max(self.timers_after)
+        self.pacing.wakeup().into_iter().fold(self.core.next_wakeup(), Moment::min).max(self.timers_after)
     }
 }
 

@@ -262,7 +262,7 @@ impl Core {
         self.submit(step, space, statements)
     }
 
-    fn start_wait(
+    pub(super) fn start_wait(
         &mut self,
         step: &mut Step<'_>,
         ticket: RequestTicket,
@@ -271,6 +271,7 @@ impl Core {
     ) -> Result<(), Refusal> {
         let node = Surroundings {
             own: self.identity.key(),
+            name: &self.options.name,
             peers: self.anti_entropy.peers(),
             policy: self.peers.policy(),
         };

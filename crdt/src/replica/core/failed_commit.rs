@@ -87,11 +87,11 @@ impl<S: Store> Replica<S> {
 
 /// Returns true if the input is a local write or a gossiped delta that screening did not reject.
 fn carries_changes(input: &Input) -> bool {
+    let is_valid = |delta: &ScreenedDelta| !matches!(delta, ScreenedDelta::Refused(_));
     match input {
         Input::Local { request: LocalRequest::Write(_), .. } => true,
-        Input::Gossip { frame: ScreenedFrame::Delta(delta), .. } => {
-            !matches!(delta, ScreenedDelta::Refused(_))
-        }
+        Input::Gossip { frame: ScreenedFrame::Delta(delta), .. } => is_valid(delta),
+        Input::Gossip { frame: ScreenedFrame::Deltas(deltas, _), .. } => deltas.iter().all(is_valid),
         _ => false,
     }
 }

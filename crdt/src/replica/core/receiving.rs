@@ -77,7 +77,18 @@ impl Core {
                     }
                 }
             }
-            (Some(space), ScreenedFrame::Deltas(deltas)) => self.gossiped_deltas(step, from, space, deltas),
+            (Some(space), ScreenedFrame::Deltas(deltas, request)) => {
+                let count = deltas.len();
+                let verdict = self.gossiped_deltas(step, from, space, deltas);
+                if let Some(request) = request {
+                    step.attempt(|step| self.answer_pushed(step, (from, space), &request, count));
+                }
+                verdict
+            }
+            (Some(space), ScreenedFrame::Confirmed(answer)) => {
+                self.receive_pushed_answer(step.now.monotonic, from, space, answer);
+                Verdict::Ignore
+            }
             (Some(space), ScreenedFrame::Announcement(announced)) => {
                 self.receive_announcement(step, space, from, announced)?
             }

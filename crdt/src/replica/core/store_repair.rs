@@ -6,7 +6,6 @@
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
-use std::sync::Arc;
 
 use super::Core;
 use crate::history::{ItemKey, frontier};
@@ -226,7 +225,7 @@ impl Core {
             // Local changes were lost. Continue as a new actor, because reusing their sequence numbers would be a fork.
             space.own = None;
         }
-        space.items.replace(&Arc::new(document.clone()), &tips);
+        space.items.replace(document, &tips);
         let proofs = wrong.mend.aside.iter().filter(|row| row.table == Table::Forks);
         for (actor, _) in proofs.clone().filter_map(|row| delta_key(&row.key)) {
             space.forks.remove_cut(document, actor);

@@ -1,5 +1,7 @@
 //! Outputs of a step, with replies and refusals. They are released only after the commit.
 
+use std::collections::BTreeMap;
+
 use minicbor::{Decode, Encode};
 
 use super::check::Shortfall;
@@ -73,7 +75,7 @@ pub enum Output {
         payload: Vec<u8>,
         /// The way to send it.
         routing: Routing,
-        /// The leaves that do not need it. Only a heartbeat has any.
+        /// The neighbours that do not need it, sorted.
         except: Vec<AuthorKey>,
     },
     /// The gossip message with this token is urgent. Its verdict follows.
@@ -472,6 +474,8 @@ pub struct Waited {
     pub missing: Vec<AuthorKey>,
     /// Members that are away or left, and were not waited for.
     pub not_waited_for: Vec<AuthorKey>,
+    /// The names of these members, as far as they are known, and of this node.
+    pub names: BTreeMap<AuthorKey, Label>,
 }
 
 /// The reason why a local request failed. Nothing changed, unless the variant states otherwise.

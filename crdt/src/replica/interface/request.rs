@@ -1,4 +1,5 @@
-//! Requests from clients on this host. Each gets exactly one [`Output::Reply`](crate::replica::Output::Reply).
+//! Requests from clients on this host. Each gets one [`Output::Reply`](crate::replica::Output::Reply), and a write that
+//! succeeds gets a second for its [`Confirmation`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -6,6 +7,7 @@ use std::time::Duration;
 
 use super::check::CheckRequest;
 use super::input::Write;
+use super::output::WriteOutcome;
 use super::part::Part;
 use super::recovery::AwaitedSync;
 use super::selection::Selection;
@@ -344,22 +346,46 @@ pub struct WriteRequest {
     pub writes: Vec<Part>,
     /// The options, which apply to every write.
     pub options: WriteOptions,
+    /// The wait that begins with the writes.
+    pub confirm: Option<Confirmation>,
     pub(crate) is_transaction: bool,
 }
 
 impl WriteRequest {
     /// A request with one write. An increment may be coalesced with others.
     pub fn single(write: impl Into<Part>, options: WriteOptions) -> Self {
-        Self { writes: vec![write.into()], options, is_transaction: false }
+        Self { writes: vec![write.into()], options, confirm: None, is_transaction: false }
     }
 
     /// A request whose refusal names the write at fault, with [`Refusal::AtWrite`](crate::replica::Refusal::AtWrite).
     pub fn transaction(writes: Vec<Part>, options: WriteOptions) -> Self {
-        Self { writes, options, is_transaction: true }
+        Self { writes, options, confirm: None, is_transaction: true }
     }
 
     pub(crate) fn weight(&self) -> usize {
         self.writes.iter().map(Part::weight).sum()
+    }
+}
+
+/// A wait until other nodes each have all the writes of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Confirmation {
+    /// The members that must confirm.
+    pub nodes: Nodes,
+    /// The time after which it fails.
+    pub timeout: Duration,
+}
+
+impl Confirmation {
+    /// The wait for the writes to `documents`, in order, that had this outcome.
+    pub fn of(self, documents: impl Iterator<Item = DocumentName>, outcome: &WriteOutcome) -> WaitRequest {
+        let writes = outcome.results().map(|written| {
+            // A write that changed nothing relies on all earlier ones.
+            let change =
+                written.heads.first().copied().filter(|_| written.changed && written.heads.len() == 1);
+            Some(OwnWrites { since: written.position.commit, change })
+        });
+        WaitRequest::new(Subject::Documents(documents.zip(writes).collect()), self.nodes, self.timeout)
     }
 }
 

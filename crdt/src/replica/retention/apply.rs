@@ -8,7 +8,6 @@
 //! with a base for that document.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use super::rewrites::{missed_by_last_erasure, unapplied_erasure};
 use crate::document::Annotation;
@@ -39,7 +38,7 @@ pub(super) enum IfEmpty {
 /// Leaves a dormant document's pruned changes out of anti-entropy.
 fn withdraw(space: &mut Space, name: &DocumentName, mut frontier: Frontier, dormant: &DormantRecord) {
     frontier.retain(|actor, tip| dormant.tips.get(actor) != Some(tip));
-    space.items.replace(&Arc::new(name.clone()), &frontier);
+    space.items.replace(name, &frontier);
 }
 
 pub(crate) fn withdraw_dormant(space: &mut Space, store: &dyn StoreRead) -> Result<(), StoreError> {
@@ -137,7 +136,7 @@ fn rewrite(
         space.forks.remove_cut(name, actor);
         space.proof_bytes = space.proof_bytes.saturating_sub(bytes);
     }
-    space.items.replace(&Arc::new(name.clone()), &new);
+    space.items.replace(name, &new);
     // An actor's next change must depend on its last one.
     space.own.take_if(|own| old.get(&own.incarnation.actor()) != new.get(&own.incarnation.actor()));
     space.retention.overdue.add(step, index, name, &prune.overdue);

@@ -126,7 +126,7 @@ impl Retention {
         let Some(open) = &self.state.requests else { return Ok(()) };
         let requests = &self.terms.requests;
         let own_keys = charter.lineage(own);
-        for name in self.overdue.names() {
+        for name in self.overdue.names().into_iter().filter(|_| !is_planted("erase-keeps-overdue")) {
             let naming = || requests.naming(&name).filter(|request| finished.contains(&request.id));
             let Some(since) = naming().filter_map(|request| open.get(&request.id)).max() else { continue };
             let is_rewriting = self.is_about_to_rewrite(context, own, &name);
@@ -212,10 +212,11 @@ impl Retention {
             let unsettled = receipt.iter().flat_map(|receipt| receipt.unsettled.iter().flatten());
             let unsettled = unsettled.filter(|(id, _)| *id == short_id(request.id));
             pending.unsettled =
-                unsettled.filter_map(|(_, document)| name_of(context.items, *document).cloned()).collect();
+                unsettled.filter_map(|(_, document)| name_of(context.items, *document)).collect();
             let rounds = self.keeper.as_ref().and_then(|keeper| keeper.started_rounds());
             pending.awaited = rounds.and_then(|rounds| rounds.awaited(request.id)).unwrap_or_else(|| {
                 let names = request.documents.iter().filter_map(|document| name_of(context.items, *document));
+                let names = Vec::from_iter(names);
                 let mark = receipt.and_then(|receipt| receipt.erasure_mark);
                 // Without a mark, only the members that are out of reach are likely to hold it up.
                 let has_confirmed = |key| match mark {
@@ -228,7 +229,7 @@ impl Retention {
                     is_past_grace: &is_past_grace,
                     has_all_changes: true,
                 };
-                self.awaited(context, request, &names.map(DocumentName::as_str).collect(), &answers)
+                self.awaited(context, request, &names.iter().map(DocumentName::as_str).collect(), &answers)
                     .into_iter()
                     .collect()
             });

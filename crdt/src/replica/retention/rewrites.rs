@@ -342,9 +342,9 @@ pub(super) fn writer_of(charter: &Charter, erasure: StatementId) -> Option<Autho
 }
 
 /// The name of an item's document, if this node has any change to it.
-fn document_of(items: &Items, item: ItemKey) -> Option<&DocumentName> {
+fn document_of(items: &Items, item: ItemKey) -> Option<DocumentName> {
     let (key, first) = items.range(item.first_of_document(), None).next()?;
-    (key.document() == item.document()).then_some(&*first.document)
+    (key.document() == item.document()).then(|| first.document())
 }
 
 /// The pending erasures of which a session may have left a new value unfetched. `unfetched` is `None` if the session did
@@ -359,7 +359,7 @@ pub(crate) fn erasures_without_values(
     let lacks_value = |item: &ItemKey| {
         retention.may_be_new_value(&space.items, *item)
             && document_of(&space.items, *item)
-                .is_none_or(|name| unapplied_erasure(space, store, name) != Ok(None))
+                .is_none_or(|name| unapplied_erasure(space, store, &name) != Ok(None))
     };
     let lacked = unfetched.iter().map(|(item, _)| *item).filter(lacks_value);
     lacked.filter_map(|item| retention.terms.erasures.last_of_item(item)).collect()

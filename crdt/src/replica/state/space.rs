@@ -304,17 +304,10 @@ impl Space {
     }
 
     fn load_items(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {
-        let mut last: Option<Arc<DocumentName>> = None;
         walk_prefix(store, Table::Frontiers, &self.index.all(), |key, value| {
             let (document, actor) =
                 frontier_key(key).ok_or_else(|| StoreError::Corrupt("a frontier key is malformed".into()))?;
-            // A document's rows are adjacent, so they can share one copy of its name.
-            let document = match &last {
-                Some(name) if **name == document => name.clone(),
-                _ => Arc::new(document),
-            };
             self.items.raise(&document, actor, record(value, "frontier record")?);
-            last = Some(document);
             Ok(())
         })
     }

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::space::Space;
 use crate::replica::interface::output::Refusal;
 
+use crate::charter::Label;
 use crate::id::{AuthorKey, SpaceId};
 use crate::store::tables::SpaceIndex;
 use crate::time::Moment;
@@ -143,6 +144,14 @@ impl Spaces {
 
     pub(crate) fn by_index(&self, index: SpaceIndex) -> Option<&Space> {
         self.values().find(|space| space.index == index)
+    }
+
+    /// A node's name, from its heartbeat or else its charter. The space `first` is tried before the others.
+    pub(crate) fn name_of(&self, key: AuthorKey, first: Option<SpaceId>) -> Option<Label> {
+        first.and_then(|id| self.get(&id)).into_iter().chain(self.values()).find_map(|space| {
+            let announced = space.presence.member(key).and_then(|sighting| sighting.beacon.as_ref());
+            announced.map(|beacon| beacon.facts.name.clone()).or_else(|| space.charter.member(key)?.name)
+        })
     }
 
     /// The spaces of which `key` is a member.

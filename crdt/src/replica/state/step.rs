@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::chunk::ChangeChunk;
 use crate::document::LocalChange;
+use crate::gossip::outgoing::Outgoing;
 use crate::gossip::router::Routing;
 use crate::id::{Actor, AuthorKey, DocumentName, SpaceId, Topic};
 use crate::limits::{DELTA_BYTES_MAX, DELTA_CHANGES_MAX};
@@ -22,6 +23,8 @@ pub(crate) struct Step<'s> {
     pub(crate) commit: u64,
     pub(crate) transaction: Transaction<'s>,
     pub(crate) outputs: Vec<Output>,
+    /// The deltas to gossip.
+    pub(crate) outgoing: Vec<Outgoing>,
     /// Documents whose record must be rewritten.
     pub(crate) touched: BTreeMap<(SpaceId, DocumentName), Touch>,
     /// Unsigned local changes. Each document's changes become one delta at the end of the step.
@@ -84,6 +87,7 @@ impl<'s> Step<'s> {
             commit,
             transaction: Transaction::new(store),
             outputs: Vec::new(),
+            outgoing: Vec::new(),
             touched: BTreeMap::new(),
             unsigned: BTreeMap::new(),
             unreviewed: BTreeSet::new(),

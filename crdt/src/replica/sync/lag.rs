@@ -65,7 +65,7 @@ impl ArrivalTimes {
 pub(crate) fn first_lacked(store: &dyn StoreRead, space: &Space, behind: &Less) -> u64 {
     let seq = behind.theirs.saturating_add(1);
     let item = space.items.item(behind.mine.key);
-    item.and_then(|item| stored_delta(store, space.index, &item.document, item.actor, seq).ok()?)
+    item.and_then(|item| stored_delta(store, space.index, &item.document(), item.actor, seq).ok()?)
         .map_or(0, |(_, delta)| delta.arrival)
 }
 

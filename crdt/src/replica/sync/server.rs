@@ -198,7 +198,7 @@ fn items_by_name(
 ) -> Result<Vec<OfferedItem>, StoreError> {
     let start = match after.map(|after| space.items.item(after)) {
         None => space.index.all(),
-        Some(Some(item)) => space.index.actor_rows(&item.document, item.actor),
+        Some(Some(item)) => space.index.actor_rows(&item.document(), item.actor),
         Some(None) => return Ok(Vec::new()),
     };
     let end = after_prefix(&space.index.all());
@@ -213,7 +213,7 @@ fn items_by_name(
 fn describe_state(space: &Space, position: Position, items: &[ItemKey]) -> Standing {
     let named = items.iter().take(COMPARED_ITEMS_MAX).map(|key| {
         let item = space.items.item(*key)?;
-        Some(ItemName { document: (*item.document).clone(), actor: item.actor })
+        Some(ItemName { document: item.document(), actor: item.actor })
     });
     Standing {
         position,

@@ -29,14 +29,14 @@ mod questions;
 mod scope;
 mod waiter;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng;
 
 pub(crate) use self::batches::Batch;
-use self::evidence::Evidence;
+use self::evidence::{Evidence, RETRY_DELAY};
 use self::handovers::Handovers;
 pub(crate) use self::inclusion::Context;
 use self::inclusion::{Inclusion, Target};
@@ -49,14 +49,16 @@ use super::slots::{Kind, Slots};
 use crate::bucket::{Bucket, Rate};
 use crate::budget::REQUESTS;
 use crate::connect::ConnectPolicy;
-use crate::exchange::confirm::{Ack, Signed};
+use crate::exchange::confirm::{Ack, PushedAnswer, PushedRequest, Signed};
+use crate::exchange::{Request, Response};
+use crate::feature::Release;
 use crate::gossip::ScreenedAnswer;
 use crate::id::{AuthorKey, SpaceId};
 use crate::identity::Identity;
 use crate::limits::WAITERS_MAX;
 use crate::replica::documents::cache::Documents;
 use crate::replica::interface::input::RequestTicket;
-use crate::replica::interface::output::Refusal;
+use crate::replica::interface::output::{Refusal, Reply};
 use crate::replica::interface::request::WaitRequest;
 use crate::replica::state::space::Space;
 use crate::replica::state::spaces::Spaces;
@@ -75,10 +77,15 @@ const CHECKS: Rate = Rate { per_second: REQUESTS.per_second / 2, burst: REQUESTS
 /// Most such requests in one step. Building one may hash every item, and a hub has hundreds of neighbours.
 const CHECKS_PER_STEP_MAX: usize = 16;
 
+/// Most pushed requests whose answers are still accepted.
+const PUSHED_MAX: usize = 2 * WAITERS_MAX;
+
 /// The local requests that wait for confirmation.
 #[derive(Default)]
 pub(crate) struct Waits {
     waiters: Vec<Waiter>,
+    /// The latest pushed requests, each with its digest.
+    pushed: VecDeque<([u8; 32], Batch)>,
     polls: Polls,
     questions: Questions,
     handovers: Handovers,
@@ -205,6 +212,7 @@ impl Waits {
     /// Forgets the results that relied on this node's store.
     pub(crate) fn commit_failed(&mut self) {
         self.waiters.iter_mut().for_each(Waiter::commit_failed);
+        self.pushed.clear();
         self.questions = Questions::default();
         self.handovers = Handovers::default();
     }
@@ -217,7 +225,7 @@ impl Waits {
         &mut self.handovers
     }
 
-    fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.waiters.is_empty() && self.questions.is_empty() && self.handovers.is_empty()
     }
 
@@ -243,7 +251,7 @@ impl Waits {
     }
 
     /// Fixes the state that each new or restarted wait asks about. Unsigned writes have no arrival number yet, so a wait
-    /// in their space is left to the start of the next step.
+    /// for their whole space is left to the start of the next step.
     pub(crate) fn set_targets(
         &mut self,
         step: &Step<'_>,
@@ -254,7 +262,7 @@ impl Waits {
         for waiter in &mut self.waiters {
             if let Some(space) = spaces.get(&waiter.space())
                 && waiter.needs_target(space)
-                && !step.has_unsigned(space.id)
+                && (waiter.has_heads() || !step.has_unsigned(space.id))
             {
                 waiter.begin(
                     || rng.next_u64(),
@@ -318,6 +326,13 @@ impl Waits {
             };
             match outcome {
                 None => return true,
+                Some(Outcome::Reply(Ok(Reply::Waited(mut waited)))) => {
+                    let listed =
+                        [&waited.holders, &waited.missing, &waited.not_waited_for].into_iter().flatten();
+                    let names = listed.filter_map(|key| Some((*key, spaces.name_of(*key, Some(space))?)));
+                    waited.names = names.chain([(node.own, node.name.clone())]).collect();
+                    step.reply(ticket, Ok(Reply::Waited(waited)));
+                }
                 Some(Outcome::Reply(reply)) => step.reply(ticket, reply),
                 Some(Outcome::Leave(holders)) => departure = Some(Departure { ticket, space, holders }),
             }
@@ -326,20 +341,67 @@ impl Waits {
         departure
     }
 
-    /// Sends the requests that are due to connected peers.
-    pub(crate) fn ask_neighbours(&mut self, step: &mut Step<'_>, sessions: &mut Sessions<'_>) {
-        if self.is_idle() {
+    /// Adds the first request of each new wait for documents to the step's deltas of its space.
+    pub(crate) fn push_requests(
+        &mut self,
+        step: &mut Step<'_>,
+        own: AuthorKey,
+        spaces: &Spaces,
+        rng: &mut ChaCha8Rng,
+    ) {
+        let mut seen = BTreeSet::new();
+        for at in (0..step.outgoing.len()).rev() {
+            let outgoing = &step.outgoing[at];
+            let is_able = outgoing.release_min > Release::PREVIOUS && seen.insert(outgoing.space);
+            let Some(space) = spaces.get(&outgoing.space).filter(|_| is_able) else { continue };
+            while let Some((batch, documents)) = Batch::to_push(step, &mut self.waiters, space) {
+                let request =
+                    PushedRequest { author: own, nonce: rng.next_u64(), documents, items: batch.items };
+                self.pushed.truncate(PUSHED_MAX - 1);
+                self.pushed.push_front((request.digest(), batch));
+                step.outgoing[at].requests.push(request);
+            }
+        }
+    }
+
+    /// Handles a neighbour's answer to a pushed request. Returns true if it needs a sync.
+    pub(crate) fn on_pushed_answer(
+        &mut self,
+        now: Moment,
+        spaces: &mut Spaces,
+        id: SpaceId,
+        answer: &PushedAnswer,
+    ) -> bool {
+        let found = self.pushed.iter().find(|(digest, batch)| *digest == answer.request && batch.space == id);
+        found.is_some_and(|(_, batch)| {
+            batch.on_response(now, &mut self.waiters, spaces, answer.author, Some(&answer.held))
+        })
+    }
+
+    /// Sends the requests about documents that are due to connected peers.
+    pub(crate) fn send_requests(&mut self, step: &mut Step<'_>, sessions: &mut Sessions<'_>) {
+        if self.waiters.is_empty() {
             return;
         }
         let now = step.now.monotonic;
         let due = batches::next_requests(&self.waiters, sessions.peers()).filter(|(_, due)| *due <= now);
         for (peer, _) in Vec::from_iter(due) {
             if Slots::new(sessions.peers()).has_room(peer, Kind::Confirm)
-                && let Some((batch, request)) = Batch::next(step, &mut self.waiters, sessions.spaces(), peer)
+                && let Some((batch, documents)) =
+                    Batch::to_send(step, &mut self.waiters, sessions.spaces(), peer)
             {
+                let request = Request::Confirm { space: batch.space, documents, items: Some(batch.items) };
                 sessions.ask(step, peer, InFlight::Confirm(batch), &request);
             }
         }
+    }
+
+    /// Advances the inclusion checks, and sends their requests that are due.
+    pub(crate) fn run_checks(&mut self, step: &mut Step<'_>, sessions: &mut Sessions<'_>) {
+        if self.is_idle() {
+            return;
+        }
+        let now = step.now.monotonic;
         self.questions.tick(now, sessions.spaces());
         self.handovers.tick(now, sessions.spaces(), |peer| sessions.peers().contains_key(&peer));
         self.send_checks(step, sessions);
@@ -372,10 +434,19 @@ impl Waits {
         now: Moment,
         spaces: &mut Spaces,
         anti_entropy: &mut AntiEntropy,
-        batch: &Batch,
+        (peer, batch): (AuthorKey, &Batch),
         answer: Option<ScreenedAnswer>,
     ) -> bool {
-        batch.on_response(now, &mut self.waiters, spaces, anti_entropy, answer)
+        let flags = match &answer {
+            Some(ScreenedAnswer::Plain(Response::Confirmed(flags))) => Some(&flags[..]),
+            Some(ScreenedAnswer::Plain(Response::Busy { retry_after_ms })) => {
+                let pause = Duration::from_millis((*retry_after_ms).into()).clamp(RETRY_DELAY.0, BUSY_MAX);
+                anti_entropy.delay_confirming(peer, now + pause);
+                None
+            }
+            _ => None,
+        };
+        batch.on_response(now, &mut self.waiters, spaces, peer, flags)
     }
 
     /// Handles the response to a request of an inclusion check, or its absence.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::{Outcome, Prune};
 use crate::document::{ScrubKey, Unscrubbed};
 use crate::history::{Outline, Source};
+use crate::planted::is_planted;
 use crate::retention::prefix::Prefix;
 use crate::retention::{DocumentKey, document_key};
 use crate::store::StoreError;
@@ -78,6 +79,7 @@ impl Prune {
         let all = replay(&prefix, &prefix.later)?;
         let earlier = (erased.changes < prefix.changes).then(|| replay(&erased, &[])).transpose()?;
         let scrubbed = match all.poison.is_empty() {
+            true if is_planted("erase-without-scrub") => Ok(all.snapshot),
             true => all.snapshot.scrub(&earlier.as_ref().unwrap_or(&all).snapshot, &prefix.later, key),
             false => Err(Unscrubbed::Unsettled),
         };

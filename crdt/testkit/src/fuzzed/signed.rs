@@ -75,7 +75,7 @@ pub fn frame(frame: Frame) {
             assert!(!fits || matches!(verdict, ScreenedFrame::Beacon(_)), "{verdict:?}");
         }
         // These are screened as they are, and `entry` signs an entry.
-        Frame::Deltas(..) | Frame::Entry(_) | Frame::ConfirmRequest(_) => {}
+        Frame::Deltas(..) | Frame::Confirmed(_) | Frame::Entry(_) | Frame::ConfirmRequest(_) => {}
     }
 }
 

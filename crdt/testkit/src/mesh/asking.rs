@@ -52,7 +52,7 @@ impl Mesh {
         let key = EpochKey::from_bytes(EPOCH);
         let split = |(topic, payload): &(Topic, Vec<u8>)| {
             let frame = seal::open(&key, payload).ok().and_then(|plain| codec::decode(&plain, "frame").ok());
-            let Some(Frame::Deltas(incarnation, deltas)) = frame else {
+            let Some(Frame::Deltas(incarnation, deltas, _)) = frame else {
                 return vec![(*topic, payload.clone())];
             };
             let frames =

@@ -5,11 +5,11 @@ use std::time::Duration;
 use starling_crdt::id::{DocumentName, SpaceId};
 use starling_crdt::internal::Part;
 use starling_crdt::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
-use starling_crdt::replica::{Condition, Refusal, Reply, WriteOutcome, WriteRequest};
+use starling_crdt::replica::{Condition, Refusal, Reply, Waited, WriteOutcome, WriteRequest};
 use tokio::sync::oneshot;
 
 use super::allowance::{Permits, Resource};
-use super::{Backend, stopped, to_service_error, unexpected};
+use super::{Backend, as_waited, stopped, to_service_error, unexpected};
 use crate::inspect;
 use crate::service::error::already_exists;
 use crate::service::limits::SUBMIT_TIME_MAX;
@@ -111,24 +111,40 @@ impl Backend {
         Ok(PendingWrite::new(reply, given_id, permits))
     }
 
-    /// Stores all of a client's writes or none, subject to the space's rules.
+    /// Stores all of a client's writes or none, subject to the space's rules. Then waits for the request's confirmation.
     pub(in crate::service) async fn write(
         &self,
         space: SpaceId,
         mut request: WriteRequest,
-    ) -> Result<WriteOutcome, Rejected> {
+    ) -> Result<(WriteOutcome, Option<Result<Waited, ServiceError>>), Rejected> {
         let names = Vec::from_iter(request.writes.iter().map(|write| write.outline.document.clone()));
         request.options = request.options.with_check(self.validator(space, &names).await?);
         let (given_id, permits) = self.admit(&mut request.writes, SUBMIT_TIME_MAX).await?;
         let join = self.freshness().join_progress(space);
         let absent = Condition { absent: true, ..Condition::default() };
         let are_creations = request.writes.iter().map(|write| write.outline.condition == absent).collect();
-        let reply = self.handle.submit(request.into()).map_err(to_service_error)?;
+        // A caller that has used up its waits still writes at once, and waits afterwards.
+        let wait_permits = request.confirm.map(|_| self.take(Resource::Waits));
+        let postponed = request.confirm.take_if(|_| matches!(wait_permits, Some(Err(_))));
+        let (reply, waiting) = self.handle.submit_write(request).map_err(to_service_error)?;
         let pending = PendingWrite { are_creations, ..PendingWrite::new(reply, given_id, permits) };
-        pending.stored().await.map_err(|Rejected { error, index }| Rejected {
+        // The later reply is awaited first, so that the task is woken only once.
+        let mut waited = None;
+        if let Some(waiting) = waiting {
+            waited = Some(
+                self.until_lapsed(async { waiting.await.map_err(to_service_error) })
+                    .await
+                    .and_then(as_waited),
+            );
+        }
+        let outcome = pending.stored().await.map_err(|Rejected { error, index }| Rejected {
             error: join.explain(self.explain_write(space, &names[index.unwrap_or_default()], error)),
             index,
-        })
+        })?;
+        if let Some(confirm) = postponed {
+            waited = Some(self.wait(space, confirm.of(names.into_iter(), &outcome)).await);
+        }
+        Ok((outcome, waited))
     }
 
     /// Adds what the replica's refusal lacks: the oldest available version.

@@ -87,15 +87,19 @@ impl Space {
     fn scan_items(&mut self, store: &dyn StoreRead, from: ItemKey) -> Result<(), StoreError> {
         let next = self.items.range(from, None).nth(PAGE_ITEMS).map(|(key, _)| key);
         self.review.cursor = Some(next.map_or_else(|| Cursor::Quarantine(self.index.all()), Cursor::Items));
-        let page: Vec<_> = self.items.range(from, next).map(|(_, item)| item.clone()).collect();
+        let page: Vec<_> = self
+            .items
+            .range(from, next)
+            .map(|(_, item)| (item.document(), item.actor, item.tip.seq))
+            .collect();
         let mut scanned = Ok(());
-        for item in page {
-            if self.forks.affects(&item.document) {
-                self.review.queue.insert((*item.document).clone());
+        for (document, actor, seq) in page {
+            if self.forks.affects(&document) {
+                self.review.queue.insert(document.clone());
             }
-            match self.cutoff(store, &item.document, item.actor) {
-                Ok(Some(cutoff)) if cutoff.seq < item.tip.seq => {
-                    self.review.queue.insert((*item.document).clone());
+            match self.cutoff(store, &document, actor) {
+                Ok(Some(cutoff)) if cutoff.seq < seq => {
+                    self.review.queue.insert(document);
                 }
                 Ok(_) => {}
                 Err(error) => scanned = Err(error),

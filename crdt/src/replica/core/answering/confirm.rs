@@ -1,18 +1,23 @@
 //! Write confirmation handlers: answers confirmation requests, forwards acknowledgements and drives this node's own
 //! waits.
 //!
-//! Neighbours send requests directly, and other members gossip them. Each member named in a gossiped request signs an
+//! Neighbours send requests directly or with their changes, and other members gossip them. Each member named in a gossiped request signs an
 //! acknowledgement, which returns along the request's path. Intermediate nodes can drop it but not forge it. The
 //! requesting side's state is in [`crate::replica::sync::waits`].
 
 use crate::budget::{OverBudget, Usage};
-use crate::exchange::confirm::{Ack, Answer, ConfirmRequest, REQUEST_DOCUMENTS_MAX, Signed};
+use crate::exchange::confirm::{
+    Ack, Answer, ConfirmRequest, PushedAnswer, PushedRequest, REQUEST_DOCUMENTS_MAX, Signed,
+};
 use crate::exchange::{DocumentHeads, Response};
+use crate::gossip::Frame;
+use crate::gossip::router::Routing;
 use crate::history::Source;
 use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
+use crate::planted::is_planted;
 use crate::replica::core::{Core, SyncParts};
 use crate::replica::documents::loads::WriteError;
-use crate::replica::interface::output::{Note, Reply, Verdict, store_error};
+use crate::replica::interface::output::{Note, Output, Reply, Verdict, store_error};
 use crate::replica::state::step::Step;
 use crate::replica::sync::server::{busy, not_admitted};
 use crate::replica::sync::waits::{Departure, Surroundings};
@@ -26,6 +31,62 @@ const UNCERTAIN_COMMIT_RETRY_MS: u32 = 100;
 const RECORD_BYTES: u64 = 64;
 
 impl Core {
+    /// Answers the request in a frame of `deltas` deltas, if its author is a neighbour. `from` may have relayed it.
+    pub(crate) fn answer_pushed(
+        &mut self,
+        step: &mut Step<'_>,
+        (from, id): (AuthorKey, SpaceId),
+        request: &PushedRequest,
+        deltas: usize,
+    ) -> Result<(), StoreError> {
+        let PushedRequest { author, documents, items, .. } = request;
+        // A document that came with its delta costs little more.
+        let usage = Usage::Confirm(documents.len().saturating_sub(deltas) as u64);
+        if !self.anti_entropy.peers().contains_key(author)
+            || [from, *author].iter().any(|key| self.spaces.shared_with(*key, id).is_none())
+            || self.peers.charge(step.now.monotonic, from, usage).is_err()
+        {
+            return Ok(());
+        }
+        let Response::Confirmed(mut held) = self.confirm(step, from, id, documents, Some(*items))? else {
+            return Ok(());
+        };
+        if is_planted("confirm-orphans") {
+            held[1..].fill(true);
+        }
+        let Some(space) = self.spaces.get(&id) else { return Ok(()) };
+        let answer = PushedAnswer { author: self.identity.key(), request: request.digest(), held };
+        step.outputs.push(Output::Publish {
+            topic: space.topic,
+            payload: Frame::Confirmed(answer).seal(space.key.current()),
+            routing: Routing::URGENT,
+            except: self.anti_entropy.peers().keys().copied().filter(|peer| peer != author).collect(),
+        });
+        Ok(())
+    }
+
+    pub(crate) fn receive_pushed_answer(
+        &mut self,
+        now: Moment,
+        from: AuthorKey,
+        id: SpaceId,
+        answer: PushedAnswer,
+    ) {
+        if answer.author == from
+            && self.spaces.shared_with(from, id).is_some()
+            && self.waits.on_pushed_answer(now, &mut self.spaces, id, &answer)
+        {
+            self.sessions().sync_soon(now, from);
+        }
+    }
+
+    /// Asks the neighbours about documents. Called once the step's changes are signed, so that a request can join them.
+    pub(crate) fn request_confirmations(&mut self, step: &mut Step<'_>) {
+        self.waits.push_requests(step, self.identity.key(), &self.spaces, &mut self.rng);
+        let SyncParts { waits, mut sessions, .. } = self.sync_parts();
+        waits.send_requests(step, &mut sessions);
+    }
+
     pub(crate) fn receive_confirm_request(
         &mut self,
         now: Moment,
@@ -166,7 +227,7 @@ impl Core {
         }
     }
 
-    /// Finishes completed or expired waits, and sends confirmation requests to neighbours for the rest.
+    /// Finishes completed or expired waits, and sends the requests of inclusion checks for the rest.
     pub(crate) fn wait_tick(&mut self, step: &mut Step<'_>) {
         for (space, turn) in self.waits.take_liveness_requests(step.now.monotonic) {
             self.membership().request_liveness(space, turn);
@@ -176,6 +237,7 @@ impl Core {
         loop {
             let node = Surroundings {
                 own: self.identity.key(),
+                name: &self.options.name,
                 peers: self.anti_entropy.peers(),
                 policy: self.peers.policy(),
             };
@@ -187,7 +249,7 @@ impl Core {
             step.reply(ticket, left.map(|()| Reply::Left(holders)));
         }
         let SyncParts { waits, mut sessions, .. } = self.sync_parts();
-        waits.ask_neighbours(step, &mut sessions);
+        waits.run_checks(step, &mut sessions);
     }
 
     /// Reports which of the requested changes are durable here. The first flag is for the whole space (`items`), and

@@ -94,7 +94,7 @@ impl Core {
             let sent = delta.delta();
             if let Some(space) = self.spaces.get_mut(&sent.space) {
                 let tip = FrontierRecord { seq: delta.last_seq(), hash: delta.last_hash() };
-                space.items.raise(&std::sync::Arc::new(sent.document.clone()), sent.actor, tip);
+                space.items.raise(&sent.document, sent.actor, tip);
             }
             return DeltaOutcome::Whole;
         }

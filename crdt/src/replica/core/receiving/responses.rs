@@ -53,7 +53,7 @@ impl Core {
                     now,
                     &mut self.spaces,
                     &mut self.anti_entropy,
-                    &batch,
+                    (key, &batch),
                     answer.ok(),
                 ) {
                     self.sessions().sync_soon(now, key);
@@ -229,7 +229,13 @@ impl Core {
             // An inclusion check resends its request after a timeout.
             None | Some(InFlight::Inclusion(..)) => return,
             Some(InFlight::Confirm(batch)) => {
-                self.waits.on_batch_response(now, &mut self.spaces, &mut self.anti_entropy, &batch, None);
+                self.waits.on_batch_response(
+                    now,
+                    &mut self.spaces,
+                    &mut self.anti_entropy,
+                    (key, &batch),
+                    None,
+                );
                 return;
             }
             Some(InFlight::Notice) => return self.notices.finish_in_flight(key, false),

@@ -81,7 +81,11 @@ fn increment(write: &Write) -> Option<i64> {
 /// true if it was added.
 fn try_merge(work: &mut Work, ticket: RequestTicket, request: &WriteRequest) -> bool {
     let (requests, writes) = match work {
-        Work::Increments { requests, sum } if sum.options == request.options => (requests, &mut sum.writes),
+        Work::Increments { requests, sum }
+            if (&sum.options, sum.confirm) == (&request.options, request.confirm) =>
+        {
+            (requests, &mut sum.writes)
+        }
         _ => return false,
     };
     let ([write], [more]) = (&mut writes[..], &request.writes[..]) else { return false };

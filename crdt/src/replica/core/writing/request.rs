@@ -38,7 +38,7 @@ impl Core {
         let outcome = self.try_writes(step, &request.writes, &request.options);
         self.loads.is_bypassed = false;
         let Failure { error, index } = match outcome {
-            Ok(outcome) => return step.reply(ticket, Ok(Reply::Written(outcome))),
+            Ok(outcome) => return self.reply_written(step, ticket, &request, outcome),
             Err(failure) => failure,
         };
         let at_fault = index.filter(|_| request.is_transaction);
@@ -54,6 +54,24 @@ impl Core {
             None => error.into_refusal(),
         };
         step.reply(ticket, Err(refusal));
+    }
+
+    /// Replies to a request that has succeeded, and starts its wait.
+    fn reply_written(
+        &mut self,
+        step: &mut Step<'_>,
+        ticket: RequestTicket,
+        request: &WriteRequest,
+        outcome: WriteOutcome,
+    ) {
+        let documents = request.writes.iter().map(|part| part.outline.document.clone());
+        let wait = request.confirm.map(|confirm| confirm.of(documents, &outcome));
+        step.reply(ticket, Ok(Reply::Written(outcome)));
+        if let Some((wait, first)) = wait.zip(request.writes.first())
+            && let Err(refusal) = self.start_wait(step, ticket, first.outline.space, wait)
+        {
+            step.reply(ticket, Err(refusal));
+        }
     }
 
     /// Writes the sum of several increments as one change, and replies to each. `sum` holds the first, with its amount
@@ -75,7 +93,7 @@ impl Core {
             for (ticket, amount) in requests {
                 remaining -= amount;
                 outcome.counter = total.and_then(|total| total.checked_sub(remaining));
-                step.reply(*ticket, Ok(Reply::Written(outcome.clone())));
+                self.reply_written(step, *ticket, sum, outcome.clone());
                 outcome.written.created = false;
             }
             return;

@@ -1,17 +1,16 @@
 //! Signs a step's local changes, stores and publishes deltas, and writes the records of changed documents.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use minicbor::bytes::ByteVec;
 
 use crate::delta::{Delta, VerifiedDelta};
-use crate::gossip::router::Routing;
-use crate::gossip::{FRAME_DELTAS_MAX, Frame, ScreenedDelta};
+use crate::gossip::ScreenedDelta;
+use crate::gossip::outgoing::Outgoing;
 use crate::history::{ItemKey, stored_delta};
 use crate::id::{ChangeHash, DocumentName, SpaceId};
 use crate::incarnation::{Incarnation, VerifiedIncarnation};
-use crate::limits::{DELTA_BYTES_MAX, DELTA_CHANGES_MAX, GOSSIP_BYTES_MAX};
+use crate::limits::{DELTA_BYTES_MAX, DELTA_CHANGES_MAX};
 use crate::planted::is_planted;
 use crate::replica::authority::review::review;
 use crate::replica::core::Core;
@@ -60,46 +59,20 @@ fn extend_pending_delta(
 }
 
 impl Space {
-    /// Gossips deltas of one actor, several in each message if they fit.
-    fn publish_together(
-        &self,
-        step: &mut Step<'_>,
-        deltas: &[VerifiedDelta],
-        incarnation: Option<&Incarnation>,
-    ) {
-        let may_combine = deltas.len() > 1 && !self.withholds_gossip();
-        for deltas in deltas.chunks(FRAME_DELTAS_MAX) {
-            let is_small = deltas.iter().map(VerifiedDelta::bytes).sum::<usize>() < GOSSIP_BYTES_MAX;
-            let payload = (may_combine && is_small).then(|| {
-                let deltas = deltas.iter().map(|delta| delta.delta().clone()).collect();
-                Frame::Deltas(incarnation.cloned(), deltas).seal(self.key.current())
-            });
-            match payload.filter(|payload| payload.len() <= GOSSIP_BYTES_MAX) {
-                Some(payload) => step.publish(Routing::BULK, self.topic, payload),
-                None => deltas.iter().for_each(|delta| self.publish(step, delta, incarnation.cloned())),
-            }
+    /// Gossips deltas of one actor after the commit.
+    fn publish(&self, step: &mut Step<'_>, deltas: Vec<VerifiedDelta>, incarnation: Option<Incarnation>) {
+        if !self.withholds_gossip() {
+            let outgoing = Outgoing {
+                space: self.id,
+                topic: self.topic,
+                key: self.key.current().clone(),
+                release_min: self.charter.release_min(),
+                incarnation,
+                deltas,
+                requests: Vec::new(),
+            };
+            outgoing.append_to(&mut step.outgoing);
         }
-    }
-
-    /// Gossips a delta, or announces it if it is too large.
-    pub(crate) fn publish(
-        &self,
-        step: &mut Step<'_>,
-        delta: &VerifiedDelta,
-        incarnation: Option<Incarnation>,
-    ) {
-        if self.withholds_gossip() {
-            return;
-        }
-        let frame = Frame::Delta { incarnation, delta: delta.delta().clone() };
-        let mut payload = frame.seal(self.key.current());
-        if payload.len() > GOSSIP_BYTES_MAX
-            && let Frame::Delta { incarnation, .. } = frame
-        {
-            let announcement = delta.announcement();
-            payload = Frame::Announcement { incarnation, announcement }.seal(self.key.current());
-        }
-        step.publish(Routing::BULK, self.topic, payload);
     }
 }
 
@@ -114,7 +87,7 @@ impl Core {
         match step.unsigned.remove_entry(&(space, document.clone())) {
             Some((document_id, batch)) => {
                 let delta = self.signed(document_id, batch)?;
-                self.store_and_publish(step, &[delta])
+                self.store_and_publish(step, vec![delta])
             }
             None => Ok(()),
         }
@@ -154,14 +127,14 @@ impl Core {
         {
             return Err(Refusal::Internal);
         }
-        self.space(id)?.publish(step, &delta, Some(incarnation.certificate().clone()));
+        self.space(id)?.publish(step, vec![delta], Some(incarnation.certificate().clone()));
         Ok(())
     }
 
     /// Stores and publishes deltas of one actor.
-    fn store_and_publish(&mut self, step: &mut Step<'_>, deltas: &[VerifiedDelta]) -> Result<(), Refusal> {
+    fn store_and_publish(&mut self, step: &mut Step<'_>, deltas: Vec<VerifiedDelta>) -> Result<(), Refusal> {
         let Some(sent) = deltas.first().map(VerifiedDelta::delta) else { return Ok(()) };
-        for delta in deltas {
+        for delta in &deltas {
             self.store_delta(step, sent.space, delta, delta.last_seq(), delta.last_hash());
         }
         if self.anti_entropy.peers().is_empty() {
@@ -176,7 +149,7 @@ impl Core {
                 && step.now.monotonic.since(own.created_at) < INCARNATION_INLINE
         });
         let incarnation = recent.map(|own| own.incarnation.certificate().clone());
-        space.publish_together(step, deltas, incarnation.as_ref());
+        space.publish(step, deltas, incarnation);
         Ok(())
     }
 
@@ -200,7 +173,6 @@ impl Core {
         let sent = delta.delta();
         let document = &sent.document;
         let held = space.items.item(ItemKey::of(document, sent.actor));
-        let name = held.map_or_else(|| Arc::new(document.clone()), |item| item.document.clone());
         // Skip changes that are already in history, or an author could fill the disk by signing a large change
         // repeatedly.
         let known = held.map(|item| item.tip.seq).filter(|known| *known < seq).unwrap_or(0);
@@ -225,7 +197,7 @@ impl Core {
         let tip = FrontierRecord { seq, hash };
         step.transaction.put(Table::Frontiers, space.index.actor_rows(document, sent.actor), &tip);
         if !(is_own && is_planted("summary-without-own")) {
-            space.items.raise(&name, sent.actor, tip);
+            space.items.raise(document, sent.actor, tip);
         }
         Some((first_seq, stored.pending_bytes()))
     }
@@ -240,10 +212,11 @@ impl Core {
         // Sign all deltas back to back, so that the signing code and data stay in the CPU cache.
         let unsigned = std::mem::take(&mut step.unsigned);
         let signed = unsigned.into_iter().map(|(document_id, batch)| self.signed(document_id, batch));
-        let signed = signed.collect::<Result<Vec<_>, _>>()?;
-        let author = |delta: &VerifiedDelta| (delta.delta().space, delta.delta().actor);
-        for deltas in signed.chunk_by(|one, other| author(one) == author(other)) {
-            self.store_and_publish(step, deltas)?;
+        let mut signed = signed.collect::<Result<Vec<_>, _>>()?.into_iter().peekable();
+        let writer = |delta: &VerifiedDelta| (delta.delta().space, delta.delta().actor);
+        while let Some(first) = signed.peek().map(writer) {
+            let deltas = std::iter::from_fn(|| signed.next_if(|delta| writer(delta) == first));
+            self.store_and_publish(step, deltas.collect())?;
         }
         for ((space, document), touch) in std::mem::take(&mut step.touched) {
             self.write_record(step, space, &document, touch)?;

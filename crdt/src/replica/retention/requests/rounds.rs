@@ -134,8 +134,9 @@ impl Rounds {
         &self,
         unfinished: &BTreeMap<DocumentKey, Unscrubbed>,
     ) -> Vec<StatementId> {
-        let is_done =
-            |due: &BTreeSet<DocumentKey>| due.iter().all(|document| !unfinished.contains_key(document));
+        let is_done = |due: &BTreeSet<DocumentKey>| {
+            due.iter().all(|document| !unfinished.contains_key(document)) || is_planted("answer-unfinished")
+        };
         self.requests
             .iter()
             .filter(|(_, round)| round.due.as_ref().is_some_and(is_done))
@@ -222,7 +223,7 @@ fn names(
     request: &Request,
 ) -> Result<Vec<DocumentName>, StoreError> {
     let held = request.documents.iter().filter_map(|document| name_of(context.items, *document));
-    let mut names = Vec::from_iter(held.cloned());
+    let mut names = Vec::from_iter(held);
     if names.len() < request.documents.len() {
         Kind::Dormant.each(store, context.index, |name, _| {
             names.extend(name_in(name).filter(|name| request.documents.contains(&document_key(name))));
@@ -309,7 +310,7 @@ pub(in crate::replica::retention) fn run_rounds(
             let cut = documents.entry(*document).or_default();
             cut.arrival = cut.arrival.max(mark.arrival);
             cut.erased = cut.erased.max(erased);
-            cut.follows_baseline |= mark.height == height || is_planted("drop-deletion-early");
+            cut.follows_baseline |= mark.height == height;
         }
         Ok(())
     });

@@ -70,7 +70,7 @@ pub(super) fn differences(
             resolved += 1;
             continue;
         }
-        let held = item.map(|item| ItemName { document: (*item.document).clone(), actor: item.actor });
+        let held = item.map(|item| ItemName { document: item.document(), actor: item.actor });
         let name = held.or_else(|| listed.get(key).cloned());
         let is_other =
             |name: &ItemName| params.document.as_ref().is_some_and(|wanted| *wanted != name.document);

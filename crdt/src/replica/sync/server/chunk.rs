@@ -83,18 +83,18 @@ pub(super) fn deltas(
     bytes_max: Option<u64>,
     screener: &Screener,
 ) -> (Chunk, Vec<StoreError>) {
-    let mut by_document: BTreeMap<&DocumentName, Vec<(&Item, u64)>> = BTreeMap::new();
+    let mut by_document: BTreeMap<DocumentName, Vec<(Item<'_>, u64)>> = BTreeMap::new();
     for want in wants {
         if let Some(item) = space.items.item(want.key) {
-            by_document.entry(&item.document).or_default().push((item, want.after));
+            by_document.entry(item.document()).or_default().push((item, want.after));
         }
     }
     let bytes_max =
         bytes_max.and_then(|limit| usize::try_from(limit).ok()).filter(|limit| *limit < CHUNK_BYTES);
     let mut chunk = Chunk { bytes_max, screener: screener.clone(), ..Chunk::default() };
     let mut faults = Vec::new();
-    for wanted_items in by_document.into_values() {
-        faults.extend(document_deltas(step, space, &wanted_items, &mut chunk).err());
+    for (document, wanted_items) in by_document {
+        faults.extend(document_deltas(step, space, &document, &wanted_items, &mut chunk).err());
         if chunk.more {
             break;
         }
@@ -117,17 +117,18 @@ fn suffix_after(after: u64, first_seq: u64, mut delta: DeltaRecord) -> (u64, Del
 fn document_deltas(
     step: &Step<'_>,
     space: &Space,
-    wanted_items: &[(&Item, u64)],
+    document: &DocumentName,
+    wanted_items: &[(Item<'_>, u64)],
     chunk: &mut Chunk,
 ) -> Result<(), StoreError> {
     // One cursor per item, keyed by the arrival number of its next delta. It holds the item, the last sequence number
     // sent or already known, and that delta with its first sequence number.
-    let mut cursors: BTreeMap<u64, (&Item, u64, u64, DeltaRecord)> = BTreeMap::new();
-    let next = |item: &Item, after: u64| -> Result<Option<(u64, DeltaRecord)>, StoreError> {
+    let mut cursors: BTreeMap<u64, (&Item<'_>, u64, u64, DeltaRecord)> = BTreeMap::new();
+    let next = |item: &Item<'_>, after: u64| -> Result<Option<(u64, DeltaRecord)>, StoreError> {
         if after >= item.tip.seq {
             return Ok(None);
         }
-        let stored = stored_delta(&step.transaction, space.index, &item.document, item.actor, after + 1)?;
+        let stored = stored_delta(&step.transaction, space.index, document, item.actor, after + 1)?;
         Ok(stored.map(|(first_seq, delta)| suffix_after(after, first_seq, delta)))
     };
     let mut first_omitted_arrival = u64::MAX;
@@ -147,8 +148,7 @@ fn document_deltas(
             break;
         }
         let last = delta.last_admitted(first_seq);
-        let encoded =
-            codec::encode(&delta.into_delta(space.id, (*item.document).clone(), item.actor, first_seq));
+        let encoded = codec::encode(&delta.into_delta(space.id, document.clone(), item.actor, first_seq));
         if chunk.bytes_max.is_some_and(|limit| encoded.len() > limit) {
             // Skip the rest of the document, which may depend on this delta.
             chunk.oversized_bytes += encoded.len();

@@ -105,7 +105,7 @@ impl Sessions<'_> {
     fn unproven_fork(&mut self, space: SpaceId, item: ItemKey) -> Option<u64> {
         let space = self.context.spaces.get(&space)?;
         let item = space.items.item(item)?;
-        match space.forks.cut(&item.document, item.actor) {
+        match space.forks.cut(&item.document(), item.actor) {
             None => Some(item.tip.seq),
             // The branches diverge before the known cut. Random probes find the point in a logarithmic number of
             // rounds.

@@ -1,18 +1,21 @@
-//! Asks neighbours to confirm documents. Each request serves several waits, and each peer has only a few in flight.
+//! Asks neighbours to confirm documents. Each request serves several waits.
+//!
+//! The first is *pushed* if it can be: it travels to all neighbours in the frame that has the changes. Any other is sent
+//! to one peer, which has only a few in flight.
 
 use std::ops::Range;
 use std::time::Duration;
 
-use super::evidence::{Evidence, RETRY_DELAY};
-use super::parts::{append, are_held};
+use super::due_parts;
+use super::evidence::Evidence;
+use super::parts::{Part, append, are_held};
 use super::waiter::Waiter;
-use super::{BUSY_MAX, due_parts};
-use crate::exchange::{Request, Response};
-use crate::gossip::ScreenedAnswer;
+use crate::exchange::DocumentHeads;
 use crate::id::{AuthorKey, SpaceId};
+use crate::replica::state::space::Space;
 use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
-use crate::replica::sync::sessions::{AntiEntropy, Connected};
+use crate::replica::sync::sessions::Connected;
 use crate::replica::sync::slots::{Kind, Slots};
 use crate::time::Moment;
 
@@ -21,11 +24,10 @@ const BATCH_DELAY: Duration = Duration::from_millis(8);
 
 /// The waits covered by one confirmation request.
 pub(crate) struct Batch {
-    peer: AuthorKey,
-    space: SpaceId,
-    /// The items fingerprint sent in the request.
-    items: u64,
-    /// The last commit before it.
+    pub(super) space: SpaceId,
+    /// The items fingerprint sent in the request. The answer to it shows whether the peer is in sync.
+    pub(super) items: u64,
+    /// The commit that has those items.
     commit: u64,
     /// The ID of each part's evidence, with the positions of its flags in the response.
     parts: Vec<(u64, Range<usize>)>,
@@ -47,29 +49,47 @@ pub(super) fn next_requests(
 
 impl Batch {
     /// Builds a peer's next request. It covers one space, and the longest overdue waits go first.
-    pub(super) fn next(
+    pub(super) fn to_send(
         step: &Step<'_>,
         waiters: &mut [Waiter],
         spaces: &Spaces,
         peer: AuthorKey,
-    ) -> Option<(Self, Request)> {
-        let (now, commit) = (step.now.monotonic, step.commit - 1);
+    ) -> Option<(Self, Vec<DocumentHeads>)> {
+        let now = step.now.monotonic;
         let due = due_parts(now, waiters, |_, part| part.request_due(peer));
-        let space = due.first()?.target().space;
-        let items = spaces.get(&space)?.items.fingerprint();
+        let space = spaces.get(&due.first()?.target().space)?;
+        Self::of(step, space, due.into_iter(), |part| part.on_request_sent(now, peer))
+    }
+
+    /// Builds the next request for the waits in a space that have not asked yet.
+    pub(super) fn to_push(
+        step: &Step<'_>,
+        waiters: &mut [Waiter],
+        space: &Space,
+    ) -> Option<(Self, Vec<DocumentHeads>)> {
+        let new = waiters.iter_mut().filter(|waiter| waiter.has_heads()).flat_map(Waiter::evidence_mut);
+        let new = new.filter(|part| !part.was_asked() && matches!(part.part(), Part::Heads(_)));
+        Self::of(step, space, new, |part| part.on_pushed(step.now.monotonic))
+    }
+
+    /// Takes the parts in a space that fit in one request, at the end of a step.
+    fn of<'a>(
+        step: &Step<'_>,
+        space: &Space,
+        due: impl Iterator<Item = &'a mut Evidence>,
+        on_taken: impl Fn(&mut Evidence),
+    ) -> Option<(Self, Vec<DocumentHeads>)> {
         let mut parts = Vec::new();
         let mut documents = Vec::new();
-        for evidence in due.into_iter().filter(|evidence| evidence.target().space == space) {
+        for evidence in due.filter(|evidence| evidence.target().space == space.id) {
             if let Some(flags) = append(&mut documents, evidence.part().heads()) {
                 parts.push((evidence.id(), flags));
-                evidence.on_request_sent(now, peer);
+                on_taken(evidence);
             }
         }
-        // The answer to the fingerprint shows whether the peer is in sync.
-        Some((
-            Self { peer, space, items, commit, parts },
-            Request::Confirm { space, documents, items: Some(items) },
-        ))
+        let commit = step.commit - u64::from(step.transaction.is_empty());
+        (!parts.is_empty())
+            .then(|| (Self { space: space.id, items: space.items.fingerprint(), commit, parts }, documents))
     }
 
     /// The evidence of the waits that still run, each with the positions of its flags.
@@ -89,21 +109,11 @@ impl Batch {
         now: Moment,
         waiters: &mut [Waiter],
         spaces: &mut Spaces,
-        anti_entropy: &mut AntiEntropy,
-        answer: Option<ScreenedAnswer>,
+        peer: AuthorKey,
+        flags: Option<&[bool]>,
     ) -> bool {
-        let peer = self.peer;
         self.evidence(waiters).for_each(|(_, evidence)| evidence.on_request_ended(now, peer));
-        let flags = match answer {
-            Some(ScreenedAnswer::Plain(Response::Confirmed(flags))) => flags,
-            Some(ScreenedAnswer::Plain(Response::Busy { retry_after_ms })) => {
-                let pause = Duration::from_millis(retry_after_ms.into()).clamp(RETRY_DELAY.0, BUSY_MAX);
-                anti_entropy.delay_confirming(peer, now + pause);
-                return false;
-            }
-            _ => return false,
-        };
-        let Some(space) = spaces.get_mut(&self.space) else { return false };
+        let Some((flags, space)) = flags.zip(spaces.get_mut(&self.space)) else { return false };
         if flags.first() == Some(&true) {
             space.note_fingerprint(now, peer, self.items);
             // The answer says nothing of statements or baselines.
@@ -115,7 +125,7 @@ impl Batch {
         }
         let mut needs_sync = false;
         for (positions, evidence) in self.evidence(waiters) {
-            needs_sync |= evidence.on_document(now, peer, are_held(&flags, positions));
+            needs_sync |= evidence.on_document(now, peer, are_held(flags, positions));
         }
         needs_sync
     }

@@ -14,6 +14,7 @@ use super::inclusion::Target;
 use super::liveness::Liveness;
 use super::only_copy::has_unconfirmed_write;
 use super::parts::Part;
+use crate::charter::Label;
 use crate::connect::ConnectPolicy;
 use crate::history::ItemKey;
 use crate::id::{AuthorKey, SpaceId};
@@ -89,6 +90,7 @@ pub(super) enum Outcome {
 #[derive(Clone, Copy)]
 pub(crate) struct Surroundings<'a> {
     pub(crate) own: AuthorKey,
+    pub(crate) name: &'a Label,
     pub(crate) peers: &'a Connected,
     pub(crate) policy: &'a ConnectPolicy,
 }
@@ -195,6 +197,11 @@ impl Waiter {
     pub(super) fn is_late(&self, now: Moment) -> bool {
         let is_half_over = |part: &Evidence| now.since(part.target().at) > self.until.since(now);
         self.evidence.iter().all(|part| is_half_over(part) && !part.was_asked())
+    }
+
+    /// Returns true if it asks only for given heads, which do not depend on the state of the space.
+    pub(super) fn has_heads(&self) -> bool {
+        matches!(self.goal, Goal::Documents(_)) && !self.fetches
     }
 
     pub(super) fn is_leaving(&self) -> bool {
@@ -476,8 +483,7 @@ impl Waiter {
                 Nodes::Count(1..) => self.counted_holders(space).collect(),
                 _ => self.holders().collect(),
             },
-            missing: Vec::new(),
-            not_waited_for: Vec::new(),
+            ..Waited::default()
         };
         let required = BTreeSet::from_iter(space.presence.remaining().filter(|_| self.nodes == Nodes::All));
         for (member, seen) in self.others(space) {
