@@ -37,6 +37,9 @@ pub struct PushedRequest {
     /// The fingerprint of the author's items.
     #[n(3)]
     pub(crate) items: u64,
+    /// The neighbour that should answer, if not all should.
+    #[n(4)]
+    pub(crate) only: Option<ShortKey>,
 }
 
 impl PushedRequest {
@@ -352,8 +355,9 @@ mod tests {
     fn pushed_frames_are_encoded_as_the_protocol_says() {
         let author = AuthorKey([9; 32]);
         let documents = vec![DocumentHeads { document: "a".parse().unwrap(), heads: Vec::new() }];
-        let request = PushedRequest { author, nonce: 1, documents, items: 2 };
-        let body = [&[0x84, 0x58, 32][..], &[9; 32], &[1, 0x81, 0x82, 0x61, b'a', 0x80, 2]].concat();
+        let request = PushedRequest { author, nonce: 1, documents, items: 2, only: Some(author.into()) };
+        let body =
+            [&[0x85, 0x58, 32][..], &[9; 32], &[1, 0x81, 0x82, 0x61, b'a', 0x80, 2, 0x1b], &[9; 8]].concat();
         assert_eq!(request.digest(), Signable::new("starling/pushed-request").bytes(&body).hash());
         let frame = Frame::Deltas(None, Vec::new(), Some(request.into()));
         assert_eq!(codec::encode(&frame), [&[0x82, 17, 0x83, 0xf6, 0x80][..], &body].concat());

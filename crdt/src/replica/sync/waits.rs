@@ -3,7 +3,7 @@
 //!
 //! | | Neighbours | Other members |
 //! | --- | --- | --- |
-//! | Documents | [`batches`] | [`polls`] |
+//! | Documents | [`pushes`], then [`batches`] | [`polls`] |
 //! | The same versions, and no other changes | [`polls`] | [`polls`] |
 //! | The whole space | [`inclusion`] | [`polls`], which they answer in [`questions`] |
 //! | The reverse: this node has what they had | [`carriers`] | [`carriers`], which they answer in [`handovers`] |
@@ -25,11 +25,12 @@ mod liveness;
 mod only_copy;
 mod parts;
 mod polls;
+mod pushes;
 mod questions;
 mod scope;
 mod waiter;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
@@ -41,6 +42,7 @@ use self::handovers::Handovers;
 pub(crate) use self::inclusion::Context;
 use self::inclusion::{Inclusion, Target};
 use self::polls::Polls;
+use self::pushes::Pushes;
 use self::questions::Questions;
 pub(crate) use self::waiter::Surroundings;
 use self::waiter::{Outcome, Waiter};
@@ -49,9 +51,8 @@ use super::slots::{Kind, Slots};
 use crate::bucket::{Bucket, Rate};
 use crate::budget::REQUESTS;
 use crate::connect::ConnectPolicy;
-use crate::exchange::confirm::{Ack, PushedAnswer, PushedRequest, Signed};
+use crate::exchange::confirm::{Ack, PushedAnswer, Signed};
 use crate::exchange::{Request, Response};
-use crate::feature::Release;
 use crate::gossip::ScreenedAnswer;
 use crate::id::{AuthorKey, SpaceId};
 use crate::identity::Identity;
@@ -77,15 +78,11 @@ const CHECKS: Rate = Rate { per_second: REQUESTS.per_second / 2, burst: REQUESTS
 /// Most such requests in one step. Building one may hash every item, and a hub has hundreds of neighbours.
 const CHECKS_PER_STEP_MAX: usize = 16;
 
-/// Most pushed requests whose answers are still accepted.
-const PUSHED_MAX: usize = 2 * WAITERS_MAX;
-
 /// The local requests that wait for confirmation.
 #[derive(Default)]
 pub(crate) struct Waits {
     waiters: Vec<Waiter>,
-    /// The latest pushed requests, each with its digest.
-    pushed: VecDeque<([u8; 32], Batch)>,
+    pushes: Pushes,
     polls: Polls,
     questions: Questions,
     handovers: Handovers,
@@ -212,7 +209,7 @@ impl Waits {
     /// Forgets the results that relied on this node's store.
     pub(crate) fn commit_failed(&mut self) {
         self.waiters.iter_mut().for_each(Waiter::commit_failed);
-        self.pushed.clear();
+        self.pushes = Pushes::default();
         self.questions = Questions::default();
         self.handovers = Handovers::default();
     }
@@ -349,19 +346,7 @@ impl Waits {
         spaces: &Spaces,
         rng: &mut ChaCha8Rng,
     ) {
-        let mut seen = BTreeSet::new();
-        for at in (0..step.outgoing.len()).rev() {
-            let outgoing = &step.outgoing[at];
-            let is_able = outgoing.release_min > Release::PREVIOUS && seen.insert(outgoing.space);
-            let Some(space) = spaces.get(&outgoing.space).filter(|_| is_able) else { continue };
-            while let Some((batch, documents)) = Batch::to_push(step, &mut self.waiters, space) {
-                let request =
-                    PushedRequest { author: own, nonce: rng.next_u64(), documents, items: batch.items };
-                self.pushed.truncate(PUSHED_MAX - 1);
-                self.pushed.push_front((request.digest(), batch));
-                step.outgoing[at].requests.push(request);
-            }
-        }
+        self.pushes.send(step, own, spaces, &mut self.waiters, rng);
     }
 
     /// Handles a neighbour's answer to a pushed request. Returns true if it needs a sync.
@@ -372,10 +357,7 @@ impl Waits {
         id: SpaceId,
         answer: &PushedAnswer,
     ) -> bool {
-        let found = self.pushed.iter().find(|(digest, batch)| *digest == answer.request && batch.space == id);
-        found.is_some_and(|(_, batch)| {
-            batch.on_response(now, &mut self.waiters, spaces, answer.author, Some(&answer.held))
-        })
+        self.pushes.on_answer(now, spaces, &mut self.waiters, (id, answer))
     }
 
     /// Sends the requests about documents that are due to connected peers.

@@ -89,6 +89,22 @@ fn neighbours_confirm_without_a_request_and_are_named() {
 }
 
 #[test]
+fn in_a_run_of_writes_the_quickest_neighbour_answers_until_it_fails() {
+    let (mut mesh, space) = fleet(3);
+    let quickest = confirm(&mut mesh, confirmed(space, "first", 1)).holders[0];
+    mesh.run(Duration::from_millis(20));
+    mesh.published.clear();
+    assert_eq!(confirm(&mut mesh, confirmed(space, "second", 1)).holders, [quickest]);
+    mesh.run(Duration::from_millis(20));
+    assert_eq!(frames(&mut mesh).iter().filter(|frame| matches!(frame, Frame::Confirmed(_))).count(), 1);
+
+    mesh.nodes.iter().find(|node| node.key == quickest).unwrap().store_now(How::Loses);
+    let began = mesh.now;
+    let Waited { satisfied, holders, .. } = confirm(&mut mesh, confirmed(space, "third", 1));
+    assert!(satisfied && holders != [quickest] && mesh.now - began < 150_000, "{}", mesh.now - began);
+}
+
+#[test]
 fn a_lost_frame_is_fetched_and_then_confirmed() {
     let (mut mesh, space) = fleet(2);
     mesh.gossip_loss = 100;
@@ -124,6 +140,8 @@ fn an_answer_counts_only_from_its_author_and_for_its_request() {
     mesh.published.clear();
     assert!(confirm(&mut mesh, confirmed(space, "first", 2)).satisfied);
     let earlier = std::mem::take(&mut mesh.published);
+    mesh.run(Duration::from_millis(200));
+    mesh.published.clear();
     mesh.gossip_loss = 100;
     let tickets = start(&mut mesh, vec![confirmed(space, "second", 1)]);
     let keys = [0, 1, 2].map(|node| mesh.nodes[node].key);

@@ -39,10 +39,11 @@ impl Core {
         request: &PushedRequest,
         deltas: usize,
     ) -> Result<(), StoreError> {
-        let PushedRequest { author, documents, items, .. } = request;
+        let PushedRequest { author, documents, items, only, .. } = request;
         // A document that came with its delta costs little more.
         let usage = Usage::Confirm(documents.len().saturating_sub(deltas) as u64);
-        if !self.anti_entropy.peers().contains_key(author)
+        if only.is_some_and(|only| only != self.identity.key().into())
+            || !self.anti_entropy.peers().contains_key(author)
             || [from, *author].iter().any(|key| self.spaces.shared_with(*key, id).is_none())
             || self.peers.charge(step.now.monotonic, from, usage).is_err()
         {

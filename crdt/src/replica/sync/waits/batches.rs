@@ -1,14 +1,11 @@
-//! Asks neighbours to confirm documents. Each request serves several waits.
-//!
-//! The first is *pushed* if it can be: it travels to all neighbours in the frame that has the changes. Any other is sent
-//! to one peer, which has only a few in flight.
+//! Asks neighbours to confirm documents. Each request serves several waits, and each peer has only a few in flight.
 
 use std::ops::Range;
 use std::time::Duration;
 
 use super::due_parts;
 use super::evidence::Evidence;
-use super::parts::{Part, append, are_held};
+use super::parts::{append, are_held};
 use super::waiter::Waiter;
 use crate::exchange::DocumentHeads;
 use crate::id::{AuthorKey, SpaceId};
@@ -61,19 +58,8 @@ impl Batch {
         Self::of(step, space, due.into_iter(), |part| part.on_request_sent(now, peer))
     }
 
-    /// Builds the next request for the waits in a space that have not asked yet.
-    pub(super) fn to_push(
-        step: &Step<'_>,
-        waiters: &mut [Waiter],
-        space: &Space,
-    ) -> Option<(Self, Vec<DocumentHeads>)> {
-        let new = waiters.iter_mut().filter(|waiter| waiter.has_heads()).flat_map(Waiter::evidence_mut);
-        let new = new.filter(|part| !part.was_asked() && matches!(part.part(), Part::Heads(_)));
-        Self::of(step, space, new, |part| part.on_pushed(step.now.monotonic))
-    }
-
     /// Takes the parts in a space that fit in one request, at the end of a step.
-    fn of<'a>(
+    pub(super) fn of<'a>(
         step: &Step<'_>,
         space: &Space,
         due: impl Iterator<Item = &'a mut Evidence>,

@@ -58,8 +58,8 @@ pub(super) struct Evidence {
     checks: BTreeMap<AuthorKey, Inclusion>,
     /// Earliest time for the next request about the documents, for each peer already asked.
     retry_at: BTreeMap<AuthorKey, Moment>,
-    /// Time of the request that went to all neighbours with the changes.
-    pushed_at: Option<Moment>,
+    /// After a pushed request, the time until which its answers are awaited.
+    pushed_until: Option<Moment>,
     /// Time of the next poll. `None` before the first.
     poll_at: Option<Moment>,
     polls: u32,
@@ -79,7 +79,7 @@ impl Evidence {
             responded: BTreeMap::new(),
             checks: BTreeMap::new(),
             retry_at: BTreeMap::new(),
-            pushed_at: None,
+            pushed_until: None,
             poll_at: None,
             polls: 0,
             asked_at: None,
@@ -104,7 +104,7 @@ impl Evidence {
     }
 
     pub(super) fn was_asked(&self) -> bool {
-        self.polls > 0 || self.pushed_at.is_some() || !self.retry_at.is_empty()
+        self.polls > 0 || self.pushed_until.is_some() || !self.retry_at.is_empty()
     }
 
     pub(super) fn holds(&self, member: AuthorKey) -> bool {
@@ -193,12 +193,12 @@ impl Evidence {
     /// The earliest time to ask a neighbour about the documents, unless its confirmation is not needed.
     pub(super) fn request_due(&self, peer: AuthorKey) -> Option<Moment> {
         let is_needed = matches!(self.part, Part::Heads(_)) && self.missing.contains(&peer);
-        let first = self.pushed_at.map_or(self.target.at, |at| at + GOSSIP_TIME);
+        let first = self.pushed_until.unwrap_or(self.target.at);
         is_needed.then(|| self.retry_at.get(&peer).copied().unwrap_or(first))
     }
 
-    pub(super) fn on_pushed(&mut self, now: Moment) {
-        self.pushed_at = Some(now);
+    pub(super) fn on_pushed(&mut self, until: Moment) {
+        self.pushed_until = Some(until);
     }
 
     pub(super) fn on_request_sent(&mut self, now: Moment, peer: AuthorKey) {

@@ -204,6 +204,10 @@ impl Waiter {
         matches!(self.goal, Goal::Documents(_)) && !self.fetches
     }
 
+    pub(super) fn needs_one_copy(&self) -> bool {
+        self.nodes == Nodes::Count(1) && self.groups.is_empty()
+    }
+
     pub(super) fn is_leaving(&self) -> bool {
         matches!(self.purpose, Purpose::Leave { .. })
     }
@@ -503,7 +507,7 @@ fn is_named(groups: &[BTreeSet<AuthorKey>], member: AuthorKey) -> bool {
     groups.iter().any(|group| group.contains(&member))
 }
 
-fn is_ephemeral(space: &Space, member: AuthorKey) -> bool {
+pub(super) fn is_ephemeral(space: &Space, member: AuthorKey) -> bool {
     space.presence.member(member).is_some_and(Sighting::is_ephemeral)
 }
 
