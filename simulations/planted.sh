@@ -20,7 +20,7 @@ all=(announce-before-persist write-on-after-failed-commit never-recover skip-sig
     prune-past-later-changes prune-without-waiting readmit-twice lose-increments-in-base new-host-confirms
     confirm-orphans snapshot-often list-often "")
 # The random search must find each of these from fresh seeds, and the drills' model the last one.
-searched=(scrub-too-early erase-without-writers drop-deletion-early trust-any-heartbeat)
+searched=(erase-without-writers erase-without-scrub answer-unfinished trust-any-heartbeat)
 # It does not reach this one, so that runs only by name. docs/internals/testing.md gives the reason.
 unreached=(prove-only-first-join)
 modelled=undo-drops-increments

@@ -126,7 +126,7 @@ impl Retention {
         let Some(open) = &self.state.requests else { return Ok(()) };
         let requests = &self.terms.requests;
         let own_keys = charter.lineage(own);
-        for name in self.overdue.names().into_iter().filter(|_| !is_planted("erase-keeps-overdue")) {
+        for name in self.overdue.names() {
             let naming = || requests.naming(&name).filter(|request| finished.contains(&request.id));
             let Some(since) = naming().filter_map(|request| open.get(&request.id)).max() else { continue };
             let is_rewriting = self.is_about_to_rewrite(context, own, &name);
