@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
+use std::sync::Arc;
 
-use super::Manifest;
+use super::{DocumentKey, Manifest, document_key};
 use crate::history::Source;
 use crate::id::DocumentName;
 use crate::store::retention::{Kind, name_in};
@@ -30,9 +31,39 @@ pub(crate) struct Page {
     pub(crate) is_last: bool,
     /// Set once the work on a document has failed, so that the walk must be repeated.
     pub(crate) has_skipped: bool,
+    /// If present, the walk passes over any other document that no prune has touched.
+    erased: Option<Arc<BTreeSet<DocumentKey>>>,
 }
 
 impl Page {
+    /// The start of a walk that is limited to these documents, and those that have a base, get one or are dormant.
+    pub(crate) fn limited_to(erased: BTreeSet<DocumentKey>) -> Self {
+        Self { erased: Some(Arc::new(erased)), ..Self::default() }
+    }
+
+    pub(crate) fn is_limited(&self) -> bool {
+        self.erased.is_some()
+    }
+
+    /// The start of another walk over the same documents.
+    pub(crate) fn restarted(self) -> Self {
+        Self { erased: self.erased, ..Self::default() }
+    }
+
+    /// The names in a page of rows.
+    fn names(
+        &self,
+        store: &dyn StoreRead,
+        table: Table,
+        prefix: &[u8],
+    ) -> Result<BTreeSet<DocumentName>, StoreError> {
+        let start = [prefix, self.after.as_ref().map_or("", DocumentName::as_str).as_bytes()].concat();
+        let end = after_prefix(prefix).unwrap_or_default();
+        let range = KeyRange { start: Bound::Excluded(&start), end: Bound::Excluded(&end) };
+        let rows = store.rows(table, range, PAGE_DOCUMENTS)?;
+        Ok(rows.iter().filter_map(|(key, _)| name_in(&key[prefix.len()..])).collect())
+    }
+
     /// Visits the documents after this page, and returns the next position. `visit` returns the number of row writes
     /// that its result needs.
     pub(crate) fn next(
@@ -45,22 +76,28 @@ impl Page {
             Names::All(manifest) => (Table::Documents, space.all(), Some(manifest)),
             Names::Dormant => (Table::Meta, Kind::Dormant.key(space, &[]), None),
         };
-        let start = [&prefix, self.after.as_ref().map_or("", DocumentName::as_str).as_bytes()].concat();
-        let end = after_prefix(&prefix).unwrap_or_default();
-        let range = KeyRange { start: Bound::Excluded(&start), end: Bound::Excluded(&end) };
-        let rows = store.rows(table, range, PAGE_DOCUMENTS)?;
-        let mut found = BTreeSet::from_iter(rows.iter().filter_map(|(key, _)| name_in(&key[prefix.len()..])));
+        let mut found = self.names(store, table, &prefix)?;
         let from = self.after.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
         let listed = manifest
             .into_iter()
             .flat_map(|manifest| manifest.range::<DocumentName, _>((from, Bound::Unbounded)));
-        found.extend(listed.take(PAGE_DOCUMENTS).map(|(name, _)| name.clone()));
+        let mut touched = BTreeSet::from_iter(listed.take(PAGE_DOCUMENTS).map(|(name, _)| name.clone()));
+        for kind in [Kind::Base, Kind::Dormant].into_iter().filter(|_| self.is_limited()) {
+            touched.append(&mut self.names(store, Table::Meta, &kind.key(space, &[]))?);
+        }
+        found.extend(touched.iter().cloned());
 
-        let mut next = Self { after: None, is_last: true, ..*self };
+        let mut next = Self { after: None, is_last: true, ..self.clone() };
         let mut writes = 0;
         for name in found.into_iter().take(PAGE_DOCUMENTS) {
-            writes += visit(Source { store, space, name: &name })?;
-            next = Self { after: Some(name), is_last: false, ..*self };
+            if self
+                .erased
+                .as_ref()
+                .is_none_or(|it| touched.contains(&name) || it.contains(&document_key(&name)))
+            {
+                writes += visit(Source { store, space, name: &name })?;
+            }
+            (next.after, next.is_last) = (Some(name), false);
             if writes >= PAGE_ROWS {
                 break;
             }

@@ -18,7 +18,7 @@ use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::output::Refusal;
 use crate::replica::interface::retention::PendingErasure;
 use crate::replica::state::step::Step;
-use crate::retention::{Request, Requests, document_key, name_of, short_id};
+use crate::retention::{Header, Page, Request, Requests, document_key, name_of, short_id};
 use crate::store::StoreError;
 use crate::store::retention::OverdueRecord;
 use crate::store::tables::SpaceIndex;
@@ -108,6 +108,18 @@ impl Retention {
         self.terms.requests.pending().all(|request| {
             self.undecided(request).is_empty() && !self.overdue.names().iter().any(is_rewriting)
         })
+    }
+
+    /// The start of a walk for a baseline that only carries out erasures, and so leaves most documents alone.
+    pub(super) fn erasing_walk(&self, header: &Header) -> Page {
+        let old = self.installed.as_deref().cloned().unwrap_or_default();
+        let is_limited = (old.generation, old.last_merge) == (header.generation, header.last_merge)
+            && self.progress == Progress::Complete
+            && self.terms.requests.pending().next().is_some()
+            && self.terms.erasures.ids().chain(self.terms.cancelled.ids()).next().is_none();
+        let erased =
+            || self.terms.requests.open.iter().flat_map(|request| &request.documents).copied().collect();
+        if is_limited { Page::limited_to(erased()) } else { Page::default() }
     }
 
     /// The number of requests that this node has finished.

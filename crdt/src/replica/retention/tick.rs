@@ -470,6 +470,11 @@ fn tend(
         let (retention, context) = Context::split(writer.space_mut());
         retention.work =
             retention.next_stage(context, step.now, own, is_prune_due == Some(true), erasure).into();
+        if let Stage::Prune(pruning) = &retention.work.stage
+            && pruning.prune.erasing.is_some()
+        {
+            retention.work.page = retention.erasing_walk(&pruning.header);
+        }
     }
     if writer.space().retention.work.is_ready() {
         *blob_source = advance_work(writer, step)?;

@@ -3,6 +3,7 @@
 use starling_crdt::admin::{Erased, PlanError};
 use starling_crdt::charter::Grant;
 use starling_crdt::id::AuthorKey;
+use starling_testkit::mesh::rogue::{Rogue, altered, put};
 
 use super::*;
 
@@ -332,4 +333,48 @@ fn an_erasure_waits_for_a_decision_about_its_own_changes_that_have_become_overdu
     mesh.erase(0, space, "config");
     wait(&mut mesh, 10);
     assert_erased(&mut mesh, &[0, 1, 2], space, "secret of the absence");
+}
+
+#[test]
+fn an_erasure_among_many_documents_leaves_the_others_and_their_bases() {
+    let (mut mesh, space) = leaked(2, 2, &[]);
+    for number in 0..1_100 {
+        mesh.put(0, space, &format!("{}/{number}", ["a", "z"][number % 2]), "{}");
+    }
+    for name in ["a/0", "z/1099"] {
+        mesh.put(1, space, name, r#"{"old":"password"}"#);
+        mesh.put(1, space, name, r#"{"n":1}"#);
+        mesh.erase(0, space, name);
+        wait(&mut mesh, 10);
+    }
+    mesh.erase(0, space, "config");
+    wait(&mut mesh, 10);
+    assert_erased(&mut mesh, &[0, 1], space, "hunter2");
+    mesh.assert_shown(&[0, 1], space, "z/1099", Some(r#"{"n":1}"#));
+    assert_eq!(mesh.contents(1, space).len(), 1_101);
+    mesh.assert_converged(space);
+}
+
+#[test]
+fn a_serial_number_that_an_erased_document_shares_with_another_loses_neither() {
+    let (mut mesh, space) = leaked(3, 2, &[]);
+    mesh.erase(0, space, "config");
+    wait(&mut mesh, 10);
+    let rogue = Rogue::of(&mesh.nodes[1], space, 7);
+    for name in ["erased", "other"] {
+        let change = altered(rogue.actor(), 1, 1, &[], vec![put("x", 1)], |change| {
+            change.message = Some("~op n0b0".to_owned());
+        });
+        mesh.gossip(0, rogue.key(), rogue.topic(), &rogue.payload(name, &[&change]));
+    }
+    wait(&mut mesh, 1);
+    mesh.erase(0, space, "erased");
+    wait(&mut mesh, 10);
+    let ticket = Box::new(mesh.invite(0, space, starling_crdt::charter::Role::Writer));
+    mesh.request(2, starling_crdt::replica::LocalRequest::Join { ticket, awaited: None }).unwrap();
+    mesh.connect_all();
+    wait(&mut mesh, 30);
+    for name in ["erased", "other"] {
+        mesh.assert_shown(&[0, 1, 2], space, name, Some(r#"{"x":1}"#));
+    }
 }

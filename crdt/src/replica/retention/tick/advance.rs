@@ -197,7 +197,7 @@ impl Retention {
         step: &mut Step<'_>,
         own: AuthorKey,
         candidate: Candidate,
-        mut checked: Checked,
+        (mut checked, page): (Checked, Page),
         prune: Option<(Arc<Prune>, bool)>,
     ) -> Result<Work, StoreError> {
         let header = &candidate.header;
@@ -209,7 +209,14 @@ impl Retention {
                 && header.last_merge < header.height
         });
         let holds_all = checked.held.includes(&candidate.baseline.ledger);
-        let changed = checked.changed.filter(|_| is_periodic && holds_all);
+        // Only the documents that hold all the newly pruned changes show that the others have none.
+        if page.is_limited() && !holds_all {
+            return Ok(Stage::Check(candidate, Checked::default(), prune).into());
+        }
+        // The members pass over the other documents, so the keeper must find a serial number that was used twice.
+        let is_own_erasure = matches!(&prune, Some((prune, false)) if prune.erasing.is_some());
+        let page = if is_own_erasure { self.erasing_walk(header) } else { page.restarted() };
+        let changed = checked.changed.filter(|_| (is_periodic || is_own_erasure) && holds_all);
         let is_accepted =
             || context.charter.dismissed(own).contains(&std::array::from_fn(|at| header.id().0[at]));
         // A `wrong` base is malformed or differs from its history, and is always refused. An operator can accept a
@@ -218,7 +225,7 @@ impl Retention {
             let old = self.ledger.clone().unwrap_or_default();
             let missed = checked.shares.missed([&old.shares, &candidate.baseline.ledger.shares]);
             self.schedule.missed_shares = (!holds_all || !missed.is_empty()).then_some(missed);
-            return Ok(self.begin_install(context, step, own, candidate, holds_all));
+            return Ok(Work { page, ..self.begin_install(context, step, own, candidate, holds_all) });
         };
         self.schedule.has_garbage = true;
         match prune {
@@ -305,7 +312,8 @@ fn transition(
             if retention.is_installed(&candidate.header) {
                 retention.begin_install(context, step, own, candidate, false)
             } else if includes {
-                Stage::Check(candidate, Checked::default(), None).into()
+                let page = retention.erasing_walk(&candidate.header);
+                at(Stage::Check(candidate, Checked::default(), None), page)
             } else {
                 retention.add_rival(candidate);
                 Work::default()
@@ -327,7 +335,7 @@ fn transition(
         (Stage::Check(candidate, mut checked, prune), Some(Output::Checked(found, next))) => {
             checked.merge(found);
             match next.is_last || checked.wrong.is_some() {
-                true => retention.finish_check(context, step, own, candidate, checked, prune)?,
+                true => retention.finish_check(context, step, own, candidate, (checked, next), prune)?,
                 false => at(Stage::Check(candidate, checked, prune), next),
             }
         }
