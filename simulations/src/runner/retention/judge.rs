@@ -195,15 +195,18 @@ impl Run<'_> {
             .views
             .iter()
             .filter(|(other, _)| self.is_honest(**other) && !self.is_harmed(**other) && is_reached(**other));
-        let missed = shown.flat_map(|(other, view)| view.iter().map(move |number| (other, *number))).find(
-            |(other, number)| {
+        // A member offers no write whose deletion it has pruned.
+        let deleted =
+            |view: &Changes| archive.past(view.iter().copied().filter(|it| archive.changes[*it].deletes));
+        let missed = shown
+            .flat_map(|(other, view)| (view - &deleted(view)).into_iter().map(move |number| (other, number)))
+            .find(|(other, number)| {
                 let change = &archive.changes[*number];
                 !change.deletes
                     && !change.held.contains_key(&keeper)
                     && !self.is_late(change)
                     && change.shown.get(other).is_some_and(|at| *at < due)
-            },
-        );
+            });
         let missed = missed.map(|(other, number)| {
             format!(
                 "expired it although {} had {}",
