@@ -49,6 +49,7 @@ pub struct ViewCache<T> {
 /// Recent evictions due to the budget.
 #[derive(Clone, Debug, Default)]
 struct Evictions {
+    /// Never iterated, so its random order reaches no output.
     recent_keys: HashSet<DocumentKey>,
     /// The same keys, oldest first. Rebuilt keys stay here until they age out.
     order: VecDeque<DocumentKey>,

@@ -62,7 +62,8 @@ pub(super) fn peek_at(
         return None;
     }
     let mut changes = stored_history(source, record, HISTORY_BYTES_MAX)?;
-    let (mut earlier, mut heads) = (BTreeSet::new(), BTreeSet::new());
+    let mut earlier = BTreeSet::new();
+    let mut heads = BTreeSet::new();
     changes.retain(|StoredChange { chunk, .. }| {
         let is_earlier =
             chunk.time <= time_seconds && chunk.dependencies.iter().all(|hash| earlier.contains(hash));

@@ -195,7 +195,7 @@ impl Run<'_> {
             .views
             .iter()
             .filter(|(other, _)| self.is_honest(**other) && !self.is_harmed(**other) && is_reached(**other));
-        // A member offers no write whose deletion it has pruned.
+        // A write that the member has deleted since does not keep the document in use, and may no longer be offered.
         let deleted =
             |view: &Changes| archive.past(view.iter().copied().filter(|it| archive.changes[*it].deletes));
         let missed = shown

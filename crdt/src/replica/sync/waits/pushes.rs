@@ -72,16 +72,17 @@ impl Pushes {
             };
             let is_one_enough = waiters.iter().filter(|waiter| is_new(waiter)).all(Waiter::needs_one_copy);
             let only = self.quickest.filter(|it| is_one_enough && it.space == space.id && now < it.until);
-            let patience = only.map_or(GOSSIP_TIME, |it| GOSSIP_TIME.min(2 * it.took + RETRY_DELAY.0));
+            let timeout = only.map_or(GOSSIP_TIME, |it| GOSSIP_TIME.min(2 * it.took + RETRY_DELAY.0));
             loop {
                 let parts = waiters.iter_mut().filter(|waiter| is_new(waiter)).flat_map(Waiter::evidence_mut);
-                let on_taken = |part: &mut Evidence| part.on_pushed(now + patience);
+                let on_taken = |part: &mut Evidence| part.on_pushed(now + timeout);
                 let Some((batch, documents)) =
                     Batch::of(step, space, parts.filter(|it| !it.was_asked()), on_taken)
                 else {
                     break;
                 };
-                let (nonce, only) = (rng.next_u64(), only.map(|it| it.peer.into()));
+                let only = only.map(|it| it.peer.into());
+                let nonce = rng.next_u64();
                 let request = PushedRequest { author: own, nonce, documents, items: batch.items, only };
                 self.sent.truncate(SENT_MAX - 1);
                 self.sent.push_front(Sent {
