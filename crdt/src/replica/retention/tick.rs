@@ -186,9 +186,10 @@ impl Retention {
     }
 
     /// Returns true if every member that is not absent has installed the baseline, and so no longer builds on the
-    /// deletions in it.
+    /// deletions in it. A keeper waits for the absent ones too: one that returns in this generation may keep its edits on
+    /// top of a deletion, and only a keeper can give that document a base.
     fn all_have_installed(&self, presence: &Presence, own: AuthorKey, mark: u64) -> bool {
-        let absent = self.absent();
+        let absent = if self.keeper.is_some() { BTreeSet::new() } else { self.absent() };
         presence.members().all(|(key, _)| {
             key == own
                 || absent.contains(&key.into())
