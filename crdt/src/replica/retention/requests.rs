@@ -85,19 +85,19 @@ impl Retention {
         names
     }
 
-    /// Returns true if this node is about to write its edits to a document again. It is not if they wait for the edit of
-    /// an author who is not expected back.
+    /// Returns true if this node is about to write its edits to a document again. It is not if they may wait for the edit of
+    /// an author who is not expected back, directly or through another member's.
     fn is_about_to_rewrite(&self, context: Context<'_>, own: AuthorKey, name: &DocumentName) -> bool {
         let is_expected = |author: AuthorKey| {
-            author != own
-                && context.charter.is_member(author)
+            context.charter.is_member(author)
                 && !has_departed(context.presence, author)
                 && !self.absent().contains(&author.into())
         };
         let own_keys = context.charter.lineage(own);
-        let authors = || self.overdue.of(Some(name)).filter(|edit| edit.is_automatic).map(|edit| edit.author);
-        authors().any(|author| own_keys.contains(&author))
-            && (self.overdue.readmission.has(name) || authors().any(is_expected))
+        let authors = self.overdue.of(Some(name)).filter(|edit| edit.is_automatic).map(|edit| edit.author);
+        let (own_edits, others): (Vec<_>, Vec<_>) = authors.partition(|author| own_keys.contains(author));
+        let is_next = !others.is_empty() && others.into_iter().all(is_expected);
+        !own_edits.is_empty() && (self.overdue.readmission.has(name) || is_next)
     }
 
     /// Returns false while an edit may still be written again, and so bring back a value that is to be erased.
