@@ -7,6 +7,7 @@ use starling_crdt::document::Json;
 use super::Retention;
 use crate::oracle::archive::{Archive, Changes, Erasure};
 use crate::oracle::contents::Contents;
+use crate::properties::exceptions::Exception;
 use crate::properties::retention::ERASURE;
 use crate::runner::run::Run;
 use crate::world::disk::rows_of;
@@ -98,21 +99,24 @@ impl Run<'_> {
     }
 
     /// Returns true if a value was current again when the keeper erased: a concurrent edit has brought its document back, or
-    /// the write that had replaced it is hidden by a revocation, or was discarded. Only then may it be a conflict's hidden value.
+    /// the write that had replaced it is hidden by a revocation, was discarded, or was lost with a disk. Only in the last two
+    /// cases may it be a conflict's hidden value.
     fn has_returned(&self, node: usize, document: usize, erasure: &Erasure, value: &str) -> bool {
         let archive = &self.retention.archives[document];
         let Some(view) = archive.views.get(&node) else { return false };
         let erased = view & &erasure.view;
         let bases = archive.bases.iter().map(|heads| archive.past(heads.iter().copied()));
         let is_repeated = |number| view.iter().any(|it| archive.changes[*it].repeats.contains(number));
-        let has_discarded = erasure
-            .view
-            .difference(view)
-            .any(|number| archive.changes[*number].is_erased && !is_repeated(number));
+        let is_gone = |number: &usize| {
+            let change = &archive.changes[*number];
+            change.is_erased || (change.held.is_empty() && self.exceptions.has(Exception::EveryCopyLost))
+        };
+        let has_lost_write =
+            erasure.view.difference(view).any(|number| is_gone(number) && !is_repeated(number));
         bases.filter(|base| erased.is_subset(base)).map(|base| contents(archive, &base)).any(|contents| {
             let hidden = contents.conflicts.iter().flatten().flat_map(|conflict| &conflict.values);
             let mut hidden = hidden.filter_map(|it| it.value.as_ref()).map(Json::to_text);
-            contents.text().contains(value) || (has_discarded && hidden.any(|text| text.contains(value)))
+            contents.text().contains(value) || (has_lost_write && hidden.any(|text| text.contains(value)))
         })
     }
 
