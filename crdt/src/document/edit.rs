@@ -9,7 +9,7 @@ mod patch;
 mod repair;
 mod resolve;
 mod script;
-mod settle;
+pub(super) mod settle;
 mod steps;
 
 use automerge::ReadDoc;
