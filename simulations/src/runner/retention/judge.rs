@@ -29,6 +29,8 @@ use crate::world::queue::{SECOND, Time};
 
 /// Time that nodes may need to reconnect and sync after a fault.
 pub(super) const RECONNECT: Time = 10 * SECOND;
+/// Time for a keeper's mark to be confirmed without any fault. The grace period runs from the mark.
+const CONFIRM: Time = 4 * SECOND;
 
 impl Run<'_> {
     pub(in crate::runner) fn check_retention(&mut self) {
@@ -288,7 +290,7 @@ impl Run<'_> {
         let long = spans.into_iter().find_map(|(from, to)| {
             start = if from > end { from } else { start };
             end = end.max(to);
-            (end - start >= wait).then(|| start + wait)
+            (end - start >= wait).then(|| (start + wait).saturating_sub(CONFIRM))
         });
         let destructive = self
             .faults
