@@ -82,7 +82,6 @@ pub(crate) use capacity::{fits, has_capacity, live_percent_used, percent_used};
 pub use compare::{Difference, compare};
 pub use conflicts::{Conflict, ConflictValue};
 pub use describe::{Deed, TOLD_OPS_MAX, Telling, Told};
-pub(crate) use edit::settle::SETTLED_MESSAGE;
 pub use edit::{Commit, Edit, EditError, Edited, LocalChange};
 pub use file::{AutomergeFileError, read_automerge_file};
 pub(crate) use index::OP_BYTES;

@@ -14,9 +14,7 @@ use super::EXPIRED_MESSAGE;
 use super::{Erasures, Rules};
 use crate::chunk::ChangeChunk;
 use crate::codec;
-use crate::document::{
-    Annotations, Base, Document, Json, Matching, ReadError, Resolution, SETTLED_MESSAGE, SavedEdit,
-};
+use crate::document::{Annotations, Base, Document, Json, Matching, ReadError, Resolution, SavedEdit};
 use crate::history::{Source, StoredChange};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, StatementId};
 use crate::incarnation::Incarnation;
@@ -172,10 +170,7 @@ impl Recorder {
         if is_rival {
             edit = SavedEdit::whole(chunk.hash, Some(self.document.value_after(chunk.hash)?));
         }
-        // A saved resolution writes its value again. The preparation of an erasure has chosen no value, and must alter none.
-        let is_choice = annotation.message() != Some(SETTLED_MESSAGE);
-        edit.resolutions =
-            self.resolutions.remove(&chunk.hash).filter(|settled| is_choice && !settled.is_empty());
+        edit.resolutions = self.resolutions.remove(&chunk.hash).filter(|settled| !settled.is_empty());
         // The ledger lists every pruned re-issue of an overdue edit. One after a fork has no serial number, and its
         // original may have counted on a keeper without the proof.
         let is_only_copy =

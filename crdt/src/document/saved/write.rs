@@ -12,6 +12,7 @@ use super::SavedEdit;
 use super::locate::{Fit, Located, Rule, Write};
 use crate::chunk::Serial;
 use crate::document::annotation::{PENDING_INTENT, carrier_message, with_intent};
+use crate::document::edit::settle::SETTLED_MESSAGE;
 use crate::document::edit::{Script, Step, hashes};
 use crate::document::tag::{Intent, Mark};
 use crate::document::{
@@ -128,15 +129,22 @@ impl Document {
 
     pub(in crate::document) fn write_located(
         &mut self,
-        located: Located,
+        mut located: Located,
         edit: &SavedEdit,
         how: Rewrite,
     ) -> Result<Vec<LocalChange>, EditError> {
         let message = edit.message(how);
+        let mut settled = Vec::new();
+        // A resolution writes its value again. The preparation of an erasure has chosen no value, and must alter none.
+        if edit.annotation().message() == Some(SETTLED_MESSAGE) && !located.resolved.is_empty() {
+            located.resolved.clear();
+            settled = self.settle(&[], &mut { how })?;
+        }
         let mut changes = Vec::new();
         let commit = Commit { actor: how.actor, time_seconds: how.time_seconds, message: Some(&message) };
-        self.write_changes(located, commit, &mut changes)
-            .inspect_err(|_| self.roll_back(&hashes(&changes)))?;
+        let outcome = self.write_changes(located, commit, &mut changes);
+        changes.splice(..0, settled);
+        outcome.inspect_err(|_| self.roll_back(&hashes(&changes)))?;
         Ok(changes)
     }
 
