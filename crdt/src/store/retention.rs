@@ -11,7 +11,7 @@ use minicbor::{Decode, Encode};
 use sha2::{Digest, Sha256};
 
 use super::tables::{FrontierRecord, SpaceIndex, record, walk_prefix};
-use super::{StoreError, StoreRead, Table};
+use super::{KeyRange, StoreError, StoreRead, Table, after_prefix};
 use crate::codec::Signable;
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, StatementId};
 use crate::time::WallTime;
@@ -85,6 +85,12 @@ impl Kind {
     ) -> Result<(), StoreError> {
         let prefix = self.key(space, &[]);
         walk_prefix(store, Table::Meta, &prefix, |key, row| visit(&key[prefix.len()..], row))
+    }
+
+    pub(crate) fn has_rows(self, store: &dyn StoreRead, space: SpaceIndex) -> Result<bool, StoreError> {
+        let start = self.key(space, &[]);
+        let end = after_prefix(&start).unwrap_or_default();
+        Ok(!store.rows(Table::Meta, KeyRange::between(&start, &end), 1)?.is_empty())
     }
 }
 

@@ -186,10 +186,9 @@ impl Retention {
     }
 
     /// Returns true if every member that is not absent has installed the baseline, and so no longer builds on the
-    /// deletions in it. A keeper waits for the absent ones too: one that returns in this generation may keep its edits on
-    /// top of a deletion, and only a keeper can give that document a base.
+    /// deletions in it.
     fn all_have_installed(&self, presence: &Presence, own: AuthorKey, mark: u64) -> bool {
-        let absent = if self.keeper.is_some() { BTreeSet::new() } else { self.absent() };
+        let absent = self.absent();
         presence.members().all(|(key, _)| {
             key == own
                 || absent.contains(&key.into())
@@ -197,10 +196,26 @@ impl Retention {
         })
     }
 
+    /// Returns true if the dormant documents may go before the next generation.
+    ///
+    /// A keeper that has any waits for the absent members too. One that returns in this generation may keep its edits on
+    /// top of a deletion, and only a keeper can give that document a base.
+    fn may_drop_dormant(&self, context: Context<'_>, store: &dyn StoreRead, own: AuthorKey) -> bool {
+        let Some(mark) = self.state.dormant else { return false };
+        let lacks_baseline =
+            |key| self.receipts.of(key).is_none_or(|receipt| receipt.installed != Some(mark));
+        let is_needed = || {
+            context.presence.members().any(|(key, _)| key != own && lacks_baseline(key))
+                && Kind::Dormant.has_rows(store, context.index).unwrap_or(true)
+        };
+        self.all_have_installed(context.presence, own, mark) && !(self.keeper.is_some() && is_needed())
+    }
+
     /// Chooses the next work, if any is due.
     fn next_stage(
         &mut self,
         context: Context<'_>,
+        store: &dyn StoreRead,
         now: Now,
         own: AuthorKey,
         is_prune_due: bool,
@@ -228,7 +243,7 @@ impl Retention {
         if let Some(stage) = self.next_prune(context.charter, context.presence, now, own, may_prune, due) {
             return stage;
         }
-        if self.state.dormant.is_some_and(|mark| self.all_have_installed(context.presence, own, mark)) {
+        if self.may_drop_dormant(context, store, own) {
             return Stage::Install(Arc::new(self.rules(context, now, own, None, Deleted::DropUnused)));
         }
         let is_offered = |header: &&Signed<Header>| self.links.values().any(|link| link.offers(header.id()));
@@ -469,8 +484,9 @@ fn tend(
     if is_idle && (is_dirty || is_prune_due.is_some() || retention.schedule.sign_at.is_some()) {
         let erasure = run_rounds(writer, step)?;
         let (retention, context) = Context::split(writer.space_mut());
-        retention.work =
-            retention.next_stage(context, step.now, own, is_prune_due == Some(true), erasure).into();
+        retention.work = retention
+            .next_stage(context, &step.transaction, step.now, own, is_prune_due == Some(true), erasure)
+            .into();
         if let Stage::Prune(pruning) = &retention.work.stage
             && pruning.prune.erasing.is_some()
         {
