@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 
 use starling_api::ExitCode as Exit;
 use starling_api::address::{User, default_data_dir};
-use starling_crdt::id::StoreId;
+use starling_crdt::base::id::StoreId;
 
 use crate::terminal::args::Global;
 use crate::terminal::failure::Failure;

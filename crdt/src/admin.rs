@@ -16,6 +16,7 @@ mod first_seen;
 mod frontier;
 mod removal;
 mod retention;
+pub mod verify;
 
 use std::sync::Arc;
 
@@ -24,17 +25,17 @@ pub use frontier::{LateRun, late_runs};
 pub use removal::Removal;
 pub use retention::{Erased, Settling};
 
+use crate::base::feature::Release;
+use crate::base::id::DocumentName;
+use crate::base::id::{AuthorKey, StatementId};
+use crate::base::time::WallTime;
 use crate::charter::{
     Accepted, Charter, Draft, Grant, InviteState, Right, StatementBody, Succession, covers,
 };
-use crate::feature::Release;
-use crate::id::DocumentName;
-use crate::id::{AuthorKey, StatementId};
-use crate::presence::SightingRecord;
+use crate::protocol::membership::SightingRecord;
 use crate::store::Table;
 use crate::store::tables::{SpaceIndex, SpaceRecord};
 use crate::store::{StoreError, StoreRead};
-use crate::time::WallTime;
 
 /// An error from planning an administrative operation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -189,8 +190,9 @@ impl<'a> Planner<'a> {
                 row.map(|row| crate::store::tables::record::<SightingRecord>(&row, "sighting record"));
             let last = sighting.transpose()?.and_then(|sighting| sighting.beacon);
             // Without a readable heartbeat, only the time of the write-off shows whether the member has returned.
-            let last = last
-                .and_then(|bytes| crate::codec::decode::<crate::presence::Beacon>(&bytes, "heartbeat").ok());
+            let last = last.and_then(|bytes| {
+                crate::base::codec::decode::<crate::protocol::membership::Beacon>(&bytes, "heartbeat").ok()
+            });
             let counter = last.map_or(0, |last| last.counter);
             markers.push(Accepted::write_off(
                 *member,

@@ -44,10 +44,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use amendment::{Accepted, FrontierPart, Revoke, Succession};
 pub use draft::{Draft, Drafts};
+pub use ephemeral::{charter_for_secret, lasting_members, mark_ephemeral};
 pub use genesis::{Genesis, GenesisError, Policy};
 pub use invite::{InviteState, JoinRefused, JoinRequest};
 pub use label::{Label, LabelError};
 pub(crate) use markers::{IssuerBaseline, Revocation, WriteOff, WriteOffs};
+pub use members::is_superseded;
 pub use members::{Admitted, Member};
 pub use offline::OFFLINE_KEY_NAME;
 pub use retention::{AcceptBaseline, Erasure, ErasureRequest, RetentionError, RetentionPolicy};
@@ -67,11 +69,11 @@ use release_min::ReleaseMin;
 use shared::{SharedMap, SharedVec};
 pub(crate) use statement::decode_tips;
 
-use crate::codec::Signable;
-use crate::id::{AuthorKey, DocumentName, SpaceId, StatementId};
-use crate::identity::{BadSignature, Identity};
-use crate::limits::{STATEMENT_TIPS_TOLD_MAX, TIPS_MAX};
-use crate::time::WallTime;
+use crate::base::codec::Signable;
+use crate::base::id::{AuthorKey, DocumentName, SpaceId, StatementId};
+use crate::base::identity::{BadSignature, Identity};
+use crate::base::limits::{STATEMENT_TIPS_TOLD_MAX, TIPS_MAX};
+use crate::base::time::WallTime;
 
 /// The outcome of inserting a statement.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -17,7 +17,7 @@
 //!
 //! ```
 //! use starling_crdt::document::{Commit, Document, Edit, Json};
-//! use starling_crdt::id::Actor;
+//! use starling_crdt::base::id::Actor;
 //!
 //! let mut document = Document::new();
 //! let value = Json::parse(r#"{"flags": {"dark": true}, "visits": {"$counter": 3}}"#).unwrap();
@@ -67,10 +67,16 @@ use std::sync::Arc;
 
 use automerge::Automerge;
 
-pub use crate::chunk::{DELETION_MESSAGE, is_deletion};
+use crate::base::id::ChangeHash;
+pub use crate::history::chunk::{DELETION_MESSAGE, is_deletion};
 use crate::history::{Frontier, HistoryTotals};
-use crate::id::ChangeHash;
 use crate::store::tables::FrontierRecord;
+pub use check::{Fields, RULES_DOCUMENT, Validator};
+pub use diff::changed_lines;
+pub use edit::check_edit;
+pub use json::count::count_values;
+pub use memory::edit_bytes;
+pub use snapshot::through_snapshot;
 
 pub use annotation::{Annotation, AnnotationError};
 pub(crate) use annotation::{Annotations, SeqRange};

@@ -18,12 +18,16 @@
 //! - A *pruned* history starts from a *base*, a snapshot that a keeper signed, instead of its first changes. The base
 //!   counts as one change. See `retention`.
 
+pub mod chunk;
+pub mod delta;
 mod document_history;
 mod growth;
 mod held;
+pub mod incarnation;
 mod items;
 mod load;
 mod outline;
+pub mod proof;
 mod recent;
 mod reissue;
 mod source;

@@ -28,7 +28,7 @@
 //! - `state`: the spaces, and the working state of one step.
 //! - `status`: builds the reports on the node and its spaces.
 //!
-//! [`Screener`]: crate::gossip::Screener
+//! [`Screener`]: crate::protocol::gossip::Screener
 
 mod authority;
 mod core;
@@ -40,28 +40,35 @@ mod members;
 mod retention;
 mod state;
 mod status;
+mod stored;
 mod sync;
 
 use self::core::Core;
+use crate::base::time::Moment;
 use crate::store::Store;
-use crate::time::Moment;
 
 pub use core::NonceSource;
 pub use documents::cache::Memory;
 pub use documents::loads::job::Load;
+pub use freshness::SeedHost;
+pub use interface::check::{
+    ALONE_TIME, CATCH_UP_TIME_MAX, CONFIRMATION_AGE_MAX, CheckRequest, Need, Shortfall,
+};
 pub use interface::comparison::*;
+pub use interface::freshness::{CopyState, FreshnessReport, WaitReason};
 pub use interface::input::*;
 pub use interface::load::LoadResult;
 pub use interface::options::Options;
 pub use interface::output::*;
+pub use interface::part::Part;
 pub use interface::recovery::{Affected, AwaitedSync, Incident, IncidentKind, Recovery};
 pub use interface::request::{Confirmation, LocalRequest, Nodes, WriteOptions, WriteRequest};
+pub use interface::request::{OwnWrites, Subject, WaitRequest};
 pub use interface::retention::{ErasureStatus, PendingErasure, Prune, RetentionStatus, Usage};
+pub use interface::selection::{Selected, Selection};
 pub use interface::status::*;
 pub use maintenance::purge::finish_leaving;
-pub(crate) use members::peers::seeds::added as added_seeds;
-pub(crate) use members::stored::confirmed_commit;
-pub(crate) use status::last_name;
+pub use stored::{confirmed_commit, has_added_seeds, stored_names};
 
 /// The state machine of one node, and its store.
 pub struct Replica<S: Store> {

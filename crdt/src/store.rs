@@ -6,6 +6,7 @@
 //!
 //! `tables` defines the keys and records.
 
+pub mod backup;
 mod memory;
 
 pub(crate) mod cache;
@@ -21,10 +22,12 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 pub use catalog::Totals;
+pub use incomplete::{Incomplete, Received};
 pub use memory::MemoryStore;
+pub use retention::{DECISIONS_SUFFIX, missed_value_hash, replaced_base_hash};
 pub use timeline::Timeline;
 
-use crate::id::StoreId;
+use crate::base::id::StoreId;
 
 /// A table: an ordered map from byte keys to byte values.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

@@ -20,8 +20,10 @@ mod hidden;
 mod kept_out;
 mod large;
 pub(crate) mod peek;
+mod queries;
 mod reader;
 mod replay;
+pub(crate) mod retention;
 mod snapshots;
 pub(crate) mod tiny;
 pub(crate) mod value_row;
@@ -33,6 +35,7 @@ pub use base::PrunedHistory;
 pub use built::BuiltView;
 pub(crate) use built::{Effort, Refreshed, Size};
 pub use cache::{Built, ViewCache};
+pub use corrections::StoredMeta;
 pub use hidden::HiddenChange;
 pub(crate) use hidden::{
     Cause, Choice, Hidden, OverdueEdits, Rewritten, ShownEdits, preview, quarantine_rows,
@@ -41,14 +44,20 @@ pub use kept_out::{ForkPlace, KeptFork, KeptOut, KeptOutCounts, KeptOutDocument,
 pub use large::LargeDocuments;
 pub use peek::peek;
 pub(crate) use peek::peek_replayed;
+pub use peek::{is_conflict_free, peek_short};
+pub use preview::{Preview, preview_readmission};
+pub use queries::{count_overdue, has_bases, has_unreported_corrections, may_have_had_other_value};
 pub use reader::{ChangeFilter, ChangedPage, DocumentPage, ExportedHistory, LongDocument, ReadFault, Reader};
+pub use tiny::TinyDocuments;
+pub use unconfirmed::{count_unconfirmed, last_commit_under};
+pub use value_row::ValueRow;
 
 pub(crate) use reader::unconfirmed;
 pub use snapshots::SnapshotOffer;
 pub use witness::{SignedChange, Witness};
 pub use writer::WriterView;
 
-use crate::id::DocumentName;
+use crate::base::id::DocumentName;
 use crate::store::tables::SpaceIndex;
 
 /// Names a document across the spaces of one store.

@@ -2,10 +2,11 @@
 //!
 //! This is a program of its own, because it replaces the allocator.
 
+use starling_crdt::base::id::{Actor, DocumentName};
+use starling_crdt::document::edit_bytes;
 use starling_crdt::document::{Commit, Edit, Json};
 use starling_crdt::history::{DocumentHistory, chunks_up_to, frontier};
-use starling_crdt::id::{Actor, DocumentName};
-use starling_crdt::internal::{Part, edit_bytes};
+use starling_crdt::replica::Part;
 use starling_crdt::replica::{Condition, Write};
 use starling_crdt::view::{BuiltView, WriterView};
 use starling_testkit::mesh::Mesh;

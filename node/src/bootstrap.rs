@@ -14,12 +14,10 @@ use std::{fs::File, io::Read as _, path::Path};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use starling_api::internal::secrets::shown_path;
-use starling_crdt::{
-    charter::{Charter, InviteState, JoinRequest, Label, Role, Ticket, VerifiedStatement},
-    id::{AuthorKey, StatementId},
-    identity::Identity,
-    time::WallTime,
-};
+use starling_crdt::base::id::{AuthorKey, StatementId};
+use starling_crdt::base::identity::Identity;
+use starling_crdt::base::time::WallTime;
+use starling_crdt::charter::{Charter, InviteState, JoinRequest, Label, Role, Ticket, VerifiedStatement};
 use zeroize::Zeroizing;
 
 pub use crate::service::issuer::Issuer;

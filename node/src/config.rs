@@ -25,7 +25,7 @@ use std::{
 
 use serde::Deserialize;
 use starling_api::address::{User, default_data_dir};
-use starling_crdt::limits::DOCUMENTS_BYTES_MAX;
+use starling_crdt::base::limits::DOCUMENTS_BYTES_MAX;
 
 pub use address::{HttpAddress, HttpAddressError};
 pub use cors::Origins;
@@ -49,7 +49,7 @@ pub const CONFIG_FILE: &str = "starling.toml";
 pub const SOCKET_PATH_BYTES_MAX: usize = crate::process::platform::SOCKET_PATH_BYTES_MAX;
 
 /// Maximum length of a node name, in bytes. The name must fit in a heartbeat.
-pub const NAME_BYTES_MAX: usize = starling_crdt::limits::LABEL_BYTES_MAX;
+pub const NAME_BYTES_MAX: usize = starling_crdt::base::limits::LABEL_BYTES_MAX;
 
 /// Default log filter. It quietens libp2p, which logs internal details at `info` and whose Kademlia warns at every
 /// start without peers.

@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Instant;
 
-use starling_crdt::limits::STEP_INPUTS_MAX;
+use starling_crdt::base::limits::STEP_INPUTS_MAX;
 use starling_crdt::replica::{Input, Output, Replica};
 use starling_crdt::store::{Store, StoreError};
 
@@ -197,11 +197,11 @@ use starling_testkit::mesh::failing;
 
 #[cfg(test)]
 mod tests {
+    use starling_crdt::base::id::{AuthorKey, Position, SpaceId, StoreId, Topic};
+    use starling_crdt::base::identity::Identity;
+    use starling_crdt::base::seal::EpochKey;
     use starling_crdt::charter::Label;
-    use starling_crdt::id::{AuthorKey, Position, SpaceId, StoreId, Topic};
-    use starling_crdt::identity::Identity;
     use starling_crdt::replica::{DocumentChange, LocalRequest, Note, Options, RequestTicket};
-    use starling_crdt::seal::EpochKey;
     use starling_crdt::store::MemoryStore;
     use starling_crdt::view::Reader;
     use tokio::runtime::Runtime;

@@ -16,7 +16,7 @@ use std::time::Duration;
 use starling_api::internal::SharedClient;
 use starling_api::space::{JoinState, Space};
 use starling_api::{Client, NodeAddress, SpaceClient};
-use starling_crdt::internal::Backoff;
+use starling_crdt::base::backoff::Backoff;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 

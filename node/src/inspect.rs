@@ -25,12 +25,11 @@ use std::{collections::BTreeMap, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use starling_api::{Code, Heads, Problem};
-use starling_crdt::{
-    document::{Document, Json, Poison, ReadError},
-    id::{AuthorKey, ChangeHash, DocumentName, SpaceId},
-    store::{StoreError, tables::DocumentRecord},
-    view::{ReadFault, Reader},
-};
+use starling_crdt::base::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
+use starling_crdt::document::{Document, Json, Poison, ReadError};
+use starling_crdt::store::StoreError;
+use starling_crdt::store::tables::DocumentRecord;
+use starling_crdt::view::{ReadFault, Reader};
 
 pub(crate) use census::Census;
 

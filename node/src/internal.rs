@@ -30,10 +30,10 @@ pub fn last_name(directory: &std::path::Path) -> Option<String> {
 #[must_use]
 pub fn unconfirmed(
     reader: &starling_crdt::view::Reader,
-    space: starling_crdt::id::SpaceId,
-    own: starling_crdt::id::AuthorKey,
+    space: starling_crdt::base::id::SpaceId,
+    own: starling_crdt::base::id::AuthorKey,
 ) -> Option<starling_api::status::Unconfirmed> {
-    let commit = starling_crdt::internal::confirmed_commit(reader, space, own).ok()?;
+    let commit = starling_crdt::replica::confirmed_commit(reader, space, own).ok()?;
     crate::service::held::unconfirmed(reader, space, commit).ok()
 }
 
@@ -42,7 +42,7 @@ pub fn unconfirmed(
 pub fn awaits_sync(
     directory: &std::path::Path,
     reader: &starling_crdt::view::Reader,
-    space: starling_crdt::id::SpaceId,
+    space: starling_crdt::base::id::SpaceId,
 ) -> bool {
     crate::storage::sync_record::awaits_sync(directory, reader, space)
 }

@@ -59,8 +59,8 @@ mod transport;
 
 use std::time::{Duration, Instant};
 
-use starling_crdt::id::AuthorKey;
-use starling_crdt::limits::{CONNECTIONS_INBOUND_MAX, CONNECTIONS_MAX, CONNECTIONS_PER_PEER_MAX};
+use starling_crdt::base::id::AuthorKey;
+use starling_crdt::base::limits::{CONNECTIONS_INBOUND_MAX, CONNECTIONS_MAX, CONNECTIONS_PER_PEER_MAX};
 use tokio::runtime::Handle;
 use zeroize::Zeroizing;
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use starling_crdt::id::AuthorKey;
+use starling_crdt::base::id::AuthorKey;
 
 use crate::config::{Config, ConfigFault, Explained};
 use crate::driver::Inbox;

@@ -99,7 +99,10 @@ fn main() -> ExitCode {
     let mut arguments = std::env::args().skip(1);
     let path = arguments.next().expect("the file of pairs");
     if let Some(defect) = arguments.next().filter(|defect| !defect.is_empty()) {
-        assert!(starling_crdt::planted::plant(&defect), "this build plants nothing: STARLING_PLANTED=1");
+        assert!(
+            starling_crdt::base::planted::plant(&defect),
+            "this build plants nothing: STARLING_PLANTED=1"
+        );
     }
     let directory = arguments.next();
     let here = Path::new(&path).parent().expect("a file in a directory").to_owned();

@@ -23,7 +23,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use starling_crdt::id::{DocumentName, SpaceId};
+use starling_crdt::base::id::{DocumentName, SpaceId};
 use starling_crdt::store::tables::{
     DeltaRecord, FrontierRecord, SpaceIndex, SpaceRecord, delta_key, frontier_key, record,
 };
@@ -197,7 +197,7 @@ impl Oracle {
         after: u64,
     ) -> Result<Vec<chunk::Change>, String> {
         let name = DocumentName::new(key.0.as_str()).map_err(|error| error.to_string())?;
-        let prefix = self.index_of(store, &key.0).actor_rows(&name, starling_crdt::id::Actor(key.1));
+        let prefix = self.index_of(store, &key.0).actor_rows(&name, starling_crdt::base::id::Actor(key.1));
         let mut found = Vec::new();
         for (row, value) in rows(store, Table::Deltas, &prefix)? {
             delta_key(&row).ok_or("a delta key is malformed")?;
@@ -323,9 +323,10 @@ impl Oracle {
         if let Some(author) = self.authors.get(&actor) {
             return Some(*author);
         }
-        let key = space.incarnation(starling_crdt::id::Actor(actor));
+        let key = space.incarnation(starling_crdt::base::id::Actor(actor));
         let value = store.value(Table::Incarnations, &key).ok()??;
-        let incarnation: starling_crdt::incarnation::Incarnation = record(&value, "incarnation").ok()?;
+        let incarnation: starling_crdt::history::incarnation::Incarnation =
+            record(&value, "incarnation").ok()?;
         let author = world.nodes_of(incarnation.author).next()?;
         self.authors.insert(actor, author);
         Some(author)

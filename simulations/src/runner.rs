@@ -48,8 +48,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-use starling_crdt::identity::remembering;
-use starling_crdt::internal::{lock, unpoisoned};
+use starling_crdt::base::identity::remembering;
+use starling_crdt::base::locks::{lock, unpoisoned};
 
 use self::faults::PlannedFault;
 use crate::properties::exceptions::Exceptions;
@@ -68,7 +68,7 @@ pub struct RunError(String);
 /// The name of the defect injected into this process, if any.
 #[doc(alias = "injected defect")]
 pub fn planted() -> Option<&'static str> {
-    starling_crdt::planted::chosen()
+    starling_crdt::base::planted::chosen()
 }
 
 /// A prepared scenario with its initial fleet state, reusable for any number of seeds.

@@ -40,11 +40,11 @@ mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use starling_crdt::gossip::Screener;
-use starling_crdt::id::{AuthorKey, SpaceId, Topic};
-use starling_crdt::internal::{CopyState, FreshnessReport, WaitReason};
+use starling_crdt::base::id::{AuthorKey, SpaceId, Topic};
+use starling_crdt::base::seal::EpochKey;
+use starling_crdt::protocol::gossip::Screener;
+use starling_crdt::replica::{CopyState, FreshnessReport, WaitReason};
 use starling_crdt::replica::{Input, LocalRequest, RequestTicket};
-use starling_crdt::seal::EpochKey;
 
 use self::chance::Chance;
 use self::connections::Connections;

@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use starling_api::ExitCode as Exit;
-use starling_crdt::backup::{BackupError, BackupReader, BackupWriter, Header, Part, host_frame};
-use starling_crdt::time::WallTime;
+use starling_crdt::base::time::WallTime;
+use starling_crdt::store::backup::{BackupError, BackupReader, BackupWriter, Header, Part, host_frame};
 
 use crate::remote::connect::Session;
 use crate::stopped::data_directory;

@@ -16,11 +16,11 @@ use clap::Args;
 use rustix::fs::{AtFlags, Dir, Mode, OFlags, openat, unlinkat};
 use starling_api::ExitCode as Exit;
 use starling_api::keep::Repaired;
-use starling_crdt::backup::{BackupError, BackupReader, Header, HostFile, Part};
-use starling_crdt::id::AuthorKey;
-use starling_crdt::identity::Identity;
+use starling_crdt::admin::verify::Report;
+use starling_crdt::base::id::AuthorKey;
+use starling_crdt::base::identity::Identity;
+use starling_crdt::store::backup::{BackupError, BackupReader, Header, HostFile, Part};
 use starling_crdt::store::{Row, Store, StoreError, Table, WriteBatch};
-use starling_crdt::verify::Report;
 use starling_node::config::CONFIG_FILE;
 use starling_node::http::verified;
 use starling_node::identity::IDENTITY_FILE;
@@ -252,7 +252,7 @@ fn repair(mut store: RedbStore, directory: &Path) -> Result<Option<Damage>, Fail
     if found.is_sound() {
         return Ok(None);
     }
-    let left = starling_crdt::verify::verify(store.reader().as_ref(), None).map_err(node::damaged)?;
+    let left = starling_crdt::admin::verify::verify(store.reader().as_ref(), None).map_err(node::damaged)?;
     Ok(Some(Damage { found, aside, left }))
 }
 

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use clap::Args;
 use starling_api::ExitCode as Exit;
 use starling_api::keep::{Repaired, Verification, Verify};
+use starling_crdt::admin::verify::verify;
 use starling_crdt::store::Store;
 use starling_crdt::store::StoreRead;
-use starling_crdt::verify::verify;
 use starling_node::service::verified;
 use starling_store::{OpenError, RedbStore, StoreOptions};
 
@@ -100,7 +100,11 @@ fn stopped_node(global: &Global, args: &VerifyArgs, failure: Failure, out: &mut 
     check(store.reader().as_ref(), own, out)
 }
 
-fn check(store: &dyn StoreRead, own: Option<starling_crdt::id::AuthorKey>, out: &mut Output) -> Outcome {
+fn check(
+    store: &dyn StoreRead,
+    own: Option<starling_crdt::base::id::AuthorKey>,
+    out: &mut Output,
+) -> Outcome {
     let working = activity_indicator("checking");
     let report = verify(store, None).map_err(node::damaged)?;
     drop(working);

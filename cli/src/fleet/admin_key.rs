@@ -17,9 +17,9 @@ use starling_api::retention::{Erase, SetRetention};
 use starling_api::space::{CreateInvite, Invite};
 use starling_api::{Code, Problem, prefix};
 use starling_crdt::admin::Erased;
+use starling_crdt::base::id::AuthorKey;
+use starling_crdt::base::identity::Identity;
 use starling_crdt::charter::{Charter, Draft, RetentionPolicy, Right, StatementBody, VerifiedStatement};
-use starling_crdt::id::AuthorKey;
-use starling_crdt::identity::Identity;
 use starling_node::bootstrap::Issuer;
 use starling_node::identity;
 use starling_node::service::{requested_policy, requested_right};
@@ -254,7 +254,7 @@ impl Intent<'_> {
             | (Self::Remove(_) | Self::Retention(_), StatementBody::AcceptBaseline(_))
             | (Self::Erase(..), StatementBody::ErasureRequest(_) | StatementBody::Erasure(_)) => true,
             (Self::AcceptPrune(asked), StatementBody::AcceptBaseline(accepted)) => {
-                asked.parse() == Ok(starling_crdt::id::StatementId(accepted.baseline()))
+                asked.parse() == Ok(starling_crdt::base::id::StatementId(accepted.baseline()))
             }
             (Self::Retention(asked), StatementBody::Retention(policy)) => asked == policy,
             (Self::Remove(allowed), StatementBody::CloseInvite(close)) => {
@@ -282,9 +282,9 @@ pub(crate) async fn invite(
 
 #[cfg(test)]
 mod tests {
+    use starling_crdt::base::id::SpaceId;
+    use starling_crdt::base::time::WallTime;
     use starling_crdt::charter::{self, Drafts, Prefix, StatementBody};
-    use starling_crdt::id::SpaceId;
-    use starling_crdt::time::WallTime;
 
     use super::*;
 

@@ -11,8 +11,8 @@ use clap::ValueEnum;
 use encoding_rs::{Encoding, UTF_8};
 use percent_encoding::percent_decode_str;
 use starling_api::text;
-use starling_crdt::internal::RULES_DOCUMENT;
-use starling_crdt::limits::DOCUMENT_NAME_BYTES_MAX;
+use starling_crdt::base::limits::DOCUMENT_NAME_BYTES_MAX;
+use starling_crdt::document::RULES_DOCUMENT;
 
 use super::{Fault, Lines, Naming, Origin, TEXT_BYTES_MAX};
 use crate::paths::components;

@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
-use starling_crdt::limits::DOCUMENT_NAME_BYTES_MAX;
+use starling_crdt::base::limits::DOCUMENT_NAME_BYTES_MAX;
 
 use super::{Fault, Origin, Part, Parts, spans};
 

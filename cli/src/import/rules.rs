@@ -4,11 +4,11 @@
 //! Permissions, quotas and the current content of documents are not known here.
 
 use starling_api::document::BatchLine;
+use starling_crdt::base::id::DocumentName;
+use starling_crdt::base::limits::CHANGE_OPS_MAX;
+pub(crate) use starling_crdt::document::RULES_DOCUMENT;
 use starling_crdt::document::{Edit, EditError, body};
-use starling_crdt::id::DocumentName;
-pub(crate) use starling_crdt::internal::RULES_DOCUMENT;
-use starling_crdt::internal::{check_edit, count_values};
-use starling_crdt::limits::CHANGE_OPS_MAX;
+use starling_crdt::document::{check_edit, count_values};
 
 use super::{Size, steps};
 

@@ -1,7 +1,7 @@
 //! Measures JSON text without allocating. A parsed value takes up to a hundred times the memory of its text, so
 //! oversized input must be refused before it is parsed.
 
-use starling_crdt::limits::{CHANGE_BYTES_MAX, CHANGE_OPS_MAX, DOCUMENT_DEPTH_MAX, DOCUMENT_OPS_MAX};
+use starling_crdt::base::limits::{CHANGE_BYTES_MAX, CHANGE_OPS_MAX, DOCUMENT_DEPTH_MAX, DOCUMENT_OPS_MAX};
 
 use super::lenient::string_length;
 

@@ -5,9 +5,9 @@
 use serde_json::{Value, json};
 use starling_api::document::BatchLine;
 use starling_api::{Code, Problem};
+use starling_crdt::base::limits::{CHANGE_BYTES_MAX, CHANGE_OPS_MAX, DOCUMENT_DEPTH_MAX, PATCH_STEPS_MAX};
+use starling_crdt::document::check_edit;
 use starling_crdt::document::{Edit, EditError, Json, Pointer, body};
-use starling_crdt::internal::check_edit;
-use starling_crdt::limits::{CHANGE_BYTES_MAX, CHANGE_OPS_MAX, DOCUMENT_DEPTH_MAX, PATCH_STEPS_MAX};
 
 use super::Size;
 

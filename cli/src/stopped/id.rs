@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use starling_api::ExitCode as Exit;
-use starling_crdt::id::AuthorKey;
+use starling_crdt::base::id::AuthorKey;
 use starling_node::identity::{self, IdentityError};
 
 use super::store_path;

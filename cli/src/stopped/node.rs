@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use starling_api::ExitCode as Exit;
 use starling_api::space::Space;
-use starling_crdt::id::{AuthorKey, SpaceId};
-use starling_crdt::limits::DOCUMENTS_BYTES_MAX;
+use starling_crdt::base::id::{AuthorKey, SpaceId};
+use starling_crdt::base::limits::DOCUMENTS_BYTES_MAX;
+use starling_crdt::base::time::WallTime;
 use starling_crdt::store::{StoreError, StoreRead};
-use starling_crdt::time::WallTime;
 use starling_crdt::view::Reader;
 use starling_node::service::{ServiceError, read};
 use starling_store::{OpenError, RedbStore};

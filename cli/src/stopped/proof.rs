@@ -5,8 +5,8 @@ use std::io::Read;
 use std::path::Path;
 
 use starling_api::ExitCode as Exit;
-use starling_crdt::proof::{Contradiction, FORK_PROOF_BYTES_MAX, ForkProof, ProvenFork};
-use starling_crdt::time::WallTime;
+use starling_crdt::base::time::WallTime;
+use starling_crdt::history::proof::{Contradiction, FORK_PROOF_BYTES_MAX, ForkProof, ProvenFork};
 
 use crate::stopped::node::time;
 use crate::terminal::failure::{Failure, Outcome};

@@ -14,8 +14,8 @@ use starling_api::document::Document;
 use starling_api::listing::{Item, ListingQuery};
 use starling_api::space::Space;
 use starling_api::status::StoreStatus;
-use starling_crdt::id::{AuthorKey, DocumentName, SpaceId};
-use starling_crdt::internal::Incomplete;
+use starling_crdt::base::id::{AuthorKey, DocumentName, SpaceId};
+use starling_crdt::store::Incomplete;
 use starling_node::inspect::Inspector;
 use starling_node::node::bytes_on_disk;
 use starling_node::service::ServiceError;
@@ -94,7 +94,7 @@ impl StoppedSpace {
 
     /// Makes queries name their authors. Keys stand in for names that cannot be read.
     pub(crate) fn load_names(&mut self, directory: &Path) {
-        self.names = starling_crdt::internal::stored_names(&self.node.reader, self.space).unwrap_or_default();
+        self.names = starling_crdt::replica::stored_names(&self.node.reader, self.space).unwrap_or_default();
         if let (Ok(Some(key)), Some(name)) =
             (id::known(directory), starling_node::internal::last_name(directory))
         {

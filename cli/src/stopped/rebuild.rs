@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use starling_api::ExitCode as Exit;
-use starling_crdt::verify::{Finding, Report, verify};
+use starling_crdt::admin::verify::{Finding, Report, verify};
 use starling_store::{Copied, OpenError, RedbStore, StoreOptions};
 
 use super::{give_to_owner, new_store_id, store_path};

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use starling_api::ExitCode as Exit;
 use starling_api::keep::{Finding, Loss, Repaired, Verified};
+use starling_crdt::admin::verify::Report;
 use starling_crdt::store::Store as _;
 use starling_crdt::store::StoreRead;
-use starling_crdt::verify::Report;
 use starling_node::aside::AsideFile;
 use starling_store::{OpenError, RedbStore, StoreOptions};
 
@@ -43,7 +43,7 @@ pub(crate) fn repair(store: &mut RedbStore, directory: &Path) -> Result<(Report,
     let _working = activity_indicator("repairing");
     let mut aside = AsideFile::in_directory(directory);
     let reader = store.reader();
-    let outcome = starling_crdt::verify::repair(reader.as_ref(), &mut |wrong| {
+    let outcome = starling_crdt::admin::verify::repair(reader.as_ref(), &mut |wrong| {
         // Make the rows durable in the aside file before removing them from the store.
         aside.keep(&wrong.mend.aside)?;
         store.commit(&wrong.mend.batch)

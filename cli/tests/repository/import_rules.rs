@@ -248,7 +248,7 @@ fn a_planted_name_is_found() {
         ("cli/src/commands/put.rs", "use starling_node::Config;"),
         ("cli/src/commands/id.rs", "extern crate starling_crdt;"),
         ("cli/src/commands/up.rs", "use starling_simulations::run;"),
-        ("simulations/src/properties/convergence.rs", "use starling_crdt::id::Actor;"),
+        ("simulations/src/properties/convergence.rs", "use starling_crdt::base::id::Actor;"),
     ] {
         assert_eq!(names_out_of_place(&[Source::planted(path, text)]).len(), 1, "{path}: {text}");
     }
@@ -258,11 +258,11 @@ fn a_planted_name_is_found() {
             "// libp2p::PeerId\n/* redb:: */ let a = \"axum::x\"; let b = r#\"redb::\"#; let c = '\"';",
         ),
         ("node/src/network/transport.rs", "use libp2p::PeerId;"),
-        ("cli/src/stopped/read.rs", "use starling_crdt::id::SpaceId;"),
+        ("cli/src/stopped/read.rs", "use starling_crdt::base::id::SpaceId;"),
         ("cli/src/commands/up.rs", "use starling_node::Config;"),
         ("node/src/config.rs", "struct Paths { redb: PathBuf }"),
         ("simulations/src/run.rs", "use starling_crdt::replica::Replica;"),
-        ("cli/tests/kill.rs", "use starling_crdt::id::SpaceId;"),
+        ("cli/tests/kill.rs", "use starling_crdt::base::id::SpaceId;"),
     ] {
         assert_eq!(
             names_out_of_place(&[Source::planted(path, text)]),
@@ -292,29 +292,14 @@ const NODE_LAYERS: Layers = &[
 ];
 
 const CORE_LAYERS: Layers = &[
-    &["internal"],
-    &["replica", "backup"],
-    &["verify", "admin"],
-    &["gossip"],
-    &["entry"],
-    &["exchange"],
-    &["presence", "connect", "budget"],
-    &["admission"],
-    &["retention"],
+    &["replica"],
+    &["admin"],
+    &["protocol"],
     &["view"],
-    &["charter"],
-    &["document"],
+    &["charter", "document"],
     &["history"],
-    &["proof"],
-    &["delta"],
-    &["incarnation"],
-    &["chunk"],
     &["store"],
-    &["identity", "seal", "address", "jitter", "bucket", "backoff"],
-    &["bounded", "codec"],
-    &["id"],
-    &["time"],
-    &["limits", "planted", "feature", "locks"],
+    &["base"],
 ];
 
 const CLI_LAYERS: Layers = &[
@@ -383,8 +368,8 @@ fn upward_imports(sources: &[Source]) -> Vec<String> {
 #[test]
 fn the_core_the_node_and_the_cli_import_downward_only() {
     let sources = files("rs");
-    let id = sources.iter().find(|source| source.path == "crdt/src/id.rs").unwrap();
-    assert!(text::first_names(&text::code(&id.text), "crate::").iter().any(|found| found.1 == "limits"));
+    let store = sources.iter().find(|source| source.path == "crdt/src/store.rs").unwrap();
+    assert!(text::first_names(&text::code(&store.text), "crate::").iter().any(|found| found.1 == "base"));
     assert_eq!(upward_imports(&sources), Vec::<String>::new());
 }
 
@@ -392,11 +377,11 @@ fn the_core_the_node_and_the_cli_import_downward_only() {
 fn a_planted_upward_import_is_found() {
     for (path, text) in [
         ("crdt/src/store.rs", "use crate::history::History;"),
-        ("crdt/src/store/tables.rs", "use crate::{id::SpaceId, delta::{Delta, Run}, time};"),
-        ("crdt/src/delta.rs", "fn f(a: &crate::document::Document) {}"),
-        ("crdt/src/chunk.rs", "use super::document::Document;"),
-        ("crdt/src/chunk/reader.rs", "use super::super::view;"),
-        ("crdt/src/presence.rs", "use crate::budget::Budget;"),
+        ("crdt/src/store/tables.rs", "use crate::{base::id::SpaceId, history::{Items, Source}, base};"),
+        ("crdt/src/history/delta.rs", "fn f(a: &crate::document::Document) {}"),
+        ("crdt/src/history/chunk.rs", "use super::super::document::Document;"),
+        ("crdt/src/history/chunk/reader.rs", "use super::super::super::view;"),
+        ("crdt/src/charter/right.rs", "use crate::document::Json;"),
         ("crdt/src/view.rs", "use crate::Anything;"),
         ("crdt/src/novelty.rs", ""),
         ("node/src/service.rs", "use crate::{process::clock::Clock, http::Http};"),
@@ -412,12 +397,12 @@ fn a_planted_upward_import_is_found() {
     }
     for (path, text) in [
         (
-            "crdt/src/delta.rs",
-            "use crate::{chunk, incarnation::Incarnation};\n/// [`crate::replica`]\nfn f() {}",
+            "crdt/src/history/delta.rs",
+            "use crate::{store, base::id::Actor};\n/// [`crate::replica`]\nfn f() {}",
         ),
         ("crdt/src/view/built.rs", "use super::cache; use crate::view::Look; use crate::document::Document;"),
         (
-            "crdt/src/delta.rs",
+            "crdt/src/history/delta.rs",
             "#[cfg(test)]\nmod tests { use crate::replica::Replica; fn f() { g() } }\nfn h() {}",
         ),
         ("node/src/bootstrap.rs", "pub use crate::service::issuer::Issuer;"),

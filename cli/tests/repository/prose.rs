@@ -55,9 +55,9 @@ fn files_named_in_prose_exist() {
 #[test]
 fn a_planted_missing_file_is_found() {
     let there = |path: &Path| {
-        path == Path::new("crdt/src/id.rs") || path == Path::new("docs/internals/decisions/0001-x.md")
+        path == Path::new("crdt/src/base/id.rs") || path == Path::new("docs/internals/decisions/0001-x.md")
     };
-    let prose = "see `crdt/src/id.rs`, `decisions/0001-x.md` and `crdt/src/gone.rs`\n```\n`no/such.rs`\n```\n`id.rs` `<dir>/a.toml` `docs/*.md`";
+    let prose = "see `crdt/src/base/id.rs`, `decisions/0001-x.md` and `crdt/src/gone.rs`\n```\n`no/such.rs`\n```\n`id.rs` `<dir>/a.toml` `docs/*.md`";
     let complaints = missing_files(&[Source::planted("docs/internals/architecture.md", prose)], there);
     assert_eq!(complaints, ["docs/internals/architecture.md:1: there is no crdt/src/gone.rs"]);
 }

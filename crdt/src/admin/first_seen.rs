@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 
 use minicbor::{Decode, Encode};
 
-use crate::id::StatementId;
+use crate::base::id::StatementId;
+use crate::base::time::WallTime;
 use crate::store::tables::{SpaceIndex, first_seen_key, record, walk_prefix};
 use crate::store::{StoreError, StoreRead, Table};
-use crate::time::WallTime;
 
 /// The arrival of a statement on this node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]

@@ -9,11 +9,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::base::id::{Actor, AuthorKey, DocumentName, StatementId};
 use crate::charter::{Accepted, Charter, Warrant};
-use crate::chunk::ChangeChunk;
+use crate::history::chunk::ChangeChunk;
+use crate::history::incarnation::Incarnation;
 use crate::history::{ItemKey, Source};
-use crate::id::{Actor, AuthorKey, DocumentName, StatementId};
-use crate::incarnation::Incarnation;
 use crate::store::tables::{
     FrontierRecord, QuarantineRecord, REVOKED, SpaceIndex, frontier_key, named_key, record, walk_prefix,
 };

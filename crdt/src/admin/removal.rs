@@ -6,11 +6,11 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use super::{Plan, PlanError, Planner, first_seen};
+use crate::base::feature::Release;
+use crate::base::id::{AuthorKey, StatementId};
 use crate::charter::{
     Accepted, Charter, CloseInvite, Draft, InviteState, Prefix, Revoke, Right, Role, StatementBody,
 };
-use crate::feature::Release;
-use crate::id::{AuthorKey, StatementId};
 
 /// The members to revoke and the invites to close.
 #[derive(Clone, Debug, Default)]

@@ -12,20 +12,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::frontier::walk_documents;
 use super::{Plan, PlanError, Planner};
+use crate::base::feature::Release;
+use crate::base::id::{Actor, AuthorKey, DocumentName};
 use crate::charter::ephemeral::EphemeralSecrets;
 use crate::charter::{
     AcceptBaseline, Accepted, Charter, Drafts, ErasureRequest, IssuerBaseline, RetentionPolicy, Role,
     StatementBody, VerifiedStatement, covers,
 };
 use crate::document::{EditError, Pointer};
-use crate::exchange::Signed;
-use crate::feature::Release;
 use crate::history::{ItemKey, Source};
-use crate::id::{Actor, AuthorKey, DocumentName};
-use crate::retention::Header;
+use crate::protocol::sync::Signed;
 use crate::store::retention::{DormantRecord, Kind, name_in};
 use crate::store::tables::{delta_key, walk_prefix};
 use crate::store::{StoreError, Table};
+use crate::view::retention::Header;
 
 /// The change that a document needs before its erasure.
 #[derive(Clone, Debug, PartialEq, Eq)]

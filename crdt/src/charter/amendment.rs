@@ -8,10 +8,10 @@
 use minicbor::{Decode, Decoder, Encode};
 
 use super::Prefix;
-use crate::bounded::decode_list;
+use crate::base::bounded::decode_list;
+use crate::base::id::{Actor, AuthorKey, ChangeHash, DocumentName, StatementId};
+use crate::base::limits::FRONTIER_PART_ENTRIES_MAX;
 use crate::history::{DocumentHistory, ItemKey};
-use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, StatementId};
-use crate::limits::FRONTIER_PART_ENTRIES_MAX;
 
 /// Ends every right of `member` within `scope`, except those from grants that have this statement in their causal past.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]

@@ -27,8 +27,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::graph::{Bits, Closure, Graph};
 use super::shared::{SharedMap, SharedVec};
 use super::{Prefix, Right, Role};
-use crate::id::{AuthorKey, StatementId};
-use crate::limits::SUPPORT_TITLES_MAX;
+use crate::base::id::{AuthorKey, StatementId};
+use crate::base::limits::SUPPORT_TITLES_MAX;
 
 /// Distance from the founders, who act at level 0.
 type Level = u32;

@@ -15,8 +15,8 @@ use std::collections::BTreeSet;
 
 use super::graph::Graph;
 use super::{Charter, InsertError, Statement, StatementBody, VerifiedStatement};
-use crate::id::{AuthorKey, StatementId};
-use crate::limits::{
+use crate::base::id::{AuthorKey, StatementId};
+use crate::base::limits::{
     REMOVALS_MAX, STATEMENTS_JOINS_MAX, STATEMENTS_MAX, STATEMENTS_RESERVE, STATEMENTS_STRUCK_MAX,
     STRUCK_REMOVALS_OF_KEY_MAX, SUCCESSIONS_OF_KEY_MAX,
 };

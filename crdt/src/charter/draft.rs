@@ -4,10 +4,10 @@
 //! hold.
 
 use super::{Accepted, FrontierPart, Statement, StatementBody, StatementError, VerifiedStatement};
-use crate::id::{AuthorKey, SpaceId, StatementId};
-use crate::identity::{BadSignature, Identity, Signature};
-use crate::limits::{FRONTIER_PART_ENTRIES_MAX, TIPS_MAX};
-use crate::time::WallTime;
+use crate::base::id::{AuthorKey, SpaceId, StatementId};
+use crate::base::identity::{BadSignature, Identity, Signature};
+use crate::base::limits::{FRONTIER_PART_ENTRIES_MAX, TIPS_MAX};
+use crate::base::time::WallTime;
 
 /// Maximum entries in the first part of a frontier, which must also fit [`TIPS_MAX`] tips.
 const FIRST_PART_ENTRIES_MAX: usize = 24;

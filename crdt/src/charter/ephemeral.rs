@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use super::graph::Closure;
 use super::{Accepted, Charter, Draft, Drafts, InviteState, Revoke, StatementBody};
-use crate::id::{AuthorKey, StatementId};
-use crate::limits::TIPS_MAX;
-use crate::time::WallTime;
+use crate::base::id::{AuthorKey, StatementId};
+use crate::base::limits::TIPS_MAX;
+use crate::base::time::WallTime;
 
 /// The earliest statements, which a trimmed charter keeps. They usually admit the lasting hosts.
 const FIRST_STATEMENTS: usize = 64;

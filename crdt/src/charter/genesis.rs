@@ -3,11 +3,11 @@
 use minicbor::{Decode, Decoder, Encode, Encoder};
 
 use super::Label;
-use crate::bounded::decode_sorted;
-use crate::codec::Signable;
-use crate::id::{AuthorKey, SpaceId};
-use crate::limits::FOUNDERS_MAX;
-use crate::time::WallTime;
+use crate::base::bounded::decode_sorted;
+use crate::base::codec::Signable;
+use crate::base::id::{AuthorKey, SpaceId};
+use crate::base::limits::FOUNDERS_MAX;
+use crate::base::time::WallTime;
 
 /// An invalid genesis.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

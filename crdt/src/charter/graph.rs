@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::shared::{SharedMap, SharedVec};
 use super::{VerifiedStatement, VoidReason};
-use crate::id::{AuthorKey, StatementId};
-use crate::limits::{STATEMENTS_VOID_MAX, STATEMENTS_WAITING_MAX};
+use crate::base::id::{AuthorKey, StatementId};
+use crate::base::limits::{STATEMENTS_VOID_MAX, STATEMENTS_WAITING_MAX};
 
 /// Sorts statements topologically, each after those it cites. In another order most of a large batch would have to
 /// wait, and the waiting queue is bounded.

@@ -8,9 +8,9 @@ use minicbor::{Decode, Encode};
 
 use super::graph::Closure;
 use super::{Charter, Invite, Join, Label, StatementBody, Ticket, covers};
-use crate::id::{AuthorKey, SpaceId, StatementId};
-use crate::identity::{Identity, Signature};
-use crate::time::WallTime;
+use crate::base::id::{AuthorKey, SpaceId, StatementId};
+use crate::base::identity::{Identity, Signature};
+use crate::base::time::WallTime;
 
 /// The state of one invite.
 #[derive(Debug, Clone)]

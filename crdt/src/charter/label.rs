@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use minicbor::{Decode, Decoder, Encode};
 
-use crate::limits::LABEL_BYTES_MAX;
+use crate::base::limits::LABEL_BYTES_MAX;
 
 /// An invalid node or space name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -20,11 +20,11 @@ use std::time::Duration;
 
 use super::StatementBody;
 use super::{Accepted, Charter, Drafts};
-use crate::codec::Signable;
+use crate::base::codec::Signable;
+use crate::base::id::{AuthorKey, StatementId};
+use crate::base::limits::TIPS_MAX;
+use crate::base::time::WallTime;
 use crate::history::ItemKey;
-use crate::id::{AuthorKey, StatementId};
-use crate::limits::TIPS_MAX;
-use crate::time::WallTime;
 
 const WRITE_OFF: &str = "starling/write-off";
 const EPHEMERAL: &str = "starling/ephemeral";
@@ -236,7 +236,7 @@ mod tests {
             &[0; 16],
         ]
         .concat();
-        assert_eq!(crate::codec::encode(&Accepted::ended_join(AuthorKey([7; 32]))), bytes);
+        assert_eq!(crate::base::codec::encode(&Accepted::ended_join(AuthorKey([7; 32]))), bytes);
     }
 
     /// The values follow `docs/internals/protocol.md`. A difference is a protocol change: stored markers would lose their effect.
@@ -263,7 +263,7 @@ mod tests {
         ] {
             // A CBOR array of the item, the sequence number 0 and the hash.
             let bytes = [&[0x83, 0x50][..], &item.to_be_bytes(), &[0x00, 0x50], &hash.to_be_bytes()].concat();
-            assert_eq!(crate::codec::encode(&marker), bytes);
+            assert_eq!(crate::base::codec::encode(&marker), bytes);
         }
     }
 }

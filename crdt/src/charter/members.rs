@@ -7,9 +7,9 @@
 
 use super::authority::TitleId;
 use super::{Charter, Label, Right, StatementBody, covers};
-use crate::codec::Signable;
-use crate::id::{AuthorKey, DocumentName, StatementId};
-use crate::time::WallTime;
+use crate::base::codec::Signable;
+use crate::base::id::{AuthorKey, DocumentName, StatementId};
+use crate::base::time::WallTime;
 use std::collections::BTreeSet;
 
 /// The way in which a member was first admitted.
@@ -231,4 +231,10 @@ fn admission(charter: &Charter, position: usize) -> (Admitted, WallTime) {
         None => Admitted::Granted { statement: id, by },
     };
     (admitted, statement.time)
+}
+
+/// Returns true if `key` has no right left, and a succession by it stands.
+#[must_use]
+pub fn is_superseded(charter: &Charter, key: AuthorKey) -> bool {
+    !charter.is_member(key) && charter.has_rotated(key)
 }

@@ -14,7 +14,7 @@
 
 use super::authority::TitleId;
 use super::{Charter, Grant, Member, Role, StatementBody, VerifiedStatement};
-use crate::id::{AuthorKey, StatementId};
+use crate::base::id::{AuthorKey, StatementId};
 
 /// A grant on the whole space with this name marks its key as offline. Only an admin can issue one.
 pub const OFFLINE_KEY_NAME: &str = "(offline key)";

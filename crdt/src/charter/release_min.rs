@@ -8,8 +8,8 @@
 use std::collections::BTreeSet;
 
 use super::{Accepted, Charter, FrontierPart, Role, Statement, StatementBody};
-use crate::feature::Release;
-use crate::id::AuthorKey;
+use crate::base::feature::Release;
+use crate::base::id::AuthorKey;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct ReleaseMin {

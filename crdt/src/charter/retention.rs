@@ -12,8 +12,8 @@ use std::time::Duration;
 use minicbor::{Decode, Encode};
 
 use super::{Accepted, Charter, Prefix, Role, StatementBody, covers};
-use crate::id::DocumentName;
-use crate::id::{AuthorKey, StatementId};
+use crate::base::id::DocumentName;
+use crate::base::id::{AuthorKey, StatementId};
 
 /// A policy that breaks a limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

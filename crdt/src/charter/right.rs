@@ -5,8 +5,8 @@ use std::str::FromStr;
 
 use minicbor::{Decode, Decoder, Encode, Encoder};
 
-use crate::id::{DocumentName, IdError};
-use crate::limits::PREFIX_BYTES_MAX;
+use crate::base::id::{DocumentName, IdError};
+use crate::base::limits::PREFIX_BYTES_MAX;
 
 /// A level of access. Each role includes those before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

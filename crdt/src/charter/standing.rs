@@ -12,9 +12,9 @@ use std::collections::BTreeSet;
 
 use super::authority::TitleId;
 use super::{Accepted, Charter, MissingTips, Role, StatementBody, VerifiedStatement};
+use crate::base::id::{AuthorKey, DocumentName, StatementId};
+use crate::base::time::WallTime;
 use crate::history::ItemKey;
-use crate::id::{AuthorKey, DocumentName, StatementId};
-use crate::time::WallTime;
 
 /// The basis of an incarnation's right to write: its author's titles that were live in the statements it cites. A
 /// warrant is immutable, and valid only for the `Charter` value that created it.

@@ -9,12 +9,12 @@ use super::{
     AcceptBaseline, Erasure, ErasureRequest, FrontierPart, Label, Prefix, RetentionPolicy, Revoke, Role,
     Succession,
 };
-use crate::bounded::decode_sorted;
-use crate::codec::{CodecError, Signable, decode, encode};
-use crate::id::{AuthorKey, SpaceId, StatementId};
-use crate::identity::{BadSignature, Identity, Signature, verify};
-use crate::limits::{STATEMENT_BYTES_MAX, TIPS_MAX};
-use crate::time::WallTime;
+use crate::base::bounded::decode_sorted;
+use crate::base::codec::{CodecError, Signable, decode, encode};
+use crate::base::id::{AuthorKey, SpaceId, StatementId};
+use crate::base::identity::{BadSignature, Identity, Signature, verify};
+use crate::base::limits::{STATEMENT_BYTES_MAX, TIPS_MAX};
+use crate::base::time::WallTime;
 
 /// Gives `member` a right.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]

@@ -2,7 +2,7 @@
 //! them. It lists only those whose loss still matters: a right that is gone, or a removal that is undone.
 
 use super::{Charter, InviteState, StatementBody, covers};
-use crate::id::{AuthorKey, StatementId};
+use crate::base::id::{AuthorKey, StatementId};
 
 /// The lasting effect of a struck statement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

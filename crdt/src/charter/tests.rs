@@ -7,13 +7,13 @@ mod release_min;
 mod removals;
 
 use super::*;
-use crate::address::Address;
-use crate::codec::CodecError;
-use crate::identity::Signature;
-use crate::limits::{
+use crate::base::address::Address;
+use crate::base::codec::CodecError;
+use crate::base::identity::Signature;
+use crate::base::limits::{
     ADDRESSES_MAX, STATEMENT_BYTES_MAX, STATEMENTS_JOINS_MAX, STATEMENTS_VOID_MAX, STATEMENTS_WAITING_MAX,
 };
-use crate::seal::EpochKey;
+use crate::base::seal::EpochKey;
 
 const TIME: WallTime = WallTime(1_700_000_000_000);
 

@@ -11,12 +11,12 @@ use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
 use super::Genesis;
-use crate::address::{Address, decode_addresses};
-use crate::codec::{CodecError, decode, encode};
-use crate::id::StatementId;
-use crate::identity::Identity;
-use crate::limits::TICKET_TEXT_BYTES_MAX;
-use crate::seal::EpochKey;
+use crate::base::address::{Address, decode_addresses};
+use crate::base::codec::{CodecError, decode, encode};
+use crate::base::id::StatementId;
+use crate::base::identity::Identity;
+use crate::base::limits::TICKET_TEXT_BYTES_MAX;
+use crate::base::seal::EpochKey;
 
 const PREFIX: &str = "starling-ticket-";
 const VERSION: u8 = 0;
@@ -66,7 +66,7 @@ pub struct Ticket {
 
 #[derive(Clone, Encode, Decode)]
 #[cbor(transparent)]
-struct InviteSecret(#[cbor(n(0), with = "crate::seal::secret_bytes")] Zeroizing<[u8; 32]>);
+struct InviteSecret(#[cbor(n(0), with = "crate::base::seal::secret_bytes")] Zeroizing<[u8; 32]>);
 
 impl Ticket {
     /// Creates a ticket for an invite whose secret is `secret`. Addresses beyond the limit are dropped.
@@ -77,7 +77,7 @@ impl Ticket {
         secret: &Identity,
         mut addresses: Vec<Address>,
     ) -> Self {
-        addresses.truncate(crate::limits::ADDRESSES_MAX);
+        addresses.truncate(crate::base::limits::ADDRESSES_MAX);
         Self { genesis, epoch_key, invite, invite_secret: InviteSecret(secret.seed()), addresses }
     }
 

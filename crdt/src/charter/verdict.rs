@@ -12,8 +12,8 @@ use super::{
     Accepted, Charter, CloseInvite, Grant, Invite, InviteState, Join, MissingTips, Prefix, Revoke, Right,
     Role, StatementBody, Succession, VerifiedStatement,
 };
-use crate::id::{AuthorKey, StatementId};
-use crate::limits::TITLE_KEYS_MAX;
+use crate::base::id::{AuthorKey, StatementId};
+use crate::base::limits::TITLE_KEYS_MAX;
 
 /// The reason why a statement is void. It is permanent, because the statement's causal past is fixed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]

@@ -21,9 +21,9 @@ use std::fmt::Write as _;
 use std::ops::RangeInclusive;
 
 use super::{Edit, Pointer, Stamp};
-use crate::chunk::{ChangeChunk, Serial, Share};
-use crate::id::Actor;
-use crate::time::WallTime;
+use crate::base::id::Actor;
+use crate::base::time::WallTime;
+use crate::history::chunk::{ChangeChunk, Serial, Share};
 
 /// These limits leave 80 bytes of a change's message for other words.
 const MESSAGE_BYTES_MAX: usize = 400;
@@ -355,9 +355,9 @@ pub(super) fn carrier_message(message: Option<&str>) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::limits::CHANGE_MESSAGE_BYTES_MAX;
     use crate::document::tag::{Intent, Mark, Tag};
     use crate::document::{Commit, Document, Edit, Json, PlainDocument};
-    use crate::limits::CHANGE_MESSAGE_BYTES_MAX;
 
     fn annotation(message: &str, unit: &str, token: &str) -> Annotation {
         let built = Annotation::default().with_message(message).and_then(|built| built.with_unit(unit));

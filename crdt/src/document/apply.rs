@@ -9,9 +9,9 @@ use automerge::{Automerge, Change};
 use sha2::{Digest, Sha256};
 
 use super::{Document, bridge, validate};
-use crate::chunk::ChangeChunk;
-use crate::id::ChangeHash;
-use crate::limits::{APPLY_BYTES_PER_OP, APPLY_OPS_MAX};
+use crate::base::id::ChangeHash;
+use crate::base::limits::{APPLY_BYTES_PER_OP, APPLY_OPS_MAX};
+use crate::history::chunk::ChangeChunk;
 
 /// Bytes before the hashed part of a change chunk: magic and checksum.
 const UNHASHED_BYTES: usize = 8;
@@ -312,9 +312,9 @@ fn apply_to_copy(automerge: &Automerge, changes: &[Change]) -> Option<Automerge>
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::id::Actor;
     use crate::document::capacity::Capacity;
     use crate::document::{Commit, Edit, EditError, Json, ReadError};
-    use crate::id::Actor;
 
     fn history(document: &mut Document, actor: u8, members: &[&str]) -> Vec<Vec<u8>> {
         let commit = Commit { actor: Actor([actor; 16]), time_seconds: 0, message: None };

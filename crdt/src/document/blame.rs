@@ -11,7 +11,7 @@ use super::conflicts::{ConflictValue, attributed_to_change, hidden, value};
 use super::json::Json;
 use super::pointer::Pointer;
 use super::read::{Entry, Node, ReadError, View};
-use crate::id::{Actor, ChangeHash};
+use crate::base::id::{Actor, ChangeHash};
 
 /// A span of a text that one change inserted.
 #[derive(Debug, Clone, PartialEq, Eq)]

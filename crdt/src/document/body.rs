@@ -10,8 +10,8 @@ use super::edit::Edit;
 use super::json::{Json, JsonError};
 use super::patch::{Patch, PatchError};
 use super::pointer::{Pointer, PointerError};
-use crate::id::{ChangeHash, DocumentName, IdError};
-use crate::limits::HEADS_NAMED_MAX;
+use crate::base::id::{ChangeHash, DocumentName, IdError};
+use crate::base::limits::HEADS_NAMED_MAX;
 
 /// Edit operations available on a single document. Batch lines support more.
 const OPERATIONS: [&str; 6] = ["increment", "set", "remove", "insert", "splice", "resolve"];

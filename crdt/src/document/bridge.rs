@@ -3,7 +3,7 @@
 use automerge::{ActorId, Automerge, ObjId, ScalarValue, ScalarValueRef, TextEncoding};
 
 use super::json::Json;
-use crate::id::{Actor, ChangeHash};
+use crate::base::id::{Actor, ChangeHash};
 
 /// Creates an empty automerge document whose text positions count code points. The actor is a placeholder, which every
 /// write replaces before it starts.

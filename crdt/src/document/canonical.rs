@@ -8,7 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use automerge::Change;
 
-use crate::chunk::{ChangeChunk, ChunkError};
+use crate::history::chunk::{ChangeChunk, ChunkError};
 
 /// Reason why a change failed the canonical encoding check.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

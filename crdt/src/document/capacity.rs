@@ -8,12 +8,12 @@
 //! *live size*, which covers only its snapshot and the changes after it.
 
 use super::index::Index;
-use crate::chunk::ChangeChunk;
-use crate::history::HistoryTotals;
-use crate::limits::{
+use crate::base::limits::{
     CHANGE_BYTES_MAX, CHANGE_DEPENDENCIES_MAX, DOCUMENT_BYTES_MAX, DOCUMENT_GRAPH_BYTES_MAX,
     DOCUMENT_OPS_MAX, DOCUMENT_ZERO_HASHES_MAX,
 };
+use crate::history::HistoryTotals;
+use crate::history::chunk::ChangeChunk;
 
 /// Extra capacity that only deletions may use, so that a document that has filled up in normal use can still be
 /// deleted. A malicious writer can exhaust the reserve too.
@@ -159,8 +159,8 @@ fn percent_of(capacity: Capacity, held: &HistoryTotals) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::id::{Actor, ChangeHash};
     use crate::document::{Commit, Document, Edit, EditError, Json, LocalChange};
-    use crate::id::{Actor, ChangeHash};
 
     fn commit(actor: u8, time_seconds: i64) -> Commit<'static> {
         Commit { actor: Actor([actor; 16]), time_seconds, message: None }

@@ -6,7 +6,7 @@ use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
 use super::Json;
-use crate::id::DocumentName;
+use crate::base::id::DocumentName;
 
 /// The document that holds a space's validation rules.
 pub const RULES_DOCUMENT: &str = ".starling-rules";

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::diff::hunks;
 use super::json::Json;
 use super::pointer::Pointer;
-use crate::limits::SEQUENCE_DIFF_EDITS_MAX;
+use crate::base::limits::SEQUENCE_DIFF_EDITS_MAX;
 
 /// Pointer length in bytes beyond which a subtree is reported as one value. Every difference carries its full pointer,
 /// so a few long field names could otherwise be repeated a hundred thousand times.

@@ -32,7 +32,7 @@ use super::pointer::{Pointer, list_position};
 use super::read::{Crashed, Entry, Node, ReadError, View};
 use super::tag::Settlement;
 use super::{Document, Edit, bridge};
-use crate::id::{Actor, ChangeHash};
+use crate::base::id::{Actor, ChangeHash};
 pub(super) use deletion::DeletionConflict;
 use lost::Lost;
 use sequence::Alternative;

@@ -17,8 +17,8 @@ use super::json::Json;
 use super::pointer::Pointer;
 use super::read::{ReadError, View};
 use super::{Document, bridge};
-use crate::chunk::{Action, ChangeChunk, Key, OpId, Operation, Scalar};
-use crate::id::Actor;
+use crate::base::id::Actor;
+use crate::history::chunk::{Action, ChangeChunk, Key, OpId, Operation, Scalar};
 use draft::{Drafts, Spot, Value};
 
 /// Maximum number of operations described per change. The rest are only counted.

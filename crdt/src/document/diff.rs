@@ -162,11 +162,19 @@ pub(super) fn matches<T: PartialEq>(old: &[T], new: &[T]) -> Vec<(usize, usize)>
     let last = Hunk { old: old.len()..old.len(), new: new.len()..new.len() };
     let mut pairs = Vec::new();
     let mut done = (0, 0);
-    for hunk in hunks(old, new, crate::limits::SEQUENCE_DIFF_EDITS_MAX).into_iter().chain([last]) {
+    for hunk in hunks(old, new, crate::base::limits::SEQUENCE_DIFF_EDITS_MAX).into_iter().chain([last]) {
         pairs.extend((done.0..hunk.old.start).zip(done.1..));
         done = (hunk.old.end, hunk.new.end);
     }
     pairs
+}
+
+/// The ranges of `old` and of `new` in which two lists of lines differ.
+#[must_use]
+pub fn changed_lines(old: &[&str], new: &[&str]) -> Vec<[std::ops::Range<usize>; 2]> {
+    let texts = [old, new].map(|lines| Vec::from_iter(lines.iter().map(|line| Vec::from_iter(line.chars()))));
+    let [old, new] = texts.each_ref().map(|lines| Vec::from_iter(lines.iter().map(Vec::as_slice)));
+    lines(&old, &new).into_iter().map(|hunk| [hunk.old, hunk.new]).collect()
 }
 
 #[cfg(test)]

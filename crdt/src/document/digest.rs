@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use super::json::Json;
-use crate::chunk::{Action, Scalar};
+use crate::history::chunk::{Action, Scalar};
 
 /// Folds a word into a digest, with the finaliser of SplitMix64.
 pub(super) fn fold(digest: u64, word: u64) -> u64 {

@@ -20,13 +20,13 @@ use super::pointer::Pointer;
 use super::read::ReadError;
 use super::write::{LastPut, WriteError};
 use super::{DELETION_MESSAGE, Document, is_deletion};
-use crate::chunk::{ChangeChunk, Share};
-use crate::id::{Actor, ChangeHash};
-use crate::limits::{
+use crate::base::id::{Actor, ChangeHash};
+use crate::base::limits::{
     CHANGE_DEPENDENCIES_MAX, CHANGE_MESSAGE_BYTES_MAX, CHANGE_TIME_SECONDS_MAX, COUNTER_START_MAX,
     COUNTER_STEP_MAX, DOCUMENT_DEPTH_MAX,
 };
-use crate::planted::is_planted;
+use crate::base::planted::is_planted;
+use crate::history::chunk::{ChangeChunk, Share};
 use commit::{Finish, Start};
 pub(super) use commit::{carrier, hashes};
 pub(super) use cost::Cost;

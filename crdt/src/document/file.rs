@@ -13,7 +13,7 @@ use super::json::Json;
 use super::merge::Scope;
 use super::read::{Entry, Node, View};
 use super::tag::Tag;
-use crate::limits::DOCUMENT_DEPTH_MAX;
+use crate::base::limits::DOCUMENT_DEPTH_MAX;
 
 /// Reason why an automerge file cannot be read as a document.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

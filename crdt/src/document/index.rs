@@ -31,8 +31,8 @@ use std::sync::Arc;
 use super::origin::{EditId, Origin};
 use super::tag::{self, Intent, Settlement, Tag};
 use super::{Stamp, digest};
+use crate::base::id::{Actor, ChangeHash};
 use crate::history::{ChangeCounts, HistoryTotals};
-use crate::id::{Actor, ChangeHash};
 use races::Races;
 
 /// Estimated memory in bytes of an empty document, a change and an operation, in automerge and the index together.

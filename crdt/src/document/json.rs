@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 pub use parse::{JsonError, JsonErrorKind};
 
-use crate::limits::COUNTER_START_MAX;
+use crate::base::limits::COUNTER_START_MAX;
 
 /// A JSON value, as a document holds it.
 #[derive(Debug, Clone)]

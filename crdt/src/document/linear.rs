@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use super::index::{ChangeRef, Index, Kind, OpRef};
 use super::json::Json;
 use super::validate::{self, Valid};
-use crate::chunk::{Action, ChangeChunk, Key, Operation, Scalar};
-use crate::id::ChangeHash;
+use crate::base::id::ChangeHash;
+use crate::history::chunk::{Action, ChangeChunk, Key, Operation, Scalar};
 
 /// Maximum number of operations, because key and element lookups are linear in the size of their object.
 const OPS_MAX: u64 = 4_096;
@@ -240,8 +240,8 @@ mod tests {
     use std::slice;
 
     use super::*;
+    use crate::base::id::Actor;
     use crate::document::{Commit, Document, Edit};
-    use crate::id::Actor;
 
     #[test]
     fn it_reads_what_the_built_document_shows() {

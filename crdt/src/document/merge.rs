@@ -40,7 +40,7 @@ use super::bridge;
 use super::index::{ChangeRef, Clock, Index, ObjectRef, OpRef, Place, ROOT};
 use super::origin::EditId;
 use super::tag::{Intent, Mark, Settlement, ShortId};
-use crate::id::ChangeHash;
+use crate::base::id::ChangeHash;
 pub(super) use disputes::{Dispute, Span};
 pub(super) use guesses::{Guess, Overlap};
 pub(super) use layout::{Element, FullLayout, Layout, Spot};

@@ -9,10 +9,10 @@ use std::fmt;
 use minicbor::{Decode, Encode};
 
 use super::{Annotation, digest};
-use crate::chunk::ChangeChunk;
-use crate::codec::Signable;
+use crate::base::codec::Signable;
+use crate::base::id::ChangeHash;
+use crate::history::chunk::ChangeChunk;
 use crate::history::originals;
-use crate::id::ChangeHash;
 
 /// Undos of one edit that are recognised by their IDs. Sequence ranges identify any further ones.
 const UNDOS_MAX: u64 = 16;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::json::Json;
 use super::pointer::{Pointer, PointerError};
-use crate::limits::PATCH_STEPS_MAX;
+use crate::base::limits::PATCH_STEPS_MAX;
 
 /// One operation of a patch.
 #[derive(Debug, Clone, PartialEq)]

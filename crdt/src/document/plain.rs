@@ -27,7 +27,7 @@ use super::pointer::Pointer;
 use super::snapshot::Extent;
 use super::tag::{Intent, Tag};
 use super::{Commit, Edit, EditError, Edited};
-use crate::id::{Actor, ChangeHash};
+use crate::base::id::{Actor, ChangeHash};
 use draft::Draft;
 
 /// Maximum number of fields of an existing document that is loaded into the fast path.

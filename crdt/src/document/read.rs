@@ -22,7 +22,7 @@ use super::json::Json;
 use super::merge::{Element, Scope, Spot};
 use super::pointer::{Pointer, list_position};
 use super::{Document, bridge};
-use crate::id::ChangeHash;
+use crate::base::id::ChangeHash;
 
 /// Reason why a read failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -184,7 +184,7 @@ impl<R: ReadDoc> View<'_, R> {
     pub(super) fn has_at_least(&self, lists: &[ObjId], count: usize) -> Result<bool, Crashed> {
         Ok(match self.layout(lists)? {
             Some(layout) => count <= layout.elements.len(),
-            None if count as u64 > crate::limits::OP_COUNTER_MAX => false,
+            None if count as u64 > crate::base::limits::OP_COUNTER_MAX => false,
             None => count == 0 || !self.values(&lists[0], count - 1)?.is_empty(),
         })
     }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use super::digest;
 use super::json::Json;
 use super::pointer::{Pointer, list_position};
-use crate::planted::is_planted;
+use crate::base::planted::is_planted;
 
 /// Fields that identify a record on their own. The first one present decides.
 const ID_FIELDS: [&str; 4] = ["id", "_id", "uuid", "uid"];

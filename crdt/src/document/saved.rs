@@ -36,7 +36,7 @@ use super::origin::EditId;
 use super::read::{Crashed, Entry, Node, View};
 use super::tag::Intent;
 use super::{Annotation, Json, Pointer, SeqRange, Stamp, digest};
-use crate::id::ChangeHash;
+use crate::base::id::ChangeHash;
 
 use elements::Span;
 pub(crate) use locate::Fit;

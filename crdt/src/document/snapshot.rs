@@ -32,8 +32,9 @@ use super::index::{Index, Kind};
 use super::origin::Origin;
 use super::tag::{Intent, Mark, Settlement};
 use super::{Document, RULES, Stamp};
+use crate::base::id::{Actor, ChangeHash};
+use crate::history::chunk::ChangeChunk;
 use crate::history::{ChangeCounts, Floor, HistoryTotals};
-use crate::id::{Actor, ChangeHash};
 use crate::store::tables::FrontierRecord;
 pub(crate) use base::Base;
 pub(crate) use compactor::Compactor;
@@ -291,3 +292,14 @@ impl Document {
 
 #[cfg(test)]
 mod tests;
+
+/// Builds a document from a snapshot of its changes, as a node does for a long history.
+#[must_use]
+pub fn through_snapshot(changes: &[&[u8]]) -> Option<Document> {
+    let chunks = changes.iter().map(|bytes| Some((ChangeChunk::parse(bytes).ok()?, bytes.to_vec())));
+    let mut compactor = Compactor::new();
+    for (chunk, bytes) in chunks.collect::<Option<Vec<_>>>()? {
+        compactor.add(chunk, bytes).ok()?;
+    }
+    Document::restore(&compactor.snapshot(0, std::iter::empty())?)
+}

@@ -15,8 +15,8 @@ use super::edit::MERGED_HEADS_MAX;
 use super::index::Clock;
 use super::read::{Crashed, Node, View};
 use super::{Commit, Document, Edit, EditError, Json, LocalChange, Pointer, PoisonReason, ReadError};
-use crate::chunk::{ChangeChunk, Serial};
-use crate::id::ChangeHash;
+use crate::base::id::ChangeHash;
+use crate::history::chunk::{ChangeChunk, Serial};
 
 /// Starts the message of a merge change. The first digits of the put's hash follow.
 const MERGE_TAG: &str = "~op m";

@@ -6,7 +6,7 @@ use minicbor::{Decode, Encode};
 
 use super::annotation::is_always;
 use super::{Edit, Json};
-use crate::time::WallTime;
+use crate::base::time::WallTime;
 
 /// About 30,000 years after 1970.
 const TIME_MAX_MS: i64 = 1_000_000_000_000_000;

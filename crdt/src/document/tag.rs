@@ -10,10 +10,10 @@ use std::fmt;
 use std::ops::RangeInclusive;
 
 use super::{Annotation, DELETION_MESSAGE, Edit, Stamp, annotation};
-use crate::chunk::{NUMBERED_DELETION, Serial};
-use crate::id::Actor;
-use crate::limits::CHANGE_MESSAGE_BYTES_MAX;
-use crate::planted::is_planted;
+use crate::base::id::Actor;
+use crate::base::limits::CHANGE_MESSAGE_BYTES_MAX;
+use crate::base::planted::is_planted;
+use crate::history::chunk::{NUMBERED_DELETION, Serial};
 
 const WHOLE_LINES: &str = "l";
 const GUESSES: &str = "g";

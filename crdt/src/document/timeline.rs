@@ -7,7 +7,7 @@ pub use super::index::PastChange;
 
 use super::Document;
 use super::read::ReadError;
-use crate::id::{Actor, ChangeHash};
+use crate::base::id::{Actor, ChangeHash};
 
 /// Minimum number of hex digits in a hash prefix.
 const PREFIX_DIGITS_MIN: usize = 4;

@@ -23,7 +23,7 @@ use super::merge::Scope;
 use super::saved::{SavedEdit, value_digest};
 use super::tag::Intent;
 use super::{Conflict, Document, Edit, EditError, Json, PastChange, Pointer, ReadError};
-use crate::id::ChangeHash;
+use crate::base::id::ChangeHash;
 pub use kept::KeptValue;
 use planner::{Planner, Reversed};
 use rivals::Rivals;

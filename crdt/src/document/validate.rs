@@ -18,8 +18,8 @@ use super::index::{
 };
 use super::origin::Origin;
 use super::tag::Tag;
-use crate::chunk::{Action, ChangeChunk, Key, NonCanonical, OpId, Operation, Operations, Scalar};
-use crate::limits::{COUNTER_START_MAX, COUNTER_STEP_MAX, DOCUMENT_DEPTH_MAX, OP_COUNTER_MAX};
+use crate::base::limits::{COUNTER_START_MAX, COUNTER_STEP_MAX, DOCUMENT_DEPTH_MAX, OP_COUNTER_MAX};
+use crate::history::chunk::{Action, ChangeChunk, Key, NonCanonical, OpId, Operation, Operations, Scalar};
 
 /// Validates a parsed change and adds it to the index. On failure the index is unchanged.
 pub(super) fn admit(index: &mut Index, chunk: &ChangeChunk, bytes: &[u8]) -> Result<(), PoisonReason> {

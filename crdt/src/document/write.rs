@@ -35,7 +35,7 @@ use super::merge::Scope;
 use super::pointer::Pointer;
 use super::read::{Entry, Node, View};
 use super::tag::{Settlement, Tag};
-use crate::limits::{CHANGE_BYTES_MAX, CHANGE_OPS_MAX, COUNTER_STEP_MAX};
+use crate::base::limits::{CHANGE_BYTES_MAX, CHANGE_OPS_MAX, COUNTER_STEP_MAX};
 
 /// Reason why a write failed. The transaction must then be rolled back.
 #[derive(Debug)]

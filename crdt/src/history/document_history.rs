@@ -15,9 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ChangeCounts, Floor, Growth, HistoryTotals};
 use super::{Outline, PrunedChange};
-use crate::chunk::ChangeChunk;
-use crate::id::{Actor, ChangeHash};
-use crate::planted::is_planted;
+use crate::base::id::{Actor, ChangeHash};
+use crate::base::planted::is_planted;
+use crate::history::chunk::ChangeChunk;
 use archive::Archive;
 pub(crate) use archive::Summary;
 
@@ -532,7 +532,7 @@ mod tests {
     #[test]
     fn a_document_is_deleted_when_every_head_deletes() {
         let delete = |number, actor, seq, start_op, dependencies: &[u8]| ChangeChunk {
-            message: Some(crate::chunk::DELETION_MESSAGE.to_owned()),
+            message: Some(crate::history::chunk::DELETION_MESSAGE.to_owned()),
             ..chunk(number, actor, seq, start_op, 1, dependencies)
         };
         let mut history = small();

@@ -6,9 +6,9 @@
 //! A *clock* here is a vector clock, with one entry per actor. Automerge caches clocks for some changes, which costs
 //! memory and time that the changes' bytes do not reflect.
 
-use crate::chunk::ChangeChunk;
-use crate::id::ChangeHash;
-use crate::limits::CHANGE_DEPENDENCIES_MAX;
+use crate::base::id::ChangeHash;
+use crate::base::limits::CHANGE_DEPENDENCIES_MAX;
+use crate::history::chunk::ChangeChunk;
 
 /// Changes that Automerge visits to compute one clock, before it continues from another change and caches that clock
 /// too.

@@ -9,8 +9,8 @@ use std::ops::Bound;
 use minicbor::{Decode, Encode};
 use sha2::{Digest, Sha256};
 
-use crate::codec::Signable;
-use crate::id::{Actor, DocumentName, SpaceId};
+use crate::base::codec::Signable;
+use crate::base::id::{Actor, DocumentName, SpaceId};
 use crate::store::tables::FrontierRecord;
 
 /// An item's sort key: 8 bytes of a hash of the document, then 8 of a hash of document and actor. A document's items
@@ -301,7 +301,7 @@ impl Items {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::ChangeHash;
+    use crate::base::id::ChangeHash;
 
     #[test]
     fn replaced_items_leave_no_trace_in_the_fingerprint() {

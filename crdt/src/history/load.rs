@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{DocumentHistory, Misfit, Source};
-use crate::chunk::ChangeChunk;
-use crate::delta::{Delta, VerifiedDelta};
-use crate::id::{Actor, ChangeHash, DocumentName, SpaceId};
-use crate::identity::Signature;
-use crate::incarnation::VerifiedIncarnation;
-use crate::limits::DELTA_CHANGES_MAX;
+use crate::base::id::{Actor, ChangeHash, DocumentName, SpaceId};
+use crate::base::identity::Signature;
+use crate::base::limits::DELTA_CHANGES_MAX;
+use crate::history::chunk::ChangeChunk;
+use crate::history::delta::{Delta, VerifiedDelta};
+use crate::history::incarnation::VerifiedIncarnation;
 use crate::store::tables::{DeltaRecord, FrontierRecord, SpaceIndex, delta_key, record, walk_prefix};
 use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use minicbor::{Decode, Encode};
 
 use super::{Floor, Frontier, HistoryTotals, Source};
-use crate::id::{Actor, AuthorKey, ChangeHash, StatementId};
+use crate::base::id::{Actor, AuthorKey, ChangeHash, StatementId};
 use crate::store::StoreError;
 use crate::store::retention::{BlobId, DormantRecord, Kind};
 use crate::store::tables::FrontierRecord;

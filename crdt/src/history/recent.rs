@@ -5,8 +5,8 @@
 
 use super::load::{Signatures, load_whole, quarantined, verify_delta, waiting};
 use super::{DocumentHistory, Pending, Source, Summary, stored_delta};
-use crate::id::{Actor, SpaceId};
-use crate::incarnation::VerifiedIncarnation;
+use crate::base::id::{Actor, SpaceId};
+use crate::history::incarnation::VerifiedIncarnation;
 use crate::store::{StoreError, Table, cache};
 
 /// A history and its partly admitted deltas.

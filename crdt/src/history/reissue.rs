@@ -3,7 +3,7 @@
 //!
 //! The first line is `reissue HASH...`, listing the superseded changes, oldest first.
 
-use crate::id::ChangeHash;
+use crate::base::id::ChangeHash;
 
 const MESSAGE_PREFIX: &str = "reissue";
 

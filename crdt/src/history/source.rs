@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use super::{HistoryTotals, frontier, stored_delta};
-use crate::chunk::ChangeChunk;
-use crate::id::{Actor, ChangeHash, DocumentName};
+use crate::base::id::{Actor, ChangeHash, DocumentName};
+use crate::history::chunk::ChangeChunk;
 
 use crate::store::tables::{DocumentRecord, FrontierRecord, SpaceIndex, document_record};
 use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};

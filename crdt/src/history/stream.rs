@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::load::{StoredChange, causal_order, delta_changes};
 use super::{Frontier, Source};
-use crate::chunk::ChangeChunk;
-use crate::id::{Actor, ChangeHash};
+use crate::base::id::{Actor, ChangeHash};
+use crate::history::chunk::ChangeChunk;
 use crate::store::StoreError;
 use crate::store::tables::FrontierRecord;
 

@@ -43,12 +43,12 @@ use super::sync::notices::Outbox;
 use super::sync::server::Server;
 use super::sync::sessions::{AntiEntropy, Context, Sessions};
 use super::sync::waits::Waits;
-use crate::gossip::Screener;
-use crate::id::{DocumentName, Position, SpaceId};
-use crate::identity::Identity;
+use crate::base::id::{DocumentName, Position, SpaceId};
+use crate::base::identity::Identity;
+use crate::base::time::{Moment, Now};
+use crate::protocol::gossip::Screener;
 use crate::store::tables::{META_KEY, MetaRecord, SpaceRecord, record, walk_prefix};
 use crate::store::{StoreError, StoreRead, Table, Timeline};
-use crate::time::{Moment, Now};
 use crate::view::{DocumentKey, WriterView};
 
 /// Source of incarnation nonces. The driver draws them from the operating system.
@@ -350,7 +350,7 @@ impl Core {
         let core = Self::new(store, identity, options, [1; 32], Box::new(|| [1; 16]), now);
         let mut core = core.expect("memory");
         let mut step = Step::new(now, 1, store);
-        let key = crate::seal::EpochKey::from_bytes([9; 32]);
+        let key = crate::base::seal::EpochKey::from_bytes([9; 32]);
         let made = core.create_space(&mut step, name, [1; 16], key);
         let Ok(super::interface::output::Reply::Space(space)) = made else { panic!("{made:?}") };
         (core, step, space)

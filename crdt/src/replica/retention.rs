@@ -1,4 +1,4 @@
-//! Schedules pruning, expiry and erasure in one space. `crate::retention` has the formats and algorithms.
+//! Schedules pruning, expiry and erasure in one space. `crate::view::retention` has the formats and algorithms.
 //!
 //! A *keeper*, a member with that role, prunes old history and signs the result as a *baseline*, which every node
 //! then installs. An edit that needs the dropped history is *overdue*.
@@ -65,18 +65,18 @@ pub(super) use self::shares::{add_shares, forget_shares};
 pub(super) use self::tick::tick;
 use self::work::{Candidate, Work};
 use super::state::step::Step;
+use crate::base::codec::Signable;
+use crate::base::feature::Release;
+use crate::base::id::{AuthorKey, StatementId};
+use crate::base::time::{Moment, WallTime};
 use crate::charter::{Charter, RetentionPolicy, StatementBody};
-use crate::codec::Signable;
-use crate::exchange::Signed;
-use crate::exchange::retention::BaselineId;
-use crate::feature::Release;
 use crate::history::Source;
-use crate::id::{AuthorKey, StatementId};
-use crate::retention::{Erasures, Header, Ledger, Requests};
+use crate::protocol::sync::Signed;
+use crate::protocol::sync::retention::BaselineId;
 use crate::store::retention::{Kind, name_in};
 use crate::store::tables::SpaceIndex;
 use crate::store::{KeyRange, StoreError, StoreRead, Table};
-use crate::time::{Moment, WallTime};
+use crate::view::retention::{Erasures, Header, Ledger, Requests};
 
 /// The row of kind [`Kind::State`].
 #[derive(Default, Encode, Decode)]
@@ -157,10 +157,10 @@ pub(crate) struct Retention {
     /// Baselines that this node will not install, newest first.
     ignored: VecDeque<BaselineId>,
     /// The latest prune that each member made without being a keeper.
-    invalid_prunes: BTreeMap<AuthorKey, crate::exchange::confirm::InvalidPrune>,
+    invalid_prunes: BTreeMap<AuthorKey, crate::protocol::sync::confirm::InvalidPrune>,
     handover: former_keepers::Handover,
     /// The last baseline that failed its check, with its signer and the first faulty document.
-    refused: Option<(BaselineId, AuthorKey, crate::id::DocumentName)>,
+    refused: Option<(BaselineId, AuthorKey, crate::base::id::DocumentName)>,
     keeper: Option<Keeper>,
     expiry: expiry::Expiry,
     receipts: Receipts,
@@ -382,9 +382,9 @@ mod tests {
         let released = b"\xa3\x00\x80\x01\x80\x02\xf4".to_vec();
         let with_delayed = [&b"\xa4\x00\x80\x01\x80\x02\xf4\x06\x81\x58\x20"[..], &[7; 32]].concat();
         for (row, delayed) in [(released, None), (with_delayed, Some(vec![StatementId([7; 32])]))] {
-            let state: State = crate::codec::decode(&row, "state").unwrap();
+            let state: State = crate::base::codec::decode(&row, "state").unwrap();
             assert_eq!(state.delayed, delayed);
-            assert_eq!(crate::codec::encode(&state), row);
+            assert_eq!(crate::base::codec::encode(&state), row);
         }
     }
 }

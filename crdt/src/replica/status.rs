@@ -18,13 +18,13 @@ use super::state::space::Space;
 use super::state::spaces::Spaces;
 use super::sync::sessions::Connected;
 use super::sync::sessions::failures::SyncFailures;
+use crate::base::codec;
+use crate::base::id::{AuthorKey, Position, SpaceId};
+use crate::base::time::Moment;
 use crate::charter::{InviteState, Member, StatementBody};
-use crate::codec;
-use crate::id::{AuthorKey, Position, SpaceId};
-use crate::presence::{Beacon, Progress, Reason, Sighting, SightingRecord, State};
+use crate::protocol::membership::{Beacon, Progress, Reason, Sighting, SightingRecord, State};
 use crate::store::tables::{SpaceIndex, record};
 use crate::store::{StoreRead, Table};
-use crate::time::Moment;
 
 /// Read-only references to the components that status requests describe.
 pub(crate) struct Reporter<'a> {

@@ -9,9 +9,9 @@ use sha2::{Digest, Sha256};
 
 use super::tables::{DocumentRecord, SpaceIndex, walk_prefix};
 use super::{Row, StoreError, StoreRead, Table};
-use crate::codec;
-use crate::id::DocumentName;
-use crate::planted::is_planted;
+use crate::base::codec;
+use crate::base::id::DocumentName;
+use crate::base::planted::is_planted;
 
 /// Start of every key.
 pub(crate) const PREFIX: &[u8] = b"cache/";

@@ -16,7 +16,7 @@ use minicbor::{Decode, Encode};
 use super::cache::{Cache, open, seal};
 use super::tables::{DocumentRecord, SpaceIndex, Transaction, changed_key, record, walk_prefix};
 use super::{KeyRange, Store, StoreError, StoreRead, Table, WriteBatch, after_prefix};
-use crate::id::{AuthorKey, DocumentName};
+use crate::base::id::{AuthorKey, DocumentName};
 
 /// Rows in one commit of a rebuild.
 const REBUILD_ROWS: usize = 4_096;

@@ -7,8 +7,8 @@ use minicbor::{Decode, Encode};
 use super::cache::{self, Cache};
 use super::tables::SpaceIndex;
 use super::{StoreError, StoreRead, Table};
-use crate::id::Actor;
-use crate::time::WallTime;
+use crate::base::id::Actor;
+use crate::base::time::WallTime;
 
 /// The incomplete transactions of one space.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
@@ -77,6 +77,6 @@ mod tests {
         let row = Incomplete { commit: 2, actors: [(Actor([3; 16]), received)].into(), is_forgetting: false };
         let wanted =
             [&[0x83, 2, 0xa1, 0x50][..], &[3; 16], &[0x83, 1, 0x61, b'a', 0x61, b'b', 0xf4]].concat();
-        assert_eq!(crate::codec::encode(&row), wanted);
+        assert_eq!(crate::base::codec::encode(&row), wanted);
     }
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, RwLock};
 
 use super::{KeyRange, Row, Store, StoreError, StoreRead, Table, WriteBatch};
-use crate::id::StoreId;
-use crate::locks::unpoisoned;
+use crate::base::id::StoreId;
+use crate::base::locks::unpoisoned;
 
 type Tables = BTreeMap<Table, BTreeMap<Vec<u8>, Vec<u8>>>;
 

@@ -12,9 +12,9 @@ use sha2::{Digest, Sha256};
 
 use super::tables::{FrontierRecord, SpaceIndex, record, walk_prefix};
 use super::{KeyRange, StoreError, StoreRead, Table, after_prefix};
-use crate::codec::Signable;
-use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, StatementId};
-use crate::time::WallTime;
+use crate::base::codec::Signable;
+use crate::base::id::{Actor, AuthorKey, ChangeHash, DocumentName, StatementId};
+use crate::base::time::WallTime;
 
 /// The kinds of row. Where a description has a colon, the rest of the key precedes it and the value follows.
 #[derive(Clone, Copy)]

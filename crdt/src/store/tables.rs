@@ -14,9 +14,9 @@ use minicbor::{Decode, Encode};
 pub use keys::{SpaceIndex, changed_key, delta_key, frontier_key, named_key};
 
 use super::{KeyRange, Row, StoreError, StoreRead, Table, WriteBatch, after_prefix};
-use crate::codec::{self, encode};
-use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
-use crate::time::WallTime;
+use crate::base::codec::{self, encode};
+use crate::base::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
+use crate::base::time::WallTime;
 
 /// A space this node holds.
 #[derive(Clone, Debug, Encode, Decode)]
@@ -346,7 +346,7 @@ impl<'s> Transaction<'s> {
 }
 
 impl StoreRead for Transaction<'_> {
-    fn store_id(&self) -> crate::id::StoreId {
+    fn store_id(&self) -> crate::base::id::StoreId {
         self.store.store_id()
     }
 

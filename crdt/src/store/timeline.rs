@@ -6,7 +6,7 @@
 
 use super::tables::{Transaction, record};
 use super::{StoreError, StoreRead, Table};
-use crate::id::{Position, StoreId};
+use crate::base::id::{Position, StoreId};
 
 /// Key of the runs in [`Table::Meta`].
 const TIMELINE_KEY: &[u8] = b"timeline";

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use super::{ReadFault, Reader};
-use crate::codec;
+use crate::base::codec;
+use crate::base::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::document::{Annotation, Base, Document};
 use crate::history::{Frontier, Source, Stream};
-use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::store::StoreError;
 use crate::store::retention::{BlobId, Kind};
 

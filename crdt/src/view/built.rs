@@ -11,11 +11,11 @@ pub(crate) use recent::{Effort, Refreshed, Size};
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::base::id::{Actor, ChangeHash, DocumentName};
+use crate::base::limits::BUILD_BYTES_MAX;
 use crate::document::{Document, Poison};
 use crate::history::{Source, seqs};
 use crate::history::{changes_up_to, chunks_up_to, frontier};
-use crate::id::{Actor, ChangeHash, DocumentName};
-use crate::limits::BUILD_BYTES_MAX;
 use crate::store::retention::BlobId;
 use crate::store::tables::{FrontierRecord, SpaceIndex, document_record, walk_prefix};
 use crate::store::{StoreError, StoreRead, Table};
@@ -210,12 +210,12 @@ mod tests {
     use minicbor::bytes::ByteVec;
 
     use super::*;
-    use crate::codec::encode;
+    use crate::base::codec::encode;
+    use crate::base::id::{AuthorKey, StoreId};
+    use crate::base::time::WallTime;
     use crate::document::{Commit, Edit, Json, LocalChange};
-    use crate::id::{AuthorKey, StoreId};
     use crate::store::tables::{DeltaRecord, DocumentRecord};
     use crate::store::{MemoryStore, Store, WriteBatch};
-    use crate::time::WallTime;
 
     #[test]
     fn a_document_is_rebuilt_only_when_an_applied_change_is_quarantined() {

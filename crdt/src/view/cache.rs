@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
 use super::DocumentKey;
-use crate::limits::DROPPED_REMEMBERED_MAX;
+use crate::base::limits::DROPPED_REMEMBERED_MAX;
 
 /// Cache statistics: size, evictions and rebuilds.
 #[doc(alias = "stats")]
@@ -258,7 +258,7 @@ impl<T> ViewCache<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::DocumentName;
+    use crate::base::id::DocumentName;
     use crate::store::tables::SpaceIndex;
 
     fn key(name: &str) -> DocumentKey {

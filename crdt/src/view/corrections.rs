@@ -6,8 +6,8 @@
 use minicbor::{Decode, Encode};
 use sha2::{Digest, Sha256};
 
+use crate::base::id::ChangeHash;
 use crate::document::SNAPSHOT_RULES;
-use crate::id::ChangeHash;
 use crate::store::cache::{self, Cache};
 use crate::store::tables::{DocumentRecord, META_KEY, MetaRecord, SpaceIndex, Transaction, record};
 use crate::store::{StoreError, StoreRead, Table};
@@ -69,7 +69,7 @@ pub(crate) fn may_have_differed(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec;
+    use crate::base::codec;
 
     #[test]
     fn older_releases_read_the_row_and_their_own_lacks_the_rules() {

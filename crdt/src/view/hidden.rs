@@ -7,10 +7,10 @@ mod rows;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ReadFault, Reader};
+use crate::base::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::document::Document;
+use crate::history::incarnation::Incarnation;
 use crate::history::{Source, chunks_up_to, frontier};
-use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
-use crate::incarnation::Incarnation;
 use crate::store::Table;
 use crate::store::tables::record;
 

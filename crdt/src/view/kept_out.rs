@@ -7,17 +7,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use super::{Hidden, OverdueEdits, ReadFault, Reader, ShownEdits};
-use crate::chunk::ChangeChunk;
-use crate::codec;
-use crate::delta::Delta;
+use crate::base::codec;
+use crate::base::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
+use crate::base::time::WallTime;
 use crate::document::{PastChange, PoisonReason};
+use crate::history::chunk::ChangeChunk;
+use crate::history::delta::Delta;
+use crate::history::incarnation::Incarnation;
+use crate::history::proof::{ForkProof, ProvenFork};
 use crate::history::{Source, chunks_up_to, frontier, stored_delta};
-use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
-use crate::incarnation::Incarnation;
-use crate::proof::{ForkProof, ProvenFork};
 use crate::store::tables::{ForkRecord, OVERDUE, QuarantineRecord, SpaceIndex, delta_key, record};
 use crate::store::{KeyRange, Row, StoreError, Table, after_prefix};
-use crate::time::WallTime;
 
 /// Most changes listed per document. The rest are only counted.
 const DOCUMENT_CHANGES_MAX: usize = 1_000;
@@ -333,7 +333,7 @@ fn descendant_count(dependents: &BTreeMap<ChangeHash, Vec<ChangeHash>>, from: Ch
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::StoreId;
+    use crate::base::id::StoreId;
     use crate::store::tables::{REVOKED, SpaceRecord};
     use crate::store::{MemoryStore, Store, WriteBatch};
 

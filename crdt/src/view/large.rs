@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use super::DocumentKey;
-use crate::id::DocumentName;
-use crate::limits::{DOCUMENT_OBJECTS_ADVISED, LARGE_DOCUMENTS_MAX};
+use crate::base::id::DocumentName;
+use crate::base::limits::{DOCUMENT_OBJECTS_ADVISED, LARGE_DOCUMENTS_MAX};
 use crate::store::tables::SpaceIndex;
 
 /// Object counts of the documents that exceed the advised size.

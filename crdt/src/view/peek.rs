@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{BuiltView, Size};
+use crate::base::id::{ChangeHash, DocumentName};
+use crate::base::limits::CHECK_BYTES_MAX;
 use crate::document::{Json, PlainDocument, replayed_value};
 use crate::history::{Source, StoredChange, changes_up_to, frontier};
-use crate::id::{ChangeHash, DocumentName};
-use crate::limits::CHECK_BYTES_MAX;
 use crate::store::tables::{DocumentRecord, SpaceIndex};
 use crate::store::{StoreRead, Table};
 

@@ -17,10 +17,10 @@ use std::ops::Bound;
 use std::sync::{Arc, Mutex};
 
 use super::{Built, BuiltView, DocumentKey, LargeDocuments, SnapshotOffer, ViewCache, Witness};
+use crate::base::id::{AuthorKey, DocumentName, SpaceId};
+use crate::base::limits::DOCUMENTS_SPARED_BYTES;
+use crate::base::locks::lock;
 use crate::history::{Source, frontier};
-use crate::id::{AuthorKey, DocumentName, SpaceId};
-use crate::limits::DOCUMENTS_SPARED_BYTES;
-use crate::locks::lock;
 use crate::store::catalog::Catalog;
 use crate::store::tables::{
     DocumentRecord, SpaceIndex, SpaceRecord, changed_key, document_record, record, space_record, walk_prefix,
@@ -332,10 +332,10 @@ fn parse_document_row(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::encode;
-    use crate::id::StoreId;
+    use crate::base::codec::encode;
+    use crate::base::id::StoreId;
+    use crate::base::time::WallTime;
     use crate::store::{MemoryStore, Store, WriteBatch};
-    use crate::time::WallTime;
 
     #[test]
     fn a_document_that_was_dropped_while_it_was_built_stays() {

@@ -14,10 +14,10 @@
 use std::collections::BTreeSet;
 
 use super::SnapshotOffer;
+use crate::base::id::ChangeHash;
+use crate::base::limits::{APPLY_OPS_MAX, CHECK_BYTES_MAX};
 use crate::document::{Compactor, Poison, PoisonReason, Snapshot, percent_used};
 use crate::history::{Frontier, HistoryTotals, Source, Stream};
-use crate::id::ChangeHash;
-use crate::limits::{APPLY_OPS_MAX, CHECK_BYTES_MAX};
 use crate::store::{StoreError, cache};
 
 /// Above this percentage of the build limits, a replay trims even before its planned trim point.

@@ -8,9 +8,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::base::id::{Actor, DocumentName};
 use crate::document::Snapshot;
 use crate::history::{Floor, Frontier, Source};
-use crate::id::{Actor, DocumentName};
 use crate::store::StoreRead;
 use crate::store::cache::{self, Cache};
 use crate::store::retention::BlobId;

@@ -4,9 +4,9 @@
 use std::collections::VecDeque;
 
 use super::value_row::ValueRow;
-use crate::chunk::ChangeChunk;
+use crate::base::id::DocumentName;
 use crate::document::{Creations, Json};
-use crate::id::DocumentName;
+use crate::history::chunk::ChangeChunk;
 use crate::store::tables::{DeltaRecord, DocumentRecord, SpaceIndex, record};
 use crate::store::{KeyRange, Row, StoreRead, Table, after_prefix};
 

@@ -4,14 +4,14 @@
 use minicbor::{Decode, Encode};
 
 use super::{BuiltView, Effort, Size, peek_replayed};
+use crate::base::id::{ChangeHash, DocumentName};
+use crate::base::limits::{CHECK_BYTES_MAX, CHECK_OPS_MAX, TINY_BYTES};
+use crate::base::time::WallTime;
 use crate::document::{Document, Json, SNAPSHOT_RULES};
 use crate::history::Source;
-use crate::id::{ChangeHash, DocumentName};
-use crate::limits::{CHECK_BYTES_MAX, CHECK_OPS_MAX, TINY_BYTES};
 use crate::store::cache::{self, Cache};
 use crate::store::tables::{DocumentRecord, SpaceIndex};
 use crate::store::{Row, StoreError, StoreRead, Table};
-use crate::time::WallTime;
 
 /// Size limit of a stored value's JSON text.
 const TEXT_BYTES_MAX: usize = 64 * 1024;

@@ -6,14 +6,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::chunk::ChangeChunk;
-use crate::delta::VerifiedDelta;
+use crate::base::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
+use crate::base::identity::Signature;
 use crate::document::PastChange;
 use crate::history::Source;
+use crate::history::chunk::ChangeChunk;
+use crate::history::delta::VerifiedDelta;
+use crate::history::incarnation::{Incarnation, VerifiedIncarnation};
 use crate::history::stored_delta;
-use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
-use crate::identity::Signature;
-use crate::incarnation::{Incarnation, VerifiedIncarnation};
 use crate::store::tables::{DeltaRecord, SpaceIndex, record};
 use crate::store::{StoreError, StoreRead, Table};
 

@@ -2,12 +2,12 @@
 
 use super::peek::replay;
 use super::{BuiltView, Effort, Refreshed};
+use crate::base::id::{Actor, ChangeHash, DocumentName};
 use crate::document::check::Fields;
 use crate::document::{
     Commit, Document, Edit, EditError, Edited, Extent, Json, LocalChange, PlainDocument, Pointer, Poison,
 };
 use crate::history::Source;
-use crate::id::{Actor, ChangeHash, DocumentName};
 use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, StoreRead};
 

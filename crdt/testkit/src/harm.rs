@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use starling_crdt::admin::verify::{Report, verify};
+use starling_crdt::base::id::SpaceId;
 use starling_crdt::document::Edit;
-use starling_crdt::id::SpaceId;
 use starling_crdt::store::{KeyRange, Row, StoreRead, Table, WriteBatch};
-use starling_crdt::verify::{Report, verify};
 
 use crate::mesh::Mesh;
 

@@ -12,13 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
-use starling_crdt::address::Address;
-use starling_crdt::exchange::{MessageError, RefusalCode, Request, Response, decode_message};
-use starling_crdt::feature::VERSION;
-use starling_crdt::gossip::ScreenedAnswer;
-use starling_crdt::id::{AuthorKey, Topic};
+use starling_crdt::base::address::Address;
+use starling_crdt::base::feature::VERSION;
+use starling_crdt::base::id::{AuthorKey, Topic};
+use starling_crdt::base::time::{Moment, Now, WallTime};
+use starling_crdt::protocol::gossip::ScreenedAnswer;
+use starling_crdt::protocol::sync::{MessageError, RefusalCode, Request, Response, decode_message};
 use starling_crdt::replica::{Input, MessageToken, Output, Verdict};
-use starling_crdt::time::{Moment, Now, WallTime};
 
 pub use node::{EPOCH, Exchanged, Node, statements};
 

@@ -2,15 +2,15 @@
 
 use minicbor::bytes::ByteVec;
 use sha2::{Digest as _, Sha256};
-use starling_crdt::codec::{Signable, encode};
-use starling_crdt::delta::{Announcement, Delta, VerifiedDelta};
+use starling_crdt::base::codec::{Signable, encode};
+use starling_crdt::base::id::{Actor, ChangeHash, DocumentName, Position, SpaceId, StatementId, StoreId};
+use starling_crdt::base::identity::{Identity, Signature};
 use starling_crdt::document::{Commit, Document, Edit, Json};
-use starling_crdt::exchange::*;
-use starling_crdt::gossip::Frame;
 use starling_crdt::history::ItemKey;
-use starling_crdt::id::{Actor, ChangeHash, DocumentName, Position, SpaceId, StatementId, StoreId};
-use starling_crdt::identity::{Identity, Signature};
-use starling_crdt::incarnation::{Incarnation, VerifiedIncarnation};
+use starling_crdt::history::delta::{Announcement, Delta, VerifiedDelta};
+use starling_crdt::history::incarnation::{Incarnation, VerifiedIncarnation};
+use starling_crdt::protocol::gossip::Frame;
+use starling_crdt::protocol::sync::*;
 
 use crate::draws::Draws;
 
@@ -222,7 +222,7 @@ impl Draws {
     pub fn incarnation(&mut self) -> Incarnation {
         Incarnation {
             space: SpaceId(self.array()),
-            author: starling_crdt::id::AuthorKey(self.array()),
+            author: starling_crdt::base::id::AuthorKey(self.array()),
             nonce: self.array(),
             tips: self.list(|draws| StatementId(draws.array())),
             signature: Signature(self.array()),

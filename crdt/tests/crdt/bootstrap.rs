@@ -4,11 +4,11 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use starling_crdt::base::id::{AuthorKey, SpaceId};
+use starling_crdt::base::time::WallTime;
 use starling_crdt::charter::{Charter, CloseInvite, Grant, JoinRequest, Label, Role, StatementBody, Ticket};
-use starling_crdt::exchange::{Greeting, Request, Response, encode_message, greeting_tag};
-use starling_crdt::id::{AuthorKey, SpaceId};
+use starling_crdt::protocol::sync::{Greeting, Request, Response, encode_message, greeting_tag};
 use starling_crdt::replica::LocalRequest;
-use starling_crdt::time::WallTime;
 use starling_testkit::mesh::Mesh;
 
 /// Has node 0 sign and submit a statement.

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use starling_crdt::base::id::{DocumentName, SpaceId};
+use starling_crdt::base::limits::REQUESTS_IN_FLIGHT_PER_PEER_MAX;
 use starling_crdt::charter::Role;
 use starling_crdt::document::{Edit, Json};
-use starling_crdt::id::{DocumentName, SpaceId};
-use starling_crdt::internal::{DocumentSet, OwnWrites, Subject, WaitRequest};
-use starling_crdt::limits::REQUESTS_IN_FLIGHT_PER_PEER_MAX;
+use starling_crdt::protocol::sync::DocumentSet;
 use starling_crdt::replica::{Input, LocalRequest, Nodes, Refusal, Reply, RequestTicket, Waited};
+use starling_crdt::replica::{OwnWrites, Subject, WaitRequest};
 use starling_testkit::mesh::Mesh;
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use starling_crdt::base::id::{SpaceId, StoreId};
 use starling_crdt::document::{Edit, Json};
-use starling_crdt::id::{SpaceId, StoreId};
 use starling_crdt::replica::{Condition, LocalRequest, Write};
 use starling_crdt::store::{KeyRange, Row, StoreError, StoreRead, Table};
 use starling_crdt::view::Reader;

@@ -4,18 +4,18 @@
 
 use std::collections::BTreeMap;
 
-use starling_crdt::address::Address;
+use starling_crdt::base::address::Address;
+use starling_crdt::base::codec::{decode, encode};
+use starling_crdt::base::id::{Actor, ChangeHash, SpaceId, StatementId};
+use starling_crdt::base::identity::{Identity, Signature};
+use starling_crdt::base::seal::{EpochKey, open, seal, topic};
+use starling_crdt::base::time::WallTime;
 use starling_crdt::charter::{
     Accepted, Charter, CloseInvite, Drafts, Genesis, Grant, Invite, JoinRequest, Label, Prefix, Revoke, Role,
     Statement, StatementBody, Succession, Ticket, VerifiedStatement,
 };
-use starling_crdt::codec::{decode, encode};
-use starling_crdt::connect::PeerRecord;
-use starling_crdt::id::{Actor, ChangeHash, SpaceId, StatementId};
-use starling_crdt::identity::{Identity, Signature};
-use starling_crdt::presence::{Beacon, Facts, Lost, VerifiedBeacon};
-use starling_crdt::seal::{EpochKey, open, seal, topic};
-use starling_crdt::time::WallTime;
+use starling_crdt::protocol::connect::PeerRecord;
+use starling_crdt::protocol::membership::{Beacon, Facts, Lost, VerifiedBeacon};
 
 const TIME: WallTime = WallTime(1_700_000_000_000);
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::base::identity::Identity;
+use starling_crdt::base::limits::EXCHANGE_CHUNK_BYTES;
 use starling_crdt::charter::{Prefix, Role};
-use starling_crdt::id::SpaceId;
-use starling_crdt::identity::Identity;
-use starling_crdt::limits::EXCHANGE_CHUNK_BYTES;
 use starling_crdt::replica::{LocalRequest, Reply};
 use starling_crdt::store::tables::{SpaceIndex, walk_prefix};
 use starling_crdt::store::{StoreRead, Table};

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use starling_crdt::admin::{Plan, Removal};
+use starling_crdt::base::feature::Release;
+use starling_crdt::base::id::SpaceId;
 use starling_crdt::charter::{Grant, Label, OFFLINE_KEY_NAME, Role, Ticket};
-use starling_crdt::feature::Release;
-use starling_crdt::id::SpaceId;
 use starling_crdt::replica::LocalRequest;
 use starling_testkit::mesh::Mesh;
 
@@ -102,7 +102,7 @@ fn below_the_level_gone_hosts_stay_until_the_secret_is_closed_again() {
     assert_eq!(members(&mesh, 0, space), [0, 1, 2]);
     assert!(close(&mut mesh, space, &ticket, &[1]).drafts.is_empty());
 
-    (0..3).for_each(|node| mesh.restart_as(node, starling_crdt::feature::VERSION));
+    (0..3).for_each(|node| mesh.restart_as(node, starling_crdt::base::feature::VERSION));
     mesh.connect_all();
     mesh.run(5 * SETTLE);
     assert_eq!(mesh.charter(0, space).release_min(), Release::CURRENT);

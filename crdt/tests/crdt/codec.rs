@@ -2,13 +2,17 @@
 
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
-use starling_crdt::budget::Offence;
-use starling_crdt::codec::{CodecError, decode, encode};
-use starling_crdt::delta::{Delta, VerifiedDelta};
-use starling_crdt::exchange::{MessageError, RefusalCode, Request, Response, decode_message, encode_message};
-use starling_crdt::gossip::{Frame, Refused, ScreenedAnswer, ScreenedDelta, ScreenedFrame, Screener};
-use starling_crdt::incarnation::{Incarnation, VerifiedIncarnation};
-use starling_crdt::seal::{EpochKey, seal, topic};
+use starling_crdt::base::codec::{CodecError, decode, encode};
+use starling_crdt::base::seal::{EpochKey, seal, topic};
+use starling_crdt::history::delta::{Delta, VerifiedDelta};
+use starling_crdt::history::incarnation::{Incarnation, VerifiedIncarnation};
+use starling_crdt::protocol::budget::Offence;
+use starling_crdt::protocol::gossip::{
+    Frame, Refused, ScreenedAnswer, ScreenedDelta, ScreenedFrame, Screener,
+};
+use starling_crdt::protocol::sync::{
+    MessageError, RefusalCode, Request, Response, decode_message, encode_message,
+};
 use starling_testkit::draws::Draws;
 use starling_testkit::messages::{SPACE, author, delta, frames, incarnation, requests, responses};
 

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use starling_crdt::admin::verify::verify;
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::base::limits::{DELTA_BYTES_MAX, DELTA_CHANGES_MAX};
 use starling_crdt::document::Edit;
-use starling_crdt::id::SpaceId;
-use starling_crdt::limits::{DELTA_BYTES_MAX, DELTA_CHANGES_MAX};
 use starling_crdt::replica::{Compacted, LocalRequest, Reply};
 use starling_crdt::store::tables::{DeltaRecord, record};
 use starling_crdt::store::{KeyRange, Table, WriteBatch};
-use starling_crdt::verify::verify;
 use starling_testkit::mesh::Mesh;
 
 fn seconds(count: u64) -> Duration {
@@ -174,7 +174,7 @@ fn nothing_that_cannot_be_verified_is_merged() {
     let mut last: DeltaRecord = record(&value, "delta record").unwrap();
     last.signature[0] ^= 1;
     let mut batch = WriteBatch::default();
-    batch.put(Table::Deltas, key, starling_crdt::codec::encode(&last));
+    batch.put(Table::Deltas, key, starling_crdt::base::codec::encode(&last));
     mesh.nodes[0].commit(&batch);
     let compacted = compact(&mut mesh, 0);
     assert_eq!((compacted.refused, compacted.deltas_before, compacted.deltas_after), (1, 10, 10));

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use starling_crdt::exchange::{ItemName, RefusalCode, Request, Response, Standing, encode_message};
-use starling_crdt::id::{Actor, AuthorKey, DocumentName, Position, SpaceId, StoreId};
-use starling_crdt::limits::COMPARISONS_MAX;
+use starling_crdt::base::id::{Actor, AuthorKey, DocumentName, Position, SpaceId, StoreId};
+use starling_crdt::base::limits::COMPARISONS_MAX;
+use starling_crdt::protocol::sync::{ItemName, RefusalCode, Request, Response, Standing, encode_message};
 use starling_crdt::replica::{
     Compared, Comparison, Input, LocalRequest, Refusal, Reply, RequestTicket, Unasked,
 };
@@ -196,7 +196,7 @@ fn names_that_do_not_match_their_items_are_ignored() {
         Some(encode_message(&match request {
             Ok(Request::Look(look)) => standing(look.items.iter().map(|_| Some(invented.clone())).collect()),
             Ok(Request::Reconcile { .. }) => {
-                use starling_crdt::exchange::{OfferedItem, RangeAnswer};
+                use starling_crdt::protocol::sync::{OfferedItem, RangeAnswer};
                 let key = starling_crdt::history::ItemKey([9; 16]);
                 let item = OfferedItem { key, seq: 3, hash: [0; 8] };
                 Response::Ranges(vec![Some(RangeAnswer::Items(vec![item]))])

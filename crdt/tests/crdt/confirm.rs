@@ -6,10 +6,10 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::base::limits::WAITERS_MAX;
 use starling_crdt::document::{Edit, Json};
-use starling_crdt::exchange::{Request, Response, encode_message};
-use starling_crdt::id::SpaceId;
-use starling_crdt::limits::WAITERS_MAX;
+use starling_crdt::protocol::sync::{Request, Response, encode_message};
 use starling_crdt::replica::{
     Condition, Input, LocalRequest, Nodes, Refusal, Reply, RequestTicket, Waited, Write,
 };

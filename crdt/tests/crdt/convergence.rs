@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use starling_crdt::base::id::{ChangeHash, DocumentName, SpaceId};
 use starling_crdt::document::{Edit, Json, Pointer};
-use starling_crdt::id::{ChangeHash, DocumentName, SpaceId};
 use starling_crdt::replica::Refusal;
 use starling_testkit::draws::Draws;
 use starling_testkit::mesh::Mesh;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
+use starling_crdt::base::id::{Actor, ChangeHash};
 use starling_crdt::document::{Commit, Document, Edit, Json, canonical};
-use starling_crdt::id::{Actor, ChangeHash};
 
 const REPLICAS: usize = 3;
 

@@ -1,7 +1,7 @@
 //! Document edits: each produces at most one change and preserves concurrent edits.
 
+use starling_crdt::base::id::{Actor, ChangeHash};
 use starling_crdt::document::{Commit, Document, Edit, EditError, Edited, Json, Pointer, ReadError};
-use starling_crdt::id::{Actor, ChangeHash};
 
 fn json(text: &str) -> Json {
     Json::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"))
@@ -365,7 +365,7 @@ fn a_huge_concurrent_map_does_not_make_honest_writes_large() {
     a.receive(&small);
     b.receive(&huge);
     let changes = b.set("/m/mine", "2");
-    let moved = starling_crdt::chunk::ChangeChunk::parse(&changes[0]).expect("sound").ops;
+    let moved = starling_crdt::history::chunk::ChangeChunk::parse(&changes[0]).expect("sound").ops;
     assert_eq!(moved, 1);
     a.receive(&changes);
     for replica in [&a, &b] {
@@ -411,7 +411,7 @@ fn conflicts_name_every_value_with_its_author_and_change() {
     let shown = a.document.read(Some(&pointer("/list/0")), None).ok();
     assert_eq!(conflicts[0].values[0].value, shown);
     let hashes: Vec<ChangeHash> = [&from_a[0], &from_b[0]]
-        .map(|bytes| starling_crdt::chunk::ChangeChunk::parse(bytes).expect("sound").hash)
+        .map(|bytes| starling_crdt::history::chunk::ChangeChunk::parse(bytes).expect("sound").hash)
         .to_vec();
     for value in &conflicts[0].values {
         let place = usize::from(value.actor == b.actor);

@@ -11,9 +11,9 @@ use std::num::NonZeroU64;
 
 use automerge::legacy::{ElementId, Key, ObjectId, Op, OpId, OpType, SortedVec};
 use automerge::{ActorId, Automerge, Change, ExpandedChange, ObjType, ScalarValue};
-use starling_crdt::chunk::{ChangeChunk, ChunkError};
+use starling_crdt::base::id::Actor;
 use starling_crdt::document::{CanonicalError, Commit, Document, Edit, Json, PoisonReason, canonical};
-use starling_crdt::id::Actor;
+use starling_crdt::history::chunk::{ChangeChunk, ChunkError};
 use starling_testkit::hostile_changes::{Names, TAKEN, cases};
 
 const HOSTILE: [u8; 16] = [0xee; 16];
@@ -131,7 +131,7 @@ fn dependents_of_poison_are_excluded_and_the_rest_stays() {
     let bystander = bytes(bystander);
     let poison = document.apply(&[&poisoned, &above, &bystander, &bystander]);
     let reasons: Vec<_> = poison.iter().map(|poison| poison.reason).collect();
-    let stands_on = PoisonReason::Dependency(starling_crdt::id::ChangeHash(hash.0));
+    let stands_on = PoisonReason::Dependency(starling_crdt::base::id::ChangeHash(hash.0));
     assert_eq!(reasons, [PoisonReason::Predecessor, stands_on]);
     assert_eq!(document.read(Some(&"/z".parse().expect("valid")), None), Ok(Json::Integer(1)));
 }
@@ -380,7 +380,7 @@ fn fields_at_their_limits_are_taken_and_beyond_refused() {
     for start_op in [(1 << 31) - 1, (1 << 32) - 1, 1 << 40] {
         assert_eq!(from(start_op), Err("change-op-counter"));
     }
-    let far = starling_crdt::limits::CHANGE_TIME_SECONDS_MAX;
+    let far = starling_crdt::base::limits::CHANGE_TIME_SECONDS_MAX;
     let at = |time: i64| with(&|change| change.time = time);
     assert_eq!((at(far), at(-far)), (Ok(()), Ok(())));
     for time in [far + 1, -far - 1, i64::MAX, i64::MIN] {
@@ -396,7 +396,7 @@ fn fields_at_their_limits_are_taken_and_beyond_refused() {
 #[test]
 fn times_as_far_apart_as_allowed_build_a_document_whose_file_loads() {
     let (mut document, _) = victim();
-    let far = starling_crdt::limits::CHANGE_TIME_SECONDS_MAX;
+    let far = starling_crdt::base::limits::CHANGE_TIME_SECONDS_MAX;
     let mut commit = Commit { actor: Actor(OTHER), time_seconds: i64::MAX, message: None };
     for (number, time) in [i64::MAX, i64::MIN, far, -far].into_iter().enumerate() {
         commit.time_seconds = time;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
+use starling_crdt::base::id::Actor;
 use starling_crdt::document::{Commit, Document, Edit, Json, JsonErrorKind, Pointer};
-use starling_crdt::id::Actor;
 
 fn key() -> impl Strategy<Value = String> {
     prop_oneof![

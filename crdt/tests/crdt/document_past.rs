@@ -1,7 +1,7 @@
 //! Reverting to earlier states and resolving conflicts. Each produces at most one change.
 
+use starling_crdt::base::id::{Actor, ChangeHash};
 use starling_crdt::document::{Commit, Document, Edit, EditError, Edited, Json, Pointer};
-use starling_crdt::id::{Actor, ChangeHash};
 
 fn json(text: &str) -> Json {
     Json::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"))

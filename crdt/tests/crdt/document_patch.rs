@@ -5,9 +5,9 @@ mod examples;
 
 use examples::{APPENDIX_A, BEYOND, MERGE_APPENDIX_A};
 use proptest::prelude::*;
+use starling_crdt::base::id::Actor;
+use starling_crdt::base::limits::{CHANGE_OPS_MAX, PATCH_READ_BYTES_MAX};
 use starling_crdt::document::{Commit, Document, Edit, EditError, Edited, Json, Patch, Pointer};
-use starling_crdt::id::Actor;
-use starling_crdt::limits::{CHANGE_OPS_MAX, PATCH_READ_BYTES_MAX};
 
 fn json(text: &str) -> Json {
     Json::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"))

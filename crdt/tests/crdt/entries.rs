@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use starling_crdt::base::id::SpaceId;
 use starling_crdt::charter::Role;
 use starling_crdt::document::Json;
-use starling_crdt::entry::Put;
-use starling_crdt::id::SpaceId;
+use starling_crdt::protocol::entry::Put;
 use starling_crdt::replica::{Input, LocalRequest, Refusal, RequestTicket};
 use starling_testkit::mesh::Mesh;
 

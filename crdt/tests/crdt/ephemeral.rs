@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::base::identity::Identity;
+use starling_crdt::base::time::WallTime;
 use starling_crdt::charter::{Charter, JoinRequest, Label, Role, Ticket};
-use starling_crdt::id::SpaceId;
-use starling_crdt::identity::Identity;
-use starling_crdt::internal::{Subject, WaitRequest, charter_for_secret, mark_ephemeral};
+use starling_crdt::charter::{charter_for_secret, mark_ephemeral};
 use starling_crdt::replica::{LocalRequest, Nodes, Refusal, Reply};
-use starling_crdt::time::WallTime;
+use starling_crdt::replica::{Subject, WaitRequest};
 use starling_testkit::mesh::Mesh;
 
 const GONE_AFTER: Duration = Duration::from_secs(120);

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use starling_crdt::address::Address;
-use starling_crdt::id::SpaceId;
-use starling_crdt::presence::State;
+use starling_crdt::base::address::Address;
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::protocol::membership::State;
 use starling_crdt::replica::{
     Compared, Input, LocalRequest, MemberReport, Nodes, Reply, RequestTicket, Waited,
 };

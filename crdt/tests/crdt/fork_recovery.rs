@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use starling_crdt::base::id::{ChangeHash, SpaceId};
 use starling_crdt::document::{Edit, Json};
-use starling_crdt::id::{ChangeHash, SpaceId};
 use starling_crdt::replica::{Incident, IncidentKind, LocalRequest, Reply};
 use starling_testkit::mesh::Mesh;
 use starling_testkit::mesh::rogue::{Made, Rogue, put};

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use starling_crdt::address::Address;
-use starling_crdt::connect::DialTarget;
-use starling_crdt::id::SpaceId;
-use starling_crdt::internal::CopyState::{self, Current, Waiting};
-use starling_crdt::internal::WaitReason::{Behind, Founding, Joined, Lost, Restored};
-use starling_crdt::internal::{
+use starling_crdt::base::address::Address;
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::protocol::connect::DialTarget;
+use starling_crdt::replica::CopyState::{self, Current, Waiting};
+use starling_crdt::replica::WaitReason::{Behind, Founding, Joined, Lost, Restored};
+use starling_crdt::replica::{
     CheckRequest, FreshnessReport, Need, SeedHost, Shortfall, Subject, WaitRequest,
 };
 use starling_crdt::replica::{Input, LocalRequest, Nodes, Reply};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use starling_crdt::id::SpaceId;
-use starling_crdt::incarnation::VerifiedIncarnation;
-use starling_crdt::limits::FETCH_WANTS_MAX;
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::base::limits::FETCH_WANTS_MAX;
+use starling_crdt::history::incarnation::VerifiedIncarnation;
 use starling_crdt::replica::{LocalRequest, Reply};
 use starling_crdt::store::{KeyRange, Table};
 use starling_testkit::mesh::Mesh;

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use starling_crdt::id::SpaceId;
-use starling_crdt::internal::{confirmed_commit, count_unconfirmed};
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::replica::confirmed_commit;
 use starling_crdt::replica::{Input, LocalRequest, Nodes, RequestTicket};
+use starling_crdt::view::count_unconfirmed;
 use starling_testkit::mesh::Mesh;
 use starling_testkit::mesh::failing::How;
 

@@ -4,14 +4,14 @@ use starling_testkit::mesh;
 use std::time::Duration;
 
 use minicbor::bytes::ByteVec;
-use starling_crdt::admission::DeltaRefused;
+use starling_crdt::base::id::{Actor, ChangeHash, SpaceId, StatementId};
+use starling_crdt::base::identity::Identity;
+use starling_crdt::base::seal::{self, EpochKey};
 use starling_crdt::charter::Role;
-use starling_crdt::delta::{Announcement, Delta};
-use starling_crdt::gossip::Frame;
-use starling_crdt::id::{Actor, ChangeHash, SpaceId, StatementId};
-use starling_crdt::identity::Identity;
+use starling_crdt::history::delta::{Announcement, Delta};
+use starling_crdt::protocol::admission::DeltaRefused;
+use starling_crdt::protocol::gossip::Frame;
 use starling_crdt::replica::LocalRequest;
-use starling_crdt::seal::{self, EpochKey};
 use starling_crdt::store::tables::SpaceIndex;
 use starling_crdt::store::{KeyRange, Table};
 use starling_testkit::mesh::rogue::{Made, Rogue, make, no_signature, poison, put};
@@ -238,7 +238,8 @@ fn a_stranger_and_a_reader_store_nothing() {
     let reader = Identity::from_seed(&[98; 32]);
     let label = starling_crdt::charter::Label::new("reader").unwrap();
     let request = starling_crdt::charter::JoinRequest::new(&ticket, &reader, label);
-    let asked = starling_crdt::exchange::Request::Join(starling_crdt::codec::encode(&request).into());
+    let asked =
+        starling_crdt::protocol::sync::Request::Join(starling_crdt::base::codec::encode(&request).into());
     let effects = mesh.ask_node(0, reader.key(), 1, asked);
     assert!(has_effect(&effects, "Answer"), "{effects:?}");
     let reader = Rogue::new(reader, space, epoch(), 1, statements(&mesh.nodes[0]));
@@ -629,7 +630,7 @@ fn a_document_of_poison_alone_does_not_exist() {
     let (mut mesh, space, rogue) = scene(14);
     let bad = rogue.change(1, 1, &[], vec![poison(rogue.actor())]);
     mesh.gossip(0, rogue.key(), rogue.topic(), &rogue.payload("bad", &[&bad]));
-    let name: starling_crdt::id::DocumentName = "bad".parse().unwrap();
+    let name: starling_crdt::base::id::DocumentName = "bad".parse().unwrap();
     let ((), poison) = mesh.nodes[0].reader.view(space, &name, |_, _| ()).unwrap();
     assert_eq!(poison.len(), 1);
     mesh.request(0, LocalRequest::Quarantine { space, document: name, poison }).unwrap();
@@ -652,20 +653,21 @@ fn an_invalid_creation_is_stored_and_then_quarantined_without_a_read() {
 
 #[test]
 fn a_large_response_gets_each_deltas_own_verdict_on_any_number_of_threads() {
-    use starling_crdt::gossip::{ScreenedAnswer, ScreenedDelta};
+    use starling_crdt::protocol::gossip::{ScreenedAnswer, ScreenedDelta};
 
     let (mesh, _, rogue) = scene(15);
     let is_signed = |number: usize| number % 7 != 3;
     let delta = |number: usize| {
         let mut delta = rogue.delta(&format!("d{number}"), &[&rogue.change(1, 1, &[], vec![put("x", 1)])]);
         delta.signature.0[number % 64] ^= u8::from(!is_signed(number));
-        ByteVec::from(starling_crdt::codec::encode(&delta))
+        ByteVec::from(starling_crdt::base::codec::encode(&delta))
     };
-    let body = starling_crdt::exchange::encode_message(&starling_crdt::exchange::Response::Deltas {
-        incarnations: vec![rogue.incarnation.certificate().clone()],
-        deltas: (0..700).map(delta).collect(),
-        more: false,
-    });
+    let body =
+        starling_crdt::protocol::sync::encode_message(&starling_crdt::protocol::sync::Response::Deltas {
+            incarnations: vec![rogue.incarnation.certificate().clone()],
+            deltas: (0..700).map(delta).collect(),
+            more: false,
+        });
     let expected = Vec::from_iter((0..700).map(|number| is_signed(number).then(|| format!("d{number}"))));
     for threads in [1, 3] {
         let spread = |work: &(dyn Fn() + Sync)| {
@@ -692,28 +694,28 @@ fn one_bad_delta_does_not_block_its_batch() {
         if number % 3 == 1 {
             delta.signature = no_signature();
         }
-        deltas.push(ByteVec::from(starling_crdt::codec::encode(&delta)));
+        deltas.push(ByteVec::from(starling_crdt::base::codec::encode(&delta)));
     }
     deltas.insert(3, ByteVec::from(vec![0xff; 9]));
     let screener = mesh.nodes[0].replica.screener();
-    let answer = starling_crdt::exchange::Response::Deltas {
+    let answer = starling_crdt::protocol::sync::Response::Deltas {
         incarnations: vec![rogue.incarnation.certificate().clone()],
         deltas,
         more: false,
     };
-    let screened = screener.screen_answer(&starling_crdt::exchange::encode_message(&answer));
-    let starling_crdt::gossip::ScreenedAnswer::Deltas { deltas, .. } = screened else { panic!() };
+    let screened = screener.screen_answer(&starling_crdt::protocol::sync::encode_message(&answer));
+    let starling_crdt::protocol::gossip::ScreenedAnswer::Deltas { deltas, .. } = screened else { panic!() };
     let malformed = deltas.iter().filter(|delta| {
         matches!(
             delta,
-            starling_crdt::gossip::ScreenedDelta::Refused(starling_crdt::gossip::Refused::Delta(
-                DeltaRefused::Codec(_)
-            ))
+            starling_crdt::protocol::gossip::ScreenedDelta::Refused(
+                starling_crdt::protocol::gossip::Refused::Delta(DeltaRefused::Codec(_))
+            )
         )
     });
     assert_eq!(malformed.count(), 1);
     for (place, frame) in deltas.into_iter().enumerate() {
-        let frame = starling_crdt::gossip::ScreenedFrame::Delta(frame);
+        let frame = starling_crdt::protocol::gossip::ScreenedFrame::Delta(frame);
         let token = starling_crdt::replica::MessageToken(900_000 + place as u64);
         let input = starling_crdt::replica::Input::Gossip { from: node, token, space: Some(space), frame };
         mesh.give(0, input);

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use starling_crdt::backup::BackupWriter;
+use starling_crdt::base::time::WallTime;
 use starling_crdt::charter::Role;
 use starling_crdt::document::{Edit, Json};
-use starling_crdt::presence::{Reason, State};
+use starling_crdt::protocol::membership::{Reason, State};
 use starling_crdt::replica::{Input, LocalRequest, Refusal, Reply, RequestTicket, finish_leaving};
+use starling_crdt::store::backup::BackupWriter;
 use starling_crdt::store::{KeyRange, MemoryStore, Store, StoreRead, Table, WriteBatch};
-use starling_crdt::time::WallTime;
 use starling_testkit::mesh::Mesh;
 use starling_testkit::mesh::failing::How;
 

@@ -4,15 +4,15 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use minicbor::bytes::ByteVec;
-use starling_crdt::budget::{BYTES_SERVED, HISTORY_READ, REFUSALS, REQUESTS};
+use starling_crdt::base::codec::encode;
+use starling_crdt::base::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
 use starling_crdt::charter::Role;
-use starling_crdt::codec::encode;
-use starling_crdt::exchange::{
+use starling_crdt::history::ItemKey;
+use starling_crdt::protocol::budget::{BYTES_SERVED, HISTORY_READ, REFUSALS, REQUESTS};
+use starling_crdt::protocol::sync::{
     DocumentHeads, Greeting, Look, OfferedItem, RangeAnswer, RangeFingerprint, RefusalCode, Request,
     Response, Tiles, Want, decode_message, encode_message, greeting_tag,
 };
-use starling_crdt::history::ItemKey;
-use starling_crdt::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
 
 use starling_crdt::replica::{Input, LocalRequest, Reply};
 use starling_crdt::store::tables::{FrontierRecord, SpaceIndex, frontier_key, record, walk_prefix};
@@ -40,7 +40,7 @@ fn scene(seed: u64) -> (Mesh, SpaceId, Rogue) {
 
 /// A greeting that differs in everything from the node's own.
 fn greeting(asker: AuthorKey, asked: AuthorKey, space: SpaceId) -> Greeting {
-    let hash = starling_crdt::codec::Signable::new("starling/greeting")
+    let hash = starling_crdt::base::codec::Signable::new("starling/greeting")
         .bytes(&space.0)
         .bytes(&asker.0)
         .bytes(&asked.0)

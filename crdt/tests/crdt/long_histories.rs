@@ -4,11 +4,11 @@ use std::ops::Range;
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
+use starling_crdt::admin::verify::verify;
+use starling_crdt::base::id::{DocumentName, SpaceId};
 use starling_crdt::document::{Edit, Json};
-use starling_crdt::id::{DocumentName, SpaceId};
 use starling_crdt::replica::{Condition, Input, LocalRequest, RequestTicket, Write};
 use starling_crdt::store::{KeyRange, Table, WriteBatch};
-use starling_crdt::verify::verify;
 use starling_crdt::view::Reader;
 use starling_testkit::mesh::Mesh;
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use starling_crdt::base::id::SpaceId;
 use starling_crdt::charter::Role;
-use starling_crdt::exchange::{Greeting, Request, Response, encode_message, greeting_tag};
-use starling_crdt::id::SpaceId;
+use starling_crdt::protocol::sync::{Greeting, Request, Response, encode_message, greeting_tag};
 use starling_crdt::replica::LocalRequest;
 use starling_testkit::mesh::Mesh;
 

@@ -23,8 +23,8 @@ mod tokens;
 mod undo;
 mod winners;
 
+use starling_crdt::base::id::{Actor, SpaceId};
 use starling_crdt::document::{Annotation, Commit, Conflict, Document, Edit, Json, Pointer};
-use starling_crdt::id::{Actor, SpaceId};
 use starling_testkit::mesh::Mesh;
 
 fn json(text: &str) -> Json {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use starling_crdt::id::SpaceId;
-use starling_crdt::presence::State;
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::protocol::membership::State;
 use starling_crdt::replica::{LocalRequest, Nodes, Reply, Waited};
 use starling_testkit::mesh::Mesh;
 use starling_testkit::mesh::failing::How;
@@ -68,7 +68,7 @@ fn a_leaf_learns_each_version_also_of_upgrades_that_it_missed() {
     for member in [HUB, 2, 3, 4] {
         assert_eq!(
             version_at_leaf(&mut mesh, space, member).as_deref(),
-            Some(starling_crdt::feature::VERSION),
+            Some(starling_crdt::base::feature::VERSION),
             "{member}"
         );
     }

@@ -5,15 +5,15 @@ use starling_testkit::mesh;
 use std::time::Duration;
 
 use minicbor::bytes::ByteVec;
-use starling_crdt::codec::{decode, encode};
+use starling_crdt::admin::verify::verify;
+use starling_crdt::base::codec::{decode, encode};
+use starling_crdt::base::id::{DocumentName, SpaceId};
+use starling_crdt::base::limits::CHANGE_TIME_SECONDS_MAX;
 use starling_crdt::document::RULES;
-use starling_crdt::id::{DocumentName, SpaceId};
-use starling_crdt::limits::CHANGE_TIME_SECONDS_MAX;
 use starling_crdt::store::tables::{
     DeltaRecord, DocumentRecord, FrontierRecord, QuarantineRecord, space_record,
 };
 use starling_crdt::store::{KeyRange, Table, WriteBatch};
-use starling_crdt::verify::verify;
 use starling_testkit::mesh::Mesh;
 use starling_testkit::mesh::rogue::{Rogue, altered, poison, put};
 

@@ -2,11 +2,11 @@
 
 use std::cell::RefCell;
 
-use starling_crdt::id::{DocumentName, SpaceId};
+use starling_crdt::admin::verify::{Aside, Damage, Report, Running, repair_running};
+use starling_crdt::base::id::{DocumentName, SpaceId};
 use starling_crdt::replica::{LocalRequest, Refusal, Reply};
 use starling_crdt::store::tables::{DeltaRecord, FrontierRecord, delta_key, record, space_record};
 use starling_crdt::store::{StoreError, Table};
-use starling_crdt::verify::{Aside, Damage, Report, Running, repair_running};
 use starling_testkit::harm::{busy, check, plant, rows, seconds};
 use starling_testkit::mesh::Mesh;
 use starling_testkit::mesh::failing::How;
@@ -152,7 +152,7 @@ fn a_lost_delta_comes_back_from_another_node_at_once() {
     let (key, value) = rows(mesh.nodes[1].store(), Table::Deltas).swap_remove(2);
     let mut stored: DeltaRecord = record(&value, "delta record").unwrap();
     stored.signature[7] ^= 1;
-    let harmed = starling_crdt::codec::encode(&stored);
+    let harmed = starling_crdt::base::codec::encode(&stored);
     plant(&mut mesh, 1, Table::Deltas, key.clone(), Some(harmed.clone()));
     let Repair { report, aside } = repair(&mut mesh, space, &nothing);
     assert_eq!(aside, [Aside { table: Table::Deltas, key, value: harmed }]);
@@ -221,7 +221,7 @@ fn a_frontier_too_low_or_too_high_is_reset_from_history() {
         let (key, value) = rows(mesh.nodes[1].store(), Table::Frontiers).swap_remove(1);
         let mut tip: FrontierRecord = record(&value, "frontier record").unwrap();
         tip.seq = tip.seq.checked_add_signed(by).unwrap();
-        plant(&mut mesh, 1, Table::Frontiers, key.clone(), Some(starling_crdt::codec::encode(&tip)));
+        plant(&mut mesh, 1, Table::Frontiers, key.clone(), Some(starling_crdt::base::codec::encode(&tip)));
         // Restart in one case: the repair must not depend on the correct frontier still being in memory.
         if by > 0 {
             mesh.restart(1);
@@ -293,7 +293,7 @@ fn the_last_signature_protects_every_earlier_change_on_load() {
         let (key, value) = rows(source.nodes[0].store(), Table::Deltas).swap_remove(position);
         let mut stored: DeltaRecord = record(&value, "delta record").unwrap();
         stored.signature[7] ^= 1;
-        plant(&mut mesh, 0, Table::Deltas, key, Some(starling_crdt::codec::encode(&stored)));
+        plant(&mut mesh, 0, Table::Deltas, key, Some(starling_crdt::base::codec::encode(&stored)));
         assert_eq!(rows(mesh.nodes[0].store(), Table::Deltas).len(), 3);
         mesh.restart(0);
         let written = mesh.write(0, space, "d", starling_crdt::document::Edit::Remove);

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::base::limits::PROOF_BYTES_WITHOUT_ROOM_MAX;
 use starling_crdt::document::{Edit, Json};
-use starling_crdt::exchange::{Look, Request, Response, encode_message};
-use starling_crdt::id::SpaceId;
-use starling_crdt::limits::PROOF_BYTES_WITHOUT_ROOM_MAX;
+use starling_crdt::protocol::sync::{Look, Request, Response, encode_message};
 use starling_crdt::replica::{Condition, Input, LocalRequest, Refusal, Reply, RequestTicket, Write};
 use starling_crdt::store::{KeyRange, Table};
 use starling_testkit::mesh::failing::How;

@@ -3,22 +3,22 @@
 use std::collections::BTreeMap;
 
 use minicbor::bytes::ByteVec;
-use starling_crdt::codec::{Signable, encode};
-use starling_crdt::delta::VerifiedDelta;
+use starling_crdt::base::codec::{Signable, encode};
+use starling_crdt::base::id::{ChangeHash, Position, StatementId, StoreId};
+use starling_crdt::base::identity::verify;
+use starling_crdt::base::seal::EpochKey;
+use starling_crdt::base::time::WallTime;
 use starling_crdt::document::{Commit, Document, Edit, Json};
-use starling_crdt::exchange::{encode_message, greeting_tag};
+use starling_crdt::history::delta::VerifiedDelta;
+use starling_crdt::history::incarnation::VerifiedIncarnation;
 use starling_crdt::history::item_fingerprint;
-use starling_crdt::id::{ChangeHash, Position, StatementId, StoreId};
-use starling_crdt::identity::verify;
-use starling_crdt::incarnation::VerifiedIncarnation;
-use starling_crdt::proof::ForkProof;
+use starling_crdt::history::proof::ForkProof;
+use starling_crdt::protocol::sync::{encode_message, greeting_tag};
 use starling_crdt::replica::{EntityTag, Written};
-use starling_crdt::seal::EpochKey;
 use starling_crdt::store::tables::{
     DeltaRecord, DocumentRecord, ForkRecord, FrontierRecord, MetaRecord, QuarantineRecord, RequestRecord,
     SpaceIndex, SpaceRecord,
 };
-use starling_crdt::time::WallTime;
 use starling_testkit::messages::{
     SPACE, author, changes, delta, entry, frames, incarnation, item_key, name, requests, responses,
 };
@@ -222,7 +222,7 @@ fn what_is_signed_is_what_the_document_says() {
 #[test]
 fn every_rejection_code_is_documented() {
     let sources = [
-        include_str!("../../src/chunk/error.rs"),
+        include_str!("../../src/history/chunk/error.rs"),
         include_str!("../../src/document/canonical.rs"),
         include_str!("../../src/document/apply.rs"),
     ];

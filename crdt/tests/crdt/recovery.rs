@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use starling_crdt::admin::Removal;
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::base::identity::Identity;
+use starling_crdt::base::time::WallTime;
 use starling_crdt::charter::{
     Charter, Draft, Grant, JoinRequest, Label, OFFLINE_KEY_NAME, Role, StatementBody, Struck, Succession,
     Ticket, VerifiedStatement,
 };
 use starling_crdt::document::Edit;
-use starling_crdt::id::SpaceId;
-use starling_crdt::identity::Identity;
 use starling_crdt::replica::{AwaitedSync, IncidentKind, LocalRequest, Refusal};
-use starling_crdt::time::WallTime;
 use starling_testkit::mesh::Mesh;
 
 use crate::revocation::{SETTLE, fleet, heal, join, members, stolen};
@@ -176,7 +176,7 @@ fn a_replaced_offline_key_cannot_void_its_replacement() {
         0,
         host(2).key(),
         1,
-        starling_crdt::exchange::Request::TakeStatements { space, statements },
+        starling_crdt::protocol::sync::Request::TakeStatements { space, statements },
     );
     assert!(mesh.request(0, LocalRequest::Submit { space, statements: rival }).is_err());
     assert!(mesh.charter(0, space).is_admin(host(1).key()));

@@ -3,10 +3,10 @@
 use starling_testkit::mesh;
 use std::time::Duration;
 
-use starling_crdt::id::SpaceId;
-use starling_crdt::limits::EXCHANGE_CHUNK_BYTES;
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::base::limits::EXCHANGE_CHUNK_BYTES;
+use starling_crdt::base::seal::EpochKey;
 use starling_crdt::replica::{LocalRequest, Reply};
-use starling_crdt::seal::EpochKey;
 use starling_testkit::mesh::rogue::{Rogue, put};
 use starling_testkit::mesh::{Mesh, statements};
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use starling_crdt::base::feature::Release;
+use starling_crdt::base::id::SpaceId;
 use starling_crdt::charter::Role;
-use starling_crdt::feature::Release;
-use starling_crdt::id::SpaceId;
 use starling_crdt::replica::LocalRequest;
 use starling_crdt::store::Table;
 use starling_crdt::store::tables::NEEDS_0_9_KEY;

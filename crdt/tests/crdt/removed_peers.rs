@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use starling_crdt::base::id::SpaceId;
 use starling_crdt::charter::Role;
-use starling_crdt::id::SpaceId;
-use starling_crdt::internal::{Subject, WaitRequest};
 use starling_crdt::replica::{LocalRequest, Nodes, Reply};
+use starling_crdt::replica::{Subject, WaitRequest};
 use starling_testkit::mesh::Mesh;
 
 const SETTLE: Duration = Duration::from_secs(20);

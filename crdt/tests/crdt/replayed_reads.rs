@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
+use starling_crdt::base::id::SpaceId;
 use starling_crdt::document::Edit;
-use starling_crdt::id::SpaceId;
-use starling_crdt::internal::{TinyDocuments, is_conflict_free, peek_short};
 use starling_crdt::store::{KeyRange, Table, WriteBatch};
+use starling_crdt::view::{TinyDocuments, is_conflict_free, peek_short};
 use starling_testkit::mesh::Mesh;
 
 /// Compares each of a node's documents with its build. Returns how many were replayed, and how many were read as tiny.

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use starling_crdt::base::limits::DOCUMENT_OBJECTS_ADVISED;
 use starling_crdt::document::{Edit, Pointer};
-use starling_crdt::limits::DOCUMENT_OBJECTS_ADVISED;
 use starling_crdt::replica::{LocalRequest, Nodes, Reply};
 use starling_testkit::mesh::Mesh;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use starling_crdt::address::Address;
-use starling_crdt::connect::{AddressSource, PeerRecord};
+use starling_crdt::base::address::Address;
+use starling_crdt::protocol::connect::{AddressSource, PeerRecord};
 use starling_crdt::replica::Input;
 use starling_crdt::store::Table;
 use starling_crdt::store::tables::record;

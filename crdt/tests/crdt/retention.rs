@@ -11,9 +11,9 @@ mod rewrites;
 
 use std::time::Duration;
 
+use starling_crdt::base::id::{DocumentName, Hex, SpaceId};
 use starling_crdt::charter::{Prefix, RetentionPolicy, Role};
 use starling_crdt::document::{Edit, Json};
-use starling_crdt::id::{DocumentName, Hex, SpaceId};
 use starling_crdt::replica::{IncidentKind, LocalRequest};
 use starling_crdt::store::{KeyRange, Table};
 use starling_testkit::mesh::Mesh;
@@ -93,7 +93,7 @@ fn assert_settled(mesh: &mut Mesh, nodes: &[usize], space: SpaceId) {
         assert_eq!(mesh.contents(index, space), mesh.contents(nodes[0], space), "node {index}");
         assert_eq!(incidents(mesh, index, space), [], "node {index}");
         assert_eq!(mesh.nodes[index].effects.iter().find(|effect| effect.contains("StoreFault")), None);
-        let report = starling_crdt::verify::verify(mesh.nodes[index].store(), None).unwrap();
+        let report = starling_crdt::admin::verify::verify(mesh.nodes[index].store(), None).unwrap();
         assert!(report.is_sound(), "node {index}: {report:?}");
     }
 }
@@ -442,11 +442,11 @@ fn a_damaged_base_is_fetched_again_after_a_repair() {
     mesh.nodes[1].damage(table, key.to_vec());
 
     let mut repairs = starling_crdt::store::WriteBatch::default();
-    let mut mend = |wrong: &mut starling_crdt::verify::Wrong| {
+    let mut mend = |wrong: &mut starling_crdt::admin::verify::Wrong| {
         repairs.absorb(&wrong.mend.batch);
         Ok(())
     };
-    let report = starling_crdt::verify::verify(mesh.nodes[1].store(), Some(&mut mend)).unwrap();
+    let report = starling_crdt::admin::verify::verify(mesh.nodes[1].store(), Some(&mut mend)).unwrap();
     assert_eq!(report.findings[0].code, "base");
     mesh.nodes[1].commit(&repairs);
     mesh.restart(1);
@@ -470,7 +470,7 @@ fn pruned_documents_return_after_a_repair_by_an_older_release() {
         removal.remove(table, key.to_vec());
         mesh.nodes[1].commit(&removal);
     }
-    assert!(!starling_crdt::verify::verify(mesh.nodes[1].store(), None).unwrap().is_sound());
+    assert!(!starling_crdt::admin::verify::verify(mesh.nodes[1].store(), None).unwrap().is_sound());
     mesh.restart(1);
     wait(&mut mesh, 1);
     mesh.assert_shown(&[1], space, "a", Some(r#"{"n":{"$counter":2}}"#));

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use starling_crdt::admin::{PlanError, Removal, late_runs};
+use starling_crdt::base::id::{DocumentName, SpaceId, StatementId};
+use starling_crdt::base::identity::Identity;
+use starling_crdt::base::limits::SUCCESSIONS_OF_KEY_MAX;
 use starling_crdt::charter::{
     Drafts, Grant, Invite, Prefix, Revoke, Role, StatementBody, Succession, Ticket, VerifiedStatement,
 };
 use starling_crdt::document::Edit;
-use starling_crdt::exchange::Request;
-use starling_crdt::gossip::ScreenedFrame;
-use starling_crdt::id::{DocumentName, SpaceId, StatementId};
-use starling_crdt::identity::Identity;
-use starling_crdt::limits::SUCCESSIONS_OF_KEY_MAX;
+use starling_crdt::protocol::gossip::ScreenedFrame;
+use starling_crdt::protocol::sync::Request;
 use starling_crdt::replica::{LocalRequest, Refusal};
 use starling_crdt::store::tables::SpaceIndex;
 use starling_testkit::mesh::Mesh;

@@ -3,17 +3,17 @@
 use starling_testkit::mesh;
 use std::time::{Duration, Instant};
 
+use starling_crdt::base::id::{AuthorKey, SpaceId, StatementId};
+use starling_crdt::base::identity::Identity;
+use starling_crdt::base::limits::STATEMENTS_WAITING_MAX;
+use starling_crdt::base::time::WallTime;
 use starling_crdt::charter::{Grant, Prefix, Role, Statement, StatementBody, VerifiedStatement};
 use starling_crdt::document::{Edit, Json};
-use starling_crdt::exchange::Request;
-use starling_crdt::gossip::Frame;
-use starling_crdt::id::{AuthorKey, SpaceId, StatementId};
-use starling_crdt::identity::Identity;
-use starling_crdt::limits::STATEMENTS_WAITING_MAX;
+use starling_crdt::protocol::gossip::Frame;
+use starling_crdt::protocol::sync::Request;
 use starling_crdt::replica::{Condition, LocalRequest, Refusal, Reply, Write};
 use starling_crdt::store::tables::{SpaceIndex, walk_prefix};
 use starling_crdt::store::{KeyRange, Table};
-use starling_crdt::time::WallTime;
 use starling_testkit::mesh::Mesh;
 use starling_testkit::mesh::rogue::{Rogue, put};
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use starling_crdt::base::id::{DocumentName, SpaceId};
 use starling_crdt::document::{Edit, Json};
-use starling_crdt::id::{DocumentName, SpaceId};
-use starling_crdt::internal::{Fields, Validator};
+use starling_crdt::document::{Fields, Validator};
 use starling_crdt::replica::{Refusal, WriteOptions};
 use starling_testkit::mesh::Mesh;
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use starling_crdt::base::id::{SpaceId, StoreId};
 use starling_crdt::document::{Edit, Json};
-use starling_crdt::id::{SpaceId, StoreId};
 use starling_crdt::replica::{Condition, LocalRequest, Note, Output, Write};
 use starling_crdt::store::{KeyRange, Row, StoreError, StoreRead, Table, WriteBatch};
 use starling_crdt::view::Reader;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::base::seal::EpochKey;
 use starling_crdt::charter::{Label, Role};
-use starling_crdt::id::SpaceId;
 use starling_crdt::replica::{LocalRequest, Reply};
-use starling_crdt::seal::EpochKey;
 use starling_testkit::mesh::Mesh;
 
 const MINUTE: Duration = Duration::from_secs(60);

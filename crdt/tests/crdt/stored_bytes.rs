@@ -1,12 +1,12 @@
 //! A space's reported size equals its stored bytes, even with overlapping deltas and orphaned changes.
 
-use starling_crdt::codec::encode;
-use starling_crdt::id::{ChangeHash, SpaceId};
-use starling_crdt::limits::{ORPHAN_BYTES_PER_PEER_MAX, PROOF_BYTES_WITHOUT_ROOM_MAX};
+use starling_crdt::admin::verify::verify;
+use starling_crdt::base::codec::encode;
+use starling_crdt::base::id::{ChangeHash, SpaceId};
+use starling_crdt::base::limits::{ORPHAN_BYTES_PER_PEER_MAX, PROOF_BYTES_WITHOUT_ROOM_MAX};
 use starling_crdt::replica::{LocalRequest, Reply};
 use starling_crdt::store::tables::{DeltaRecord, DocumentRecord, record};
 use starling_crdt::store::{KeyRange, Row, Table, WriteBatch};
-use starling_crdt::verify::verify;
 use starling_testkit::mesh::Mesh;
 use starling_testkit::mesh::rogue::{Made, Rogue, altered, put};
 

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
+use starling_crdt::admin::verify::verify;
+use starling_crdt::base::id::SpaceId;
 use starling_crdt::document::Edit;
-use starling_crdt::id::SpaceId;
-use starling_crdt::internal::ValueRow;
 use starling_crdt::replica::LocalRequest;
 use starling_crdt::store::{KeyRange, Row, Table, WriteBatch};
-use starling_crdt::verify::verify;
+use starling_crdt::view::ValueRow;
 use starling_testkit::mesh::Mesh;
 use starling_testkit::mesh::failing::How;
 
@@ -178,7 +178,7 @@ fn verify_finds_a_wrong_value_with_or_without_a_right_checksum() {
         let findings = verify(mesh.nodes[0].store(), None).unwrap().findings;
         assert!(matches!(&findings[..], [only] if only.code == "cache"), "{findings:?}");
 
-        let damage = starling_crdt::verify::Damage::Document(space, "doc".parse().unwrap());
+        let damage = starling_crdt::admin::verify::Damage::Document(space, "doc".parse().unwrap());
         mesh.request(0, LocalRequest::Mend { damage, kept: Default::default() }).unwrap();
         wait(&mut mesh, 6);
         assert_eq!(text(&mesh, 0, space).unwrap(), FIRST);

@@ -1,11 +1,11 @@
 //! Store verification and offline repair: an intact store passes, all injected damage is found, and a repaired store
 //! converges with its peers again.
 
+use starling_crdt::admin::verify::{Aside, Report, verify};
+use starling_crdt::base::id::{DocumentName, SpaceId};
 use starling_crdt::charter::{Role, StatementBody, VerifiedStatement};
-use starling_crdt::id::{DocumentName, SpaceId};
 use starling_crdt::store::tables::{DeltaRecord, record, space_record};
 use starling_crdt::store::{Row, Table};
-use starling_crdt::verify::{Aside, Report, verify};
 use starling_testkit::harm::{busy, check, plant, rows, seconds};
 use starling_testkit::mesh::Mesh;
 
@@ -118,7 +118,7 @@ fn one_bit_of_a_signed_delta_is_found_moved_aside_and_fetched_again() {
     let last = stored.changes.len() - 1;
     let middle = stored.changes[last].len() / 2;
     stored.changes[last][middle] ^= 1;
-    let damaged = starling_crdt::codec::encode(&stored);
+    let damaged = starling_crdt::base::codec::encode(&stored);
     plant(&mut mesh, 1, Table::Deltas, key.clone(), Some(damaged.clone()));
     let report = check(&mesh, 1);
     assert!(report.findings.iter().any(|finding| finding.code == "delta"), "{:?}", report.findings);
@@ -193,7 +193,7 @@ fn a_quarantine_that_does_not_hold_together_is_put_right() {
     let (mut mesh, space) = busy(8);
     let index = space_record(mesh.nodes[1].store(), space).unwrap().unwrap().index;
     let name = DocumentName::new("d/0").unwrap();
-    let nowhere = starling_crdt::id::ChangeHash([7; 32]);
+    let nowhere = starling_crdt::base::id::ChangeHash([7; 32]);
     plant(&mut mesh, 1, Table::Quarantine, index.quarantined(&name, nowhere), Some(vec![0xff]));
     let report = check(&mesh, 1);
     assert!(report.findings.iter().any(|finding| finding.code == "quarantine"), "{:?}", report.findings);

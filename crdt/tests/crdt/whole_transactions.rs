@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use starling_crdt::base::id::SpaceId;
 use starling_crdt::document::{Edit, Json};
-use starling_crdt::id::SpaceId;
-use starling_crdt::internal::{Incomplete, Part};
+use starling_crdt::replica::Part;
 use starling_crdt::replica::{Condition, Input, RequestTicket, Write};
+use starling_crdt::store::Incomplete;
 use starling_testkit::mesh::Mesh;
 
 const WRITER: usize = 0;

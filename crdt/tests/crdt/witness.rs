@@ -1,8 +1,8 @@
 //! A change's author is determined from signatures alone, without trusting the store.
 
-use starling_crdt::codec;
+use starling_crdt::base::codec;
+use starling_crdt::base::id::{DocumentName, SpaceId, StoreId};
 use starling_crdt::document::PastChange;
-use starling_crdt::id::{DocumentName, SpaceId, StoreId};
 use starling_crdt::store::tables::{DeltaRecord, record};
 use starling_crdt::store::{KeyRange, Row, StoreError, StoreRead, Table};
 use starling_crdt::view::Witness;

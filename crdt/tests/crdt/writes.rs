@@ -2,20 +2,20 @@
 
 use std::time::Duration;
 
-use starling_crdt::address::Address;
+use starling_crdt::base::address::Address;
+use starling_crdt::base::id::{AuthorKey, SpaceId, StoreId};
+use starling_crdt::base::identity::Identity;
+use starling_crdt::base::limits::SEEDS_MAX;
+use starling_crdt::base::seal::EpochKey;
+use starling_crdt::base::time::{Moment, Now, WallTime};
 use starling_crdt::charter::{Label, Role, Ticket};
-use starling_crdt::connect::AddressSource;
 use starling_crdt::document::{Edit, Json};
-use starling_crdt::id::{AuthorKey, SpaceId, StoreId};
-use starling_crdt::identity::Identity;
-use starling_crdt::limits::SEEDS_MAX;
+use starling_crdt::protocol::connect::AddressSource;
 use starling_crdt::replica::{
     Condition, EntityTag, Input, LocalRequest, Nodes, Options, Output, Refusal, Replica, Reply,
     RequestTicket, Write, Written,
 };
-use starling_crdt::seal::EpochKey;
 use starling_crdt::store::{KeyRange, MemoryStore, StoreError, StoreRead, Table};
-use starling_crdt::time::{Moment, Now, WallTime};
 use starling_testkit::mesh::Mesh;
 use starling_testkit::mesh::failing::{Failing, How};
 
@@ -144,7 +144,7 @@ impl Alone {
         let store = Failing::new(MemoryStore::new(StoreId([1; 16])));
         let options = Options {
             name: Label::new("alone").unwrap(),
-            version: Label::new(starling_crdt::feature::VERSION).unwrap(),
+            version: Label::new(starling_crdt::base::feature::VERSION).unwrap(),
             seeds: Vec::new(),
             space_bytes_max: None,
         };
@@ -791,7 +791,7 @@ fn a_transaction_that_exceeds_the_cache_is_stored_whole_and_its_views_are_charge
             starling_crdt::replica::Input::Local {
                 ticket,
                 request: starling_crdt::replica::WriteRequest::transaction(
-                    (0..12).map(put).map(starling_crdt::internal::Part::packed).collect(),
+                    (0..12).map(put).map(starling_crdt::replica::Part::packed).collect(),
                     Default::default(),
                 )
                 .into(),

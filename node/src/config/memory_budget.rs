@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::Path;
 
-use starling_crdt::limits::HISTORIES_BYTES_MAX;
+use starling_crdt::base::limits::HISTORIES_BYTES_MAX;
 
 use crate::config::{ByteSize, DOCUMENTS_MEMORY_DEFAULT};
 

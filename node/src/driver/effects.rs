@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
 
-use starling_crdt::address::Address;
-use starling_crdt::connect::DialTarget;
-use starling_crdt::id::{AuthorKey, DocumentName, SpaceId};
-use starling_crdt::internal::router::Priority;
+use starling_crdt::base::address::Address;
+use starling_crdt::base::id::{AuthorKey, DocumentName, SpaceId};
+use starling_crdt::protocol::connect::DialTarget;
+use starling_crdt::protocol::gossip::router::Priority;
 use starling_crdt::replica::{Input, Load, MessageToken, Note, Output, Reply, Verdict};
 
 use super::Inbox;

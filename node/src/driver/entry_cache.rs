@@ -10,11 +10,9 @@ use std::{
     time::Duration,
 };
 
-use starling_crdt::internal::lock;
-use starling_crdt::{
-    entry::Entry,
-    id::{DocumentName, SpaceId},
-};
+use starling_crdt::base::id::{DocumentName, SpaceId};
+use starling_crdt::base::locks::lock;
+use starling_crdt::protocol::entry::Entry;
 
 use crate::driver::notifier::Notifier;
 use crate::process::clock::Clock;

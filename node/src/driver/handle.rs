@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use starling_crdt::id::{AuthorKey, SpaceId};
+use starling_crdt::base::id::{AuthorKey, SpaceId};
 use starling_crdt::replica::{DocumentChange, LocalRequest, Refusal, Reply, RequestTicket, WriteRequest};
 use starling_crdt::view::Reader;
 use tokio::sync::{broadcast, oneshot};

@@ -14,9 +14,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use starling_crdt::id::SpaceId;
-use starling_crdt::internal::{lock, unpoisoned};
-use starling_crdt::limits::STEP_BYTES_MAX;
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::base::limits::STEP_BYTES_MAX;
+use starling_crdt::base::locks::{lock, unpoisoned};
 use starling_crdt::replica::{Input, LocalRequest, Refusal, Reply, RequestTicket};
 use tokio::sync::oneshot;
 
@@ -305,9 +305,9 @@ impl Inbox {
 
 #[cfg(test)]
 mod tests {
+    use starling_crdt::base::id::AuthorKey;
     use starling_crdt::document::Edit;
-    use starling_crdt::gossip::{Refused, ScreenedFrame};
-    use starling_crdt::id::AuthorKey;
+    use starling_crdt::protocol::gossip::{Refused, ScreenedFrame};
     use starling_crdt::replica::{Condition, MessageToken, Write};
 
     use super::*;

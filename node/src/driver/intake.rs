@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use starling_crdt::address::Address;
-use starling_crdt::budget::Offence;
-use starling_crdt::connect::{AddressSource, DialTarget};
-use starling_crdt::id::AuthorKey;
+use starling_crdt::base::address::Address;
+use starling_crdt::base::id::AuthorKey;
+use starling_crdt::protocol::budget::Offence;
+use starling_crdt::protocol::connect::{AddressSource, DialTarget};
 use starling_crdt::replica::{Input, MessageToken};
 
 use super::screening::Unvalidated;
@@ -229,7 +229,7 @@ fn core_addresses(addresses: &[String]) -> Vec<Address> {
 
 #[cfg(test)]
 mod tests {
-    use starling_crdt::gossip::Screener;
+    use starling_crdt::protocol::gossip::Screener;
 
     use super::*;
     use crate::driver::shared::SharedState;

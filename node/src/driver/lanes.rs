@@ -11,9 +11,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
-use starling_crdt::gossip::ScreenedFrame;
-use starling_crdt::id::SpaceId;
-use starling_crdt::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::base::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
+use starling_crdt::protocol::gossip::ScreenedFrame;
 use starling_crdt::replica::{Input, LocalRequest};
 
 use super::precedence::{ACTIVE_PERIOD, Precedence, Throttle};
@@ -173,8 +173,8 @@ pub(super) struct Round {
 
 #[cfg(test)]
 mod tests {
-    use starling_crdt::gossip::{Refused, ScreenedDelta};
-    use starling_crdt::id::AuthorKey;
+    use starling_crdt::base::id::AuthorKey;
+    use starling_crdt::protocol::gossip::{Refused, ScreenedDelta};
     use starling_crdt::replica::MessageToken;
     use starling_crdt::replica::{Input, LocalRequest, RequestTicket};
 

@@ -2,14 +2,12 @@
 //!
 //! The reports cover freshness (whether this node's copy is current), incidents such as hidden changes, and retention.
 
-use starling_crdt::internal::FreshnessReport;
-use starling_crdt::internal::lock;
+use starling_crdt::base::locks::lock;
+use starling_crdt::replica::FreshnessReport;
 use std::{collections::BTreeMap, sync::Mutex};
 
-use starling_crdt::{
-    id::SpaceId,
-    replica::{Recovery, RetentionStatus},
-};
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::replica::{Recovery, RetentionStatus};
 use tokio::sync::watch;
 
 #[derive(Default)]

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, Weak};
 use std::task::Poll;
 
 use futures::task::AtomicWaker;
-use starling_crdt::id::SpaceId;
-use starling_crdt::internal::lock;
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::base::locks::lock;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio::sync::broadcast::{Receiver, Sender};
 

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use starling_crdt::id::SpaceId;
+use starling_crdt::base::id::SpaceId;
 
 /// Time for which a space counts as active after its last input.
 pub(super) const ACTIVE_PERIOD: Duration = Duration::from_secs(1);

@@ -88,8 +88,8 @@ mod tests {
     use std::io::Write;
     use std::sync::{Arc, Mutex};
 
-    use starling_crdt::budget::Offence;
-    use starling_crdt::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
+    use starling_crdt::base::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
+    use starling_crdt::protocol::budget::Offence;
 
     use super::*;
 

@@ -13,9 +13,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread::JoinHandle;
 
-use starling_crdt::gossip::{Refused, ScreenedFrame, Screener};
-use starling_crdt::id::AuthorKey;
-use starling_crdt::limits::INBOX_INPUTS_MAX;
+use starling_crdt::base::id::AuthorKey;
+use starling_crdt::base::limits::INBOX_INPUTS_MAX;
+use starling_crdt::protocol::gossip::{Refused, ScreenedFrame, Screener};
 use starling_crdt::replica::{Input, MessageToken};
 
 use super::Inbox;
@@ -199,7 +199,7 @@ mod tests {
     use std::sync::mpsc::channel;
     use std::time::Duration;
 
-    use starling_crdt::id::Topic;
+    use starling_crdt::base::id::Topic;
 
     use super::*;
     use crate::network::MessageToken as NetworkToken;

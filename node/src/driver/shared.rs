@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use starling_crdt::connect::DialTarget;
-use starling_crdt::id::{AuthorKey, SpaceId};
-use starling_crdt::internal::lock;
-use starling_crdt::presence::State;
+use starling_crdt::base::id::{AuthorKey, SpaceId};
+use starling_crdt::base::locks::lock;
+use starling_crdt::protocol::connect::DialTarget;
+use starling_crdt::protocol::membership::State;
 
 use crate::network;
 

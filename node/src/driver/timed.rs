@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use starling_crdt::id::StoreId;
+use starling_crdt::base::id::StoreId;
 use starling_crdt::store::{KeyRange, Row, Store, StoreError, StoreRead, Table, WriteBatch};
 
 use crate::monitoring::metrics::Metrics;

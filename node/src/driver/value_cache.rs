@@ -9,8 +9,8 @@ use std::{
 };
 
 use sha2::{Digest as _, Sha256};
-use starling_crdt::id::{ChangeHash, DocumentName, SpaceId};
-use starling_crdt::internal::lock;
+use starling_crdt::base::id::{ChangeHash, DocumentName, SpaceId};
+use starling_crdt::base::locks::lock;
 
 /// Estimated cost of an item besides its heads and text.
 const OVERHEAD_BYTES: usize = 128;

@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use starling_crdt::id::SpaceId;
-use starling_crdt::internal::{CopyState, FreshnessReport, WaitReason};
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::replica::{CopyState, FreshnessReport, WaitReason};
 use tokio::sync::{oneshot, watch};
 
 use super::settings::Settings;

@@ -12,7 +12,8 @@ use starling_api::{
     document::{AUTOMERGE_MEDIA_TYPE, HEADS_HEADER, ReadFormat, ReadQuery},
     listing::ListingQuery,
 };
-use starling_crdt::{id::ChangeHash, replica::EntityTag};
+use starling_crdt::base::id::ChangeHash;
+use starling_crdt::replica::EntityTag;
 
 use super::{
     answer::{JsonResult, PathParams, QueryParams, json, ok},

@@ -15,7 +15,7 @@ use rustls::{
 };
 use sha2::{Digest as _, Sha256};
 use starling_api::{internal::secrets::shown_path, text};
-use starling_crdt::internal::lock;
+use starling_crdt::base::locks::lock;
 use tokio::{
     net::{TcpListener, TcpStream},
     signal::unix::{SignalKind, signal},

@@ -7,12 +7,11 @@ use starling_api::{
     Code, Problem,
     document::{IDEMPOTENCY_HEADER, WriteQuery},
 };
-use starling_crdt::{
-    document::{Annotation, JsonErrorKind, PatchError, body::BodyError},
-    id::ChangeHash,
-    limits::REQUEST_ID_BYTES_MAX,
-    replica::{Condition, EntityTag},
-};
+use starling_crdt::base::id::ChangeHash;
+use starling_crdt::base::limits::REQUEST_ID_BYTES_MAX;
+use starling_crdt::document::body::BodyError;
+use starling_crdt::document::{Annotation, JsonErrorKind, PatchError};
+use starling_crdt::replica::{Condition, EntityTag};
 
 use super::answer::{header_list, header_text};
 use crate::service::{ServiceError, refused};
@@ -26,7 +25,9 @@ pub(super) fn heads(text: Option<&str>) -> Result<Option<Vec<ChangeHash>>, Servi
     let heads: starling_api::Heads =
         text.parse().map_err(|error: starling_api::HeadsError| refused(Code::BadHeads, error.to_string()))?;
     let parsed = heads.hashes().iter().map(|hash| hash.parse()).collect::<Result<_, _>>();
-    parsed.map(Some).map_err(|error: starling_crdt::id::IdError| refused(Code::BadHeads, error.to_string()))
+    parsed
+        .map(Some)
+        .map_err(|error: starling_crdt::base::id::IdError| refused(Code::BadHeads, error.to_string()))
 }
 
 /// Converts a body error to a problem.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// Maximum size of a buffered request body: one change of the protocol's maximum size, as JSON, plus its envelope. A
 /// larger body gets 413.
-pub(crate) const BODY_BYTES_MAX: usize = starling_crdt::limits::CHANGE_BYTES_MAX + 64 * 1024;
+pub(crate) const BODY_BYTES_MAX: usize = starling_crdt::base::limits::CHANGE_BYTES_MAX + 64 * 1024;
 
 /// Maximum length of a batch line. A longer line gets its own error, and the batch continues.
 pub(crate) const LINE_BYTES_MAX: usize = BODY_BYTES_MAX;

@@ -21,7 +21,7 @@ use starling_api::{
         STATE_EVENT, SYNCED_EVENT, Update, WAITING_EVENT,
     },
 };
-use starling_crdt::id::Position;
+use starling_crdt::base::id::Position;
 use tokio::time::timeout;
 
 use super::{

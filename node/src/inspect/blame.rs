@@ -6,12 +6,10 @@ use starling_api::{
     Code,
     past::{BlameItem, BlamePage, BlameQuery, TextPart, WrittenValue},
 };
-use starling_crdt::{
-    document::{self, BlameRange, ConflictValue, Document, Pointer},
-    id::{AuthorKey, ChangeHash, DocumentName},
-    store::tables::DocumentRecord,
-    view::{BuiltView, Witness},
-};
+use starling_crdt::base::id::{AuthorKey, ChangeHash, DocumentName};
+use starling_crdt::document::{self, BlameRange, ConflictValue, Document, Pointer};
+use starling_crdt::store::tables::DocumentRecord;
+use starling_crdt::view::{BuiltView, Witness};
 
 use super::{
     Inspected, Inspector, PAGE_BYTES_MAX, heads_of, load_problem, moment, page_items, people::Writers,

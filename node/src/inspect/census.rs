@@ -3,9 +3,9 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-use starling_crdt::id::DocumentName;
-use starling_crdt::internal::{ValueRow, has_bases, is_conflict_free};
+use starling_crdt::base::id::DocumentName;
 use starling_crdt::view::{BuiltView, ReadFault};
+use starling_crdt::view::{ValueRow, has_bases, is_conflict_free};
 
 use super::{Inspected, Inspector, PAGE_DOCUMENTS_MAX, load_problem};
 

@@ -9,11 +9,9 @@ use starling_api::{
     document::{Conflict, ConflictList, ConflictValue},
     past::{ConflictsPage, ConflictsQuery, DocumentConflict},
 };
-use starling_crdt::{
-    document,
-    id::{AuthorKey, ChangeHash, DocumentName},
-    view::Witness,
-};
+use starling_crdt::base::id::{AuthorKey, ChangeHash, DocumentName};
+use starling_crdt::document;
+use starling_crdt::view::Witness;
 
 use super::{
     Inspected, Inspector, PAGE_BYTES_MAX, PAGE_DOCUMENTS_MAX, heads_of, load_problem, page_items,

@@ -4,10 +4,8 @@ use starling_api::{
     past::{Diff, DiffQuery, Difference, PatchOp},
     undo::{DocumentDiff, Effect},
 };
-use starling_crdt::{
-    document::{self, Json, compare},
-    id::DocumentName,
-};
+use starling_crdt::base::id::DocumentName;
+use starling_crdt::document::{self, Json, compare};
 
 use super::{Inspected, Inspector, heads_of, moment, to_api_value};
 

@@ -9,14 +9,12 @@ use starling_api::{
     evidence::{ForkItem, ForkSide, ForksPage, ForksQuery, QuarantineItem, QuarantinePage, QuarantineQuery},
     undo::DocumentDiff,
 };
-use starling_crdt::{
-    document::{PastChange, PoisonReason},
-    id::{ChangeHash, DocumentName, Hex},
-    internal::{Preview, preview_readmission},
-    store::tables::{FORKED, NOT_REISSUED, OVERDUE, REISSUED, REVOKED},
-    time::WallTime,
-    view::{ForkPlace, HiddenChange, KeptFork, KeptOut},
-};
+use starling_crdt::base::id::{ChangeHash, DocumentName, Hex};
+use starling_crdt::base::time::WallTime;
+use starling_crdt::document::{PastChange, PoisonReason};
+use starling_crdt::store::tables::{FORKED, NOT_REISSUED, OVERDUE, REISSUED, REVOKED};
+use starling_crdt::view::{ForkPlace, HiddenChange, KeptFork, KeptOut};
+use starling_crdt::view::{Preview, preview_readmission};
 
 use super::{
     Inspected, Inspector, PAGE_BYTES_MAX, PAGE_DOCUMENTS_MAX, PAGE_ITEMS_MAX, decode_cursor,
@@ -141,7 +139,7 @@ impl Inspector<'_> {
 
     fn fork(&self, kept: &KeptFork) -> ForkItem {
         let fork = &kept.fork;
-        let side = |change: &starling_crdt::proof::Contradiction| ForkSide {
+        let side = |change: &starling_crdt::history::proof::Contradiction| ForkSide {
             change: change.hash.to_string(),
             claimed_time: moment::rfc3339(change.time_seconds),
             held: kept.held == Some(change.hash),
@@ -215,7 +213,7 @@ fn parse_cursor(text: &str) -> Inspected<ForkPlace> {
 
 #[cfg(test)]
 mod tests {
-    use starling_crdt::id::Actor;
+    use starling_crdt::base::id::Actor;
 
     use super::*;
 

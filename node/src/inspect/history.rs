@@ -9,11 +9,9 @@ use starling_api::{
     Code,
     past::{ChangeItem, Deed, DeedKind, HistoryPage, HistoryQuery, SignedBy},
 };
-use starling_crdt::{
-    document::{self, Annotation, Document, PastChange, Telling, Told},
-    id::{Actor, ChangeHash, DocumentName, Hex},
-    view::{BuiltView, ChangeFilter, SignedChange, Witness},
-};
+use starling_crdt::base::id::{Actor, ChangeHash, DocumentName, Hex};
+use starling_crdt::document::{self, Annotation, Document, PastChange, Telling, Told};
+use starling_crdt::view::{BuiltView, ChangeFilter, SignedChange, Witness};
 
 use super::{
     Inspected, Inspector, PAGE_BYTES_MAX, PAGE_DOCUMENTS_MAX, decode_cursor, encode_cursor, load_problem,

@@ -4,10 +4,8 @@ use std::collections::BTreeSet;
 
 use jiff::{Timestamp, civil, tz::TimeZone};
 use starling_api::{Code, Problem, heads::HEADS_MAX};
-use starling_crdt::{
-    document::{Document, HeadsFault, Json},
-    id::{ChangeHash, DocumentName},
-};
+use starling_crdt::base::id::{ChangeHash, DocumentName};
+use starling_crdt::document::{Document, HeadsFault, Json};
 
 use super::{Inspected, problem};
 
@@ -255,10 +253,8 @@ fn heads_problem(fault: &HeadsFault) -> Box<Problem> {
 
 #[cfg(test)]
 mod tests {
-    use starling_crdt::{
-        document::{Commit, Edit, Json},
-        id::Actor,
-    };
+    use starling_crdt::base::id::Actor;
+    use starling_crdt::document::{Commit, Edit, Json};
 
     use super::*;
 

@@ -4,7 +4,7 @@
 //! omit some, mistake the oldest version, or find what looks like damage.
 
 use starling_api::Code;
-use starling_crdt::id::DocumentName;
+use starling_crdt::base::id::DocumentName;
 use starling_crdt::view::ReadFault;
 
 use super::{Inspected, Inspector, problem};

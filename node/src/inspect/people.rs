@@ -3,11 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use starling_api::{Code, Problem, past::Writer};
-use starling_crdt::{
-    charter::Charter,
-    document::PastChange,
-    id::{Actor, AuthorKey, ChangeHash},
-};
+use starling_crdt::base::id::{Actor, AuthorKey, ChangeHash};
+use starling_crdt::charter::Charter;
+use starling_crdt::document::PastChange;
 
 use super::{Inspected, Inspector, load_problem, moment, problem, store_problem};
 

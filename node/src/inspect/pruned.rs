@@ -3,10 +3,8 @@
 use std::collections::BTreeSet;
 
 use starling_api::{Code, Problem, retention::OldestVersion};
-use starling_crdt::{
-    id::{AuthorKey, ChangeHash, DocumentName, SpaceId},
-    view::{ChangeFilter, PrunedHistory, Reader},
-};
+use starling_crdt::base::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
+use starling_crdt::view::{ChangeFilter, PrunedHistory, Reader};
 
 use super::{Inspected, Inspector, heads_of, load_problem, moment};
 

@@ -4,11 +4,9 @@
 use std::collections::VecDeque;
 
 use starling_api::{Code, Problem, past::Writer};
-use starling_crdt::{
-    document::Json,
-    id::{Actor, AuthorKey, ChangeHash, DocumentName},
-    view::Witness,
-};
+use starling_crdt::base::id::{Actor, AuthorKey, ChangeHash, DocumentName};
+use starling_crdt::document::Json;
+use starling_crdt::view::Witness;
 
 use super::{Inspected, Inspector, heads_of, load_problem, moment, read_problem, store_problem};
 

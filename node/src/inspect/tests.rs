@@ -4,16 +4,16 @@ use std::sync::{
 };
 
 use starling_api::past::{ConflictsPage, ConflictsQuery, HistoryPage, HistoryQuery};
-use starling_crdt::{
-    charter::Label,
-    document::Edit,
-    id::StoreId,
-    identity::Identity,
-    replica::{Condition, Input, LocalRequest, Options, Output, Replica, Reply, RequestTicket, Write},
-    seal::EpochKey,
-    store::{KeyRange, MemoryStore, Row, StoreRead, Table},
-    time::Now,
+use starling_crdt::base::id::StoreId;
+use starling_crdt::base::identity::Identity;
+use starling_crdt::base::seal::EpochKey;
+use starling_crdt::base::time::Now;
+use starling_crdt::charter::Label;
+use starling_crdt::document::Edit;
+use starling_crdt::replica::{
+    Condition, Input, LocalRequest, Options, Output, Replica, Reply, RequestTicket, Write,
 };
+use starling_crdt::store::{KeyRange, MemoryStore, Row, StoreRead, Table};
 
 use super::*;
 

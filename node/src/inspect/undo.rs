@@ -10,13 +10,11 @@ use starling_api::{
     Code, Problem,
     undo::{DiffPage, DocumentDiff, Effect, KeptValue, Revert, SpaceDiffQuery, Undo},
 };
+use starling_crdt::base::id::{AuthorKey, ChangeHash, DocumentName};
+use starling_crdt::document::{Annotation, Edit, EditError, Json};
 use starling_crdt::replica::WriteOptions;
-use starling_crdt::{
-    document::{Annotation, Edit, EditError, Json},
-    id::{AuthorKey, ChangeHash, DocumentName},
-    replica::{Condition, Write},
-    view::ChangeFilter,
-};
+use starling_crdt::replica::{Condition, Write};
+use starling_crdt::view::ChangeFilter;
 
 use super::{
     Inspected, Inspector, PAGE_BYTES_MAX, PAGE_DOCUMENTS_MAX,

@@ -13,7 +13,7 @@ use starling_api::{
     status::Warning,
     warning::{CERTIFICATE_EXPIRING, CERTIFICATE_INVALID, CERTIFICATE_NOT_RELOADED},
 };
-use starling_crdt::time::WallTime;
+use starling_crdt::base::time::WallTime;
 
 /// Longest notice of an expiry, in seconds.
 const NOTICE_SECONDS_MAX: i64 = 30 * 24 * 60 * 60;

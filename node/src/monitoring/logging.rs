@@ -191,7 +191,8 @@ mod tests {
         sync::{Arc, Mutex},
     };
 
-    use starling_crdt::{charter::Label, identity::Identity};
+    use starling_crdt::base::identity::Identity;
+    use starling_crdt::charter::Label;
 
     use super::*;
 

@@ -30,8 +30,9 @@ pub(crate) use collected::register_network_events;
 use last_event::LastEvent;
 pub use prometheus_client::registry::Registry;
 use shortage::ThrashDetector;
-use starling_crdt::internal::lock;
-use starling_crdt::{id::AuthorKey, view::Built};
+use starling_crdt::base::id::AuthorKey;
+use starling_crdt::base::locks::lock;
+use starling_crdt::view::Built;
 
 use crate::monitoring::certificate_expiry::ChainStatus;
 

@@ -11,8 +11,8 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use libp2p::multiaddr::{Multiaddr, Protocol};
-use starling_crdt::id::AuthorKey;
-use starling_crdt::internal::SeedHost;
+use starling_crdt::base::id::AuthorKey;
+use starling_crdt::replica::SeedHost;
 
 use self::host::{both_transports, split_host_or, websocket_url};
 use super::peer_id;
@@ -384,7 +384,7 @@ pub(crate) fn seed_hosts(join: &[String], advertise: &[String]) -> Vec<SeedHost>
     let mut hosts = std::collections::BTreeMap::<_, SeedHost>::new();
     for (endpoint, address) in join
         .iter()
-        .filter_map(|text| endpoint(text).zip(starling_crdt::address::Address::new(text.clone()).ok()))
+        .filter_map(|text| endpoint(text).zip(starling_crdt::base::address::Address::new(text.clone()).ok()))
     {
         let is_own = own.contains(&endpoint);
         hosts.entry(endpoint).or_insert(SeedHost { addresses: Vec::new(), is_own }).addresses.push(address);

@@ -1,7 +1,7 @@
 //! Commands from the driver to the network.
 
-use starling_crdt::id::{AuthorKey, Topic};
-use starling_crdt::internal::router::Message;
+use starling_crdt::base::id::{AuthorKey, Topic};
+use starling_crdt::protocol::gossip::router::Message;
 
 /// The core's validation result for a gossip message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

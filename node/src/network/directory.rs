@@ -14,8 +14,8 @@ mod registrations;
 use libp2p::kad::{Behaviour, BucketInserts, Caching, Config, K_VALUE, Mode, RecordKey};
 use libp2p::{Multiaddr, PeerId, StreamProtocol};
 use sha2::{Digest, Sha256};
-use starling_crdt::id::Topic;
-use starling_crdt::limits::ADDRESSES_MAX;
+use starling_crdt::base::id::Topic;
+use starling_crdt::base::limits::ADDRESSES_MAX;
 
 use super::limits::{
     DIRECTORY_ADDRESSES_BYTES_MAX, DIRECTORY_ANSWER_BYTES_MAX, DIRECTORY_STREAM_TIMEOUT,

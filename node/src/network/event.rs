@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use starling_crdt::id::{AuthorKey, Topic};
+use starling_crdt::base::id::{AuthorKey, Topic};
 
 use super::address::AddressError;
 use super::command::MessageToken;

@@ -81,7 +81,7 @@ fn without_body(event: Event) -> Event {
 mod tests {
     use std::sync::mpsc::{Receiver, TrySendError, sync_channel};
 
-    use starling_crdt::id::AuthorKey;
+    use starling_crdt::base::id::AuthorKey;
 
     use super::*;
 

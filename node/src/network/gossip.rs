@@ -9,8 +9,8 @@ pub(super) mod routing;
 pub(super) mod validation_quota;
 
 use sha2::{Digest, Sha256};
-use starling_crdt::id::Topic;
-use starling_crdt::internal::router::{Message, MessageId, Mode, Priority, TreeId};
+use starling_crdt::base::id::Topic;
+use starling_crdt::protocol::gossip::router::{Message, MessageId, Mode, Priority, TreeId};
 
 /// The start of the SHA-256 of the topic, in hexadecimal, and the payload. The ID must not come from a field that the
 /// sender chooses, or one message could displace another in every cache.

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use starling_crdt::id::{AuthorKey, Topic};
-use starling_crdt::internal::router::Routing;
-use starling_crdt::limits::{EXCHANGE_FRAME_BYTES_MAX, GOSSIP_BYTES_MAX};
+use starling_crdt::base::id::{AuthorKey, Topic};
+use starling_crdt::base::limits::{EXCHANGE_FRAME_BYTES_MAX, GOSSIP_BYTES_MAX};
+use starling_crdt::protocol::gossip::router::Routing;
 use tokio::sync::{mpsc, watch};
 
 use super::command::Command;

@@ -3,7 +3,7 @@
 use std::num::NonZeroU8;
 use std::time::Duration;
 
-use starling_crdt::limits::{EXCHANGE_FRAME_BYTES_MAX, INBOX_INPUTS_MAX};
+use starling_crdt::base::limits::{EXCHANGE_FRAME_BYTES_MAX, INBOX_INPUTS_MAX};
 
 /// Maximum queued data commands (publish, request). Beyond it `send` fails as full. The swarm handles a command in
 /// microseconds, so a full queue means that the machine is overloaded.
@@ -48,9 +48,9 @@ pub(crate) const PUSH_BATCH_BYTES_MAX: usize = 128 * 1024;
 
 /// Maximum outbound requests in flight to one peer. Further requests fail as busy.
 pub(crate) const OUTBOUND_REQUESTS_PER_PEER_MAX: usize =
-    starling_crdt::limits::REQUESTS_IN_FLIGHT_PER_PEER_MAX;
+    starling_crdt::base::limits::REQUESTS_IN_FLIGHT_PER_PEER_MAX;
 /// Maximum outbound requests in flight to all peers.
-pub(crate) const OUTBOUND_REQUESTS_MAX: usize = starling_crdt::limits::REQUESTS_IN_FLIGHT_MAX;
+pub(crate) const OUTBOUND_REQUESTS_MAX: usize = starling_crdt::base::limits::REQUESTS_IN_FLIGHT_MAX;
 /// Maximum inbound requests in progress from one peer. Further requests are dropped. It exceeds the outbound limit,
 /// because the requester can see a response before the responder has released its slot.
 pub(crate) const INBOUND_REQUESTS_PER_PEER_MAX: usize = 24;

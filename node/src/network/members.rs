@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, RwLock};
 
 use libp2p::PeerId;
-use starling_crdt::id::{AuthorKey, Topic};
-use starling_crdt::internal::{lock, unpoisoned};
+use starling_crdt::base::id::{AuthorKey, Topic};
+use starling_crdt::base::locks::{lock, unpoisoned};
 
 use super::gossip::routing::TopicMembers;
 use super::peer_id;

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use libp2p::swarm::NetworkBehaviour;
 use libp2p::swarm::behaviour::toggle::Toggle;
 use libp2p::{Multiaddr, PeerId, dcutr, relay};
-use starling_crdt::limits::COMPARISONS_MAX;
+use starling_crdt::base::limits::COMPARISONS_MAX;
 
 use self::autonat::Probes;
 use super::NetworkConfig;

@@ -4,7 +4,7 @@
 //! with any other key type has no author key and is refused.
 
 use libp2p::PeerId;
-use starling_crdt::id::AuthorKey;
+use starling_crdt::base::id::AuthorKey;
 
 /// The bytes before the key in such a PeerId: multihash code 0 and length 36, then the protobuf header of a public key
 /// (type 1, ed25519; 32 bytes of data). See the libp2p peer ID specification.

@@ -20,9 +20,9 @@ use libp2p::core::upgrade::Version;
 use libp2p::identity::Keypair;
 use libp2p::swarm::{Config, ConnectionId, Swarm};
 use libp2p::{Multiaddr, PeerId};
-use starling_crdt::id::{AuthorKey, Topic};
-use starling_crdt::internal::router::{Router, Routing};
-use starling_crdt::limits::DEGREE_TARGET;
+use starling_crdt::base::id::{AuthorKey, Topic};
+use starling_crdt::base::limits::DEGREE_TARGET;
+use starling_crdt::protocol::gossip::router::{Router, Routing};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout_at};
 use zeroize::Zeroizing;
 

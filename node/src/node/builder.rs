@@ -4,10 +4,10 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use starling_crdt::address::Address;
+use starling_crdt::base::address::Address;
+use starling_crdt::base::id::{AuthorKey, StoreId};
+use starling_crdt::base::identity::Identity;
 use starling_crdt::charter::{Label, Ticket};
-use starling_crdt::id::{AuthorKey, StoreId};
-use starling_crdt::identity::Identity;
 use starling_crdt::replica::{LocalRequest, Options, Replica};
 use starling_crdt::store::StoreError;
 use starling_crdt::view::Reader;
@@ -343,7 +343,7 @@ pub(super) fn label(text: &str) -> Label {
 fn start_network(
     config: &Config,
     seed: Zeroizing<[u8; 32]>,
-    screener: &starling_crdt::gossip::Screener,
+    screener: &starling_crdt::protocol::gossip::Screener,
     handle: &NodeHandle,
     inbox: &Arc<Inbox>,
     shared: &Shared,

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
-use starling_crdt::id::SpaceId;
-use starling_crdt::limits::WAITERS_MAX;
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::base::limits::WAITERS_MAX;
 use starling_crdt::replica::{LocalRequest, Refusal};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -60,7 +60,7 @@ async fn ask(node: &NodeHandle, remaining: &mut BTreeMap<SpaceId, Option<AskErro
 /// Logs the edits that stay behind on a stopping node.
 pub(super) fn log_overdue(reader: &starling_crdt::view::Reader) {
     for space in space_names(reader).unwrap_or_default().into_keys() {
-        if let Ok(edits @ 1..) = starling_crdt::internal::count_overdue(reader, space) {
+        if let Ok(edits @ 1..) = starling_crdt::view::count_overdue(reader, space) {
             tracing::warn!(event = "overdue_at_stop", %space, edits, "overdue edits are not delivered; keep this node's data");
         }
     }

@@ -1,6 +1,6 @@
 //! The `join` setting: its tickets and addresses, and the dialling of the hosts behind them.
 
-use starling_crdt::address::Address;
+use starling_crdt::base::address::Address;
 use starling_crdt::charter::Ticket;
 
 use super::error::StartError;

@@ -1,6 +1,6 @@
 use std::future::{pending, ready};
 
-use starling_crdt::seal::EpochKey;
+use starling_crdt::base::seal::EpochKey;
 
 use super::builder::label;
 use super::*;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use starling_crdt::time::{Moment, Now, WallTime};
+use starling_crdt::base::time::{Moment, Now, WallTime};
 
 /// The process's monotonic and wall clocks. The monotonic clock starts at zero on creation.
 #[derive(Clone, Copy, Debug)]

@@ -7,11 +7,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use starling_api::{Code, Problem, fleet, space::Role};
-use starling_crdt::{
-    document::Annotation,
-    id::{DocumentName, SpaceId},
-    replica::Refusal,
-};
+use starling_crdt::base::id::{DocumentName, SpaceId};
+use starling_crdt::document::Annotation;
+use starling_crdt::replica::Refusal;
 
 use super::{
     backend::{

@@ -18,21 +18,18 @@ use std::{
 };
 
 use starling_api::Code;
+use starling_crdt::admin::verify::{AsideDigest, Damage, Mended};
+use starling_crdt::base::address::Address;
+use starling_crdt::base::id::{AuthorKey, DocumentName, SpaceId};
+use starling_crdt::base::seal::EpochKey;
 use starling_crdt::charter::Charter;
-use starling_crdt::internal::{CheckRequest, Selected, Selection, Shortfall, WaitRequest};
-use starling_crdt::{
-    address::Address,
-    charter::{Label, Prefix, Role, Ticket},
-    id::{AuthorKey, DocumentName, SpaceId},
-    replica::{
-        Compacted, Compared, LocalRequest, MemberReport, PeerReport, Refusal, Reply, SpaceReport, Status,
-        Waited,
-    },
-    seal::EpochKey,
-    store::{StoreError, StoreRead},
-    verify::{AsideDigest, Damage, Mended},
-    view::Reader,
+use starling_crdt::charter::{Label, Prefix, Role, Ticket};
+use starling_crdt::replica::{CheckRequest, Selected, Selection, Shortfall, WaitRequest};
+use starling_crdt::replica::{
+    Compacted, Compared, LocalRequest, MemberReport, PeerReport, Refusal, Reply, SpaceReport, Status, Waited,
 };
+use starling_crdt::store::{StoreError, StoreRead};
+use starling_crdt::view::Reader;
 use tokio::time::{Instant, sleep};
 use zeroize::Zeroizing;
 
@@ -438,10 +435,8 @@ impl Backend {
 impl super::Service {
     /// A node with a hung disk: its request queue is never drained.
     pub(super) fn hanging() -> (Self, Arc<crate::driver::Inbox>) {
-        use starling_crdt::{
-            id::StoreId,
-            store::{MemoryStore, Store as _},
-        };
+        use starling_crdt::base::id::StoreId;
+        use starling_crdt::store::{MemoryStore, Store as _};
         let inbox = Arc::new(crate::driver::Inbox::default());
         let reader = Reader::new(MemoryStore::new(StoreId([1; 16])).reader(), 1 << 20);
         let metrics = crate::monitoring::metrics::Metrics::new();

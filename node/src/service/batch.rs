@@ -19,14 +19,12 @@ use futures::{
     stream::{self, BoxStream, Fuse, FuturesUnordered},
 };
 use starling_api::{Code, document::BatchResult, space::Role};
-use starling_crdt::internal::edit_bytes;
+use starling_crdt::base::id::{DocumentName, SpaceId};
+use starling_crdt::base::limits::REQUEST_ID_BYTES_MAX;
+use starling_crdt::document::edit_bytes;
+use starling_crdt::document::{Annotation, Edit};
+use starling_crdt::replica::{Condition, Write};
 use starling_crdt::replica::{WriteOptions, WriteOutcome, WriteRequest};
-use starling_crdt::{
-    document::{Annotation, Edit},
-    id::{DocumentName, SpaceId},
-    limits::REQUEST_ID_BYTES_MAX,
-    replica::{Condition, Write},
-};
 
 use self::turns::RoundRobinQueue;
 use super::{

@@ -6,16 +6,14 @@ use std::{path::PathBuf, sync::Arc};
 
 use futures::{StreamExt as _, stream};
 use starling_api::{charter::CharterExport, space::Role};
-use starling_crdt::{
-    address::Address,
-    charter::{Charter, InviteState, Label, StatementBody, Ticket, VerifiedStatement},
-    id::StatementId,
-    identity::Identity,
-    internal::{CheckRequest, Need, Shortfall},
-    replica::{AwaitedSync, LocalRequest},
-    seal::EpochKey,
-    view::ReadFault,
-};
+use starling_crdt::base::address::Address;
+use starling_crdt::base::id::StatementId;
+use starling_crdt::base::identity::Identity;
+use starling_crdt::base::seal::EpochKey;
+use starling_crdt::charter::{Charter, InviteState, Label, StatementBody, Ticket, VerifiedStatement};
+use starling_crdt::replica::{AwaitedSync, LocalRequest};
+use starling_crdt::replica::{CheckRequest, Need, Shortfall};
+use starling_crdt::view::ReadFault;
 
 use tokio::{signal::unix::Signal, task::spawn_blocking};
 

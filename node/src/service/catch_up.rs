@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use starling_api::Problem;
-use starling_crdt::internal::{ALONE_TIME, CATCH_UP_TIME_MAX, CheckRequest, Need, Shortfall};
+use starling_crdt::replica::{ALONE_TIME, CATCH_UP_TIME_MAX, CheckRequest, Need, Shortfall};
 use starling_crdt::replica::{LocalRequest, Reply};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use starling_crdt::id::SpaceId;
-use starling_crdt::internal::lock;
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::base::locks::lock;
 
 use super::backend::Backend;
 use super::rules::RuleScan;

@@ -28,13 +28,12 @@ use starling_api::{
     prefix,
     space::Role,
 };
-use starling_crdt::{
-    admin::{Plan, PlanError, Planner},
-    charter::{self, Charter, Draft, Label, Prefix, Right, StatementBody, VerifiedStatement},
-    id::{AuthorKey, SpaceId},
-    internal::{Need, is_superseded},
-    replica::LocalRequest,
-};
+use starling_crdt::admin::{Plan, PlanError, Planner};
+use starling_crdt::base::id::{AuthorKey, SpaceId};
+use starling_crdt::charter::is_superseded;
+use starling_crdt::charter::{self, Charter, Draft, Label, Prefix, Right, StatementBody, VerifiedStatement};
+use starling_crdt::replica::LocalRequest;
+use starling_crdt::replica::Need;
 
 use super::{
     Service, ServiceError,

@@ -11,10 +11,8 @@ use starling_api::{
     duration,
     space::Role,
 };
-use starling_crdt::{
-    id::{AuthorKey, DocumentName, SpaceId},
-    replica::{self, Comparison, MemberReport, Unasked},
-};
+use starling_crdt::base::id::{AuthorKey, DocumentName, SpaceId};
+use starling_crdt::replica::{self, Comparison, MemberReport, Unasked};
 
 use super::{
     Service, ServiceError,

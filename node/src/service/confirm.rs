@@ -13,12 +13,12 @@ use starling_api::{
     member::{self, DocumentVersion, FullWait, Nodes, WAIT_DOCUMENTS_MAX, WaitQuery, Waited},
     space::Role,
 };
-use starling_crdt::{
-    charter::Label,
-    id::{AuthorKey, Position, SpaceId},
-    internal::{DocumentSet, OwnWrites, Subject, WaitRequest, is_of_store},
-    replica::{self, Confirmation},
-};
+use starling_crdt::base::id::is_of_store;
+use starling_crdt::base::id::{AuthorKey, Position, SpaceId};
+use starling_crdt::charter::Label;
+use starling_crdt::protocol::sync::DocumentSet;
+use starling_crdt::replica::{self, Confirmation};
+use starling_crdt::replica::{OwnWrites, Subject, WaitRequest};
 use tokio::time::{Instant, sleep_until};
 
 use super::{

@@ -6,7 +6,7 @@ use starling_api::{
     listing::{Listing, ListingQuery},
     space::Role,
 };
-use starling_crdt::id::ChangeHash;
+use starling_crdt::base::id::ChangeHash;
 
 use super::{
     Service, ServiceError,
@@ -86,7 +86,7 @@ impl Service {
     /// Returns true if an older release may have shown a document's current version with another value.
     pub(crate) fn may_have_had_other_value(&self, space: &str, name: &str) -> bool {
         let Ok((node, space, name)) = self.authorize_document(Role::Reader, space, name) else { return true };
-        starling_crdt::internal::may_have_had_other_value(node.reader(), space, &name).unwrap_or(true)
+        starling_crdt::view::may_have_had_other_value(node.reader(), space, &name).unwrap_or(true)
     }
 
     /// A document with its history, in automerge's file format.

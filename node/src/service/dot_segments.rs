@@ -5,8 +5,8 @@
 //! every version must accept the same changes; they raise a warning until they are deleted.
 
 use starling_api::{Code, Problem};
+use starling_crdt::base::id::DocumentName;
 use starling_crdt::document::Edit;
-use starling_crdt::id::DocumentName;
 use starling_crdt::replica::Write;
 use starling_crdt::view::{ReadFault, Reader};
 

@@ -12,13 +12,11 @@ pub(super) mod saving;
 use std::{sync::Arc, time::Duration};
 
 use starling_api::{Code, Heads, Problem, document::Written, space::Role};
-use starling_crdt::{
-    document::{Edit, Json, Pointer},
-    entry::{Entry, EntryError, Put},
-    id::{DocumentName, SpaceId},
-    replica::{LocalRequest, Write},
-    view::ReadFault,
-};
+use starling_crdt::base::id::{DocumentName, SpaceId};
+use starling_crdt::document::{Edit, Json, Pointer};
+use starling_crdt::protocol::entry::{Entry, EntryError, Put};
+use starling_crdt::replica::{LocalRequest, Write};
+use starling_crdt::view::ReadFault;
 
 use super::{Service, ServiceError, backend::Backend, dot_segments, read, refused, report};
 pub(super) use allowance::EntryAllowances;

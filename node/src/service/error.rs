@@ -2,10 +2,13 @@
 
 use starling_api::filter::rules;
 use starling_api::{Code, Problem};
-use starling_crdt::{
-    address::Address, document::EditError, entry, limits::SPACES_MAX, replica::Refusal, store::StoreError,
-    view::ReadFault,
-};
+use starling_crdt::base::address::Address;
+use starling_crdt::base::limits::SPACES_MAX;
+use starling_crdt::document::EditError;
+use starling_crdt::protocol::entry;
+use starling_crdt::replica::Refusal;
+use starling_crdt::store::StoreError;
+use starling_crdt::view::ReadFault;
 
 use starling_crdt::charter::{IssueError, VoidReason};
 
@@ -181,12 +184,12 @@ fn removable(seeds: &[Address]) -> String {
 }
 
 /// The refusal of a write with `if_absent`.
-pub(super) fn already_exists(heads: &[starling_crdt::id::ChangeHash]) -> Problem {
+pub(super) fn already_exists(heads: &[starling_crdt::base::id::ChangeHash]) -> Problem {
     precondition("the document already exists", heads)
         .with_hint("choose another name; only if you mean to change this document, omit the condition")
 }
 
-fn precondition(detail: &str, heads: &[starling_crdt::id::ChangeHash]) -> Problem {
+fn precondition(detail: &str, heads: &[starling_crdt::base::id::ChangeHash]) -> Problem {
     let now = match heads {
         [] => "it does not exist".to_owned(),
         heads => {
@@ -235,7 +238,7 @@ pub(super) fn store(error: &StoreError) -> Problem {
 
 #[cfg(test)]
 mod tests {
-    use starling_crdt::id::ChangeHash;
+    use starling_crdt::base::id::ChangeHash;
 
     use super::*;
 

@@ -9,12 +9,10 @@ use starling_api::{
     member::{Member, MemberState},
     space::Role,
 };
-use starling_crdt::internal::lock;
-use starling_crdt::{
-    id::{AuthorKey, SpaceId},
-    presence::{Reason, State, own_beacon_period},
-    replica::MemberReport,
-};
+use starling_crdt::base::id::{AuthorKey, SpaceId};
+use starling_crdt::base::locks::lock;
+use starling_crdt::protocol::membership::{Reason, State, own_beacon_period};
+use starling_crdt::replica::MemberReport;
 
 use super::{
     Service, ServiceError,

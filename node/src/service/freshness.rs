@@ -12,13 +12,11 @@ use std::{
 };
 
 use starling_api::status::{FreshnessState, SpaceFreshness};
+use starling_crdt::base::id::SpaceId;
 use starling_crdt::replica::Reply;
-use starling_crdt::{
-    id::SpaceId,
-    internal::{CopyState, FreshnessReport, WaitReason},
-    replica::{AwaitedSync, LocalRequest, Recovery},
-    store::StoreError,
-};
+use starling_crdt::replica::{AwaitedSync, LocalRequest, Recovery};
+use starling_crdt::replica::{CopyState, FreshnessReport, WaitReason};
+use starling_crdt::store::StoreError;
 
 pub(super) use self::errors::ALLOW_STALE;
 use super::{Service, ServiceError, access::Target, backend::Backend, limits::CHECK_PAUSE_FACTOR};

@@ -19,7 +19,7 @@ use super::{
     monitor, report,
 };
 use crate::service::warnings::{SpaceSnapshot, each_host};
-use starling_crdt::internal::lock;
+use starling_crdt::base::locks::lock;
 
 /// Documents that the status lists as growing.
 const GROWING_MAX: usize = 3;

@@ -1,11 +1,9 @@
 //! Answers which members have had a document, and how many documents no other host is known to have.
 
 use starling_api::{Code, member::MemberQuery, space::Role, status::Unconfirmed};
-use starling_crdt::{
-    id::SpaceId,
-    internal::{count_unconfirmed, last_commit_under},
-    view::{ReadFault, Reader},
-};
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::view::{ReadFault, Reader};
+use starling_crdt::view::{count_unconfirmed, last_commit_under};
 
 use super::{
     Service, ServiceError,

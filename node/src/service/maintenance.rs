@@ -4,7 +4,10 @@ use std::{io, time::Duration};
 
 use futures::{Stream, StreamExt as _, stream};
 use starling_api::{Code, Problem, keep::Compacted, space::Role, status::LogLevel};
-use starling_crdt::{backup::BackupWriter, id::AuthorKey, store::StoreRead, time::WallTime};
+use starling_crdt::base::id::AuthorKey;
+use starling_crdt::base::time::WallTime;
+use starling_crdt::store::StoreRead;
+use starling_crdt::store::backup::BackupWriter;
 use tokio::{
     runtime::Handle,
     sync::mpsc::{self, error::SendTimeoutError},
@@ -145,7 +148,8 @@ fn write(
 
 #[cfg(test)]
 mod tests {
-    use starling_crdt::{id::StoreId, store::MemoryStore};
+    use starling_crdt::base::id::StoreId;
+    use starling_crdt::store::MemoryStore;
 
     use super::*;
 
@@ -164,6 +168,6 @@ mod tests {
     #[tokio::test]
     async fn an_unread_backup_ends_with_an_error() {
         assert!(unread(1).await.is_err());
-        assert!(unread(8).await.expect("it is whole").starts_with(starling_crdt::backup::MAGIC));
+        assert!(unread(8).await.expect("it is whole").starts_with(starling_crdt::store::backup::MAGIC));
     }
 }

@@ -9,12 +9,10 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use starling_api::{Code, Problem, status::Warning, warning};
-use starling_crdt::{
-    id::SpaceId,
-    replica::SpaceReport,
-    time::WallTime,
-    view::{KeptOutCounts, ReadFault, Reader},
-};
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::base::time::WallTime;
+use starling_crdt::replica::SpaceReport;
+use starling_crdt::view::{KeptOutCounts, ReadFault, Reader};
 
 use super::{
     ServiceError,
@@ -26,7 +24,7 @@ use crate::config::memory_budget;
 use crate::process::shutdown::Shutdown;
 use crate::service::warnings::{NAMES_MAX, NodeSnapshot, RecoverySnapshot, SpaceSnapshot};
 use crate::storage::scrub;
-use starling_crdt::internal::lock;
+use starling_crdt::base::locks::lock;
 
 /// Most documents with unsafe names that a warning counts.
 const UNSAFE_NAMES_MAX: usize = 1_000;

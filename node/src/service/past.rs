@@ -12,7 +12,7 @@ use starling_api::{
     },
     space::Role,
 };
-use starling_crdt::id::{AuthorKey, ChangeHash, SpaceId};
+use starling_crdt::base::id::{AuthorKey, ChangeHash, SpaceId};
 
 use super::{
     Service, ServiceError, access::Part, backend::Backend, backend::turns::ReadTarget, read::document_name,

@@ -7,7 +7,8 @@ use starling_api::{
     peer::{AddPeer, BlockPeer, PeerAdded, PeerList, RemovePeer},
     space::Role,
 };
-use starling_crdt::{address::Address, id::AuthorKey};
+use starling_crdt::base::address::Address;
+use starling_crdt::base::id::AuthorKey;
 
 use super::{Service, ServiceError, access::Target, backend::Backend, refused, report};
 use crate::network::address::{author_of_peer_id, normalise, peer_id_text};

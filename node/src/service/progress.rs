@@ -5,8 +5,8 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use starling_api::status::SyncProgress;
-use starling_crdt::id::SpaceId;
-use starling_crdt::internal::lock;
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::base::locks::lock;
 use starling_crdt::replica::{MemberReport, SpaceReport};
 
 use super::{

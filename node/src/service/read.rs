@@ -12,12 +12,10 @@ use starling_api::{
     document::Document,
     listing::{Listing, ListingQuery},
 };
-use starling_crdt::{
-    document::{Json, Pointer, Poison},
-    id::{ChangeHash, DocumentName, Position, SpaceId},
-    store::Timeline,
-    view::Reader,
-};
+use starling_crdt::base::id::{ChangeHash, DocumentName, Position, SpaceId};
+use starling_crdt::document::{Json, Pointer, Poison};
+use starling_crdt::store::Timeline;
+use starling_crdt::view::Reader;
 
 pub use super::charter::late::late_changes;
 pub(super) use current::{Access, CurrentValues};

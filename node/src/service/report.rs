@@ -10,14 +10,12 @@ use starling_api::{
     space::{JoinState, Role, Space},
     status::{DialFailure, Distance, Lag, Network},
 };
-use starling_crdt::{
-    charter,
-    id::{AuthorKey, ChangeHash, DocumentName, SpaceId},
-    presence::State,
-    replica::{DocumentChange, MemberReport, PeerReport, Recovery, SpaceReport},
-    store::tables::DocumentRecord,
-    time::WallTime,
-};
+use starling_crdt::base::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
+use starling_crdt::base::time::WallTime;
+use starling_crdt::charter;
+use starling_crdt::protocol::membership::State;
+use starling_crdt::replica::{DocumentChange, MemberReport, PeerReport, Recovery, SpaceReport};
+use starling_crdt::store::tables::DocumentRecord;
 
 use crate::network::address::TransportKind;
 use crate::network::{Link, PeerBytes};
@@ -33,7 +31,7 @@ pub(crate) fn heads(hashes: &[ChangeHash]) -> Heads {
     Heads::try_from(hashes.iter().map(ToString::to_string).collect::<Vec<_>>()).unwrap_or_default()
 }
 
-pub(super) fn position(position: starling_crdt::id::Position) -> Position {
+pub(super) fn position(position: starling_crdt::base::id::Position) -> Position {
     Position(position.to_string())
 }
 

@@ -9,13 +9,11 @@ use std::{
 };
 
 use starling_api::{Code, Problem, duration, member::Holder};
-use starling_crdt::{
-    charter::Charter,
-    id::{AuthorKey, SpaceId},
-    internal::Selection,
-    presence::State,
-    replica::MemberReport,
-};
+use starling_crdt::base::id::{AuthorKey, SpaceId};
+use starling_crdt::charter::Charter;
+use starling_crdt::protocol::membership::State;
+use starling_crdt::replica::MemberReport;
+use starling_crdt::replica::Selection;
 
 use super::{ServiceError, backend::Backend, report};
 use crate::network::address::author_of_peer_id;

@@ -8,9 +8,10 @@ use std::sync::{Arc, Mutex, OnceLock};
 use starling_api::Code;
 use starling_api::filter::rules::Rules;
 use starling_api::transaction::RuleList;
+use starling_crdt::base::id::{ChangeHash, DocumentName, SpaceId};
+use starling_crdt::base::locks::lock;
 use starling_crdt::document::Json;
-use starling_crdt::id::{ChangeHash, DocumentName, SpaceId};
-use starling_crdt::internal::{Fields, RULES_DOCUMENT, Validator, lock};
+use starling_crdt::document::{Fields, RULES_DOCUMENT, Validator};
 use starling_crdt::view::ReadFault;
 
 use self::scan::BrokenRules;

@@ -11,12 +11,10 @@ use starling_api::{
         SpaceList,
     },
 };
-use starling_crdt::{
-    charter::{Label, Prefix, Ticket},
-    id::{AuthorKey, SpaceId},
-    internal::{Selected, Selection},
-    replica::MemberReport,
-};
+use starling_crdt::base::id::{AuthorKey, SpaceId};
+use starling_crdt::charter::{Label, Prefix, Ticket};
+use starling_crdt::replica::MemberReport;
+use starling_crdt::replica::{Selected, Selection};
 
 use super::{
     Service, ServiceError,

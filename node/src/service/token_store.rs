@@ -22,9 +22,10 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use starling_api::{Code, Problem, status::Warning, token::Token};
-use starling_crdt::internal::Backoff;
-use starling_crdt::internal::lock;
-use starling_crdt::{id::SpaceId, limits::REQUEST_ID_BYTES_MAX};
+use starling_crdt::base::backoff::Backoff;
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::base::limits::REQUEST_ID_BYTES_MAX;
+use starling_crdt::base::locks::lock;
 use tokio::{sync::watch, task::spawn_blocking, time::timeout};
 
 use self::declared::DeclaredTokens;

@@ -9,10 +9,8 @@ use starling_api::{
     space::{EXPIRES_NEVER, Role},
     token::{CreateToken, LIFETIME_DEFAULT_S, Token, TokenList},
 };
-use starling_crdt::{
-    charter::{Label, Prefix},
-    id::SpaceId,
-};
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::charter::{Label, Prefix};
 
 use super::token_store::declared::TokenFile;
 use super::{Service, ServiceError, access::Target, backend::random, refused};

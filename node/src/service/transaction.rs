@@ -7,10 +7,10 @@ use starling_api::internal::json::masked;
 use starling_api::space::Role;
 use starling_api::transaction::{Committed, LineResult, WRITES_MAX};
 use starling_api::{Code, Problem};
+use starling_crdt::base::limits::{CHANGE_OPS_MAX, HEADS_NAMED_MAX};
 use starling_crdt::document::EditError;
 use starling_crdt::document::body::TransactionLine;
-use starling_crdt::internal::{self, count_values};
-use starling_crdt::limits::{CHANGE_OPS_MAX, HEADS_NAMED_MAX};
+use starling_crdt::document::count_values;
 use starling_crdt::replica::{self, Condition, Refusal, Write, WriteOutcome, WriteRequest};
 
 use super::access::{Part, Target};
@@ -94,7 +94,7 @@ impl Service {
         for (index, line) in lines.enumerate() {
             writes.push(
                 line.and_then(&mut admit)
-                    .map(internal::Part::packed)
+                    .map(starling_crdt::replica::Part::packed)
                     .map_err(|error| error.at_index(index))?,
             );
             // Parsing megabytes must not hold up the other requests on this thread.

@@ -10,12 +10,10 @@ use starling_api::{
     space::Role,
     undo::{DiffPage, Revert, SpaceDiffQuery, Undo},
 };
+use starling_crdt::base::id::{ChangeHash, SpaceId};
+use starling_crdt::document::Annotation;
+use starling_crdt::replica::Need;
 use starling_crdt::replica::WriteOutcome;
-use starling_crdt::{
-    document::Annotation,
-    id::{ChangeHash, SpaceId},
-    internal::Need,
-};
 
 use super::freshness::ALLOW_STALE;
 use super::{

@@ -10,11 +10,9 @@ use starling_api::{
     keep::{Finding, Loss, Repaired, Verification, Verified, Verify},
     space::Role,
 };
-use starling_crdt::{
-    id::{AuthorKey, SpaceId},
-    store::StoreError,
-    verify::{self, AsideDigest, Damage, Mended, Report, Running, repair_running},
-};
+use starling_crdt::admin::verify::{self, AsideDigest, Damage, Mended, Report, Running, repair_running};
+use starling_crdt::base::id::{AuthorKey, SpaceId};
+use starling_crdt::store::StoreError;
 use tokio::{runtime::Handle, task::spawn_blocking};
 
 use super::{

@@ -25,15 +25,12 @@ use starling_api::{
         TURNED_AWAY, UNSAFE_NAME,
     },
 };
-use starling_crdt::{
-    id::{AuthorKey, DocumentName},
-    limits::DOCUMENT_OBJECTS_ADVISED,
-    presence::State,
-    replica::{LastWord, MemberReport, SpaceReport, Status},
-    time::WallTime,
-    view::LongDocument,
-    view::{Built, KeptOutCounts},
-};
+use starling_crdt::base::id::{AuthorKey, DocumentName};
+use starling_crdt::base::limits::DOCUMENT_OBJECTS_ADVISED;
+use starling_crdt::base::time::WallTime;
+use starling_crdt::protocol::membership::State;
+use starling_crdt::replica::{LastWord, MemberReport, SpaceReport, Status};
+use starling_crdt::view::{Built, KeptOutCounts, LongDocument};
 
 use self::command::Scope;
 pub(crate) use self::hosts::{FALLING_BEHIND_AFTER, each_host};

@@ -26,13 +26,11 @@ use std::{
 
 use futures::FutureExt as _;
 use starling_api::{Code, Problem};
-use starling_crdt::{
-    id::{Position, SpaceId},
-    internal::Incomplete,
-    replica::DocumentChange,
-    store::Timeline,
-    view::Reader,
-};
+use starling_crdt::base::id::{Position, SpaceId};
+use starling_crdt::replica::DocumentChange;
+use starling_crdt::store::Incomplete;
+use starling_crdt::store::Timeline;
+use starling_crdt::view::Reader;
 use tokio::sync::broadcast::error::RecvError;
 
 use super::{
@@ -123,7 +121,7 @@ impl Service {
         // Subscribe before reading the position, so that no change falls between the two.
         let live = node.handle.changes_under(spaces.single(), &prefix);
         // Read this before the position too. If it is false, the position then includes every correction.
-        let is_correcting = starling_crdt::internal::has_unreported_corrections(node.reader())?;
+        let is_correcting = starling_crdt::view::has_unreported_corrections(node.reader())?;
         let now = read::position(node.reader())?;
         // The timeline maps commit numbers to positions, and tells this store's positions from those of another.
         let timeline = Timeline::load(node.store())?;
@@ -355,16 +353,16 @@ fn log_end(error: &ServiceError) {
 mod tests {
     use std::time::Duration;
 
-    use starling_crdt::{
-        charter::Label,
-        document::{Edit, Json},
-        id::StoreId,
-        identity::Identity,
-        replica::{Condition, Input, LocalRequest, Options, Output, Replica, Reply, RequestTicket, Write},
-        seal::EpochKey,
-        store::MemoryStore,
-        view::Reader,
+    use starling_crdt::base::id::StoreId;
+    use starling_crdt::base::identity::Identity;
+    use starling_crdt::base::seal::EpochKey;
+    use starling_crdt::charter::Label;
+    use starling_crdt::document::{Edit, Json};
+    use starling_crdt::replica::{
+        Condition, Input, LocalRequest, Options, Output, Replica, Reply, RequestTicket, Write,
     };
+    use starling_crdt::store::MemoryStore;
+    use starling_crdt::view::Reader;
     use tokio::time::timeout;
 
     use super::*;

@@ -1,13 +1,11 @@
 //! The service's write call: applies an edit to one document, and can wait for other members to confirm it.
 
 use starling_api::{Code, document::Confirmed, space::Role};
+use starling_crdt::base::id::ChangeHash;
+use starling_crdt::document::{Annotation, Edit};
+use starling_crdt::replica::Part;
 use starling_crdt::replica::WriteRequest;
-use starling_crdt::{
-    document::{Annotation, Edit},
-    id::ChangeHash,
-    internal::Part,
-    replica::{Condition, Write, Written},
-};
+use starling_crdt::replica::{Condition, Write, Written};
 
 use super::{Confirm, Service, ServiceError, confirm, refused};
 

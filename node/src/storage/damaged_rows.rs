@@ -9,8 +9,8 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use starling_crdt::admin::verify::Aside;
 use starling_crdt::store::StoreError;
-use starling_crdt::verify::Aside;
 
 /// A file of damaged rows, created when the first row is saved.
 #[doc(alias = "damaged_rows")]

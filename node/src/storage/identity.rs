@@ -12,7 +12,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use starling_crdt::identity::Identity;
+use starling_crdt::base::identity::Identity;
 use zeroize::Zeroizing;
 
 /// Name of the identity file in a data directory.

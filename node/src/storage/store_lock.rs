@@ -11,7 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use starling_api::address::SOCKET_FILE;
-use starling_crdt::internal::Backoff;
+use starling_crdt::base::backoff::Backoff;
 use starling_store::{OpenError, RedbStore, StoreOptions};
 use tokio::net::UnixStream;
 use tokio::time::{Instant, timeout};

@@ -2,15 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use starling_crdt::{
-    charter::Genesis,
-    id::SpaceId,
-    limits::SPACES_MAX,
-    store::{
-        KeyRange, StoreError, StoreRead, Table,
-        tables::{META_KEY, MetaRecord, SpaceRecord, record},
-    },
-};
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::base::limits::SPACES_MAX;
+use starling_crdt::charter::Genesis;
+use starling_crdt::store::tables::{META_KEY, MetaRecord, SpaceRecord, record};
+use starling_crdt::store::{KeyRange, StoreError, StoreRead, Table};
 
 /// 0 for a new store.
 pub(crate) fn last_commit(store: &dyn StoreRead) -> Result<u64, StoreError> {

@@ -21,14 +21,12 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use starling_crdt::internal::lock;
-use starling_crdt::{
-    id::{AuthorKey, SpaceId},
-    internal::{CONFIRMATION_AGE_MAX, CopyState, FreshnessReport, WaitReason},
-    replica::AwaitedSync,
-    time::WallTime,
-    view::{ReadFault, Reader},
-};
+use starling_crdt::base::id::{AuthorKey, SpaceId};
+use starling_crdt::base::locks::lock;
+use starling_crdt::base::time::WallTime;
+use starling_crdt::replica::AwaitedSync;
+use starling_crdt::replica::{CONFIRMATION_AGE_MAX, CopyState, FreshnessReport, WaitReason};
+use starling_crdt::view::{ReadFault, Reader};
 
 use crate::bootstrap::Bootstrap;
 use crate::storage::store_summary::{last_commit, space_names};
@@ -259,7 +257,7 @@ impl SyncRecord {
         let State { spaces, is_ready, .. } = &mut *self.state();
         let is_only_space = spaces.len() == 1;
         let has_no_seed =
-            seeds.is_empty() && starling_crdt::internal::has_added_seeds(reader).is_ok_and(|has| !has);
+            seeds.is_empty() && starling_crdt::replica::has_added_seeds(reader).is_ok_and(|has| !has);
         for (space, entry) in spaces {
             // An empty space may have been added after the check, while its hosts were out of reach.
             let has_data = || reader.totals(*space).is_ok_and(|totals| totals.changes > 0);

@@ -15,7 +15,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use redb::{BackendError, StorageBackend};
-use starling_crdt::internal::lock;
+use starling_crdt::base::locks::lock;
 
 use self::disk::Disk;
 use crate::image::{BLOCK_BYTES, Image};

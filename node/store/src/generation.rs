@@ -11,8 +11,8 @@ mod snapshot;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use redb::{Builder, Database, StorageBackend};
-use starling_crdt::id::StoreId;
-use starling_crdt::internal::unpoisoned;
+use starling_crdt::base::id::StoreId;
+use starling_crdt::base::locks::unpoisoned;
 use starling_crdt::store::{KeyRange, Row, StoreError, Table, WriteBatch};
 
 use crate::check::{self, ReadCheck};

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, RwLock};
 
 use redb::{BackendError, StorageBackend};
-use starling_crdt::internal::{lock, unpoisoned};
+use starling_crdt::base::locks::{lock, unpoisoned};
 
 use crate::backend::LossyBackend;
 use crate::check::ReadCheck;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use starling_crdt::id::StoreId;
+use starling_crdt::base::id::StoreId;
 use starling_crdt::store::StoreError;
 
 use crate::checkpoint::Takeover;

@@ -74,7 +74,7 @@ impl StorageBackend for ReadOnlyFile {
 
 #[cfg(test)]
 mod tests {
-    use starling_crdt::id::StoreId;
+    use starling_crdt::base::id::StoreId;
 
     use super::*;
     use crate::fault::OpenFailure;

@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex, RwLock};
 
 use redb::StorageBackend;
 use redb::backends::FileBackend;
-use starling_crdt::id::StoreId;
-use starling_crdt::internal::{lock, unpoisoned};
+use starling_crdt::base::id::StoreId;
+use starling_crdt::base::locks::{lock, unpoisoned};
 use starling_crdt::store::{KeyRange, Row, Store, StoreError, StoreRead, Table, WriteBatch};
 
 use crate::backend::LossyBackend;

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, RwLock};
 
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition, TableError};
-use starling_crdt::id::StoreId;
-use starling_crdt::internal::unpoisoned;
+use starling_crdt::base::id::StoreId;
+use starling_crdt::base::locks::unpoisoned;
 use starling_crdt::store::tables::NEEDS_0_9_KEY;
 use starling_crdt::store::{StoreError, Table, WriteBatch};
 

@@ -142,7 +142,7 @@ fn save(args: &Args, name: &str, text: &str) -> Result<PathBuf, String> {
 
 /// Returns true if no seed violated anything.
 fn search_and_shrink(args: &Args) -> Result<bool, String> {
-    if args.plant.as_ref().is_some_and(|defect| !starling_crdt::planted::plant(defect)) {
+    if args.plant.as_ref().is_some_and(|defect| !starling_crdt::base::planted::plant(defect)) {
         return Err("this build has no defects; run simulations/planted.sh DEFECT".to_owned());
     }
     let began = Instant::now();

@@ -10,7 +10,7 @@ use std::sync::Mutex;
 
 use clap::Args;
 use serde_json::json;
-use starling_crdt::internal::lock;
+use starling_crdt::base::locks::lock;
 
 use super::keep::{self, Files, keep};
 use super::sweep::Setting;
@@ -143,7 +143,8 @@ pub(super) enum BatchError {
 
 /// Loads the scenarios. On failure, prints the errors and returns the exit code.
 pub(super) fn prepare(args: &RunArgs, console: &mut Console<'_>) -> io::Result<Result<Vec<Loaded>, u8>> {
-    if let Some(defect) = args.plant.as_deref().filter(|defect| !starling_crdt::planted::plant(defect)) {
+    if let Some(defect) = args.plant.as_deref().filter(|defect| !starling_crdt::base::planted::plant(defect))
+    {
         let why = format!("cannot inject {defect}: this needs a build with STARLING_PLANTED=1");
         return console.fail(USAGE, why).map(Err);
     }

@@ -47,7 +47,7 @@ pub(super) fn shrink(args: &ShrinkArgs, console: &mut Console<'_>) -> io::Result
     };
     if let Some(defect) = &record.planted {
         // In a build that cannot inject it, the violation does not reproduce, which is reported below.
-        starling_crdt::planted::plant(defect);
+        starling_crdt::base::planted::plant(defect);
     }
     let mut shrinker = match Shrinker::new(&original, record.seed, &violation.name, args.runs_max) {
         Ok(shrinker) => shrinker,

@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use serde_json::json;
-use starling_crdt::internal::{lock, unpoisoned};
+use starling_crdt::base::locks::{lock, unpoisoned};
 use toml::Value;
 
 use super::run::{self, RunArgs};

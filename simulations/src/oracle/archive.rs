@@ -9,10 +9,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use starling_crdt::chunk::ChangeChunk;
+use starling_crdt::base::id::{ChangeHash, StatementId};
 use starling_crdt::document::{Annotation, Document};
-use starling_crdt::id::{ChangeHash, StatementId};
-use starling_crdt::internal::replaced_base_hash;
+use starling_crdt::history::chunk::ChangeChunk;
+use starling_crdt::store::replaced_base_hash;
 
 use crate::world::queue::Time;
 
@@ -218,8 +218,8 @@ impl Archive {
 #[cfg(test)]
 /// A creation (0), an edit of it (1), the deletion of both (2), and an edit concurrent with that (3).
 pub(crate) fn example() -> Archive {
+    use starling_crdt::base::id::Actor;
     use starling_crdt::document::{Commit, Edit, Json};
-    use starling_crdt::id::Actor;
 
     let put = |text: &str| Edit::Put { value: Json::parse(text).unwrap(), base: None };
     let steps = [

@@ -2,8 +2,8 @@
 //!
 //! The simulator compares it with that of the document's *twin*, which is built from the same changes without pruning.
 
+use starling_crdt::base::id::ChangeHash;
 use starling_crdt::document::{Conflict, Document, Json};
-use starling_crdt::id::ChangeHash;
 
 /// Everything in a document that pruning must leave unchanged.
 #[derive(Debug, PartialEq)]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use starling_crdt::id::SpaceId;
+use starling_crdt::base::id::SpaceId;
 use starling_crdt::store::tables::{SpaceRecord, named_key, record};
 use starling_crdt::store::{StoreRead, Table};
 
@@ -45,8 +45,8 @@ pub(crate) fn check(
 
 #[cfg(test)]
 mod tests {
-    use starling_crdt::codec::encode;
-    use starling_crdt::id::{DocumentName, StoreId};
+    use starling_crdt::base::codec::encode;
+    use starling_crdt::base::id::{DocumentName, StoreId};
     use starling_crdt::store::tables::SpaceIndex;
     use starling_crdt::store::{MemoryStore, Store, WriteBatch};
 

@@ -54,7 +54,7 @@ pub(super) async fn load(fleet: &Fleet<'_>, scenario: &Scenario) -> Result<Vec<S
     let mut heads = Vec::new();
     // The data may already break a rule, so the rules come last.
     let mut documents = Vec::from_iter(documents);
-    documents.sort_by_key(|(name, _)| name.as_str() == starling_crdt::internal::RULES_DOCUMENT);
+    documents.sort_by_key(|(name, _)| name.as_str() == starling_crdt::document::RULES_DOCUMENT);
     for (name, value) in &documents {
         let written = client.put(SPACE, name.as_str(), value.to_text(), &WriteOptions::default()).await?;
         heads.extend_from_slice(written.heads.hashes());

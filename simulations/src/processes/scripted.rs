@@ -8,7 +8,7 @@ use starling_api::client::{Confirm, PatchKind, WriteOptions};
 use starling_api::document::Written;
 use starling_api::member::{DocumentVersion, FullWait, WaitQuery};
 use starling_api::{Client, ClientError, Code, Heads, Problem};
-use starling_crdt::id::DocumentName;
+use starling_crdt::base::id::DocumentName;
 use tokio::task::JoinSet;
 
 use super::application::Recorded;

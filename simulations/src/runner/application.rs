@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
+use starling_crdt::base::id::{ChangeHash, DocumentName};
 use starling_crdt::document::{Document, Json};
-use starling_crdt::id::{ChangeHash, DocumentName};
 
 use super::run::Run;
 use super::scripted::Scripts;

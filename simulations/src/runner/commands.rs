@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use starling_crdt::admin::{Plan, PlanError, Planner, Removal};
+use starling_crdt::base::id::AuthorKey;
+use starling_crdt::base::identity::Identity;
 use starling_crdt::charter::{Grant, Label, OFFLINE_KEY_NAME, Role, Ticket};
-use starling_crdt::id::AuthorKey;
-use starling_crdt::identity::Identity;
 use starling_crdt::replica::{IncidentKind, LocalRequest, Refusal, Reply};
 
 use super::freshness::Guarded;

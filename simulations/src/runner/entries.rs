@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use starling_crdt::document::Json;
-use starling_crdt::entry::Put;
+use starling_crdt::protocol::entry::Put;
 use starling_crdt::replica::{LocalRequest, Refusal, Reply};
 
 use super::run::{Agenda, Run};

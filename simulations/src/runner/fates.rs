@@ -1,6 +1,6 @@
 //! Accounts for each acknowledged change to a document at the end of a simulated run.
 
-use starling_crdt::id::{ChangeHash, DocumentName};
+use starling_crdt::base::id::{ChangeHash, DocumentName};
 use starling_crdt::store::Table;
 
 use super::run::Run;

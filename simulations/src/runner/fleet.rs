@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use starling_crdt::id::StoreId;
+use starling_crdt::base::id::StoreId;
 use starling_crdt::store::{Store, WriteBatch};
 
 use super::faults::some_of;

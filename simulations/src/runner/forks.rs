@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use starling_crdt::id::ChangeHash;
+use starling_crdt::base::id::ChangeHash;
 use starling_crdt::store::Table;
 use starling_crdt::store::tables::{QuarantineRecord, REISSUED, record};
 

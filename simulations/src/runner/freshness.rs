@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use starling_crdt::internal::{CheckRequest, CopyState, Need, WaitReason};
+use starling_crdt::replica::{CheckRequest, CopyState, Need, WaitReason};
 use starling_crdt::replica::{LocalRequest, Refusal, Reply};
 
 use super::run::{Agenda, Run};

@@ -10,9 +10,9 @@
 
 use std::collections::BTreeMap;
 
-use starling_crdt::internal::ValueRow;
 use starling_crdt::store::Table;
 use starling_crdt::view::Reader;
+use starling_crdt::view::ValueRow;
 
 use super::act::StagedFault;
 use super::run::Run;

@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use starling_crdt::id::AuthorKey;
-use starling_crdt::presence::{State, StateChange};
+use starling_crdt::base::id::AuthorKey;
+use starling_crdt::protocol::membership::{State, StateChange};
 
 use super::run::Run;
 use crate::world::queue::{SECOND, Time};

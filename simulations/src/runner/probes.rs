@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use starling_api::client::Confirm;
 use starling_api::member;
-use starling_crdt::id::DocumentName;
-use starling_crdt::presence::State;
+use starling_crdt::base::id::DocumentName;
+use starling_crdt::protocol::membership::State;
 use starling_crdt::replica::{Confirmation, LocalRequest, Nodes, Refusal, Reply};
 
 use super::run::Run;

@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use starling_crdt::base::id::DocumentName;
 use starling_crdt::document::{Annotation, Conflict, Document, Json, body};
-use starling_crdt::id::DocumentName;
 use starling_crdt::replica::{Condition, Refusal, Reply, Write, WriteOutcome, WriteRequest};
 
 use super::run::{Agenda, Run};

@@ -10,8 +10,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use starling_crdt::base::id::{ChangeHash, DocumentName};
 use starling_crdt::document::Document;
-use starling_crdt::id::{ChangeHash, DocumentName};
 use starling_crdt::store::tables::{QuarantineRecord, record};
 use starling_crdt::store::{StoreRead, Table};
 

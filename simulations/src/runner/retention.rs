@@ -19,8 +19,8 @@ mod observe;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use starling_crdt::base::id::{ChangeHash, DocumentName, SpaceId, StatementId};
 use starling_crdt::document::{Edit, Json, Pointer};
-use starling_crdt::id::{ChangeHash, DocumentName, SpaceId, StatementId};
 use starling_crdt::replica::{Condition, Incident, LocalRequest, Prune, RetentionStatus, Write};
 use starling_crdt::store::Table;
 

@@ -7,8 +7,8 @@
 
 use std::collections::BTreeSet;
 
+use starling_crdt::base::id::StatementId;
 use starling_crdt::document::{Edit, Json, Pointer};
-use starling_crdt::id::StatementId;
 use starling_crdt::replica::{LocalRequest, Prune};
 use starling_crdt::store::Table;
 

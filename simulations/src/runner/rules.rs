@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use starling_api::filter::rules::Rules;
+use starling_crdt::base::id::DocumentName;
 use starling_crdt::document::Json;
-use starling_crdt::id::DocumentName;
-use starling_crdt::internal::{Fields, RULES_DOCUMENT, Validator};
+use starling_crdt::document::{Fields, RULES_DOCUMENT, Validator};
 
 use super::run::Run;
 

@@ -293,7 +293,7 @@ impl<'a> Run<'a> {
         for node in 0..nodes {
             self.samples.add_node();
             if self.scenario.secret {
-                self.world.await_sync(node, starling_crdt::internal::WaitReason::Founding);
+                self.world.await_sync(node, starling_crdt::replica::WaitReason::Founding);
             }
             if let Some(at) = self.joins_at(node) {
                 self.harm.begin(node);

@@ -9,8 +9,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use starling_crdt::document::{Annotation, Edit};
-use starling_crdt::internal::{OwnWrites, Subject, WaitRequest};
 use starling_crdt::replica::{Condition, LocalRequest, Refusal, Reply, Write, WriteOptions, WriteRequest};
+use starling_crdt::replica::{OwnWrites, Subject, WaitRequest};
 
 use super::probes::confirmation_of;
 use super::run::{Agenda, Run};

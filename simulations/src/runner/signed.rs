@@ -7,10 +7,10 @@
 use std::collections::BTreeSet;
 
 use sha2::{Digest, Sha256};
-use starling_crdt::codec;
-use starling_crdt::delta::Delta;
-use starling_crdt::id::{Actor, AuthorKey, DocumentName};
-use starling_crdt::incarnation::Incarnation;
+use starling_crdt::base::codec;
+use starling_crdt::base::id::{Actor, AuthorKey, DocumentName};
+use starling_crdt::history::delta::Delta;
+use starling_crdt::history::incarnation::Incarnation;
 use starling_crdt::store::tables::{DeltaRecord, ForkRecord, delta_key, record};
 use starling_crdt::store::{StoreRead, Table};
 

@@ -1,10 +1,10 @@
 //! Support for simulated runs with several spaces: finds a document's space, rejoins the spaces that a node lost with
 //! its disk, and checks that no node stores another space's data (property 35).
 
+use starling_crdt::base::id::SpaceId;
 use starling_crdt::charter::Charter;
-use starling_crdt::id::SpaceId;
-use starling_crdt::internal::{CopyState, WaitReason};
 use starling_crdt::replica::LocalRequest;
+use starling_crdt::replica::{CopyState, WaitReason};
 
 use super::run::Run;
 use super::workload::PlannedWrite;

@@ -4,7 +4,7 @@
 //! kills that found no disk operation to interrupt. `harm` tracks the impaired nodes so that checks can exempt them: a
 //! `destroyed` node may have lost data, and the store of an `unsound` one may fail to open.
 
-use starling_crdt::internal::WaitReason;
+use starling_crdt::replica::WaitReason;
 
 use super::faults::churn_delay;
 use super::run::{Agenda, Run};

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use starling_crdt::id::ChangeHash;
+use starling_crdt::base::id::ChangeHash;
 
 use super::faults;
 use super::missed::MissedSummary;

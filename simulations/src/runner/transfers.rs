@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
+use starling_crdt::base::id::DocumentName;
 use starling_crdt::document::body;
-use starling_crdt::id::DocumentName;
 use starling_crdt::replica::{Condition, Refusal, Reply, Write, WriteRequest};
 use starling_crdt::view::ReadFault;
 

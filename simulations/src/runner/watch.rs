@@ -8,7 +8,7 @@
 //! the loss of its disk until its next start, `bare` until it has the initial (*founding*) documents again, and
 //! `unsound` while bit rot may keep its store from opening.
 
-use starling_crdt::id::DocumentName;
+use starling_crdt::base::id::DocumentName;
 use starling_crdt::replica::Note;
 use starling_crdt::store::StoreError;
 

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use starling_crdt::base::id::{ChangeHash, DocumentName};
 use starling_crdt::document::{Conflict, ConflictValue, Json};
-use starling_crdt::id::{ChangeHash, DocumentName};
 use starling_crdt::replica::{Refusal, Reply, WriteOutcome};
 
 use super::run::Run;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use starling_crdt::base::id::{DocumentName, SpaceId};
 use starling_crdt::document::{Edit, Json};
-use starling_crdt::id::{DocumentName, SpaceId};
 use starling_crdt::replica::{Condition, LocalRequest, Write};
 
 use super::faults::some_of;

@@ -11,9 +11,9 @@ use serde_json::Value;
 use starling_api::client::Confirm;
 use starling_api::member::Nodes;
 use starling_api::transaction::WRITES_MAX;
+use starling_crdt::base::id::DocumentName;
 use starling_crdt::document::{Edit, Json, body};
-use starling_crdt::entry::Put;
-use starling_crdt::id::DocumentName;
+use starling_crdt::protocol::entry::Put;
 
 use super::layout::NODE;
 use super::tree::{self, Complaint, Node};

@@ -2,8 +2,8 @@
 //! erasures, readmissions and an admin's other commands.
 
 use serde::Deserialize;
+use starling_crdt::base::id::AuthorKey;
 use starling_crdt::charter::{Prefix, RetentionError, RetentionPolicy};
-use starling_crdt::id::AuthorKey;
 
 use super::{Scenario, Selector, Span};
 

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use serde::Deserialize;
+use starling_crdt::base::id::{DocumentName, IdError};
 use starling_crdt::document::Json;
-use starling_crdt::id::{DocumentName, IdError};
 
 use super::{Role, Scenario, Selector, Workload};
 

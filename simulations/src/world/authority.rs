@@ -1,13 +1,13 @@
 //! Injects revocations and forks into a simulation, on behalf of admins and of equivocating authors.
 
 use starling_crdt::admin::Removal;
+use starling_crdt::base::id::{DocumentName, SpaceId, StatementId};
 use starling_crdt::charter::Charter;
-use starling_crdt::delta::VerifiedDelta;
 use starling_crdt::document::{Commit, Document, Edit, Json};
-use starling_crdt::gossip::{ScreenedDelta, ScreenedFrame};
+use starling_crdt::history::delta::VerifiedDelta;
+use starling_crdt::history::incarnation::VerifiedIncarnation;
 use starling_crdt::history::{changes_up_to, frontier};
-use starling_crdt::id::{DocumentName, SpaceId, StatementId};
-use starling_crdt::incarnation::VerifiedIncarnation;
+use starling_crdt::protocol::gossip::{ScreenedDelta, ScreenedFrame};
 use starling_crdt::replica::{Input, MessageToken};
 
 use super::World;

@@ -1,6 +1,6 @@
 //! A node's simulated clocks: a monotonic clock that can drift, and a wall clock that can also be offset or stepped.
 
-use starling_crdt::time::{Moment, Now, WallTime};
+use starling_crdt::base::time::{Moment, Now, WallTime};
 
 use super::queue::Time;
 

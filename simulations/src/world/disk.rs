@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use super::chance::Draws;
-use starling_crdt::id::StoreId;
-use starling_crdt::internal::lock;
+use starling_crdt::base::id::StoreId;
+use starling_crdt::base::locks::lock;
 use starling_crdt::store::{KeyRange, MemoryStore, Row, Store, StoreError, StoreRead, Table, WriteBatch};
 use starling_store::backend::{Loss, LossyBackend, Operation};
 use starling_store::{OpenError, RedbStore, StoreOptions, Takeover};

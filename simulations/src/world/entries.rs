@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use starling_crdt::entry::Entry;
+use starling_crdt::protocol::entry::Entry;
 use starling_crdt::replica::Output;
 
 use super::World;

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use starling_crdt::connect::DialTarget;
-use starling_crdt::id::AuthorKey;
-use starling_crdt::internal::router::Control;
-use starling_crdt::presence::StateChange;
+use starling_crdt::base::id::AuthorKey;
+use starling_crdt::protocol::connect::DialTarget;
+use starling_crdt::protocol::gossip::router::Control;
+use starling_crdt::protocol::membership::StateChange;
 use starling_crdt::replica::{DocumentChange, Note, Output, Refusal, Reply, Verdict};
 
 use super::gossip::Header;

@@ -9,23 +9,23 @@
 
 use std::collections::BTreeMap;
 
+use starling_crdt::base::codec;
+use starling_crdt::base::id::{DocumentName, SpaceId, StoreId};
+use starling_crdt::base::identity::Identity;
+use starling_crdt::base::seal::EpochKey;
+use starling_crdt::base::time::WallTime;
 use starling_crdt::charter::{
     Charter, Grant, JoinRequest, Label, OFFLINE_KEY_NAME, Prefix, Role as Right, StatementBody, Ticket,
     VerifiedStatement,
 };
-use starling_crdt::codec;
 use starling_crdt::document::{Edit, Json};
-use starling_crdt::exchange::Request;
-use starling_crdt::gossip::ScreenedRequest;
-use starling_crdt::id::{DocumentName, SpaceId, StoreId};
-use starling_crdt::identity::Identity;
+use starling_crdt::protocol::gossip::ScreenedRequest;
+use starling_crdt::protocol::sync::Request;
 use starling_crdt::replica::{
     Condition, Input, LocalRequest, Options, Output, Replica, Reply, RequestTicket, Write,
 };
-use starling_crdt::seal::EpochKey;
 use starling_crdt::store::tables::{META_KEY, MetaRecord, SpaceIndex, SpaceRecord, record};
 use starling_crdt::store::{KeyRange, MemoryStore, StoreError, StoreRead, Table, WriteBatch};
-use starling_crdt::time::WallTime;
 use starling_crdt::view::Reader;
 
 use super::chance::{Chance, Purpose};
@@ -111,7 +111,7 @@ impl Founder {
     fn new(identity: Identity, store: MemoryStore) -> Result<Self, FoundingError> {
         let options = Options {
             name: label("founder")?,
-            version: label(starling_crdt::feature::VERSION)?,
+            version: label(starling_crdt::base::feature::VERSION)?,
             seeds: Vec::new(),
             space_bytes_max: None,
         };
@@ -183,7 +183,7 @@ impl Founder {
         let space = ticket.genesis.space_id();
         let now = self.clock.now(self.at);
         let secret = ticket.invite_identity().key();
-        let drafts = starling_crdt::internal::mark_ephemeral(
+        let drafts = starling_crdt::charter::mark_ephemeral(
             &self.charter(space)?,
             self.replica.key(),
             now.wall,
@@ -273,7 +273,7 @@ impl Founding {
         shared.rows.put(
             Table::Meta,
             META_KEY.to_vec(),
-            codec::encode(&starling_crdt::internal::StoredMeta::new(counters, 0)),
+            codec::encode(&starling_crdt::view::StoredMeta::new(counters, 0)),
         );
         let founding =
             Self { space: shared.id, identities, rows: shared.rows.clone(), ticket: shared.ticket.clone() };

@@ -10,14 +10,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use starling_crdt::delta::VerifiedDelta;
-use starling_crdt::id::{AuthorKey, Topic};
-use starling_crdt::internal::router::{
+use starling_crdt::base::id::{AuthorKey, Topic};
+use starling_crdt::base::limits::INBOX_INPUTS_MAX;
+use starling_crdt::base::time::Moment;
+use starling_crdt::history::delta::VerifiedDelta;
+use starling_crdt::protocol::gossip::router::{
     Control, LinkStats, Message, MessageId, Mode, Packet, Priority, Router, TreeId,
 };
-use starling_crdt::limits::INBOX_INPUTS_MAX;
 use starling_crdt::replica::{Input, MessageToken, Output, Verdict};
-use starling_crdt::time::Moment;
 
 use super::World;
 use super::event::{Event, Observation, Parcel};

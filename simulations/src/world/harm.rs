@@ -1,7 +1,7 @@
 //! Fault injection on a single node: kills during disk operations, failing and full disks, disk copies and clock
 //! changes.
 
-use starling_crdt::id::StoreId;
+use starling_crdt::base::id::StoreId;
 
 use super::World;
 use super::chance::Purpose;

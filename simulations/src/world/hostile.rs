@@ -7,16 +7,17 @@
 //! Its hash covers the rest, from offset 8, where the type byte is 1 for an uncompressed change.
 
 use sha2::{Digest, Sha256};
-use starling_crdt::codec::Signable;
+use starling_crdt::base::codec::Signable;
+use starling_crdt::base::id::{Actor, ChangeHash, DocumentName};
+use starling_crdt::base::seal;
 use starling_crdt::document::{Commit, Document, Edit, Json};
-use starling_crdt::exchange::{Request, decode_message};
-use starling_crdt::gossip::Frame;
-use starling_crdt::id::{Actor, ChangeHash, DocumentName};
-use starling_crdt::incarnation::{Incarnation, VerifiedIncarnation};
+use starling_crdt::history::delta::{Announcement, VerifiedDelta};
+use starling_crdt::history::incarnation::{Incarnation, VerifiedIncarnation};
+use starling_crdt::protocol::gossip::Frame;
+use starling_crdt::protocol::sync::{Request, decode_message};
 use starling_crdt::replica::{Condition, LocalRequest, Write};
 use starling_crdt::store::tables::{DeltaRecord, delta_key, named_key, record};
 use starling_crdt::store::{KeyRange, Table};
-use starling_crdt::{delta::Announcement, delta::VerifiedDelta, seal};
 
 use super::World;
 use super::chance::{Draws, Purpose};
@@ -127,13 +128,13 @@ impl World {
         // The first four bytes of a row's key are the index of its space.
         let certificate = store.value(Table::Incarnations, &[&key[..4], &actor.0].concat()).ok()??;
         let incarnation: Incarnation = record(&certificate, "incarnation").ok()?;
-        let delta = starling_crdt::delta::Delta {
+        let delta = starling_crdt::history::delta::Delta {
             space: self.space,
             document: DocumentName::new(name).ok()?,
             actor,
             first_seq,
             changes: held.changes,
-            signature: starling_crdt::identity::Signature(held.signature),
+            signature: starling_crdt::base::identity::Signature(held.signature),
         };
         Some(Frame::Delta { incarnation: Some(incarnation), delta })
     }
@@ -197,7 +198,7 @@ impl World {
     }
 
     /// Charter tips to cite, from the node's own incarnation or else from any stored one.
-    fn own_tips(&self, node: usize) -> Option<Vec<starling_crdt::id::StatementId>> {
+    fn own_tips(&self, node: usize) -> Option<Vec<starling_crdt::base::id::StatementId>> {
         let store = self.nodes[node].reader()?.store();
         let rows = store.rows(Table::Incarnations, KeyRange::ALL, DELTAS_READ_MAX).ok()?;
         let key = self.nodes[node].key;
@@ -250,7 +251,8 @@ impl World {
             let held: DeltaRecord = record(value, "delta record").ok()?;
             let chunk = held.changes.first()?;
             let is_first = chunk.get(8..).is_some_and(|hashed| hashed.first() == Some(&1));
-            let change = starling_crdt::chunk::ChangeChunk::parse(chunk).ok().filter(|_| is_first)?;
+            let change =
+                starling_crdt::history::chunk::ChangeChunk::parse(chunk).ok().filter(|_| is_first)?;
             change.dependencies.is_empty().then_some(change.hash.0)
         })
     }

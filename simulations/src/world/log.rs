@@ -10,9 +10,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use serde_json::{Map, Value, json};
 
 use super::queue::Time;
-use starling_crdt::connect::DialTarget;
-use starling_crdt::id::AuthorKey;
-use starling_crdt::internal::lock;
+use starling_crdt::base::id::AuthorKey;
+use starling_crdt::base::locks::lock;
+use starling_crdt::protocol::connect::DialTarget;
 use starling_crdt::replica::{Output, Verdict};
 
 /// Maximum lines in one trace, about 200 MB. A longer trace ends with the number of omitted events.

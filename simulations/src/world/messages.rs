@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
-use starling_crdt::delta::VerifiedDelta;
-use starling_crdt::gossip::{ScreenedAnnouncement, ScreenedDelta, ScreenedFrame, Screener};
-use starling_crdt::id::{SpaceId, Topic};
+use starling_crdt::base::id::{SpaceId, Topic};
+use starling_crdt::history::delta::VerifiedDelta;
+use starling_crdt::protocol::gossip::{ScreenedAnnouncement, ScreenedDelta, ScreenedFrame, Screener};
 
 use super::queue::{SECOND, Time};
 

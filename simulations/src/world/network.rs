@@ -8,10 +8,10 @@
 //! *half open* if the process at either end is gone. A `way` is a direction, given by the index of the sending end. The
 //! last argument of `deliver` is the number of signature checks to charge in virtual time.
 
-use starling_crdt::address::Address;
-use starling_crdt::connect::DialTarget;
-use starling_crdt::id::AuthorKey;
-use starling_crdt::limits::CONNECTIONS_MAX;
+use starling_crdt::base::address::Address;
+use starling_crdt::base::id::AuthorKey;
+use starling_crdt::base::limits::CONNECTIONS_MAX;
+use starling_crdt::protocol::connect::DialTarget;
 use starling_crdt::replica::Input;
 
 use super::World;
@@ -241,7 +241,7 @@ impl World {
         self.deliver(node, Input::Dialled { target, peer }, 0);
         self.deliver(to, Input::PeerUp { peer: key, address: address(node), inbound: true }, 1);
         for (here, there) in [(node, peer), (to, key)] {
-            self.deliver(here, Input::identified(there, starling_crdt::feature::VERSION), 0);
+            self.deliver(here, Input::identified(there, starling_crdt::base::feature::VERSION), 0);
         }
     }
 

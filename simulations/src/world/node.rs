@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use starling_crdt::address::Address;
-use starling_crdt::gossip::Screener;
-use starling_crdt::id::AuthorKey;
-use starling_crdt::identity::Identity;
-use starling_crdt::internal::FreshnessReport;
+use starling_crdt::base::address::Address;
+use starling_crdt::base::id::AuthorKey;
+use starling_crdt::base::identity::Identity;
+use starling_crdt::protocol::gossip::Screener;
+use starling_crdt::replica::FreshnessReport;
 use starling_crdt::replica::{Input, Replica};
 use starling_crdt::view::Reader;
 
@@ -201,7 +201,11 @@ impl Node {
     }
 
     /// The last commit that a member is known to have held.
-    pub(crate) fn held_commit(&self, space: starling_crdt::id::SpaceId, member: AuthorKey) -> Option<u64> {
+    pub(crate) fn held_commit(
+        &self,
+        space: starling_crdt::base::id::SpaceId,
+        member: AuthorKey,
+    ) -> Option<u64> {
         self.process.as_ref()?.replica.held_commit(space, member)
     }
 

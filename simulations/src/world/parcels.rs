@@ -8,9 +8,9 @@
 
 use std::sync::Arc;
 
-use starling_crdt::gossip::{ScreenedAnswer, ScreenedRequest};
-use starling_crdt::id::AuthorKey;
-use starling_crdt::limits::INBOX_INPUTS_MAX;
+use starling_crdt::base::id::AuthorKey;
+use starling_crdt::base::limits::INBOX_INPUTS_MAX;
+use starling_crdt::protocol::gossip::{ScreenedAnswer, ScreenedRequest};
 use starling_crdt::replica::Input;
 
 use super::World;

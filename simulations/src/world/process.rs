@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use starling_crdt::base::id::StoreId;
 use starling_crdt::charter::Label;
-use starling_crdt::id::StoreId;
-use starling_crdt::internal::router::Router;
+use starling_crdt::protocol::gossip::router::Router;
 use starling_crdt::replica::{Input, Options, Replica};
 use starling_crdt::store::Store;
 use starling_crdt::view::Reader;
@@ -79,7 +79,7 @@ impl World {
         node: usize,
         starts: u64,
         id: StoreId,
-        at: starling_crdt::time::Now,
+        at: starling_crdt::base::time::Now,
     ) -> Result<Process, String> {
         let here = &self.nodes[node];
         let store = here.disk.open(id, self.reach.fleet()).map_err(|error| error.to_string())?;
@@ -87,7 +87,7 @@ impl World {
         let label = |text: &str| Label::new(text).map_err(|error| error.to_string());
         let options = Options {
             name: label(&here.name)?,
-            version: label(starling_crdt::feature::VERSION)?,
+            version: label(starling_crdt::base::feature::VERSION)?,
             seeds: here.seeds.iter().map(|seed| address(*seed)).collect(),
             space_bytes_max: None,
         };

@@ -3,7 +3,7 @@
 //! It also collects each node's prunes, incidents and written rows for the retention checks.
 
 use starling_crdt::admin::{Plan, PlanError, Planner};
-use starling_crdt::id::{DocumentName, SpaceId, StatementId};
+use starling_crdt::base::id::{DocumentName, SpaceId, StatementId};
 use starling_crdt::replica::{Incident, LocalRequest, Output, Prune, Reply, RetentionStatus};
 
 use super::World;

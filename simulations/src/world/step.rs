@@ -5,11 +5,11 @@ use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::Ordering;
 
-use starling_crdt::id::{DocumentName, SpaceId};
-use starling_crdt::limits::STEP_INPUTS_MAX;
+use starling_crdt::base::id::{DocumentName, SpaceId};
+use starling_crdt::base::limits::STEP_INPUTS_MAX;
+use starling_crdt::base::time::Now;
 use starling_crdt::replica::{Counted, Input, Note, Output, Replica};
 use starling_crdt::store::{Store, StoreError};
-use starling_crdt::time::Now;
 
 use super::World;
 use super::event::{Event, Observation};
@@ -263,11 +263,11 @@ use starling_testkit::mesh::failing;
 
 #[cfg(test)]
 mod tests {
+    use starling_crdt::base::id::StoreId;
+    use starling_crdt::base::identity::Identity;
+    use starling_crdt::base::seal::EpochKey;
     use starling_crdt::charter::Label;
-    use starling_crdt::id::StoreId;
-    use starling_crdt::identity::Identity;
     use starling_crdt::replica::{LocalRequest, Options, RequestTicket};
-    use starling_crdt::seal::EpochKey;
     use starling_crdt::store::MemoryStore;
 
     use super::super::clock::Clock;

@@ -6,7 +6,7 @@ use sha2::{Digest, Sha256};
 
 use super::log::{EventLog, Line};
 use super::queue::Time;
-use starling_crdt::id::{AuthorKey, Hex};
+use starling_crdt::base::id::{AuthorKey, Hex};
 use starling_crdt::replica::{Output, Verdict};
 
 /// Bytes buffered before they are hashed.

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use starling_crdt::base::id::{Actor, ChangeHash, DocumentName, StatementId};
+use starling_crdt::base::identity::Identity;
+use starling_crdt::base::time::WallTime;
 use starling_crdt::charter::{self as real, Inserted, StatementBody, VerifiedStatement};
 use starling_crdt::history::ItemKey;
-use starling_crdt::id::{Actor, ChangeHash, DocumentName, StatementId};
-use starling_crdt::identity::Identity;
-use starling_crdt::time::WallTime;
 use starling_simulations::charter_model::charter::Charter;
 use starling_simulations::charter_model::clean;
 use starling_simulations::charter_model::records::{Change, Effect, History, Kind, Prefix, Role, Statement};

@@ -8,8 +8,8 @@ use std::path::Path;
 use starling_api::space::Role;
 use starling_api::status::Status;
 use starling_api::{Client, ExitCode as Exit};
+use starling_crdt::base::id::AuthorKey;
 use starling_crdt::charter::Charter;
-use starling_crdt::id::AuthorKey;
 
 use crate::fleet::health::is_written_off;
 use crate::stopped::id;

@@ -9,7 +9,7 @@ use std::path::Path;
 use starling_api::ExitCode as Exit;
 use starling_api::space::{JoinState, Space};
 use starling_api::status::{FreshnessState, Status, SyncProgress};
-use starling_crdt::backup::{BackupReader, Header, Part};
+use starling_crdt::store::backup::{BackupReader, Header, Part};
 
 use crate::stopped::id;
 use crate::stopped::node::StoppedNode;

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use starling_api::internal::secrets::shown_path;
 use starling_api::token::{CreateToken, Token, TokenList};
-use starling_crdt::id::SpaceId;
+use starling_crdt::base::id::SpaceId;
 use starling_node::internal::{TokenFile, declare_token, read_bootstrap};
 
 use crate::terminal::failure::Failure;

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use starling_api::charter::{CharterChange, Revoke};
 use starling_api::prefix;
+use starling_crdt::base::id::{AuthorKey, StatementId};
 use starling_crdt::charter::{self, Charter, InviteState, Member, Prefix, StatementBody, VerifiedStatement};
-use starling_crdt::id::{AuthorKey, StatementId};
 
 /// The keys that may be revoked and the invites that may be closed.
 #[derive(Default)]

@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags};
-use starling_crdt::backup::{HOST_FILES_BYTES_MAX, HostFile};
+use starling_crdt::store::backup::{HOST_FILES_BYTES_MAX, HostFile};
 use starling_node::bootstrap::files_in;
 use starling_node::config::CONFIG_FILE;
 

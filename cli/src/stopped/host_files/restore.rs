@@ -11,7 +11,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
-use starling_crdt::backup::HostFile;
+use starling_crdt::store::backup::HostFile;
 use starling_node::config::CONFIG_FILE;
 use starling_node::internal::TokenFile;
 

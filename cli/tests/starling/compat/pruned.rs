@@ -9,8 +9,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
-use starling_crdt::entry::Saved;
-use starling_crdt::id::SpaceId;
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::protocol::entry::Saved;
 
 use super::nodes::{TIMEOUT, address, all, ask, text};
 use super::sync_record::mark_as_original;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use rusqlite::Connection;
 use serde_json::json;
-use starling_crdt::codec;
+use starling_crdt::base::codec;
 use starling_crdt::store::tables::{META_KEY, MetaRecord, record};
 use starling_crdt::store::{Store, Table, WriteBatch};
 use starling_store::{RedbStore, StoreOptions};

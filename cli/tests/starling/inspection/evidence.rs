@@ -4,13 +4,13 @@ use std::fs;
 use std::path::Path;
 
 use serde_json::{Value, json};
+use starling_crdt::base::id::{AuthorKey, ChangeHash, SpaceId, StoreId};
+use starling_crdt::base::seal::EpochKey;
+use starling_crdt::base::time::{Moment, Now, WallTime};
 use starling_crdt::charter::Label;
-use starling_crdt::id::{AuthorKey, ChangeHash, SpaceId, StoreId};
 use starling_crdt::replica::{
     Input, LocalRequest, MessageToken, Options, Output, Replica, Reply, RequestTicket,
 };
-use starling_crdt::seal::EpochKey;
-use starling_crdt::time::{Moment, Now, WallTime};
 use starling_node::identity;
 use starling_store::{RedbStore, StoreOptions};
 use starling_testkit::mesh::rogue::{Made, Rogue, poison, put};
@@ -35,7 +35,7 @@ impl Stepped {
         let label = |text| Label::new(text).expect("a label");
         let options = Options {
             name: label("one"),
-            version: label(starling_crdt::feature::VERSION),
+            version: label(starling_crdt::base::feature::VERSION),
             seeds: Vec::new(),
             space_bytes_max: None,
         };

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use serde_json::{Value, json};
-use starling_crdt::backup::{HostFile, host_frame};
+use starling_crdt::store::backup::{HostFile, host_frame};
 
 use crate::network::remote_api::write_certificate;
 use crate::support::directories::{on, stop};

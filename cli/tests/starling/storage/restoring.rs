@@ -32,9 +32,11 @@ fn actors(node: &Node) -> usize {
     fs::remove_file(&backup).expect("own file");
     // Each incarnation is one row in the `Incarnations` table.
     let mut count = 0;
-    let mut reader = starling_crdt::backup::BackupReader::new();
+    let mut reader = starling_crdt::store::backup::BackupReader::new();
     for part in reader.take(&bytes).expect("whole") {
-        if let starling_crdt::backup::Part::Rows(starling_crdt::store::Table::Incarnations, rows) = part {
+        if let starling_crdt::store::backup::Part::Rows(starling_crdt::store::Table::Incarnations, rows) =
+            part
+        {
             count += rows.len();
         }
     }
@@ -205,7 +207,7 @@ fn a_start_waits_for_a_command_that_has_the_store_open_and_can_be_stopped_meanwh
     let directory = home.path().join("node");
     let socket = home.path().join("systemd");
     on(&directory, &["id"]).expect(0);
-    let options = starling_store::StoreOptions::create(starling_crdt::id::StoreId([1; 16]));
+    let options = starling_store::StoreOptions::create(starling_crdt::base::id::StoreId([1; 16]));
     let held = starling_store::RedbStore::open(&directory.join("store.redb"), options).expect("a store");
     let systemd = std::os::unix::net::UnixDatagram::bind(&socket).expect("a socket");
     systemd.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");

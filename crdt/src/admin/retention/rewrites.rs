@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use super::{Erased, entry_without_changes};
 use crate::admin::{Plan, PlanError, Planner};
+use crate::base::id::{AuthorKey, ChangeHash, StatementId};
 use crate::charter::{Accepted, Erasure, StatementBody};
 use crate::document::repeated_by;
 use crate::history::{Frontier, ItemKey, Source, Stream};
-use crate::id::{AuthorKey, ChangeHash, StatementId};
-use crate::retention::{check_rewrite, original_entry};
 use crate::store::StoreError;
 use crate::view::BuiltView;
+use crate::view::retention::{check_rewrite, original_entry};
 
 impl Planner<'_> {
     /// Returns true if one of these erasures covers one of the documents.

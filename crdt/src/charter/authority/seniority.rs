@@ -4,7 +4,7 @@
 //! rights, such as a grant. A statement *stands* unless a concurrent removal cancels it.
 
 use super::{Act, Authority, Level, MEMBER_LEVEL, Prefix, Role, TitleId, is_within};
-use crate::id::AuthorKey;
+use crate::base::id::AuthorKey;
 
 impl Authority {
     /// Returns true if the statement stands as a link of a title, an invite or a frontier part.

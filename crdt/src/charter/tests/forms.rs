@@ -142,14 +142,14 @@ fn a_genesis_needs_founders_and_obeys_its_bounds() {
     let one = who(1).key();
     let two = who(2).key();
     assert_eq!(make(vec![one, two, one]), make(vec![two, one]));
-    let bytes = crate::codec::encode(&make(vec![one]).unwrap());
-    let read: Genesis = crate::codec::decode(&bytes, "genesis").unwrap();
+    let bytes = crate::base::codec::encode(&make(vec![one]).unwrap());
+    let read: Genesis = crate::base::codec::decode(&bytes, "genesis").unwrap();
     assert_eq!(read, make(vec![one]).unwrap());
     // Key 4 is the policy, an empty map at the end. Any rule in it is unknown and must be rejected.
     assert_eq!(bytes.last(), Some(&0xa0));
     let mut ruled = bytes[..bytes.len() - 1].to_vec();
     ruled.extend_from_slice(&[0xa1, 0, 1]);
-    let error = crate::codec::decode::<Genesis>(&ruled, "genesis").unwrap_err();
+    let error = crate::base::codec::decode::<Genesis>(&ruled, "genesis").unwrap_err();
     assert!(error.to_string().contains("policy of a newer version"), "{error}");
 }
 

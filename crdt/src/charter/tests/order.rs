@@ -224,7 +224,7 @@ proptest! {
             let mut shuffled = signed.clone();
             // Deliver one statement twice.
             shuffled.push(signed[order.index(signed.len())].clone());
-            crate::jitter::shuffle(&mut rng, &mut shuffled);
+            crate::base::jitter::shuffle(&mut rng, &mut shuffled);
             prop_assert_eq!(&view(&charter_of(&shuffled)), &expected);
         }
     }
@@ -257,7 +257,7 @@ proptest! {
     #[test]
     fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..300), text in "\\PC{0,80}") {
         let _ = VerifiedStatement::from_bytes(&bytes);
-        let _ = crate::seal::open(&EpochKey::from_bytes([1; 32]), &bytes);
+        let _ = crate::base::seal::open(&EpochKey::from_bytes([1; 32]), &bytes);
         let _ = Ticket::parse(&text);
         let _ = Ticket::parse(&format!("starling-ticket-0:{text}"));
         let _ = Identity::from_pem(&text);

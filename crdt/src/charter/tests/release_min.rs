@@ -1,7 +1,7 @@
 //! Tests of the marker that raises the minimum release.
 
 use super::*;
-use crate::feature::Release;
+use crate::base::feature::Release;
 
 fn with_members() -> Charter {
     let mut charter = charter();
@@ -54,5 +54,5 @@ fn a_full_log_admits_one_from_each_writer() {
 fn its_bytes_are_fixed() {
     let StatementBody::Frontier(part) = StatementBody::release_min() else { panic!("not a frontier part") };
     let bytes = [&[0x81, 0x83, 0x50][..], b"starling/release", &[0x00, 0x50], &9_u128.to_be_bytes()].concat();
-    assert_eq!(crate::codec::encode(&part.entries), bytes);
+    assert_eq!(crate::base::codec::encode(&part.entries), bytes);
 }

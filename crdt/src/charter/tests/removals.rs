@@ -1,8 +1,8 @@
 //! Tests of the encoding, frontiers and capacity of removals. The simulator crate checks their rules against the model.
 
 use super::*;
+use crate::base::id::{Actor, ChangeHash};
 use crate::history::ItemKey;
-use crate::id::{Actor, ChangeHash};
 
 fn entries(count: u64) -> Vec<Accepted> {
     (1..=count)

@@ -3,7 +3,7 @@
 use zeroize::Zeroizing;
 
 use super::{PREFIX, TicketError};
-use crate::limits::TICKET_TEXT_BYTES_MAX;
+use crate::base::limits::TICKET_TEXT_BYTES_MAX;
 
 /// Maximum number of word boundaries to try as the end of a ticket, besides the end of the text.
 const ENDS_MAX: usize = 512;

@@ -13,7 +13,8 @@ use automerge::{Change, ExpandedChange, ReadDoc};
 
 use super::made::{self, RecordedOps};
 use super::{Commit, Edit, EditError, Form, LocalChange, MERGED_HEADS_MAX, Script, steps};
-use crate::chunk::ChangeChunk;
+use crate::base::id::ChangeHash;
+use crate::base::limits::OP_COUNTER_MAX;
 use crate::document::annotation::{Annotation, carrier_message, is_always, is_declarative};
 use crate::document::capacity::Capacity;
 use crate::document::conflicts::DeletionConflict;
@@ -22,8 +23,7 @@ use crate::document::merge::Scope;
 use crate::document::tag::{Intent, Tag};
 use crate::document::write::Writer;
 use crate::document::{DELETION_MESSAGE, Document, Json, Origin, PoisonReason, bridge};
-use crate::id::ChangeHash;
-use crate::limits::OP_COUNTER_MAX;
+use crate::history::chunk::ChangeChunk;
 
 /// Action that ends a transaction.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 
 use super::{Edit, EditError, patched};
+use crate::base::id::ChangeHash;
+use crate::base::limits::{CHANGE_BYTES_MAX, CHANGE_OPS_MAX, DOCUMENT_DEPTH_MAX, PATCH_READ_BYTES_MAX};
 use crate::document::pointer::list_position;
 use crate::document::{Document, Json, PatchStep, Pointer, ReadError};
-use crate::id::ChangeHash;
-use crate::limits::{CHANGE_BYTES_MAX, CHANGE_OPS_MAX, DOCUMENT_DEPTH_MAX, PATCH_READ_BYTES_MAX};
 
 /// The least that a change must contain.
 #[derive(Default)]
@@ -257,8 +257,8 @@ fn place<'a>(root: &'a mut Json, path: &[String]) -> Option<&'a mut Json> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::id::Actor;
     use crate::document::{Commit, Patch};
-    use crate::id::Actor;
 
     #[test]
     fn removed_fields_count_unless_the_client_has_not_read_them() {

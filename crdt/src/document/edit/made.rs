@@ -11,10 +11,10 @@ use automerge::legacy::{Key, ObjectId, Op, OpId, OpType};
 use automerge::{Change, ExpandedChange, ObjId};
 
 use super::{Commit, EditError, LocalChange};
-use crate::chunk::{ChangeChunk, ChunkError};
+use crate::base::id::ChangeHash;
 use crate::document::index::Index;
 use crate::document::{bridge, check_form, validate};
-use crate::id::ChangeHash;
+use crate::history::chunk::{ChangeChunk, ChunkError};
 
 /// Maximum number of operations recorded per edit. A larger change is read back, which is then relatively cheap.
 const OPERATIONS_MAX: usize = 64;
@@ -121,8 +121,8 @@ pub(in crate::document) fn op_id(id: &ObjId) -> Option<OpId> {
 
 #[cfg(test)]
 mod tests {
+    use crate::base::id::Actor;
     use crate::document::{Commit, Document, Edit, Json};
-    use crate::id::Actor;
 
     fn edit(document: &mut Document, actor: u8, edit: &Edit) -> Vec<Vec<u8>> {
         let commit = Commit { actor: Actor([actor; 16]), time_seconds: 1_000, message: None };

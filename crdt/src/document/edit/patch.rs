@@ -5,13 +5,13 @@
 
 use super::EditError;
 use super::steps::{insert, set, unset};
+use crate::base::limits::{DOCUMENT_DEPTH_MAX, PATCH_READ_BYTES_MAX};
 use crate::document::json::Json;
 use crate::document::patch::{Patch, PatchStep};
 use crate::document::pointer::Pointer;
 use crate::document::read::Node;
 use crate::document::tag::Intent;
 use crate::document::write::Writer;
-use crate::limits::{DOCUMENT_DEPTH_MAX, PATCH_READ_BYTES_MAX};
 
 pub(super) fn write(writer: &mut Writer<'_, '_>, patch: &Patch) -> Result<(), EditError> {
     let mut reads = Reads { bytes_left: PATCH_READ_BYTES_MAX };

@@ -9,13 +9,13 @@ use automerge::ObjId;
 use automerge::legacy::{Key, ObjectId, Op, OpType};
 
 use super::{Commit, Edit, EditError, LocalChange, build_change, op_id};
-use crate::chunk::Serial;
 use crate::document::Document;
 use crate::document::annotation::Annotation;
 use crate::document::index::ROOT;
 use crate::document::merge::Scope;
 use crate::document::read::Values;
 use crate::document::tag::{Intent, Mark, Settlement, ShortId, Tag};
+use crate::history::chunk::Serial;
 
 /// Most settlements in one change, so that they fit in its message.
 const SETTLEMENTS_MAX: usize = 48;

@@ -9,12 +9,12 @@ use automerge::ObjId;
 
 use super::repair::{self, Repairs};
 use super::{Commit, Edit, EditError, LocalChange, Script, Step, checked, hashes};
-use crate::chunk::Serial;
 use crate::document::conflicts::{DeletionConflict, hidden};
 use crate::document::index::{Clock, Effect, OpRef, Place};
 use crate::document::read::{Crashed, Entry, Node, View};
 use crate::document::tag::{Intent, Settlement};
 use crate::document::{Annotation, Document, Json, Pointer, Rewrite};
+use crate::history::chunk::Serial;
 
 /// The message of these changes.
 pub(crate) const SETTLED_MESSAGE: &str = "prepare an erasure";

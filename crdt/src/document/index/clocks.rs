@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use super::{ChangeNode, ChangeRef, Clock, Index};
-use crate::id::ChangeHash;
-use crate::limits::{VALIDATOR_CLOCKS_MAX, VALIDATOR_FAR_CLOCKS_MAX};
+use crate::base::id::ChangeHash;
+use crate::base::limits::{VALIDATOR_CLOCKS_MAX, VALIDATOR_FAR_CLOCKS_MAX};
 
 /// Interval, in changes, at which a clock is cached permanently. A malicious author can arrange for its changes to
 /// avoid these positions, so a traversal of this many changes also caches clocks along its path.
@@ -137,7 +137,7 @@ impl Index {
 mod tests {
     use super::super::NewChange;
     use super::*;
-    use crate::id::Actor;
+    use crate::base::id::Actor;
 
     /// Adds an empty change whose largest operation counter is `seq`.
     fn add(index: &mut Index, actor: u8, seq: u32, dependencies: &[ChangeHash]) -> ChangeHash {

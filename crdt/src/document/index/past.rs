@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 
 use super::{ChangeRef, Index};
-use crate::id::{Actor, ChangeHash};
+use crate::base::id::{Actor, ChangeHash};
 
 /// Minimum hash prefix length in a trimmed document. A shorter prefix could easily also match a dropped change.
 const TRIMMED_PREFIX_DIGITS_MIN: usize = 8;

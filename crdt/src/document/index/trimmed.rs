@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::{ChangeNode, ChangeRef, Clock, Effect, Index, NONE, Object, Op, OpRange, OpRef, ROOT};
+use crate::base::id::{Actor, ChangeHash};
 use crate::document::snapshot::{Aliases, Extent, KeptAction, KeptChange, KeptKey, KeptOp, Snapshot};
 use crate::history::Frontier;
-use crate::id::{Actor, ChangeHash};
 
 /// The state that an index has only if it was restored from a snapshot.
 #[derive(Debug, Clone, Default)]

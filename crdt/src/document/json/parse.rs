@@ -8,7 +8,7 @@ use std::fmt;
 
 use super::Json;
 use super::forms::{self, Key};
-use crate::limits::{DOCUMENT_DEPTH_MAX, JSON_DEPTH_MAX};
+use crate::base::limits::{DOCUMENT_DEPTH_MAX, JSON_DEPTH_MAX};
 
 /// A JSON parse error and its position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -8,12 +8,12 @@
 use automerge::ReadDoc;
 
 use super::Scope;
+use crate::base::id::{Actor, ChangeHash};
+use crate::base::planted::is_planted;
 use crate::document::index::{Kind, OpRef, ROOT};
 use crate::document::read::{Crashed, Entry, Node, View};
 use crate::document::tag::Mark;
 use crate::document::{Document, Stamp};
-use crate::id::{Actor, ChangeHash};
-use crate::planted::is_planted;
 
 /// The greater of two concurrent values is shown.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]

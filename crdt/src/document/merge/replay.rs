@@ -36,12 +36,12 @@ use std::rc::Rc;
 use automerge::ReadDoc;
 
 use super::Scope;
+use crate::base::id::Actor;
 use crate::document::diff;
 use crate::document::digest;
 use crate::document::index::{ChangeRef, Clock, ObjectRef, OpRef};
 use crate::document::origin::EditId;
 use crate::document::read::{Crashed, View};
-use crate::id::Actor;
 use align::LastLine;
 pub(super) use clashes::Clash;
 pub(super) use order::Group;

@@ -7,12 +7,12 @@ use automerge::legacy::{ElementId, Key, ObjectId, Op, OpId, OpType};
 use automerge::{ActorId, ObjType, ScalarValue};
 
 use super::{Member, Members, Value};
+use crate::base::id::Actor;
+use crate::base::limits::{CHANGE_OPS_MAX, COUNTER_STEP_MAX};
 use crate::document::bridge;
 use crate::document::edit::patched;
 use crate::document::json::Json;
 use crate::document::write::intermediate_value;
-use crate::id::Actor;
-use crate::limits::{CHANGE_OPS_MAX, COUNTER_STEP_MAX};
 
 /// A change under construction. A method returns `None` if the edit needs the full document.
 pub(super) struct Draft {

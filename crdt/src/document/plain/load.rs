@@ -4,13 +4,13 @@
 use automerge::legacy::OpId;
 
 use super::{FIELDS_MAX, Member, Members, PlainDocument, Value};
-use crate::chunk::ChangeChunk;
+use crate::base::id::ChangeHash;
 use crate::document::capacity::Capacity;
 use crate::document::index::Index;
 use crate::document::linear::{self, ChildKey, WrittenValue};
 use crate::document::read::{Entry, Node, View};
 use crate::document::{Document, Json, bridge, edit};
-use crate::id::ChangeHash;
+use crate::history::chunk::ChangeChunk;
 
 impl PlainDocument {
     /// Moves the state needed for the fast path out of `document`, leaving it empty. Returns `None` and leaves it

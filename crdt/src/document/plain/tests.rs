@@ -1,9 +1,9 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::chunk::ChangeChunk;
+use crate::base::id::Actor;
 use crate::document::PoisonReason;
-use crate::id::Actor;
+use crate::history::chunk::ChangeChunk;
 
 const ACTORS: u8 = 3;
 

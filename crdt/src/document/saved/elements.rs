@@ -13,12 +13,12 @@ use minicbor::{Decode, Encode};
 
 use super::removals::Removals;
 use super::{Matching, Version, value_digest};
+use crate::base::id::Actor;
 use crate::document::index::{ChangeRef, OpRef};
 use crate::document::origin::EditId;
 use crate::document::read::{Crashed, Entry, Node};
 use crate::document::tag::Intent;
 use crate::document::{Json, diff, digest, record};
-use crate::id::Actor;
 
 const NEWLINE: Json = Json::Unsigned('\n' as u64);
 

@@ -2,10 +2,10 @@
 //! is a whole document, or the two versions in which release 0.3.0 stored an edit.
 
 use super::{Action, Body, Key, Matching, Rewrite, SavedEdit, Seen, Set, Target, Value};
+use crate::base::id::ChangeHash;
 use crate::document::origin::EditId;
 use crate::document::tag::{Intent, Tag};
 use crate::document::{Annotation, Commit, Document, Edit, Json, Pointer};
-use crate::id::ChangeHash;
 
 const UNKNOWN: Seen = Seen { value: None, writers: None };
 

@@ -5,9 +5,9 @@
 
 use super::elements::Span;
 use super::{Action, Body, Key, SavedEdit, Waiting};
+use crate::base::id::ChangeHash;
 use crate::document::origin::EditId;
 use crate::document::{Edit, Json, PatchStep, Pointer};
-use crate::id::ChangeHash;
 
 /// A write, as it affects its author's earlier saved edits.
 pub(crate) struct NewerWrite {

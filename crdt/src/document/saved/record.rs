@@ -17,15 +17,15 @@ use super::{
     Action, Body, Hunk, Key, Operation, SavedEdit, Seen, Set, Target, Value, Version, value_digest,
     writers_digest,
 };
-use crate::chunk::ChangeChunk;
+use crate::base::id::ChangeHash;
 use crate::document::index::{ChangeRef, Effect, Index, NONE, OpRef, Place};
 use crate::document::merge::Scope;
 use crate::document::origin::EditId;
 use crate::document::read::{Crashed, Entry, Node};
 use crate::document::tag::{Intent, Mark};
 use crate::document::{Annotation, Document, Json, ReadError};
+use crate::history::chunk::ChangeChunk;
 use crate::history::originals;
-use crate::id::ChangeHash;
 
 /// Elements before a hunk that it names, each from another change.
 const ANCHORS_MAX: usize = 3;

@@ -6,9 +6,9 @@
 use minicbor::{Decode, Encode};
 
 use super::{SavedEdit, value_digest};
-use crate::chunk::ChangeChunk;
 use crate::document::tag::Tag;
 use crate::document::{Conflict, Document, Json, Pointer, ReadError, digest};
+use crate::history::chunk::ChangeChunk;
 
 /// A conflict that an edit settles.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

@@ -1,9 +1,9 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::codec;
+use crate::base::codec;
+use crate::base::id::Actor;
 use crate::document::{Annotation, Commit, Document, Edit, LocalChange};
-use crate::id::Actor;
 
 fn json(text: &str) -> Json {
     Json::parse(text).unwrap()

@@ -10,7 +10,9 @@
 
 use super::SavedEdit;
 use super::locate::{Fit, Located, Rule, Write};
-use crate::chunk::Serial;
+use crate::base::id::Actor;
+use crate::base::limits::CHANGE_MESSAGE_BYTES_MAX;
+use crate::base::planted::is_planted;
 use crate::document::annotation::{PENDING_INTENT, carrier_message, with_intent};
 use crate::document::edit::settle::SETTLED_MESSAGE;
 use crate::document::edit::{Script, Step, hashes};
@@ -18,10 +20,8 @@ use crate::document::tag::{Intent, Mark};
 use crate::document::{
     Annotation, Commit, Document, Edit, EditError, Json, LocalChange, Pointer, ReadError, Stamp,
 };
+use crate::history::chunk::Serial;
 use crate::history::reissue_message;
-use crate::id::Actor;
-use crate::limits::CHANGE_MESSAGE_BYTES_MAX;
-use crate::planted::is_planted;
 
 /// The treatment of the values that an edit's author had not seen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -14,12 +14,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use minicbor::{Decode, Encode};
 
 use super::{KeptAction, KeptKey, KeptOp, Snapshot};
+use crate::base::id::{Actor, AuthorKey, ChangeHash, DocumentName};
+use crate::base::limits::{CHANGE_TIME_SECONDS_MAX, DOCUMENT_DEPTH_MAX, OP_COUNTER_MAX, SEQUENCE_MAX};
+use crate::base::planted::is_planted;
 use crate::document::index::Kind;
 use crate::document::{Conflict, Document, Json, fits};
 use crate::history::{HistoryTotals, Outline, PrunedChange};
-use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName};
-use crate::limits::{CHANGE_TIME_SECONDS_MAX, DOCUMENT_DEPTH_MAX, OP_COUNTER_MAX, SEQUENCE_MAX};
-use crate::planted::is_planted;
 use crate::store::retention::{BlobId, ChangeId};
 
 /// A document's value, open conflicts and heads: everything that pruning must leave unchanged.
@@ -167,7 +167,7 @@ impl Base {
             floor.tips.get(&id.actor).is_some_and(|tip| tip.seq == id.seq && floor.heads.contains(&tip.hash))
         };
         let is_valid = fits(&totals)
-            && crate::codec::encode(&snapshot.held) == crate::codec::encode(&totals)
+            && crate::base::codec::encode(&snapshot.held) == crate::base::codec::encode(&totals)
             && floor.tips.keys().eq(self.authors.keys())
             && self.heads.len() == floor.heads.len()
             && self.heads.iter().all(is_head);

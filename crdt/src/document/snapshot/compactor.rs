@@ -4,12 +4,12 @@
 
 use super::prune::prune;
 use super::{Aliases, KeptAction, Snapshot, extract};
-use crate::chunk::{Action, ChangeChunk, Scalar};
+use crate::base::id::ChangeHash;
 use crate::document::capacity::Capacity;
 use crate::document::index::{ChangeRef, Clock, Index, Kind, OpRef};
 use crate::document::{PoisonReason, validate};
 use crate::history::HistoryTotals;
-use crate::id::ChangeHash;
+use crate::history::chunk::{Action, ChangeChunk, Scalar};
 
 /// Maximum bytes and operations in the recent changes that stay outside the horizon.
 const RECENT_BYTES_MAX: usize = 64 * 1024;

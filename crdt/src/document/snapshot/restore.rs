@@ -13,11 +13,11 @@ use automerge::legacy::{ElementId, Key, ObjectId, Op, OpId, OpType};
 use automerge::{Automerge, Change, ExpandedChange, ObjType, ScalarValue};
 
 use super::{KeptAction, KeptKey, KeptOp, Snapshot};
-use crate::chunk::ChangeChunk;
+use crate::base::id::{Actor, ChangeHash};
+use crate::base::limits::APPLY_OPS_MAX;
 use crate::document::bridge;
 use crate::document::index::Kind;
-use crate::id::{Actor, ChangeHash};
-use crate::limits::APPLY_OPS_MAX;
+use crate::history::chunk::ChangeChunk;
 
 /// Mapping from the real changes of a trimmed document to their synthetic counterparts in automerge. These have the
 /// real operations, but different sequence numbers, dependencies and hashes.

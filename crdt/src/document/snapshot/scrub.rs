@@ -15,12 +15,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use self::shown::Shown;
 use super::{Compactor, KeptAction, KeptKey, Snapshot};
-use crate::chunk::{Action, Scalar};
-use crate::codec::Signable;
+use crate::base::codec::Signable;
+use crate::base::id::ChangeHash;
 use crate::document::index::{ChangeRef, Effect, Index, Kind, NONE, OpRef};
 use crate::document::merge::Scope;
 use crate::document::{Document, digest};
-use crate::id::ChangeHash;
+use crate::history::chunk::{Action, Scalar};
 
 const BLANK: &str = "\u{fffd}";
 

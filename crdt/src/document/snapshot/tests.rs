@@ -5,11 +5,11 @@ use automerge::{Change, ExpandedChange};
 use proptest::prelude::*;
 
 use super::*;
-use crate::chunk::ChangeChunk;
-use crate::codec;
+use crate::base::codec;
 use crate::document::{
     BlameRange, Commit, Conflict, Edit, Json, LocalChange, PlainDocument, Pointer, bridge, replayed_value,
 };
+use crate::history::chunk::ChangeChunk;
 
 mod scrub;
 mod shortcuts;
@@ -378,7 +378,7 @@ fn a_base_is_valid_and_one_that_is_altered_is_refused_or_harmless(
     let heads = floor.tips.iter().filter(|(_, tip)| floor.heads.contains(&tip.hash));
     let base = Base { first: None,
         name: "d".parse().expect("a name"),
-        authors: floor.tips.keys().map(|actor| (*actor, crate::id::AuthorKey([0; 32]))).collect(),
+        authors: floor.tips.keys().map(|actor| (*actor, crate::base::id::AuthorKey([0; 32]))).collect(),
         heads: heads.map(|(actor, tip)| crate::store::retention::ChangeId { actor: *actor, seq: tip.seq, serial: None }).collect(),
         height: 1,
         snapshot,

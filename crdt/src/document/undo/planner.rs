@@ -12,12 +12,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Undoable;
 use super::rivals::Rivals;
+use crate::base::id::ChangeHash;
 use crate::document::index::{ChangeRef, Effect, Index, Kind, OpRef};
 use crate::document::merge::Scope;
 use crate::document::saved::{Later, Located, Matching, Rewrite, Rule, SavedEdit};
 use crate::document::tag::{Intent, Settlement};
 use crate::document::{Annotation, Document, EditError, EditId, Json, Pointer, ReadError, record};
-use crate::id::ChangeHash;
 
 /// The result of reversing one run.
 #[derive(Default)]
@@ -213,7 +213,7 @@ impl<'a> Planner<'a> {
                 copy.read(Some(pointer), None).is_ok_and(|value| value != Json::Counter(by.wrapping_neg()))
             });
             inverses.push((subtraction, subtracted));
-            if has_remainder && !crate::planted::is_planted("undo-drops-increments") {
+            if has_remainder && !crate::base::planted::is_planted("undo-drops-increments") {
                 return Ok(inverses);
             }
             located.clashes.clear();

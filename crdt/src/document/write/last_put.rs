@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use automerge::ObjId;
 
 use super::{Slot, WriteResult, Writer};
+use crate::base::id::ChangeHash;
 use crate::document::index::Index;
 use crate::document::json::Json;
 use crate::document::read::Node;
-use crate::id::ChangeHash;
 
 type Fields = BTreeMap<String, Json>;
 

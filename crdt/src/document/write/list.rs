@@ -16,13 +16,13 @@ use automerge::ObjId;
 
 use super::sequence::Drift;
 use super::{Slot, WriteError, WriteResult, Writer};
+use crate::base::limits::SEQUENCE_DIFF_EDITS_MAX;
 use crate::document::conflicts::hidden;
 use crate::document::diff::{self, Hunk};
 use crate::document::edit::Cost;
 use crate::document::json::Json;
 use crate::document::read::{Entry, Node};
 use crate::document::record;
-use crate::limits::SEQUENCE_DIFF_EDITS_MAX;
 
 /// Automerge scans the removed elements behind each insertion. A run of this many is therefore inserted before the first
 /// element that it replaces is removed, which ends the scan.

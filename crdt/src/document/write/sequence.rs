@@ -14,9 +14,9 @@ use automerge::ObjId;
 use automerge::transaction::Transactable;
 
 use super::{Target, WriteError, WriteResult, Writer};
+use crate::base::limits::CHANGE_OPS_MAX;
 use crate::document::json::Json;
 use crate::document::merge::{Layout, Spot};
-use crate::limits::CHANGE_OPS_MAX;
 
 /// Changes to a list or text since the client read it.
 pub(super) struct Drift {

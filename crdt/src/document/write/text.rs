@@ -13,9 +13,9 @@ use automerge::ObjId;
 use automerge::transaction::Transactable as _;
 
 use super::{WriteError, WriteResult, Writer, lines};
+use crate::base::limits::SEQUENCE_DIFF_EDITS_MAX;
 use crate::document::diff::{self, Hunk};
 use crate::document::tag::Intent;
-use crate::limits::SEQUENCE_DIFF_EDITS_MAX;
 
 /// Characters of the longest line that is rewritten whole. Each takes two operations.
 const LINE_CHARS_MAX: usize = 4_096;

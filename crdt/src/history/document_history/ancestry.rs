@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::DocumentHistory;
-use crate::id::{Actor, ChangeHash};
+use crate::base::id::{Actor, ChangeHash};
 use crate::store::tables::FrontierRecord;
 
 impl DocumentHistory {

@@ -23,10 +23,10 @@ use minicbor::bytes::ByteSlice;
 use minicbor::{Decode, Encode};
 
 use super::{DocumentHistory, Node};
-use crate::chunk::ChangeChunk;
+use crate::base::id::{Actor, ChangeHash, DocumentName};
+use crate::history::chunk::ChangeChunk;
 use crate::history::{Floor, Frontier, Growth, HistoryTotals, Source, Stream};
 use crate::history::{Outline, seqs};
-use crate::id::{Actor, ChangeHash, DocumentName};
 use crate::store::cache::{self, Cache};
 use crate::store::catalog::Catalog;
 use crate::store::tables::{FrontierRecord, SpaceIndex, Transaction};

@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::base::id::AuthorKey;
 use crate::charter::{Charter, Revocation};
-use crate::id::AuthorKey;
 use crate::replica::state::spaces::Spaces;
 
 #[derive(Default)]

@@ -13,18 +13,18 @@ use std::time::Duration;
 use minicbor::{Decode, Encode};
 use rand_chacha::ChaCha8Rng;
 
+use crate::base::codec::Signable;
+use crate::base::id::{AuthorKey, SpaceId};
+use crate::base::planted::is_planted;
+use crate::base::seal::{self, EpochKey};
+use crate::base::time::Moment;
 use crate::charter::Charter;
-use crate::codec::Signable;
-use crate::exchange::Request;
-use crate::id::{AuthorKey, SpaceId};
-use crate::planted::is_planted;
+use crate::protocol::sync::Request;
 use crate::replica::state::step::Step;
 use crate::replica::sync::notices::Outbox;
 use crate::replica::sync::sessions::Connected;
-use crate::seal::{self, EpochKey};
 use crate::store::tables::{SpaceIndex, gossip_key_key, record};
 use crate::store::{StoreError, StoreRead, Table};
-use crate::time::Moment;
 
 /// Minimum interval between resends of the key to a member whose gossip does not decrypt.
 const RESEND_INTERVAL: Duration = Duration::from_secs(2);

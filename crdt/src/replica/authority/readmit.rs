@@ -9,9 +9,9 @@ use std::num::NonZeroU64;
 
 use automerge::{ActorId, Change, ExpandedChange};
 
-use crate::chunk::DELETION_MESSAGE;
+use crate::base::id::{ChangeHash, DocumentName};
 use crate::document::OnClash;
-use crate::id::{ChangeHash, DocumentName};
+use crate::history::chunk::DELETION_MESSAGE;
 use crate::replica::authority::forks::reissue_readmitted;
 use crate::replica::authority::review::review;
 use crate::replica::documents::writer::DocumentWriter;

@@ -22,8 +22,8 @@ mod sweep;
 use std::collections::BTreeMap;
 
 use self::evaluate::Exclusions;
+use crate::base::id::{ChangeHash, DocumentName, StatementId};
 use crate::document::RULES;
-use crate::id::{ChangeHash, DocumentName, StatementId};
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::output::{Counted, Note, Refusal, store_error};
 use crate::replica::maintenance::background::run_page;

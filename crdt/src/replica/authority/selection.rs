@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::id::AuthorKey;
+use crate::base::id::AuthorKey;
 use crate::replica::interface::selection::Selection;
 use crate::replica::state::space::Space;
 use crate::replica::state::spaces::Spaces;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::base::id::{AuthorKey, SpaceId};
 use crate::charter::Label;
-use crate::gossip::Screener;
-use crate::id::{AuthorKey, SpaceId};
+use crate::protocol::gossip::Screener;
 use crate::replica::Replica;
 use crate::replica::documents::cache::Memory;
 use crate::replica::documents::loads::job::Load;
@@ -20,10 +20,10 @@ impl<S: Store> Replica<S> {
     }
 
     /// Sets the memory budget in bytes for the replica's own built documents. The default is half of
-    /// [`crate::limits::DOCUMENTS_BYTES_MAX`].
+    /// [`crate::base::limits::DOCUMENTS_BYTES_MAX`].
     ///
     /// History indexes take about half as much memory. Their budget is half of `bytes_max` or
-    /// [`crate::limits::HISTORIES_BYTES_MAX`], whichever is larger.
+    /// [`crate::base::limits::HISTORIES_BYTES_MAX`], whichever is larger.
     #[doc(alias = "set_memory_budget")]
     pub fn bound_documents(&mut self, bytes_max: usize) {
         self.core.documents.set_budget(bytes_max);
@@ -112,7 +112,7 @@ impl<S: Store> Replica<S> {
     }
 
     /// The last commit of this replica that a member is known to have held.
-    pub fn held_commit(&self, space: crate::id::SpaceId, member: AuthorKey) -> Option<u64> {
+    pub fn held_commit(&self, space: crate::base::id::SpaceId, member: AuthorKey) -> Option<u64> {
         Some(self.core.spaces.get(&space)?.presence.held(self.core.now, member)?.0)
     }
 

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use super::writing::increments;
 use super::{Core, NonceSource};
-use crate::gossip::ScreenedRequest;
-use crate::identity::Identity;
-use crate::planted::is_planted;
+use crate::base::identity::Identity;
+use crate::base::planted::is_planted;
+use crate::base::time::{Moment, Now};
+use crate::protocol::gossip::ScreenedRequest;
 use crate::replica::Replica;
 use crate::replica::interface::input::Input;
 use crate::replica::interface::options::Options;
@@ -16,7 +17,6 @@ use crate::replica::sync::server;
 use crate::store::catalog::Catalog;
 use crate::store::tables::{META_KEY, MetaRecord};
 use crate::store::{Store, StoreError, Table, WriteBatch};
-use crate::time::{Moment, Now};
 use crate::view::corrections::StoredMeta;
 
 /// Minimum interval between probe commits after a store failure. Peers can trigger probes at any rate.

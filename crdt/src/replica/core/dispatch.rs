@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use super::Core;
 use super::writing::increments::Work;
-use crate::address::Address;
+use crate::base::address::Address;
+use crate::base::id::{AuthorKey, SpaceId};
 use crate::charter::{IssueError, Ticket, VerifiedStatement};
 use crate::document::OnClash;
-use crate::gossip::ScreenedFrame;
-use crate::id::{AuthorKey, SpaceId};
+use crate::protocol::gossip::ScreenedFrame;
 use crate::replica::authority::readmit::{readmit, readmit_all};
 use crate::replica::interface::input::{Input, RequestTicket};
 use crate::replica::interface::output::{Output, Refusal, Reply, Verdict};

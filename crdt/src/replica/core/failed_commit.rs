@@ -7,13 +7,13 @@
 use std::collections::BTreeSet;
 
 use super::stored_meta;
-use crate::gossip::{ScreenedDelta, ScreenedFrame};
+use crate::base::time::Moment;
+use crate::protocol::gossip::{ScreenedDelta, ScreenedFrame};
 use crate::replica::Replica;
 use crate::replica::interface::input::Input;
 use crate::replica::interface::output::{Note, Output, Refusal, Verdict};
 use crate::replica::interface::request::LocalRequest;
 use crate::store::{Store, StoreError, WriteBatch};
-use crate::time::Moment;
 
 impl<S: Store> Replica<S> {
     /// Commits a batch. After a failure, first checks that the store's last commit is the one that the batch builds on.

@@ -6,15 +6,15 @@ mod replayed;
 mod responses;
 
 use super::Core;
-use crate::admission::{DeltaRefused, screen_delta};
-use crate::budget::Offence;
-use crate::delta::{Delta, VerifiedAnnouncement, VerifiedDelta};
-use crate::gossip::{Refused, ScreenedAnnouncement, ScreenedDelta, ScreenedFrame};
+use crate::base::id::{Actor, AuthorKey, SpaceId};
+use crate::base::planted::is_planted;
 use crate::history::ItemKey;
-use crate::id::{Actor, AuthorKey, SpaceId};
-use crate::incarnation::VerifiedIncarnation;
-use crate::planted::is_planted;
-use crate::presence::VerifiedBeacon;
+use crate::history::delta::{Delta, VerifiedAnnouncement, VerifiedDelta};
+use crate::history::incarnation::VerifiedIncarnation;
+use crate::protocol::admission::{DeltaRefused, screen_delta};
+use crate::protocol::budget::Offence;
+use crate::protocol::gossip::{Refused, ScreenedAnnouncement, ScreenedDelta, ScreenedFrame};
+use crate::protocol::membership::VerifiedBeacon;
 use crate::replica::documents::arrival::{Arrival, DeltaOutcome};
 use crate::replica::interface::output::{Note, Verdict};
 use crate::replica::members::heartbeats::HeartbeatOutcome;
@@ -271,11 +271,11 @@ impl Core {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::id::StoreId;
+    use crate::base::identity::Identity;
     use crate::document::Json;
-    use crate::entry::{Put, TTL_MAX, Table};
-    use crate::exchange::confirm::Signed;
-    use crate::id::StoreId;
-    use crate::identity::Identity;
+    use crate::protocol::entry::{Put, TTL_MAX, Table};
+    use crate::protocol::sync::confirm::Signed;
     use crate::store::MemoryStore;
 
     #[test]

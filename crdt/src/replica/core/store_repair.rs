@@ -8,16 +8,16 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use super::Core;
+use crate::admin::verify::{Aside, AsideDigest, Authors, Checked, Damage, DocumentCheck, Finding, Mended};
+use crate::base::id::{Actor, AuthorKey, DocumentName, SpaceId, StatementId};
+use crate::history::incarnation::VerifiedIncarnation;
 use crate::history::{ItemKey, frontier};
-use crate::id::{Actor, AuthorKey, DocumentName, SpaceId, StatementId};
-use crate::incarnation::VerifiedIncarnation;
 use crate::replica::interface::output::{Refusal, Reply};
 use crate::replica::state::step::Step;
 use crate::store::tables::{
     DocumentRecord, META_KEY, MetaRecord, SpaceIndex, SpaceRecord, changed_key, delta_key, record,
 };
 use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix, cache, retention};
-use crate::verify::{Aside, AsideDigest, Authors, Checked, Damage, DocumentCheck, Finding, Mended};
 
 impl Core {
     /// Repairs one part of the store, if it is still corrupt.

@@ -5,13 +5,13 @@
 //! A tick visits only the spaces that are *awake*: those that were borrowed mutably, have work or have a timer due.
 
 use super::{Core, SyncParts};
+use crate::base::time::Moment;
 use crate::replica::authority::{forks, review};
 use crate::replica::interface::output::Note;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::replica::{freshness, retention};
 use crate::store::StoreError;
-use crate::time::Moment;
 
 impl Core {
     /// Runs all work that is due.

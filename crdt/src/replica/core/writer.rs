@@ -1,10 +1,10 @@
 //! Lends the write pipeline to a component, as a [`DocumentWriter`] for one space.
 
 use super::Core;
+use crate::base::id::{Actor, AuthorKey, DocumentName, SpaceId};
 use crate::document::{Annotation, Document, Edit, Json, LocalChange, Rewrite};
+use crate::history::incarnation::VerifiedIncarnation;
 use crate::history::{DocumentHistory, Source};
-use crate::id::{Actor, AuthorKey, DocumentName, SpaceId};
-use crate::incarnation::VerifiedIncarnation;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::writer::{DocumentWriter, NodeContext};
 use crate::replica::interface::input::{Condition, Write};

@@ -13,16 +13,16 @@ use std::time::Duration;
 use self::validation_queue::ValidationQueue;
 use super::values::ValueWriter;
 use super::values::corrections::Corrections;
-use crate::admission::{Orphan, Orphans, Waiting};
-use crate::delta::VerifiedDelta;
-use crate::history::{DocumentHistory, Pending};
-use crate::id::{ChangeHash, DocumentName, SpaceId, StatementId};
-use crate::limits::{
+use crate::base::id::{ChangeHash, DocumentName, SpaceId, StatementId};
+use crate::base::limits::{
     DOCUMENTS_BYTES_MAX, DOCUMENTS_SPARED_BYTES, HISTORIES_BYTES_MAX, HISTORIES_SPARED_BYTES,
 };
+use crate::base::time::Moment;
+use crate::history::delta::VerifiedDelta;
+use crate::history::{DocumentHistory, Pending};
+use crate::protocol::admission::{Orphan, Orphans, Waiting};
 use crate::store::tables::{MetaRecord, SpaceIndex};
 use crate::store::{StoreError, StoreRead};
-use crate::time::Moment;
 use crate::view::corrections::unexamined;
 use crate::view::{Built, DocumentKey, LargeDocuments, ViewCache, WriterView};
 

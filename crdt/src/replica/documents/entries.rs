@@ -7,18 +7,18 @@ mod space;
 use std::collections::BTreeMap;
 
 use self::space::SpaceEntries;
-use crate::entry::{Digest, Put, Rejection, Saved, Source, Version};
-use crate::exchange::confirm::Signed;
-use crate::gossip::Frame;
-use crate::gossip::router::Routing;
-use crate::id::{AuthorKey, SpaceId};
-use crate::identity::Identity;
+use crate::base::id::{AuthorKey, SpaceId};
+use crate::base::identity::Identity;
+use crate::base::time::{Moment, Now};
+use crate::protocol::entry::{Digest, Put, Rejection, Saved, Source, Version};
+use crate::protocol::gossip::Frame;
+use crate::protocol::gossip::router::Routing;
+use crate::protocol::sync::confirm::Signed;
 use crate::replica::interface::output::{Output, Refusal, Verdict};
 use crate::replica::state::space::Space;
 use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
 use crate::replica::sync::notices::Outbox;
-use crate::time::{Moment, Now};
 
 /// The expiring entries of all spaces.
 #[derive(Default)]

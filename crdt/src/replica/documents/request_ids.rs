@@ -10,15 +10,15 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use self::clock::Clocks;
+use crate::base::limits::{REQUEST_ID_BYTES_MAX, REQUEST_MEMORY};
+use crate::base::planted::is_planted;
+use crate::base::time::{Moment, WallTime};
 use crate::document::Annotation;
-use crate::limits::{REQUEST_ID_BYTES_MAX, REQUEST_MEMORY};
-use crate::planted::is_planted;
 use crate::replica::interface::output::{Note, Refusal, WriteOutcome};
 use crate::replica::interface::part::Part;
 use crate::replica::state::step::Step;
 use crate::store::tables::{RequestRecord, SpaceIndex, record};
 use crate::store::{KeyRange, StoreError, StoreRead, Table};
-use crate::time::{Moment, WallTime};
 
 /// Minimum interval between scans for expired request IDs.
 const EXPIRY_SCAN_INTERVAL: Duration = Duration::from_secs(60);

@@ -1,7 +1,7 @@
 //! The further actors under which this node writes on an old version of a document.
 
-use crate::id::Actor;
-use crate::incarnation::VerifiedIncarnation;
+use crate::base::id::Actor;
+use crate::history::incarnation::VerifiedIncarnation;
 
 /// The spare actors that have written, in the order of their first use.
 #[derive(Default)]

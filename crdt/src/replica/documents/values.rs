@@ -15,16 +15,16 @@ use self::corrections::{Correction, Corrections};
 use self::job::ValueJob;
 use super::cache::scan::changed_between;
 use super::loads::queue::Loads;
-use crate::backoff::Backoff;
-use crate::id::DocumentName;
-use crate::limits::WAITERS_MAX;
+use crate::base::backoff::Backoff;
+use crate::base::id::DocumentName;
+use crate::base::limits::WAITERS_MAX;
+use crate::base::time::{Moment, WallTime};
 use crate::replica::interface::input::RequestTicket;
 use crate::replica::interface::output::{Compacted, Reply};
 use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
 use crate::store::StoreError;
 use crate::store::tables::SpaceIndex;
-use crate::time::{Moment, WallTime};
 
 /// Time for which a document must be unchanged to get a row.
 const QUIET: Duration = Duration::from_secs(5);

@@ -18,11 +18,11 @@ use rand_chacha::rand_core::Rng as _;
 
 use super::loads::WriteError;
 use super::loads::queue::Loads;
+use crate::base::id::{Actor, AuthorKey, DocumentName};
+use crate::base::identity::Identity;
 use crate::document::{Annotation, Document, Edit, Json, LocalChange, Rewrite};
 use crate::history::DocumentHistory;
-use crate::id::{Actor, AuthorKey, DocumentName};
-use crate::identity::Identity;
-use crate::incarnation::VerifiedIncarnation;
+use crate::history::incarnation::VerifiedIncarnation;
 use crate::replica::interface::output::{Refusal, Written};
 use crate::replica::retention::job::Job;
 use crate::replica::state::space::Space;

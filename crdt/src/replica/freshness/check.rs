@@ -10,12 +10,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::Answer;
+use crate::base::id::{AuthorKey, DocumentName};
+use crate::base::time::Moment;
 use crate::history::ItemKey;
-use crate::id::{AuthorKey, DocumentName};
 use crate::replica::interface::check::{CONFIRMATION_AGE_MAX, CheckRequest, Need, Shortfall};
 use crate::replica::interface::freshness::{CopyState, WaitReason};
 use crate::replica::maintenance::background::RetryTimer;
-use crate::time::Moment;
 
 /// Time that the other members get to connect after the first, when the node starts or an outage ends.
 pub(crate) const CONNECT_TIME: Duration = Duration::from_secs(2);

@@ -3,8 +3,8 @@
 //! entry), under another tag.
 //!
 
-use crate::codec::Signable;
-use crate::exchange::Greeting;
+use crate::base::codec::Signable;
+use crate::protocol::sync::Greeting;
 use crate::replica::sync::sessions::discovery::Tagged;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

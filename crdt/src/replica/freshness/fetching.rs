@@ -6,14 +6,14 @@
 use std::collections::BTreeSet;
 
 use super::check::CONNECT_TIME;
-use crate::codec::Signable;
-use crate::exchange::Greeting;
-use crate::id::AuthorKey;
+use crate::base::codec::Signable;
+use crate::base::id::AuthorKey;
+use crate::base::time::Moment;
+use crate::protocol::sync::Greeting;
 use crate::replica::interface::check::{ALONE_TIME, CATCH_UP_TIME_MAX};
 use crate::replica::state::space::Space;
 use crate::replica::sync::sessions::Connected;
 use crate::replica::sync::sessions::discovery::Tagged;
-use crate::time::Moment;
 
 #[derive(Default)]
 pub(super) struct Fetching {

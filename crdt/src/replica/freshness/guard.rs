@@ -3,11 +3,11 @@
 //! Each command has its own check and gets the verdict. Document expiry has one more, which continues until it passes.
 
 use super::check::{Check, Situation};
-use crate::id::{AuthorKey, SpaceId};
+use crate::base::id::{AuthorKey, SpaceId};
+use crate::base::time::Moment;
 use crate::replica::interface::check::{CheckRequest, Shortfall};
 use crate::replica::state::step::Step;
 use crate::replica::{Refusal, Reply, RequestTicket};
-use crate::time::Moment;
 
 const REQUESTS_MAX: usize = 256;
 

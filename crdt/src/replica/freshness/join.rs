@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
+use crate::base::time::Moment;
 use crate::replica::state::space::Space;
 use crate::replica::status::progress_of;
 use crate::replica::sync::sessions::Connected;
-use crate::time::Moment;
 
 /// Time for which a host with a secret looks for members: without any peer, and with peers that may turn out to be members.
 pub(super) const SEARCH_TIMES: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(60)];

@@ -6,14 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minicbor::{Decode, Encode};
 
+use crate::base::id::{AuthorKey, DocumentName};
+use crate::base::time::Moment;
 use crate::history::{ItemKey, Items};
-use crate::id::{AuthorKey, DocumentName};
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::store::retention::Kind;
 use crate::store::tables::{SpaceIndex, record};
 use crate::store::{StoreError, StoreRead, Table};
-use crate::time::Moment;
 
 /// By [`ItemKey::document`]. It has at most one entry for each stored document, and mirrors the stored rows.
 #[derive(Default)]
@@ -108,7 +108,7 @@ mod tests {
         let missing =
             Missing { item: ItemKey([1; 16]), seq: 2, holder: AuthorKey([3; 32]), since: Moment(4) };
         assert_eq!(
-            crate::codec::encode(&missing),
+            crate::base::codec::encode(&missing),
             [&[0x83, 0x50][..], &[1; 16], &[2, 0x58, 32], &[3; 32]].concat()
         );
     }

@@ -2,7 +2,7 @@
 //! *claim* is its report of its own state.
 
 use super::claim::Claim;
-use crate::planted::is_planted;
+use crate::base::planted::is_planted;
 use crate::replica::interface::freshness::{CopyState, WaitReason};
 
 #[derive(Clone, Copy, Debug)]

@@ -1,5 +1,5 @@
 //! Tracks whether this node holds only a part of another node's transaction, by the XOR of each actor's
-//! [shares](crate::chunk::Share).
+//! [shares](crate::history::chunk::Share).
 //!
 //! A part may never arrive: it was pruned, erased or lost with a disk. The sum that remains is then *accepted*, and counts
 //! like zero. That happens at once while the node catches up with a prune that has no record of the actor's shares, or if
@@ -11,14 +11,14 @@ use std::time::Duration;
 
 use minicbor::{Decode, Encode};
 
-use crate::backoff::Backoff;
-use crate::id::{Actor, AuthorKey, StatementId};
+use crate::base::backoff::Backoff;
+use crate::base::id::{Actor, AuthorKey, StatementId};
+use crate::base::time::Moment;
 use crate::replica::state::step::Step;
 use crate::store::cache::{self, Cache};
 use crate::store::incomplete::{Incomplete, Received};
 use crate::store::tables::{SpaceIndex, walk_prefix};
 use crate::store::{StoreError, StoreRead, Table};
-use crate::time::Moment;
 
 /// Most actors with a sum other than zero. Beyond that, accepted sums are dropped, and then the oldest.
 const SUMS_MAX: usize = 1_024;

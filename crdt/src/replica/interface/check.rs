@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::id::AuthorKey;
+use crate::base::id::AuthorKey;
 
 /// Age at which a confirmation no longer counts as recent.
 pub const CONFIRMATION_AGE_MAX: Duration = Duration::from_secs(60 * 60);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::id::{Actor, AuthorKey, DocumentName, Position};
+use crate::base::id::{Actor, AuthorKey, DocumentName, Position};
 
 /// The outcome of a comparison with another node.
 #[derive(Clone, Debug)]
@@ -51,7 +51,7 @@ pub struct Comparison {
     pub theirs_after: Held,
     /// True if both nodes have the same charter statements.
     pub charters_equal: bool,
-    /// The differing items, sorted by document and actor. At most [`crate::limits::COMPARED_ITEMS_MAX`].
+    /// The differing items, sorted by document and actor. At most [`crate::base::limits::COMPARED_ITEMS_MAX`].
     pub differences: Vec<Difference>,
     /// Lower bound on the number of differing items.
     pub differing: u64,

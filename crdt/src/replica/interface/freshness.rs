@@ -3,8 +3,8 @@
 //! The shell stores part of it and passes that back after a restart.
 
 use super::recovery::AwaitedSync;
-use crate::id::AuthorKey;
-use crate::time::WallTime;
+use crate::base::id::AuthorKey;
+use crate::base::time::WallTime;
 
 /// The state of a node's copy of a space in this run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

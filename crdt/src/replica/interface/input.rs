@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use super::load::LoadResult;
 use super::request::LocalRequest;
-use crate::address::Address;
-use crate::budget::Offence;
+use crate::base::address::Address;
+use crate::base::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::charter::Label;
-use crate::connect::{AddressSource, DialTarget};
 use crate::document::{Edit, Poison};
-use crate::exchange::MessageError;
-use crate::gossip::{ScreenedAnswer, ScreenedFrame, ScreenedRequest, Screener};
-use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
+use crate::protocol::budget::Offence;
+use crate::protocol::connect::{AddressSource, DialTarget};
+use crate::protocol::gossip::{ScreenedAnswer, ScreenedFrame, ScreenedRequest, Screener};
+use crate::protocol::sync::MessageError;
 use crate::view::SnapshotOffer;
 
 /// Identifies a local request until its reply.
@@ -228,8 +228,9 @@ impl EntityTag {
     pub fn of(heads: &[ChangeHash]) -> Self {
         let mut sorted = heads.to_vec();
         sorted.sort_unstable();
-        let signable =
-            sorted.iter().fold(crate::codec::Signable::new("starling/etag"), |all, head| all.bytes(&head.0));
+        let signable = sorted
+            .iter()
+            .fold(crate::base::codec::Signable::new("starling/etag"), |all, head| all.bytes(&head.0));
         let mut tag = [0; 16];
         tag.copy_from_slice(&signable.hash()[..16]);
         Self(tag)

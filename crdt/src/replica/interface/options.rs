@@ -1,6 +1,6 @@
 //! Settings of a replica.
 
-use crate::address::Address;
+use crate::base::address::Address;
 use crate::charter::Label;
 
 /// A replica's name, version, seeds and quota.
@@ -8,7 +8,7 @@ use crate::charter::Label;
 pub struct Options {
     /// This node's name.
     pub name: Label,
-    /// The software version. Pass [`crate::feature::VERSION`], because other members use it to enable features.
+    /// The software version. Pass [`crate::base::feature::VERSION`], because other members use it to enable features.
     pub version: Label,
     /// Addresses given by the operator, which are redialled indefinitely.
     pub seeds: Vec<Address>,

@@ -12,18 +12,18 @@ use super::recovery::Recovery;
 use super::retention::{Prune, RetentionStatus};
 use super::selection::Selected;
 use super::status::{MemberReport, PeerReport, Status};
-use crate::address::Address;
-use crate::budget::Offence;
+use crate::admin::verify::Mended;
+use crate::base::address::Address;
+use crate::base::feature::Release;
+use crate::base::id::{AuthorKey, ChangeHash, DocumentName, Position, SpaceId, Topic};
 use crate::charter::{IssueError, JoinRefused, Label, Ticket, VoidReason};
-use crate::connect::DialTarget;
 use crate::document::EditError;
-use crate::entry::{Entry, Saved};
-use crate::feature::Release;
-use crate::gossip::router::Routing;
-use crate::id::{AuthorKey, ChangeHash, DocumentName, Position, SpaceId, Topic};
-use crate::presence::StateChange;
+use crate::protocol::budget::Offence;
+use crate::protocol::connect::DialTarget;
+use crate::protocol::entry::{Entry, Saved};
+use crate::protocol::gossip::router::Routing;
+use crate::protocol::membership::StateChange;
 use crate::store::StoreError;
-use crate::verify::Mended;
 
 /// A command or notification for the shell.
 #[derive(Debug)]

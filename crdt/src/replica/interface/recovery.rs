@@ -5,9 +5,9 @@
 use std::collections::BTreeSet;
 
 use super::freshness::CopyState;
+use crate::base::id::{AuthorKey, DocumentName, StatementId};
+use crate::base::time::WallTime;
 use crate::charter::{Label, Struck};
-use crate::id::{AuthorKey, DocumentName, StatementId};
-use crate::time::WallTime;
 
 /// The reason why a node's copy of a space may be out of date. The default is a node that has just joined.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -40,7 +40,7 @@ pub struct Recovery {
     /// The members that the node has not synced with, while it awaits a sync.
     pub awaited_members: Vec<AuthorKey>,
     /// The configured seeds that have not answered, until the node's copy is current.
-    pub missing_seeds: Vec<crate::address::Address>,
+    pub missing_seeds: Vec<crate::base::address::Address>,
     /// The members that hold up expiry, because they were connected and did not finish a sync.
     pub silent_members: Vec<AuthorKey>,
     /// The space has no other node and no open invite.

@@ -11,16 +11,16 @@ use super::output::WriteOutcome;
 use super::part::Part;
 use super::recovery::AwaitedSync;
 use super::selection::Selection;
-use crate::address::Address;
+use crate::admin::verify::{AsideDigest, Damage};
+use crate::base::address::Address;
+use crate::base::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
+use crate::base::identity::Identity;
+use crate::base::seal::EpochKey;
 use crate::charter::{Draft, Label, Prefix, Role, Ticket, VerifiedStatement};
 use crate::document::check::{Check, Validator};
 use crate::document::{Annotation, Edit, Inverse, Json, Poison, Undo};
-use crate::entry::{Put, Saved};
-use crate::exchange::versions::DocumentSet;
-use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
-use crate::identity::Identity;
-use crate::seal::EpochKey;
-use crate::verify::{AsideDigest, Damage};
+use crate::protocol::entry::{Put, Saved};
+use crate::protocol::sync::versions::DocumentSet;
 
 /// A request from a client on this host.
 #[derive(Debug)]

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use crate::base::id::{AuthorKey, DocumentName, StatementId};
+use crate::base::time::WallTime;
 use crate::charter::RetentionPolicy;
-use crate::id::{AuthorKey, DocumentName, StatementId};
 use crate::store::tables::DocumentRecord;
-use crate::time::WallTime;
 
 /// The reply to [`Command::Retention`](crate::replica::LocalRequest::Retention).
 #[derive(Clone, Debug, Default)]

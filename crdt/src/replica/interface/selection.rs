@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::status::MemberReport;
+use crate::base::id::AuthorKey;
 use crate::charter::Charter;
-use crate::id::AuthorKey;
 
 /// The current and former members to report on.
 #[derive(Clone, Debug, Default)]

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::address::Address;
-use crate::budget::Standing;
+use crate::base::address::Address;
+use crate::base::feature::Release;
+use crate::base::id::{AuthorKey, DocumentName, Position, SpaceId};
+use crate::base::time::WallTime;
 use crate::charter::Member;
-use crate::feature::Release;
-use crate::id::{AuthorKey, DocumentName, Position, SpaceId};
-use crate::presence::{BEACON_PERIOD_MIN, BEACON_SPACING_MIN, Reason, State, own_beacon_period};
-use crate::time::WallTime;
+use crate::protocol::budget::Standing;
+use crate::protocol::membership::{BEACON_PERIOD_MIN, BEACON_SPACING_MIN, Reason, State, own_beacon_period};
 use crate::view::Built;
 
 /// The reason that a member sends a revoked key which tries to join. The protocol has no code for it.

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use crate::backoff::Backoff;
-use crate::id::DocumentName;
+use crate::base::backoff::Backoff;
+use crate::base::id::DocumentName;
+use crate::base::time::Moment;
 use crate::replica::interface::output::Note;
 use crate::replica::state::step::Step;
 use crate::store::StoreError;
-use crate::time::Moment;
 
 /// Bounds on the delay before a retry.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(60 * 60));

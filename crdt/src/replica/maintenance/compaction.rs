@@ -15,8 +15,9 @@ mod pass;
 use std::time::Duration;
 
 use self::pass::{CompactedRecord, Pass};
-use crate::gossip::Screener;
-use crate::limits::WAITERS_MAX;
+use crate::base::limits::WAITERS_MAX;
+use crate::base::time::Moment;
+use crate::protocol::gossip::Screener;
 use crate::replica::documents::values::ValueWriter;
 use crate::replica::interface::input::RequestTicket;
 use crate::replica::interface::output::{Compacted, Refusal, Reply};
@@ -25,7 +26,6 @@ use crate::replica::state::step::Step;
 use crate::replica::sync::sessions::AntiEntropy;
 use crate::store::tables::record;
 use crate::store::{StoreError, StoreRead, Table};
-use crate::time::Moment;
 
 /// Time without a stored delta after which the node counts as idle.
 const IDLE_AFTER: Duration = Duration::from_secs(1);

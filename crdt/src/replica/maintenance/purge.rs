@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
+use crate::base::time::Moment;
 use crate::replica::maintenance::background::RetryTimer;
 use crate::replica::state::step::Step;
 use crate::replica::sync::sessions::AntiEntropy;
@@ -14,7 +15,6 @@ use crate::store::tables::{
     LEAVING_PREFIX, REWRITE_KEY, SpaceIndex, Transaction, leaving_key, meta_prefixes, walk_prefix,
 };
 use crate::store::{KeyRange, Store, StoreError, StoreRead, Table, after_prefix};
-use crate::time::Moment;
 
 /// Maximum number of rows removed in one step. Each holds up to 1 MiB and is read before its removal.
 const ROWS_REMOVED_MAX: usize = 64;

@@ -1,26 +1,26 @@
 //! Sends and receives heartbeats, and passes changes of member state on to the connection policy and the shell.
 //!
-//! The failure detector itself is each space's [`crate::presence::Presence`].
+//! The failure detector itself is each space's [`crate::protocol::membership::Presence`].
 
 use std::collections::BTreeSet;
 
 use rand_chacha::ChaCha8Rng;
 
 use super::peers::Peers;
-use crate::address::Address;
-use crate::connect::AddressSource;
-use crate::gossip::Frame;
-use crate::gossip::router::Routing;
-use crate::id::{AuthorKey, SpaceId};
-use crate::identity::Identity;
-use crate::planted::is_planted;
-use crate::presence::{Departure, Facts, Reason, StateChange, VerifiedBeacon};
+use crate::base::address::Address;
+use crate::base::id::{AuthorKey, SpaceId};
+use crate::base::identity::Identity;
+use crate::base::planted::is_planted;
+use crate::base::time::Moment;
+use crate::protocol::connect::AddressSource;
+use crate::protocol::gossip::Frame;
+use crate::protocol::gossip::router::Routing;
+use crate::protocol::membership::{Departure, Facts, Reason, StateChange, VerifiedBeacon};
 use crate::replica::interface::options::Options;
 use crate::replica::interface::output::{Counted, Output};
 use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
 use crate::replica::sync::notices::Outbox;
-use crate::time::Moment;
 
 /// Drives the failure detectors of all spaces. It has no access to documents or sync sessions.
 pub(crate) struct Membership<'a> {

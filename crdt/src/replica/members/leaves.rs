@@ -8,15 +8,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::heartbeats::Membership;
-use crate::codec::Signable;
-use crate::exchange::Greeting;
-use crate::exchange::Request;
-use crate::id::{AuthorKey, SpaceId};
-use crate::presence::{Beacon, Holdings, Presence, Roster, View, own_beacon_period};
+use crate::base::codec::Signable;
+use crate::base::id::{AuthorKey, SpaceId};
+use crate::base::time::Moment;
+use crate::protocol::membership::{Beacon, Holdings, Presence, Roster, View, own_beacon_period};
+use crate::protocol::sync::Greeting;
+use crate::protocol::sync::Request;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::replica::sync::sessions::discovery::Tagged;
-use crate::time::Moment;
 
 /// Interval at which a hub's own heartbeats reach its leaves if they report no change.
 const UNCHANGED_SPACING: Duration = Duration::from_secs(10 * 60);

@@ -17,19 +17,21 @@ use rand_chacha::ChaCha8Rng;
 use self::persist::WriteSchedule;
 use super::raising::Raising;
 use super::removed::RemovedPeers;
-use crate::address::Address;
-use crate::budget::{Budget, Offence, OffenceAction, OverBudget, Usage};
-use crate::connect::{AddressSource, BlockError, ConnectAction, ConnectPolicy, DialTarget, Direction};
-use crate::gossip::Refused;
-use crate::id::{AuthorKey, SpaceId};
-use crate::limits::ADDRESSES_MAX;
-use crate::presence::{Reason, Sighting, State};
+use crate::base::address::Address;
+use crate::base::id::{AuthorKey, SpaceId};
+use crate::base::limits::ADDRESSES_MAX;
+use crate::base::time::{Moment, Now};
+use crate::protocol::budget::{Budget, Offence, OffenceAction, OverBudget, Usage};
+use crate::protocol::connect::{
+    AddressSource, BlockError, ConnectAction, ConnectPolicy, DialTarget, Direction,
+};
+use crate::protocol::gossip::Refused;
+use crate::protocol::membership::{Reason, Sighting, State};
 use crate::replica::interface::output::{Counted, Output, Refusal, Reply, Verdict};
 use crate::replica::state::space::Space;
 use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
 use crate::replica::sync::sessions::{Connected, FEW_SPACES_MAX};
-use crate::time::{Moment, Now};
 
 /// Number of spaces above which several changes of membership are applied in one pass over all members.
 const SPACES_FEW: usize = 16;

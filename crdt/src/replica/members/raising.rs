@@ -8,14 +8,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::backoff::Backoff;
+use crate::base::backoff::Backoff;
+use crate::base::feature::Release;
+use crate::base::id::{AuthorKey, SpaceId};
+use crate::base::time::Moment;
 use crate::charter::Role;
-use crate::feature::Release;
-use crate::id::{AuthorKey, SpaceId};
 use crate::replica::state::space::Space;
 use crate::replica::state::spaces::Spaces;
 use crate::replica::sync::sessions::{AntiEntropy, Connected};
-use crate::time::Moment;
 
 /// Time between turns, in which a statement reaches the fleet. Each turn has twice the writers of the one before, so
 /// that absent ones delay little: the last of a thousand waits 20 s.

@@ -7,16 +7,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::backoff::Backoff;
-use crate::connect::RETRY_MAX;
-use crate::id::AuthorKey;
+use crate::base::backoff::Backoff;
+use crate::base::id::AuthorKey;
+use crate::base::time::Moment;
+use crate::protocol::connect::RETRY_MAX;
 use crate::replica::interface::output::Output;
 use crate::replica::state::space::Space;
 use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
 use crate::replica::sync::sessions::Connected;
 use crate::replica::sync::sessions::peer::Peer;
-use crate::time::Moment;
 
 /// Time that a removed node gets to push its proof, or the next page of it.
 const PUSH_TIME: Duration = Duration::from_secs(5);

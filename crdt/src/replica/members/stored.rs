@@ -1,14 +1,14 @@
 //! The rows that describe a space's members: each one's state, and the last commit that it is known to have held.
 
+use crate::base::id::AuthorKey;
+use crate::base::time::{Moment, Now, WallTime};
 use crate::charter::Charter;
 use crate::charter::ephemeral::EphemeralSecrets;
-use crate::id::AuthorKey;
-use crate::presence::Presence;
+use crate::protocol::membership::Presence;
 use crate::replica::state::step::Step;
 use crate::store::cache::{self, Cache};
 use crate::store::tables::{SpaceIndex, SpaceRecord, record, walk_prefix};
 use crate::store::{StoreError, StoreRead, Table};
-use crate::time::{Moment, Now, WallTime};
 
 /// Loads the members' rows. A corrupt one is skipped, and the member's next heartbeat replaces it.
 pub(crate) fn load(

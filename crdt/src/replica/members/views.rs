@@ -10,14 +10,14 @@ pub(crate) mod schedule;
 use rand_chacha::ChaCha8Rng;
 
 use super::heartbeats::Membership;
-use crate::connect::AddressSource;
-use crate::exchange::{NOTICE_ITEMS_MAX, Request};
-use crate::id::{AuthorKey, SpaceId};
-use crate::presence::{Hearsay, State, StateChange, View};
+use crate::base::id::{AuthorKey, SpaceId};
+use crate::base::time::Moment;
+use crate::protocol::connect::AddressSource;
+use crate::protocol::membership::{Hearsay, State, StateChange, View};
+use crate::protocol::sync::{NOTICE_ITEMS_MAX, Request};
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::replica::sync::notices::Outbox;
-use crate::time::Moment;
 
 /// A neighbour with this many queued notices gets no introduction. Between hubs, one for each space would delay the rest.
 const INTRODUCTION_BACKLOG_MAX: usize = 16;

@@ -7,23 +7,23 @@
 use super::apply::{IfEmpty, install_document};
 use super::rewrites::erase_document;
 use super::{Context, Fate, Progress, Retention};
-use crate::chunk::{ChangeChunk, Serial};
-use crate::delta::VerifiedDelta;
+use crate::base::id::{Actor, AuthorKey, DocumentName};
+use crate::base::planted::is_planted;
 use crate::document::{Annotation, Compactor, PoisonReason};
+use crate::history::chunk::{ChangeChunk, Serial};
+use crate::history::delta::VerifiedDelta;
+use crate::history::incarnation::VerifiedIncarnation;
 use crate::history::{ItemKey, Items, Source, originals};
-use crate::id::{Actor, AuthorKey, DocumentName};
-use crate::incarnation::VerifiedIncarnation;
-use crate::planted::is_planted;
 use crate::replica::documents::arrival::{Arrival, DeltaOutcome};
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::output::{Counted, Refusal, store_error};
 use crate::replica::state::space::{OwnIncarnation, Space};
 use crate::replica::state::step::Step;
-use crate::retention::Deleted;
 use crate::store::retention::{DECISIONS_SUFFIX, DormantRecord};
 use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, StoreRead, Table};
 use crate::view::ERASED_MESSAGE;
+use crate::view::retention::Deleted;
 
 impl Retention {
     /// The serial number for this node's next write, if the space has a retention policy or a request for erasure. Each actor numbers its writes

@@ -1,4 +1,4 @@
-//! Prunes or erases one document in the store, as planned by `crate::retention::plan`.
+//! Prunes or erases one document in the store, as planned by `crate::view::retention::plan`.
 //!
 //! It deletes the dropped changes, stores the snapshot (*base*) that replaces them, and updates the frontier and the
 //! document's record. Changes that no longer apply are saved as *overdue* edits.
@@ -10,21 +10,21 @@
 use std::collections::BTreeSet;
 
 use super::rewrites::{missed_by_last_erasure, unapplied_erasure};
+use crate::base::id::{Actor, DocumentName};
+use crate::base::time::WallTime;
 use crate::document::Annotation;
 use crate::history::{Frontier, Source};
-use crate::id::{Actor, DocumentName};
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::output::Refusal;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::{Step, Touch};
-use crate::retention::{DocumentPrune, Plan, Rules, check_rewrite};
 use crate::store::cache::Cache;
 use crate::store::retention::{DormantRecord, Kind, name_in};
 use crate::store::tables::{DeltaRecord, DocumentRecord, delta_key, evicted_key, record, walk_prefix};
 use crate::store::{StoreError, StoreRead, Table};
-use crate::time::WallTime;
 use crate::view::ERASED_MESSAGE;
+use crate::view::retention::{DocumentPrune, Plan, Rules, check_rewrite};
 
 /// The treatment of a document that has no change left.
 #[derive(Clone, Copy, PartialEq, Eq)]

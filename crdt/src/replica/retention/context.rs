@@ -3,7 +3,7 @@
 use super::Retention;
 use crate::charter::Charter;
 use crate::history::Items;
-use crate::presence::Presence;
+use crate::protocol::membership::Presence;
 use crate::replica::authority::review::state::Review;
 use crate::replica::freshness::Freshness;
 use crate::replica::interface::retention::Usage;

@@ -12,23 +12,23 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Retention;
+use crate::base::codec::Signable;
+use crate::base::id::{AuthorKey, ChangeHash, DocumentName};
+use crate::base::time::Moment;
 use crate::charter::Charter;
-use crate::codec::Signable;
 use crate::document::{OnClash, SavedEdit};
 use crate::history::Source;
-use crate::id::{AuthorKey, ChangeHash, DocumentName};
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::output::{Refusal, store_error};
 use crate::replica::maintenance::background::RetryTimer;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
-use crate::retention::{Erasures, Ledger};
 use crate::store::retention::DECISIONS_SUFFIX;
 use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, StoreRead};
-use crate::time::Moment;
 use crate::view::ShownEdits;
+use crate::view::retention::{Erasures, Ledger};
 
 /// Decisions in one change. Its message has room for 14 hashes, and gains one each time that it is written again.
 const PER_CHANGE_MAX: usize = 10;

@@ -7,9 +7,9 @@
 use super::Retention;
 use super::decisions::{Decision, Decisions};
 use super::overdue::Overdue;
+use crate::base::id::{AuthorKey, ChangeHash, DocumentName};
 use crate::charter::Charter;
 use crate::history::Source;
-use crate::id::{AuthorKey, ChangeHash, DocumentName};
 use crate::replica::interface::output::{Refusal, Written};
 use crate::replica::state::step::Step;
 use crate::store::tables::SpaceIndex;

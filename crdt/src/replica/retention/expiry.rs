@@ -11,21 +11,21 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use super::{Progress, Retention};
+use crate::base::id::{AuthorKey, DocumentName};
+use crate::base::planted::is_planted;
+use crate::base::time::Moment;
 use crate::document::check::RULES_DOCUMENT;
 use crate::document::{Annotation, Edit};
 use crate::history::Source;
-use crate::id::{AuthorKey, DocumentName};
-use crate::planted::is_planted;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::output::store_error;
 use crate::replica::maintenance::background::{RetryTimer, run_page};
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
-use crate::retention::EXPIRED_MESSAGE;
 use crate::store::tables::changed_key;
 use crate::store::{KeyRange, StoreError, StoreRead, Table};
-use crate::time::Moment;
+use crate::view::retention::EXPIRED_MESSAGE;
 
 /// Entries of the change feed that one step examines.
 const PAGE_ROWS: usize = 64;

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use super::Retention;
 use super::other_keepers::has_departed;
+use crate::base::id::AuthorKey;
+use crate::base::time::Moment;
 use crate::charter::Charter;
-use crate::exchange::Signed;
-use crate::exchange::confirm::InvalidPrune;
-use crate::exchange::retention::Receipt;
-use crate::id::AuthorKey;
-use crate::presence::Presence;
-use crate::retention::Header;
-use crate::time::Moment;
+use crate::protocol::membership::Presence;
+use crate::protocol::sync::Signed;
+use crate::protocol::sync::confirm::InvalidPrune;
+use crate::protocol::sync::retention::Receipt;
+use crate::view::retention::Header;
 
 /// The longest wait for former keepers. The command that ends their role accepts their last prune within 20 s.
 const HANDOVER_TIME: Duration = Duration::from_secs(30);

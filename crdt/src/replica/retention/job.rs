@@ -4,10 +4,10 @@
 use std::panic::{AssertUnwindSafe, RefUnwindSafe, UnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use crate::id::{DocumentName, SpaceId};
-use crate::retention::{Baseline, Checked, Garbage, Page, Plan, PrunePage};
+use crate::base::id::{DocumentName, SpaceId};
 use crate::store::retention::BlobId;
 use crate::store::{StoreError, StoreRead};
+use crate::view::retention::{Baseline, Checked, Garbage, Page, Plan, PrunePage};
 
 pub(crate) enum Output {
     /// These blobs must be fetched first.

@@ -14,9 +14,9 @@ use minicbor::{Decode, Encode};
 use super::expiry::ages::{Ages, Sample};
 use super::other_keepers::{DuePrune, KeeperAnswers};
 use super::requests::rounds::Rounds;
+use crate::base::id::AuthorKey;
+use crate::base::time::Moment;
 use crate::charter::RetentionPolicy;
-use crate::id::AuthorKey;
-use crate::time::Moment;
 
 /// Bounds on the interval between two checks of the schedule. Each saves the clock, so a kill loses at most one.
 const CHECK_INTERVAL: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(600));
@@ -213,7 +213,7 @@ impl Keeper {
         has_confirmed: impl Fn(AuthorKey) -> bool,
     ) -> bool {
         let period = policy.period().unwrap_or(Duration::MAX);
-        let waits = !crate::planted::is_planted("prune-without-waiting")
+        let waits = !crate::base::planted::is_planted("prune-without-waiting")
             && self.grace_left(now, policy.grace()).any(|(_, left)| !left.is_zero());
         if waits || self.time_left(now, period) != Some(Duration::ZERO) {
             self.due = None;
@@ -232,8 +232,8 @@ impl Keeper {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::codec;
     use crate::charter::Prefix;
-    use crate::codec;
 
     #[test]
     fn the_ages_in_a_stored_record_carry_over() {

@@ -14,11 +14,12 @@ use minicbor::bytes::ByteVec;
 
 use super::{Progress, Retention};
 
+use crate::base::id::{AuthorKey, SpaceId, StatementId};
+use crate::base::time::Moment;
 use crate::charter::Charter;
-use crate::exchange::retention::{BaselineId, Receipt, RetentionRequest, Status, Summary};
-use crate::exchange::{Response, Signed};
 use crate::history::ItemKey;
-use crate::id::{AuthorKey, SpaceId, StatementId};
+use crate::protocol::sync::retention::{BaselineId, Receipt, RetentionRequest, Status, Summary};
+use crate::protocol::sync::{Response, Signed};
 use crate::replica::interface::output::Counted;
 use crate::replica::state::step::Step;
 use crate::replica::sync::server::chunk::CHUNK_BYTES;
@@ -26,7 +27,6 @@ use crate::replica::sync::sessions::Task;
 use crate::store::retention::BlobId;
 use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, StoreRead};
-use crate::time::Moment;
 
 /// Bounds on the delay before another session, while receipts wait for a complete one.
 const RETRY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(60));

@@ -7,10 +7,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::id::AuthorKey;
-use crate::presence::Presence;
+use crate::base::id::AuthorKey;
+use crate::base::time::Moment;
+use crate::protocol::membership::Presence;
 use crate::replica::maintenance::background::RetryTimer;
-use crate::time::Moment;
 
 /// Returns true if a keeper is written off or gone, or has left the space.
 pub(super) fn has_departed(presence: &Presence, keeper: AuthorKey) -> bool {

@@ -8,18 +8,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::decisions::{Decision, Unrecorded};
 use super::readmission::Readmission;
+use crate::base::codec;
+use crate::base::codec::Signable;
+use crate::base::id::{AuthorKey, ChangeHash, DocumentName};
 use crate::charter::Charter;
-use crate::codec;
-use crate::codec::Signable;
 use crate::document::SavedEdit;
-use crate::exchange::retention::OverdueSummary;
-use crate::id::{AuthorKey, ChangeHash, DocumentName};
+use crate::protocol::sync::retention::OverdueSummary;
 use crate::replica::interface::recovery::Affected;
 use crate::replica::state::step::Step;
-use crate::retention::Rules;
 use crate::store::retention::{ChangeId, Kind, OverdueRecord, name_in};
 use crate::store::tables::{SpaceIndex, record};
 use crate::store::{StoreError, StoreRead, Table};
+use crate::view::retention::Rules;
 
 #[derive(Default)]
 pub(super) struct OverdueIndex {

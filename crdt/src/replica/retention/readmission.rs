@@ -16,19 +16,19 @@ use super::Retention;
 use super::decisions::{Decision, Decisions};
 use super::overdue::Fate;
 
+use crate::base::id::{AuthorKey, ChangeHash, DocumentName};
+use crate::base::time::Moment;
 use crate::document::{Edit, NewerWrite, OnClash};
 use crate::history::Source;
-use crate::id::{AuthorKey, ChangeHash, DocumentName};
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::output::Refusal;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
-use crate::retention::Deleted;
 use crate::store::StoreError;
 use crate::store::retention::{ChangeId, OverdueRecord};
 use crate::store::tables::SpaceIndex;
-use crate::time::Moment;
+use crate::view::retention::Deleted;
 use crate::view::{Choice, OverdueEdits, Rewritten, ShownEdits};
 
 /// Edits after which a step leaves the rest to the next.

@@ -4,16 +4,16 @@
 
 use std::collections::BTreeMap;
 
-use crate::exchange::Signed;
-use crate::exchange::confirm::Envelope;
-use crate::exchange::retention::{LISTED_MAX, Receipt};
-use crate::id::{AuthorKey, SpaceId};
-use crate::limits::EXCHANGE_CHUNK_BYTES;
+use crate::base::id::{AuthorKey, SpaceId};
+use crate::base::limits::EXCHANGE_CHUNK_BYTES;
+use crate::base::time::Moment;
+use crate::protocol::sync::Signed;
+use crate::protocol::sync::confirm::Envelope;
+use crate::protocol::sync::retention::{LISTED_MAX, Receipt};
 use crate::replica::state::step::Step;
 use crate::store::retention::Kind;
 use crate::store::tables::{SpaceIndex, record};
 use crate::store::{StoreError, StoreRead, Table};
-use crate::time::Moment;
 
 #[derive(Default)]
 pub(super) struct Receipts {

@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use super::work::Stage;
 use super::{Progress, Retention};
+use crate::base::id::{Actor, AuthorKey, StatementId};
+use crate::base::time::Moment;
 use crate::charter::{Charter, Cutoff, IssuerBaseline, Warrant};
 use crate::history::{Frontier, ItemKey, Source};
-use crate::id::{Actor, AuthorKey, StatementId};
 use crate::replica::state::step::Step;
-use crate::retention::Prune;
 use crate::store::tables::{SpaceIndex, record};
 use crate::store::{StoreError, Table};
-use crate::time::Moment;
+use crate::view::retention::Prune;
 
 /// The wait for a baseline that no connected peer offers. It may be lost, or the issuer may have invented it.
 const MISSING_WAIT: Duration = Duration::from_secs(3_600);

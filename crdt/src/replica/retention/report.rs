@@ -11,13 +11,13 @@ use super::other_keepers::has_departed;
 use super::rewrites::writer_of;
 use super::work::Stage;
 use super::{Context, Progress, Retention};
+use crate::base::id::AuthorKey;
+use crate::base::time::Moment;
 use crate::charter::Charter;
-use crate::exchange::retention::{OverdueSummary, Receipt};
-use crate::id::AuthorKey;
-use crate::presence::Presence;
+use crate::protocol::membership::Presence;
+use crate::protocol::sync::retention::{OverdueSummary, Receipt};
 use crate::replica::interface::recovery::{Affected, Incident, IncidentKind};
 use crate::replica::interface::retention::{ErasureStatus, Prune, RetentionStatus, Usage};
-use crate::time::Moment;
 
 impl Retention {
     pub(super) fn last_prune(&self) -> Option<Prune> {

@@ -8,20 +8,20 @@ use std::sync::Arc;
 
 use super::other_keepers::has_departed;
 use super::{Context, Progress, Retention};
+use crate::base::id::{AuthorKey, DocumentName, StatementId};
+use crate::base::planted::is_planted;
 use crate::charter::{Charter, Right, Role};
 use crate::document::Pointer;
-use crate::id::{AuthorKey, DocumentName, StatementId};
-use crate::planted::is_planted;
-use crate::presence::Presence;
+use crate::protocol::membership::Presence;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::output::Refusal;
 use crate::replica::interface::retention::PendingErasure;
 use crate::replica::state::step::Step;
-use crate::retention::{Header, Page, Request, Requests, document_key, name_of, short_id};
 use crate::store::StoreError;
 use crate::store::retention::OverdueRecord;
 use crate::store::tables::SpaceIndex;
+use crate::view::retention::{Header, Page, Request, Requests, document_key, name_of, short_id};
 
 /// The state of the members, for one request.
 struct Answers<'a> {

@@ -1,4 +1,4 @@
-//! Applies the erasures of releases 0.3.0 to 0.8.0 (see `crate::retention::rewrites`). **Do not change the rules.**
+//! Applies the erasures of releases 0.3.0 to 0.8.0 (see `crate::view::retention::rewrites`). **Do not change the rules.**
 //!
 //! The node on which an erasure is submitted drops each document's history and writes its value again, in one commit.
 //! Another node drops the history in the commit that admits that value, so that the document never seems absent. It
@@ -17,25 +17,25 @@ use super::Context;
 use super::Retention;
 use super::apply::{IfEmpty, apply_prune};
 use super::overdue::OverdueIndex;
+use crate::base::id::{AuthorKey, DocumentName, StatementId};
+use crate::base::time::WallTime;
 use crate::charter::{Accepted, Charter, Role, StatementBody, VerifiedStatement, covers};
 use crate::document::Json;
-use crate::exchange::retention::ERASED_MAX;
+use crate::history::incarnation::VerifiedIncarnation;
 use crate::history::{ItemKey, Items, Source};
-use crate::id::{AuthorKey, DocumentName, StatementId};
-use crate::incarnation::VerifiedIncarnation;
+use crate::protocol::sync::retention::ERASED_MAX;
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::output::{Refusal, store_error};
 use crate::replica::maintenance::background::run_page;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
-use crate::retention::{
-    Coverage, Deleted, DocumentPrune, Erasures, Manifest, Names, Page, of_missed, of_missed_change,
-};
 use crate::store::retention::OverdueRecord;
 use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, StoreRead, Table};
-use crate::time::WallTime;
 use crate::view::BuiltView;
+use crate::view::retention::{
+    Coverage, Deleted, DocumentPrune, Erasures, Manifest, Names, Page, of_missed, of_missed_change,
+};
 
 /// The cost of erasing a document, in row writes.
 const ERASE_WRITES: u64 = 32;

@@ -3,7 +3,7 @@
 //! The ledger says what most actors' pruned changes add up to. The sums of the others are accepted as they are, until the
 //! node has caught up.
 
-use crate::id::{Actor, AuthorKey, DocumentName};
+use crate::base::id::{Actor, AuthorKey, DocumentName};
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::store::StoreRead;

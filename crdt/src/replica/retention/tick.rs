@@ -22,23 +22,23 @@ use super::readmission::readmit_own;
 use super::requests::rounds::{Due, run_rounds};
 use super::work::{Pruning, Stage};
 use super::{Progress, Retention, decisions};
+use crate::base::id::{Actor, AuthorKey};
+use crate::base::identity::Identity;
+use crate::base::time::{Moment, Now};
 use crate::charter::Charter;
-use crate::exchange::Signed;
-use crate::exchange::retention::{ABSENT_MAX, Receipt, Summary};
-use crate::id::{Actor, AuthorKey};
-use crate::identity::Identity;
-use crate::presence::Presence;
-use crate::presence::ShortKey;
+use crate::protocol::membership::Presence;
+use crate::protocol::membership::ShortKey;
+use crate::protocol::sync::Signed;
+use crate::protocol::sync::retention::{ABSENT_MAX, Receipt, Summary};
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::output::Note;
 use crate::replica::maintenance::background::RetryTimer;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
-use crate::retention::{Baseline, Deleted, Header, Prune, Sum};
 use crate::store::retention::Kind;
 use crate::store::tables::REWRITE_KEY;
 use crate::store::{StoreError, StoreRead, Table};
-use crate::time::{Moment, Now};
+use crate::view::retention::{Baseline, Deleted, Header, Prune, Sum};
 
 /// The pause between two rounds of sessions that spread news, for each member of the space.
 const ANNOUNCE_PAUSE: Duration = Duration::from_millis(100);
@@ -344,13 +344,13 @@ impl Retention {
         own: AuthorKey,
         baseline: Option<Baseline>,
         deleted: Deleted,
-    ) -> crate::retention::Rules {
+    ) -> crate::view::retention::Rules {
         let ledger_only =
             || Baseline { ledger: self.ledger.clone().unwrap_or_default(), ..Baseline::default() };
         // Heights below `ordered_from` may be a rival's and cannot be compared. Until a rival is merged, or a former
         // keeper's baseline is replaced, that is all of them.
         let is_standing = self.installed.as_ref().is_none_or(|header| header.stands(context.charter));
-        crate::retention::Rules {
+        crate::view::retention::Rules {
             saves_revoked: baseline.is_none()
                 || context.review.findings.has_open_exclusion(&context.charter.dismissed(own)),
             baseline: baseline.unwrap_or_else(ledger_only),

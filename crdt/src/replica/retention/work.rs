@@ -25,19 +25,19 @@ use std::sync::Arc;
 
 use super::job::{Job, JobResult, Output, Read};
 use super::{Progress, Retention};
+use crate::base::id::{AuthorKey, StatementId};
 use crate::charter::Charter;
 use crate::document::Unscrubbed;
-use crate::exchange::Signed;
-use crate::exchange::retention::{BaselineId, LISTED_MAX, OFFERED_MAX, PROCESSED_MAX};
-use crate::id::{AuthorKey, StatementId};
+use crate::protocol::sync::Signed;
+use crate::protocol::sync::retention::{BaselineId, LISTED_MAX, OFFERED_MAX, PROCESSED_MAX};
 use crate::replica::state::step::Step;
-use crate::retention::{
-    Baseline, Blobs, Check, Checked, Deleted, DocumentKey, Garbage, Header, Ledger, Manifest, Names,
-    NewShares, Page, Prune, Rules,
-};
 use crate::store::retention::BlobId;
 use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, StoreRead, Table};
+use crate::view::retention::{
+    Baseline, Blobs, Check, Checked, Deleted, DocumentKey, Garbage, Header, Ledger, Manifest, Names,
+    NewShares, Page, Prune, Rules,
+};
 
 /// A baseline whose blobs are all stored.
 #[derive(Clone)]
@@ -364,11 +364,11 @@ struct Opening {
     installed: Option<(Arc<Ledger>, (u64, BaselineId))>,
     /// True if its signer had not seen the keepers or erasures for which that baseline was signed.
     is_concurrent: bool,
-    erasures: Arc<crate::retention::Erasures>,
+    erasures: Arc<crate::view::retention::Erasures>,
     /// The erasures that its signer had not seen. The bases of their documents are void.
     unseen: BTreeSet<StatementId>,
     /// The cancelled erasures, if their documents do without the bases that are missing.
-    given_up: Option<Arc<crate::retention::Erasures>>,
+    given_up: Option<Arc<crate::view::retention::Erasures>>,
     /// Set to resume an installation, which must not depend on a peer.
     skips_missing_bases: bool,
 }

@@ -15,16 +15,19 @@ use std::sync::Arc;
 use rand_chacha::ChaCha8Rng;
 
 use super::step::Step;
+use crate::base::feature::Release;
+use crate::base::id::{Actor, AuthorKey, DocumentName, SpaceId, Topic};
+use crate::base::seal::EpochKey;
+use crate::base::time::{Moment, Now};
+use crate::base::{codec, seal};
 use crate::charter::ephemeral::EphemeralSecrets;
 use crate::charter::{Charter, Genesis, Right, Role, Ticket};
 use crate::document::Rewrite;
 use crate::document::Stamp;
-use crate::feature::Release;
-use crate::gossip::Screener;
+use crate::history::incarnation::{Incarnation, VerifiedIncarnation};
 use crate::history::{Items, Source, Summary};
-use crate::id::{Actor, AuthorKey, DocumentName, SpaceId, Topic};
-use crate::incarnation::{Incarnation, VerifiedIncarnation};
-use crate::presence::{Presence, Progress};
+use crate::protocol::gossip::Screener;
+use crate::protocol::membership::{Presence, Progress};
 use crate::replica::Note;
 use crate::replica::authority::all_spaces::AllSpaces;
 use crate::replica::authority::forks::state::{Forks, cuts};
@@ -41,15 +44,12 @@ use crate::replica::members::stored;
 use crate::replica::members::views::schedule::ViewSchedule;
 use crate::replica::retention::{Retention, withdraw_dormant};
 use crate::replica::sync::routes::Routes;
-use crate::seal::EpochKey;
 use crate::store::catalog::Catalog;
 use crate::store::tables::{
     DocumentRecord, SpaceIndex, SpaceRecord, delta_key, document_record, frontier_key, named_key, record,
     walk_prefix,
 };
 use crate::store::{StoreError, StoreRead, Table, Totals, cache};
-use crate::time::{Moment, Now};
-use crate::{codec, seal};
 
 /// Maximum number of actors per space whose rights are cached. Beyond it, the lowest actor ID is evicted and evaluated
 /// again on its next use.

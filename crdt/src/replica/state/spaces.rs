@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::space::Space;
 use crate::replica::interface::output::Refusal;
 
+use crate::base::id::{AuthorKey, SpaceId};
+use crate::base::time::Moment;
 use crate::charter::Label;
-use crate::id::{AuthorKey, SpaceId};
 use crate::store::tables::SpaceIndex;
-use crate::time::Moment;
 
 /// The spaces by ID, and the allocator of their store indexes.
 #[derive(Default)]

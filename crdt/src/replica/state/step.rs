@@ -2,18 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::chunk::ChangeChunk;
+use crate::base::id::{Actor, AuthorKey, DocumentName, SpaceId, Topic};
+use crate::base::limits::{DELTA_BYTES_MAX, DELTA_CHANGES_MAX};
+use crate::base::time::{Now, WallTime};
 use crate::document::LocalChange;
-use crate::gossip::outgoing::Outgoing;
-use crate::gossip::router::Routing;
-use crate::id::{Actor, AuthorKey, DocumentName, SpaceId, Topic};
-use crate::limits::{DELTA_BYTES_MAX, DELTA_CHANGES_MAX};
+use crate::history::chunk::ChangeChunk;
+use crate::protocol::gossip::outgoing::Outgoing;
+use crate::protocol::gossip::router::Routing;
 use crate::replica::interface::input::RequestTicket;
 use crate::replica::interface::output::{Counted, Note, Output, Refusal, Reply};
 use crate::replica::retention::OverdueEvents;
 use crate::store::tables::Transaction;
 use crate::store::{StoreError, StoreRead};
-use crate::time::{Now, WallTime};
 use crate::view::DocumentKey;
 
 /// The state that a step accumulates. None of it leaves the process before the commit.

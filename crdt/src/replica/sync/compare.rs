@@ -15,20 +15,20 @@ use std::time::Duration;
 use self::differences::{DifferingItems, differences};
 use super::sessions::{InFlight, Sessions};
 use super::slots::{Kind, Slots};
-use crate::budget::Offence;
-use crate::exchange::{Look, Reconciliation, Request, Response, Standing, encode_message};
-use crate::gossip::ScreenedAnswer;
+use crate::base::id::{AuthorKey, DocumentName, Position, SpaceId};
+use crate::base::limits::{COMPARED_ITEMS_MAX, COMPARISONS_MAX};
+use crate::base::time::Moment;
 use crate::history::ItemKey;
-use crate::id::{AuthorKey, DocumentName, Position, SpaceId};
-use crate::limits::{COMPARED_ITEMS_MAX, COMPARISONS_MAX};
-use crate::presence::{Reason, State};
+use crate::protocol::budget::Offence;
+use crate::protocol::gossip::ScreenedAnswer;
+use crate::protocol::membership::{Reason, State};
+use crate::protocol::sync::{Look, Reconciliation, Request, Response, Standing, encode_message};
 use crate::replica::interface::comparison::{Compared, Comparison, Held, Unasked};
 use crate::replica::interface::input::RequestTicket;
 use crate::replica::interface::output::{Output, Refusal, Reply};
 use crate::replica::members::peers::Peers;
 use crate::replica::state::step::Step;
 use crate::store::StoreError;
-use crate::time::Moment;
 
 /// Bounds on the retry delay after a lost request or a "busy" response.
 const RETRY_DELAY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));

@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
-use crate::exchange::Less;
+use crate::base::time::Moment;
 use crate::history::stored_delta;
+use crate::protocol::sync::Less;
 use crate::replica::state::space::Space;
 use crate::store::StoreRead;
-use crate::time::Moment;
 
 /// Most samples. Beyond it, they are thinned out by age.
 const SAMPLES_MAX: usize = 1_024;

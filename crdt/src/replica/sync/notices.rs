@@ -9,10 +9,10 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::sessions::{InFlight, Sessions};
-use crate::exchange::confirm::Envelope;
-use crate::exchange::{NOTICE_ITEMS_MAX, Request};
-use crate::id::{AuthorKey, SpaceId};
-use crate::limits::SPACES_PER_PEER_BASE;
+use crate::base::id::{AuthorKey, SpaceId};
+use crate::base::limits::SPACES_PER_PEER_BASE;
+use crate::protocol::sync::confirm::Envelope;
+use crate::protocol::sync::{NOTICE_ITEMS_MAX, Request};
 use crate::replica::state::step::Step;
 
 /// Maximum number of queued notices for each space that a peer shares: a membership view, heartbeats and a gossip key.
@@ -134,9 +134,9 @@ impl Outbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::exchange::confirm::{Ack, Signed};
-    use crate::identity::Identity;
-    use crate::presence::Progress;
+    use crate::base::identity::Identity;
+    use crate::protocol::membership::Progress;
+    use crate::protocol::sync::confirm::{Ack, Signed};
 
     #[test]
     fn acknowledgements_share_a_notice_despite_others_between_them() {

@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::gossip::outgoing::Outgoing;
-use crate::gossip::router::Routing;
-use crate::id::SpaceId;
+use crate::base::id::SpaceId;
+use crate::base::time::Moment;
+use crate::protocol::gossip::outgoing::Outgoing;
+use crate::protocol::gossip::router::Routing;
 use crate::replica::interface::output::Output;
-use crate::time::Moment;
 
 const PAUSE: Duration = Duration::from_millis(5);
 

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::bucket::{Bucket, Rate};
-use crate::exchange::confirm::{ConfirmRequest, Signed};
-use crate::id::AuthorKey;
-use crate::time::Moment;
+use crate::base::bucket::{Bucket, Rate};
+use crate::base::id::AuthorKey;
+use crate::base::time::Moment;
+use crate::protocol::sync::confirm::{ConfirmRequest, Signed};
 
 /// Per-member rate limit on requests answered and forwarded. It is slightly above the rate at which a member sends.
 const REQUESTS: Rate = Rate { per_second: 25, burst: 100 };
@@ -58,8 +58,8 @@ impl Routes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::SpaceId;
-    use crate::identity::Identity;
+    use crate::base::id::SpaceId;
+    use crate::base::identity::Identity;
 
     #[test]
     fn replayed_and_excess_requests_change_no_route() {

@@ -13,15 +13,16 @@ use minicbor::bytes::ByteVec;
 
 use self::chunk::deltas;
 use self::queue::{Fetch, Fetches};
-use crate::budget::{OverBudget, Usage};
-use crate::exchange::{
+use crate::base::id::{AuthorKey, Position, StatementId};
+use crate::base::limits::{COMPARED_ITEMS_MAX, STATEMENT_TIPS_TOLD_MAX};
+use crate::base::time::Moment;
+use crate::history::{ItemKey, Items};
+use crate::protocol::budget::{OverBudget, Usage};
+use crate::protocol::gossip::Screener;
+use crate::protocol::sync::{
     ItemName, LISTED_ITEMS_MAX, OfferedItem, RangeAnswer, RefusalCode, Response, Standing, Tiles,
     answer_counting, encode_message, offered,
 };
-use crate::gossip::Screener;
-use crate::history::{ItemKey, Items};
-use crate::id::{AuthorKey, Position, StatementId};
-use crate::limits::{COMPARED_ITEMS_MAX, STATEMENT_TIPS_TOLD_MAX};
 use crate::replica::interface::output::{Counted, Note, Output};
 use crate::replica::members::peers::Peers;
 use crate::replica::state::space::Space;
@@ -29,7 +30,6 @@ use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
 use crate::store::tables::frontier_key;
 use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
-use crate::time::Moment;
 
 /// Retry delay returned after a store error.
 pub(crate) const FAULT_RETRY_MS: u32 = 5_000;

@@ -3,8 +3,8 @@
 //! The shell has a fixed number of requests in flight, and fails any further one.
 
 use super::sessions::{Connected, InFlight};
-use crate::id::AuthorKey;
-use crate::limits::{REQUESTS_IN_FLIGHT_MAX, REQUESTS_IN_FLIGHT_PER_PEER_MAX};
+use crate::base::id::AuthorKey;
+use crate::base::limits::{REQUESTS_IN_FLIGHT_MAX, REQUESTS_IN_FLIGHT_PER_PEER_MAX};
 
 /// The other quarter is left to sync sessions and notices, which need at most three for a peer.
 const PER_PEER_MAX: usize = REQUESTS_IN_FLIGHT_PER_PEER_MAX * 3 / 4;

@@ -2,7 +2,7 @@
 
 use minicbor::{Decode, Encode};
 
-use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, StatementId};
+use crate::base::id::{Actor, AuthorKey, ChangeHash, DocumentName, StatementId};
 
 /// Number of a space within one store.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Encode, Decode)]

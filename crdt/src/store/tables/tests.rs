@@ -1,7 +1,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::*;
-use crate::id::{Actor, StoreId};
+use crate::base::id::{Actor, StoreId};
 use crate::store::{MemoryStore, Store};
 
 fn name(text: &str) -> DocumentName {

@@ -6,9 +6,9 @@
 //! history than the newest snapshot keeps, and use `reach_back` instead.
 
 use super::BuiltView;
+use crate::base::limits::{BUILD_BYTES_MAX, CHECK_BYTES_MAX};
 use crate::document::{Document, Extent, Poison, PoisonReason, Snapshot, fits};
 use crate::history::{Frontier, HistoryTotals, Source};
-use crate::limits::{BUILD_BYTES_MAX, CHECK_BYTES_MAX};
 use crate::store::retention::BlobId;
 use crate::store::{StoreError, cache};
 use crate::view::SnapshotOffer;

@@ -11,9 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use self::shown::ShownEdits;
 pub(crate) use self::write::{Choice, Rewritten};
-use crate::codec;
+use crate::base::codec;
+use crate::base::id::ChangeHash;
 use crate::document::{Document, Json, SavedEdit, SeqRange, Waiting};
-use crate::id::ChangeHash;
 use crate::store::retention::OverdueRecord;
 
 /// Most characters of an edit's values, and of the present ones, in its description.

@@ -11,9 +11,9 @@
 use std::collections::BTreeSet;
 
 use super::{Choice, Hidden, HiddenChange, OverdueEdits, ShownEdits};
+use crate::base::id::{ChangeHash, DocumentName, SpaceId};
 use crate::document::{Annotation, Document, Json, Matching, OnClash, Rewrite};
 use crate::history::{Source, changes_up_to, seqs};
-use crate::id::{ChangeHash, DocumentName, SpaceId};
 use crate::store::StoreError;
 use crate::view::{ReadFault, Reader};
 

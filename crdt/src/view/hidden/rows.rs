@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
+use crate::base::id::{ChangeHash, DocumentName};
 use crate::history::Source;
-use crate::id::{ChangeHash, DocumentName};
 use crate::store::retention::{Kind, OverdueRecord, name_in};
 use crate::store::tables::{
     EvictedRecord, OVERDUE, QuarantineRecord, SpaceIndex, evicted_key, record, walk_prefix,

@@ -2,11 +2,11 @@
 //! also exports a history of any length as an automerge file.
 
 use super::{ReadFault, Reader};
+use crate::base::id::{ChangeHash, DocumentName, SpaceId};
+use crate::base::limits::{DOCUMENT_BYTES_MAX, OP_COUNTER_MAX};
+use crate::base::time::WallTime;
 use crate::document::{Poison, live_percent_used, percent_used};
 use crate::history::{Frontier, Source, Stream, Summary};
-use crate::id::{ChangeHash, DocumentName, SpaceId};
-use crate::limits::{DOCUMENT_BYTES_MAX, OP_COUNTER_MAX};
-use crate::time::WallTime;
 
 /// Below this share of the history limits, the live size is not looked up.
 const LIVE_SIZE_FROM_PERCENT: u64 = 25;

@@ -10,10 +10,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ReadFault, Reader};
-use crate::chunk::ChangeChunk;
+use crate::base::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::document::{Annotation, Annotations, EditId, Origin, SeqRange, Undoable, merged_put};
+use crate::history::chunk::ChangeChunk;
 use crate::history::{Frontier, Source, Stream};
-use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::store::StoreError;
 use crate::store::retention::{Kind, OverdueRecord, name_in};
 use crate::store::tables::record;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{ReadFault, Reader, parse_changed_key, parse_document_row};
-use crate::id::SpaceId;
+use crate::base::id::SpaceId;
 use crate::store::retention::{Kind, name_in};
 use crate::store::tables::walk_prefix;
 use crate::store::{KeyRange, Table};

@@ -8,10 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ReadFault, Reader};
-use crate::chunk::ChangeChunk;
+use crate::base::id::{ChangeHash, DocumentName, SpaceId};
 use crate::document::{Document, Json};
+use crate::history::chunk::ChangeChunk;
 use crate::history::{Frontier, Source, Stream};
-use crate::id::{ChangeHash, DocumentName, SpaceId};
 use crate::store::tables::{FrontierRecord, QuarantineRecord, record};
 use crate::store::{StoreError, Table};
 use crate::view::peek::peek_at;

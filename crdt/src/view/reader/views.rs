@@ -7,11 +7,11 @@
 use std::sync::Mutex;
 
 use super::{ReadFault, Reader, Shared};
+use crate::base::id::{DocumentName, SpaceId};
+use crate::base::limits::DOCUMENT_OBJECTS_ADVISED;
+use crate::base::locks::lock;
 use crate::document::Poison;
 use crate::history::Source;
-use crate::id::{DocumentName, SpaceId};
-use crate::limits::DOCUMENT_OBJECTS_ADVISED;
-use crate::locks::lock;
 use crate::store::StoreError;
 use crate::store::Table;
 use crate::store::retention::Kind;
@@ -35,7 +35,7 @@ enum Reach {
 impl Reader {
     /// Builds or updates the document with its whole history, and calls `look` on it. Also returns the changes that
     /// could not be applied, which the caller reports to the replica. A history beyond
-    /// [`crate::limits::DOCUMENT_OPS_MAX`] starts from a snapshot.
+    /// [`crate::base::limits::DOCUMENT_OPS_MAX`] starts from a snapshot.
     ///
     /// # Errors
     /// [`ReadFault`].

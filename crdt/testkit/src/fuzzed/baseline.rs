@@ -4,9 +4,9 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use starling_crdt::codec::encode;
+use starling_crdt::base::codec::encode;
+use starling_crdt::base::id::SpaceId;
 use starling_crdt::document::Edit;
-use starling_crdt::id::SpaceId;
 use starling_crdt::store::WriteBatch;
 
 use crate::mesh::Mesh;
@@ -69,6 +69,6 @@ pub fn baseline(bytes: &[u8]) {
     mesh.contents(1, space);
     mesh.put(1, space, "new", VALUE);
     mesh.put(1, space, "d", "{}");
-    let report = starling_crdt::verify::verify(mesh.nodes[1].store(), None).unwrap();
+    let report = starling_crdt::admin::verify::verify(mesh.nodes[1].store(), None).unwrap();
     assert!(report.is_sound(), "{report:?}");
 }

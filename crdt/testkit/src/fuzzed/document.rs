@@ -7,8 +7,8 @@ mod history;
 use std::collections::{BTreeMap, BTreeSet};
 
 use automerge::{Automerge, Change};
+use starling_crdt::base::id::ChangeHash;
 use starling_crdt::document::{Document, Json, PoisonReason};
-use starling_crdt::id::ChangeHash;
 
 use super::choices::Choices;
 use crate::draws::Draws;

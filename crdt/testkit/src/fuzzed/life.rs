@@ -10,18 +10,18 @@ mod twin;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use starling_crdt::admin::verify::verify;
+use starling_crdt::base::id::{AuthorKey, ChangeHash, DocumentName, SpaceId, StatementId, StoreId};
+use starling_crdt::base::identity::{Identity, remembering};
+use starling_crdt::base::seal::EpochKey;
+use starling_crdt::base::time::{Moment, Now, WallTime};
 use starling_crdt::charter::Label;
 use starling_crdt::document::PoisonReason;
-use starling_crdt::exchange::{Response, decode_message};
-use starling_crdt::gossip::ScreenedFrame;
-use starling_crdt::id::{AuthorKey, ChangeHash, DocumentName, SpaceId, StatementId, StoreId};
-use starling_crdt::identity::{Identity, remembering};
+use starling_crdt::protocol::gossip::ScreenedFrame;
+use starling_crdt::protocol::sync::{Response, decode_message};
 use starling_crdt::replica::{Input, Options, Output, Replica, Reply, WriteOutcome, Written};
-use starling_crdt::seal::EpochKey;
 use starling_crdt::store::tables::{FORKED, NOT_REISSUED, QuarantineRecord, REISSUED, record};
 use starling_crdt::store::{KeyRange, MemoryStore, Store, StoreRead, Table, WriteBatch};
-use starling_crdt::time::{Moment, Now, WallTime};
-use starling_crdt::verify::verify;
 use starling_crdt::view::Reader;
 
 use super::choices::Choices;
@@ -269,7 +269,7 @@ fn shown<S: Store>(replica: &Replica<S>) -> Shown {
 
 fn open<S: Store>(store: S, member: u8, starts: u8, at: u64) -> Replica<S> {
     let name = Label::new("fuzzed").expect("a label");
-    let version = Label::new(starling_crdt::feature::VERSION).expect("a label");
+    let version = Label::new(starling_crdt::base::feature::VERSION).expect("a label");
     let options = Options { name, version, seeds: Vec::new(), space_bytes_max: None };
     let mut drawn = 0_u8;
     let nonces = Box::new(move || {

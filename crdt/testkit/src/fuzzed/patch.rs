@@ -1,7 +1,7 @@
 //! Fuzzes write bodies: JSON, JSON Patch, JSON Merge Patch, JSON Pointer, and edits at a pointer.
 
+use starling_crdt::base::id::Actor;
 use starling_crdt::document::{Commit, Document, Edit, Json, Patch, Pointer, canonical};
-use starling_crdt::id::Actor;
 
 const PATCHED: &str = r#"{"a": {"b": [1, "two", {"c": null}], "n": {"$counter": 4}}, "t": {"$text": "text"},
     "": 0, "~/": {"$bytes": "AAE="}, "when": {"$time": "2026-01-01T00:00:00Z"}}"#;

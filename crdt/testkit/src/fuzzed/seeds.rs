@@ -2,20 +2,20 @@
 //! that read decisions.
 
 use minicbor::bytes::ByteArray;
+use starling_crdt::base::codec::encode;
+use starling_crdt::base::id::StatementId;
+use starling_crdt::base::identity::Signature;
+use starling_crdt::base::seal::EpochKey;
+use starling_crdt::base::time::WallTime;
 use starling_crdt::charter::{
     Drafts, Genesis, Label, Prefix, RetentionPolicy, Revoke, StatementBody, Succession, Ticket,
 };
-use starling_crdt::codec::encode;
 use starling_crdt::document::{Commit, Document, Edit, Json, Patch, Pointer};
-use starling_crdt::exchange::{Request, Response, decode_message, encode_message};
-use starling_crdt::gossip::Frame;
-use starling_crdt::id::StatementId;
-use starling_crdt::identity::Signature;
-use starling_crdt::presence::{Beacon, Facts, Lost};
-use starling_crdt::proof::ForkProof;
-use starling_crdt::seal::EpochKey;
+use starling_crdt::history::proof::ForkProof;
+use starling_crdt::protocol::gossip::Frame;
+use starling_crdt::protocol::membership::{Beacon, Facts, Lost};
+use starling_crdt::protocol::sync::{Request, Response, decode_message, encode_message};
 use starling_crdt::store::{Table, tables::walk_prefix};
-use starling_crdt::time::WallTime;
 
 use super::CERTIFICATE;
 use crate::draws::Draws;

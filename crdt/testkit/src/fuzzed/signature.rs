@@ -4,9 +4,9 @@ use curve25519_dalek::constants::EIGHT_TORSION;
 use curve25519_dalek::{EdwardsPoint, Scalar};
 use ed25519_dalek::VerifyingKey;
 use sha2::{Digest, Sha512};
-use starling_crdt::id::AuthorKey;
-use starling_crdt::identity::Signature;
-use starling_crdt::internal::accepts_with_new_table;
+use starling_crdt::base::id::AuthorKey;
+use starling_crdt::base::identity::Signature;
+use starling_crdt::base::identity::accepts_with_new_table;
 
 /// Signs a message with a key and a nonce that the input chooses, and may then damage the result.
 ///

@@ -1,17 +1,17 @@
 //! Signs fuzzer input as a malicious author would, so that it reaches the code behind the signature check.
 
 use minicbor::bytes::ByteVec;
+use starling_crdt::base::codec::{Signable, decode, encode};
+use starling_crdt::base::id::{Actor, DocumentName};
+use starling_crdt::base::identity::Signature;
+use starling_crdt::base::limits::{BEACON_BYTES_MAX, SEQUENCE_MAX};
+use starling_crdt::base::seal::seal;
 use starling_crdt::charter::{Statement, StatementBody};
-use starling_crdt::chunk::ChangeChunk;
-use starling_crdt::codec::{Signable, decode, encode};
-use starling_crdt::delta::{Announcement, Delta};
-use starling_crdt::exchange::{Response, encode_message};
-use starling_crdt::gossip::{Frame, ScreenedAnnouncement, ScreenedAnswer, ScreenedFrame};
-use starling_crdt::id::{Actor, DocumentName};
-use starling_crdt::identity::Signature;
-use starling_crdt::limits::{BEACON_BYTES_MAX, SEQUENCE_MAX};
-use starling_crdt::presence::{Beacon, VerifiedBeacon};
-use starling_crdt::seal::seal;
+use starling_crdt::history::chunk::ChangeChunk;
+use starling_crdt::history::delta::{Announcement, Delta};
+use starling_crdt::protocol::gossip::{Frame, ScreenedAnnouncement, ScreenedAnswer, ScreenedFrame};
+use starling_crdt::protocol::membership::{Beacon, VerifiedBeacon};
+use starling_crdt::protocol::sync::{Response, encode_message};
 
 use super::{CERTIFICATE, SCREENER, SPACE, author, epoch};
 

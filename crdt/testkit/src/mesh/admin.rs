@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use starling_crdt::admin::{Erased, Plan, PlanError, Planner, Removal, Settling};
+use starling_crdt::base::id::{DocumentName, SpaceId};
 use starling_crdt::charter::RetentionPolicy;
 use starling_crdt::charter::{Charter, Grant, Role};
-use starling_crdt::id::{DocumentName, SpaceId};
 use starling_crdt::replica::{LocalRequest, Recovery, Reply, RetentionStatus};
 use starling_crdt::view::KeptOut;
 
@@ -133,7 +133,7 @@ impl Mesh {
             let shown = self.document(index, space, name);
             assert_eq!(shown.as_ref().map(|(json, _)| json.as_str()), json, "{name} on node {index}");
             assert_eq!(shown, self.document(nodes[0], space, name), "{name} on node {index}");
-            let report = starling_crdt::verify::verify(self.nodes[index].store(), None).unwrap();
+            let report = starling_crdt::admin::verify::verify(self.nodes[index].store(), None).unwrap();
             assert!(report.is_sound(), "node {index}: {report:?}");
         }
     }

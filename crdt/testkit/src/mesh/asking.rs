@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
-use starling_crdt::address::Address;
+use starling_crdt::base::address::Address;
+use starling_crdt::base::codec;
+use starling_crdt::base::id::{AuthorKey, DocumentName, SpaceId, Topic};
+use starling_crdt::base::identity::Identity;
+use starling_crdt::base::seal::{self, EpochKey};
 use starling_crdt::charter::{Label, Role, Ticket};
-use starling_crdt::codec;
 use starling_crdt::document::{Edit, Json, Pointer};
-use starling_crdt::exchange::Request;
-use starling_crdt::gossip::Frame;
-use starling_crdt::id::{AuthorKey, DocumentName, SpaceId, Topic};
-use starling_crdt::identity::Identity;
+use starling_crdt::protocol::gossip::Frame;
+use starling_crdt::protocol::sync::Request;
 use starling_crdt::replica::{
     Condition, Input, LocalRequest, MessageToken, Refusal, Reply, RequestTicket, Write, WriteOptions,
     WriteOutcome, WriteRequest, Written,
 };
-use starling_crdt::seal::{self, EpochKey};
 
 use super::{Answering, EPOCH, Mesh};
 
@@ -78,7 +78,7 @@ impl Mesh {
         self.rogues.insert(peer, answers);
         let address = Address::new("mem").unwrap();
         self.give(to, Input::PeerUp { peer, address, inbound: true });
-        self.give(to, Input::identified(peer, starling_crdt::feature::VERSION));
+        self.give(to, Input::identified(peer, starling_crdt::base::feature::VERSION));
     }
 
     /// Orphans a node holds.

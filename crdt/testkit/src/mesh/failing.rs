@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use starling_crdt::id::StoreId;
+use starling_crdt::base::id::StoreId;
 use starling_crdt::store::{KeyRange, MemoryStore, Row, Store, StoreError, StoreRead, Table, WriteBatch};
 
 /// A store's failure mode.

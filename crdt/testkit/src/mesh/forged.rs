@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use sha2::{Digest, Sha256};
-use starling_crdt::codec::{Signable, decode, encode};
-use starling_crdt::id::{AuthorKey, SpaceId, StatementId};
-use starling_crdt::identity::Signature;
+use starling_crdt::base::codec::{Signable, decode, encode};
+use starling_crdt::base::id::{AuthorKey, SpaceId, StatementId};
+use starling_crdt::base::identity::Signature;
 use starling_crdt::store::{Table, WriteBatch};
 
 use super::Mesh;

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use starling_crdt::base::feature::{Release, VERSION};
+use starling_crdt::base::id::{AuthorKey, SpaceId, StatementId, StoreId, Topic};
+use starling_crdt::base::identity::Identity;
+use starling_crdt::base::seal::EpochKey;
 use starling_crdt::charter::{Label, VerifiedStatement};
-use starling_crdt::feature::{Release, VERSION};
-use starling_crdt::id::{AuthorKey, SpaceId, StatementId, StoreId, Topic};
-use starling_crdt::identity::Identity;
-use starling_crdt::internal::CopyState;
+use starling_crdt::replica::CopyState;
 use starling_crdt::replica::{AwaitedSync, Input, Options, Output, Refusal, Replica, Reply};
-use starling_crdt::seal::EpochKey;
 use starling_crdt::store::tables::{SpaceIndex, walk_prefix};
 use starling_crdt::store::{KeyRange, MemoryStore, Store, StoreRead, Table, WriteBatch};
 use starling_crdt::view::Reader;

@@ -6,13 +6,13 @@ use automerge::legacy::{Key, ObjectId, Op, OpId, OpType, SortedVec};
 use automerge::{ActorId, Change, ExpandedChange, ScalarValue};
 use minicbor::bytes::ByteVec;
 use sha2::{Digest, Sha256};
-use starling_crdt::codec::Signable;
-use starling_crdt::delta::Delta;
-use starling_crdt::gossip::Frame;
-use starling_crdt::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId, StatementId, Topic};
-use starling_crdt::identity::{Identity, Signature};
-use starling_crdt::incarnation::VerifiedIncarnation;
-use starling_crdt::seal::{self, EpochKey};
+use starling_crdt::base::codec::Signable;
+use starling_crdt::base::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId, StatementId, Topic};
+use starling_crdt::base::identity::{Identity, Signature};
+use starling_crdt::base::seal::{self, EpochKey};
+use starling_crdt::history::delta::Delta;
+use starling_crdt::history::incarnation::VerifiedIncarnation;
+use starling_crdt::protocol::gossip::Frame;
 
 /// One author in one space, writing as one actor.
 pub struct Rogue {

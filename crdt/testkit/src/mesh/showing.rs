@@ -1,6 +1,6 @@
 //! Queries of the visible state of a mesh's nodes.
 
-use starling_crdt::id::{ChangeHash, DocumentName, SpaceId};
+use starling_crdt::base::id::{ChangeHash, DocumentName, SpaceId};
 use starling_crdt::replica::{LocalRequest, MemberReport, Reply};
 
 use super::Mesh;

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use starling_crdt::codec;
-use starling_crdt::gossip::Frame;
-use starling_crdt::id::SpaceId;
+use starling_crdt::base::codec;
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::base::seal::{self, EpochKey};
+use starling_crdt::protocol::gossip::Frame;
 use starling_crdt::replica::{
     Confirmation, Input, LocalRequest, Nodes, Refusal, Reply, RequestTicket, Waited,
 };
-use starling_crdt::seal::{self, EpochKey};
 use starling_testkit::mesh::failing::How;
 use starling_testkit::mesh::{EPOCH, Mesh};
 

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use starling_crdt::base::id::ChangeHash;
 use starling_crdt::document::{Annotation, Edit, EditError, Json};
-use starling_crdt::id::ChangeHash;
 use starling_crdt::replica::Refusal;
 use starling_crdt::view::ChangeFilter;
 

@@ -1,9 +1,9 @@
 //! After an older release has run on a store, the documents whose value may differ are reported once.
 
-use starling_crdt::codec;
-use starling_crdt::internal::{has_unreported_corrections, may_have_had_other_value};
+use starling_crdt::base::codec;
 use starling_crdt::store::tables::{META_KEY, MetaRecord, record};
 use starling_crdt::store::{Table, WriteBatch};
+use starling_crdt::view::{has_unreported_corrections, may_have_had_other_value};
 
 use super::fleet::Fleet;
 

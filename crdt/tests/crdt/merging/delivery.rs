@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use starling_crdt::internal::{OwnWrites, Subject, WaitRequest};
 use starling_crdt::replica::{LocalRequest, Nodes, Refusal, Reply};
+use starling_crdt::replica::{OwnWrites, Subject, WaitRequest};
 
 use super::command;
 use super::fleet::Fleet;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use starling_crdt::base::id::{ChangeHash, SpaceId};
 use starling_crdt::document::{Annotation, Document, Edit, Json};
-use starling_crdt::id::{ChangeHash, SpaceId};
-use starling_crdt::internal::{CopyState, FreshnessReport, WaitReason};
+use starling_crdt::replica::{CopyState, FreshnessReport, WaitReason};
 use starling_crdt::replica::{LocalRequest, WriteOptions};
 use starling_crdt::view::ChangeFilter;
 use starling_testkit::mesh::Mesh;

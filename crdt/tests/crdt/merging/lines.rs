@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use starling_crdt::document::changed_lines;
 use starling_crdt::document::{Annotation, Edit, Json};
-use starling_crdt::internal::changed_lines;
 use starling_testkit::draws::Draws;
 
 use super::fleet::Fleet;

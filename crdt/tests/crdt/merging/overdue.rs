@@ -1,9 +1,9 @@
 //! Overdue edits: who writes them again, and what a person can do with the rest. Node 0 is the keeper.
 
 use starling_crdt::document::{Annotation, Json};
-use starling_crdt::internal::preview_readmission;
 use starling_crdt::replica::LocalRequest;
 use starling_crdt::view::ChangeFilter;
+use starling_crdt::view::preview_readmission;
 use starling_testkit::draws::Draws;
 
 use super::command;

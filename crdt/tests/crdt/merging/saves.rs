@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use starling_crdt::admin::verify::verify;
+use starling_crdt::base::id::{ChangeHash, SpaceId};
 use starling_crdt::document::{Edit, EditError};
-use starling_crdt::id::{ChangeHash, SpaceId};
 use starling_crdt::replica::{Refusal, WriteOptions, Written};
-use starling_crdt::verify::verify;
 use starling_testkit::mesh::Mesh;
 
 use super::{command, json, shown_document};

@@ -9,8 +9,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use starling_crdt::document::through_snapshot;
 use starling_crdt::document::{Document, Edit, Json};
-use starling_crdt::internal::through_snapshot;
 
 use super::fleet::Fleet;
 use super::undo::assert_survives_prune;

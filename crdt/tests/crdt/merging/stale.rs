@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use starling_crdt::admin::verify::verify;
+use starling_crdt::base::id::{ChangeHash, SpaceId};
 use starling_crdt::document::{Edit, Json};
-use starling_crdt::id::{ChangeHash, SpaceId};
 use starling_crdt::replica::{Refusal, Written};
-use starling_crdt::verify::verify;
 use starling_testkit::mesh::Mesh;
 
 use super::{Node, command, heal, json, pointer, shown_document};

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use starling_crdt::base::id::SpaceId;
 use starling_crdt::document::{Conflict, Document, Edit, Json, Pointer, compare};
-use starling_crdt::id::SpaceId;
 use starling_testkit::draws::Draws;
 use starling_testkit::mesh::Mesh;
 

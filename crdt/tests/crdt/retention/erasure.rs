@@ -1,8 +1,8 @@
 //! Requests for erasure: who holds one up, what it leaves, and how it meets concurrent edits.
 
 use starling_crdt::admin::{Erased, PlanError};
+use starling_crdt::base::id::AuthorKey;
 use starling_crdt::charter::Grant;
-use starling_crdt::id::AuthorKey;
 use starling_testkit::mesh::rogue::{Rogue, altered, put};
 
 use super::*;

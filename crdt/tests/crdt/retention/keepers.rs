@@ -1,8 +1,8 @@
 //! Several keepers, and keepers that are revoked, restored or replaced.
 
-use starling_crdt::id::{ChangeHash, Topic};
-use starling_crdt::internal::{Subject, WaitRequest};
+use starling_crdt::base::id::{ChangeHash, Topic};
 use starling_crdt::replica::{LocalRequest, Nodes, Refusal};
+use starling_crdt::replica::{Subject, WaitRequest};
 use starling_crdt::store::WriteBatch;
 use starling_testkit::mesh::forged::{Forged, HEADER};
 use starling_testkit::mesh::rogue::{Rogue, altered, put};
@@ -507,7 +507,7 @@ fn list_base_as_0_3_did(mesh: &mut Mesh, node: usize, heads: &[ChangeHash]) {
     let mut batch = WriteBatch::default();
     for (key, row) in mesh.nodes[node].store().rows(Table::Meta, KeyRange::ALL, usize::MAX).unwrap() {
         for head in heads {
-            let listed = starling_crdt::internal::replaced_base_hash(*head).0;
+            let listed = starling_crdt::store::replaced_base_hash(*head).0;
             let rename = |bytes: &[u8]| {
                 let at = bytes.windows(listed.len()).position(|part| part == listed)?;
                 Some([&bytes[..at], &head.0, &bytes[at + listed.len()..]].concat())

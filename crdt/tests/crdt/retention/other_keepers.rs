@@ -1,6 +1,6 @@
 //! Keepers that wait for each other, and syncs between members whose baselines differ.
 
-use starling_crdt::internal::{CheckRequest, CopyState, Shortfall};
+use starling_crdt::replica::{CheckRequest, CopyState, Shortfall};
 use starling_crdt::replica::{LocalRequest, Reply};
 
 use super::*;

@@ -1,6 +1,6 @@
 //! Revocations and key rotations that reach a node before their issuer's baseline does.
 
-use starling_crdt::id::AuthorKey;
+use starling_crdt::base::id::AuthorKey;
 use starling_testkit::mesh::rogue::{Rogue, put};
 
 use super::*;

@@ -1,7 +1,7 @@
 //! A keeper prunes while the statement that ends its role is on its way, in a space below the level.
 
-use starling_crdt::internal::{Subject, WaitRequest};
 use starling_crdt::replica::{LocalRequest, Nodes};
+use starling_crdt::replica::{Subject, WaitRequest};
 use starling_testkit::mesh::forged::HEADER;
 
 use super::*;

@@ -10,7 +10,7 @@ fn leak(mesh: &mut Mesh, space: SpaceId) {
     wait(mesh, 1);
 }
 
-fn awaited_writers(mesh: &mut Mesh, index: usize, space: SpaceId) -> Vec<starling_crdt::id::AuthorKey> {
+fn awaited_writers(mesh: &mut Mesh, index: usize, space: SpaceId) -> Vec<starling_crdt::base::id::AuthorKey> {
     let mut writers =
         Vec::from_iter(mesh.retention(index, space).erasure.unwrap().awaited.into_iter().map(|it| it.1));
     writers.dedup();

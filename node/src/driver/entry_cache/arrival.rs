@@ -7,7 +7,8 @@ use std::{
     time::Duration,
 };
 
-use starling_crdt::{id::SpaceId, time::Moment};
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::base::time::Moment;
 
 use super::Key;
 

@@ -10,8 +10,10 @@ use std::{
 };
 
 use minicbor::{Decode, Encode};
-use starling_crdt::internal::lock;
-use starling_crdt::{codec, entry::Saved, id::SpaceId};
+use starling_crdt::base::codec;
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::base::locks::lock;
+use starling_crdt::protocol::entry::Saved;
 
 use crate::storage::data_dir;
 

@@ -3,8 +3,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use starling_api::undo::Undo;
+use starling_crdt::base::id::{AuthorKey, StoreId};
 use starling_crdt::document::{Annotation, Edit};
-use starling_crdt::id::{AuthorKey, StoreId};
 use starling_crdt::store::{KeyRange, Row, StoreError, StoreRead, Table};
 use starling_crdt::view::Reader;
 use starling_testkit::mesh::Mesh;

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{OnceLock, RwLock};
 
+use starling_crdt::base::id::AuthorKey;
+use starling_crdt::base::locks::unpoisoned;
 use starling_crdt::charter::Label;
-use starling_crdt::id::AuthorKey;
-use starling_crdt::internal::unpoisoned;
 use tracing::field::Field;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::fmt::format::Writer;

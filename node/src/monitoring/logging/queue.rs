@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
-use starling_crdt::internal::{lock, unpoisoned};
+use starling_crdt::base::locks::{lock, unpoisoned};
 
 /// Maximum bytes of queued lines, about 4,000 lines.
 const QUEUED_BYTES_MAX: usize = 1024 * 1024;

@@ -9,11 +9,9 @@ use std::time::Duration;
 
 use prometheus_client::metrics::{family::Family, gauge::Gauge};
 use starling_api::{fleet::Host, member::MemberState};
-use starling_crdt::{
-    internal::lock,
-    presence::State,
-    replica::{LastWord, MemberReport, RetentionStatus},
-};
+use starling_crdt::base::locks::lock;
+use starling_crdt::protocol::membership::State;
+use starling_crdt::replica::{LastWord, MemberReport, RetentionStatus};
 
 use super::{Kind, Metrics, gauge};
 

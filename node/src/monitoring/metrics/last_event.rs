@@ -5,8 +5,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use starling_crdt::id::AuthorKey;
-use starling_crdt::internal::lock;
+use starling_crdt::base::id::AuthorKey;
+use starling_crdt::base::locks::lock;
 
 use super::Metrics;
 

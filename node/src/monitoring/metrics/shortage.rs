@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use starling_crdt::internal::lock;
+use starling_crdt::base::locks::lock;
 
 /// Number of evicted documents rebuilt within [`WINDOW`] at which the cache counts as too small. A few rebuilds are
 /// normal when a long scan wraps around.

@@ -11,7 +11,7 @@ use libp2p::connection_limits::Exceeded;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{ConnectionDenied, ConnectionId, DialError, Swarm};
 use libp2p::{Multiaddr, PeerId};
-use starling_crdt::id::AuthorKey;
+use starling_crdt::base::id::AuthorKey;
 use tokio::time::Instant;
 
 use super::limiter::PeerLimitExceeded;

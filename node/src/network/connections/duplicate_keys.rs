@@ -9,7 +9,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
 use libp2p::swarm::ConnectionId;
-use starling_crdt::id::AuthorKey;
+use starling_crdt::base::id::AuthorKey;
 use tokio::time::Instant;
 
 const SEPARATOR: &str = " instance/";

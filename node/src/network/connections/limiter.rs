@@ -179,7 +179,7 @@ mod tests {
     #[test]
     fn protocols_may_dial_members_only() {
         let members = Members::default();
-        let member = starling_crdt::id::AuthorKey([1; 32]);
+        let member = starling_crdt::base::id::AuthorKey([1; 32]);
         members.replace(&[member]);
         let mut limiter = ConnectionLimiter::new(&ConnectionLimits::default(), PeerId::random(), members);
         limiter.permit(ConnectionId::new_unchecked(1));

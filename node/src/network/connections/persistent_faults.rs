@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use starling_crdt::id::AuthorKey;
-use starling_crdt::limits::CONNECTIONS_MAX;
+use starling_crdt::base::id::AuthorKey;
+use starling_crdt::base::limits::CONNECTIONS_MAX;
 use tokio::time::Instant;
 
 use crate::network::liveness::Patience;

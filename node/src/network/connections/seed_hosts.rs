@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use libp2p::multiaddr::Protocol;
-use starling_crdt::internal::Backoff;
+use starling_crdt::base::backoff::Backoff;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{sleep, timeout};
 

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use starling_crdt::id::Topic;
-use starling_crdt::internal::Backoff;
+use starling_crdt::base::backoff::Backoff;
+use starling_crdt::base::id::Topic;
 use tokio::time::Instant;
 
 use crate::network::limits::REGISTRATION_LIFETIME;

@@ -167,7 +167,7 @@ impl NetworkBehaviour for NonDiallingKademlia {
 
 #[cfg(test)]
 mod tests {
-    use starling_crdt::limits::ADDRESSES_MAX;
+    use starling_crdt::base::limits::ADDRESSES_MAX;
 
     use super::*;
     use crate::network::directory::directory;

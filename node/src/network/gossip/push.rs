@@ -11,8 +11,8 @@ mod wire;
 use std::collections::BTreeMap;
 
 use libp2p::StreamProtocol;
-use starling_crdt::id::AuthorKey;
-use starling_crdt::internal::router::Packet;
+use starling_crdt::base::id::AuthorKey;
+use starling_crdt::protocol::gossip::router::Packet;
 use tokio::time::Instant;
 
 use queue::Queue;
@@ -78,7 +78,7 @@ impl Pushes {
 
 #[cfg(test)]
 mod tests {
-    use starling_crdt::id::Topic;
+    use starling_crdt::base::id::Topic;
 
     use super::*;
     use crate::network::gossip::flooded;

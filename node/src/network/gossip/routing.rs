@@ -10,8 +10,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use starling_crdt::feature::Release;
-use starling_crdt::id::{AuthorKey, Topic};
+use starling_crdt::base::feature::Release;
+use starling_crdt::base::id::{AuthorKey, Topic};
 
 use crate::network::limits::TOPICS_MAX;
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use starling_crdt::id::{AuthorKey, Topic};
+use starling_crdt::base::id::{AuthorKey, Topic};
 
 use crate::network::limits::{
     GOSSIP_PENDING_PER_PEER_MAX, GOSSIP_PENDING_QUIET_TOPIC_MAX, GOSSIP_PENDING_RESERVED,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
-use starling_crdt::id::AuthorKey;
+use starling_crdt::base::id::AuthorKey;
 use tokio::time::Instant;
 
 /// A node with more peers than this dials no canaries. It can afford to wait for the timeout.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use starling_crdt::id::AuthorKey;
+use starling_crdt::base::id::AuthorKey;
 use tokio::time::Instant;
 
 use crate::network::limits::STALL_TIMEOUT;

@@ -9,7 +9,7 @@
 //! 3. If a dial-back fails, this node is behind NAT and announces its addresses at those relays, unless a successful
 //!    dial-back overrides the failure (see `is_reachable`). A leaf or a proxied node announces them without a probe.
 
-use starling_crdt::internal::Backoff;
+use starling_crdt::base::backoff::Backoff;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

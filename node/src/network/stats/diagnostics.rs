@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use starling_crdt::id::AuthorKey;
-use starling_crdt::internal::lock;
-use starling_crdt::limits::PEERS_KNOWN_MAX;
+use starling_crdt::base::id::AuthorKey;
+use starling_crdt::base::limits::PEERS_KNOWN_MAX;
+use starling_crdt::base::locks::lock;
 
 use crate::network::PeerBytes;
 

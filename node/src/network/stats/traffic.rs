@@ -20,8 +20,8 @@ use std::task::{Context, Poll, ready};
 use futures::io::{AsyncRead, AsyncWrite, IoSlice, IoSliceMut};
 use libp2p::core::muxing::{StreamMuxer, StreamMuxerEvent};
 use libp2p::{Multiaddr, PeerId};
-use starling_crdt::id::AuthorKey;
-use starling_crdt::internal::lock;
+use starling_crdt::base::id::AuthorKey;
+use starling_crdt::base::locks::lock;
 use tokio::time::{Sleep, sleep};
 
 use crate::network::address::without_peer;

@@ -15,7 +15,7 @@ use flate2::write::DeflateEncoder;
 use futures::prelude::*;
 use libp2p::StreamProtocol;
 use libp2p::request_response::Codec;
-use starling_crdt::limits::EXCHANGE_FRAME_BYTES_MAX;
+use starling_crdt::base::limits::EXCHANGE_FRAME_BYTES_MAX;
 
 use crate::network::limits::{REQUEST_BYTES_MAX, REQUEST_BYTES_PER_CONNECTION_MAX, RESPONSE_BYTES_MAX};
 

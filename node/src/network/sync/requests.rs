@@ -10,7 +10,7 @@ use libp2p::request_response::{
     Behaviour, Event as ExchangeEvent, InboundRequestId, Message, OutboundFailure, OutboundRequestId,
     ResponseChannel,
 };
-use starling_crdt::id::AuthorKey;
+use starling_crdt::base::id::AuthorKey;
 use tokio::time::Instant;
 
 use super::framing::{Frame, FrameCodec};

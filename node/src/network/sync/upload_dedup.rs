@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
-use starling_crdt::exchange::{Response, encode_message};
-use starling_crdt::id::AuthorKey;
+use starling_crdt::base::id::AuthorKey;
+use starling_crdt::protocol::sync::{Response, encode_message};
 use tokio::time::Instant;
 
 use crate::network::limits::REQUEST_TIME_MAX;

@@ -11,8 +11,8 @@ use libp2p::core::ConnectedPoint;
 
 use libp2p::swarm::{ConnectionId, ListenError, StreamUpgradeError, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, identify, mdns, ping, relay};
-use starling_crdt::feature::Release;
-use starling_crdt::id::AuthorKey;
+use starling_crdt::base::feature::Release;
+use starling_crdt::base::id::AuthorKey;
 use tokio::time::Instant;
 
 use super::{PeerConnection, SwarmTask};

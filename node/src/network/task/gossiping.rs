@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use libp2p::PeerId;
 use libp2p::request_response::{self, Message};
-use starling_crdt::id::{AuthorKey, Topic};
-use starling_crdt::internal::router::{self, LinkStats, Packet, Routing, TreeId};
-use starling_crdt::time::Moment;
+use starling_crdt::base::id::{AuthorKey, Topic};
+use starling_crdt::base::time::Moment;
+use starling_crdt::protocol::gossip::router::{self, LinkStats, Packet, Routing, TreeId};
 use tokio::time::Instant;
 
 use super::SwarmTask;

@@ -2,8 +2,8 @@
 //! members behind NAT.
 
 use libp2p::{Multiaddr, PeerId, autonat, dcutr, relay};
-use starling_crdt::id::AuthorKey;
-use starling_crdt::limits::{ADDRESSES_MAX, COMPARISONS_MAX};
+use starling_crdt::base::id::AuthorKey;
+use starling_crdt::base::limits::{ADDRESSES_MAX, COMPARISONS_MAX};
 use tokio::time::Instant;
 
 use super::SwarmTask;

@@ -1,4 +1,4 @@
-use starling_crdt::id::Topic;
+use starling_crdt::base::id::Topic;
 
 use super::node::{Node, TCP, config, connect, eventually, follow};
 use crate::network::limits::GOSSIP_PENDING_PER_PEER_MAX;

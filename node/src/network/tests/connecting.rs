@@ -1,6 +1,6 @@
 use std::time::{Duration, Instant};
 
-use starling_crdt::id::AuthorKey;
+use starling_crdt::base::id::AuthorKey;
 
 use super::node::{Node, QUIC, RUNTIME, TCP, config, connect, eventually};
 use crate::network::address::peer_id_text;

@@ -1,4 +1,4 @@
-use starling_crdt::id::{AuthorKey, Topic};
+use starling_crdt::base::id::{AuthorKey, Topic};
 
 use super::node::{Node, QUIC, TCP, connect};
 use crate::network::{Command, Discovery, Event};

@@ -1,5 +1,5 @@
-use starling_crdt::exchange::{Response, encode_message};
-use starling_crdt::id::AuthorKey;
+use starling_crdt::base::id::AuthorKey;
+use starling_crdt::protocol::sync::{Response, encode_message};
 
 use super::node::{Node, QUIC, TCP, config, connect, eventually};
 use crate::network::limits::OUTBOUND_REQUESTS_PER_PEER_MAX;

@@ -1,8 +1,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use starling_crdt::id::Topic;
-use starling_crdt::limits::GOSSIP_BYTES_MAX;
+use starling_crdt::base::id::Topic;
+use starling_crdt::base::limits::GOSSIP_BYTES_MAX;
 
 use super::node::{Node, QUIC, TCP, connect, eventually, follow};
 use crate::network::{Command, Event, Verdict};
@@ -239,7 +239,7 @@ fn a_pruned_link_delivers_when_the_eager_one_does_not() {
             writer
                 .handle
                 .publish(
-                    starling_crdt::internal::router::Routing::BULK,
+                    starling_crdt::protocol::gossip::router::Routing::BULK,
                     TOPIC,
                     number.to_be_bytes().into(),
                     except,
@@ -252,6 +252,6 @@ fn a_pruned_link_delivers_when_the_eager_one_does_not() {
             reader.send_verdict(&heard, Verdict::Ignore);
             heard.token.message.mode
         });
-        modes[1] == starling_crdt::internal::router::Mode::Requested
+        modes[1] == starling_crdt::protocol::gossip::router::Mode::Requested
     });
 }

@@ -5,9 +5,9 @@ use libp2p::request_response::{self, Message, ProtocolSupport};
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{Config, ConnectionId, SwarmEvent};
 use libp2p::{Multiaddr, Swarm};
-use starling_crdt::id::{AuthorKey, Topic};
-use starling_crdt::internal::router::Packet;
-use starling_crdt::limits::EXCHANGE_FRAME_BYTES_MAX;
+use starling_crdt::base::id::{AuthorKey, Topic};
+use starling_crdt::base::limits::EXCHANGE_FRAME_BYTES_MAX;
+use starling_crdt::protocol::gossip::router::Packet;
 
 use super::node::{Node, RUNTIME, TCP, config};
 use super::raw::{Raw, RawEvent, raw};

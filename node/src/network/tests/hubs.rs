@@ -3,7 +3,7 @@
 use futures::StreamExt;
 use libp2p::swarm::SwarmEvent;
 use libp2p::{Multiaddr, SwarmBuilder, noise, tcp, yamux};
-use starling_crdt::id::{AuthorKey, Topic};
+use starling_crdt::base::id::{AuthorKey, Topic};
 
 use super::node::{DEADLINE, Node, RUNTIME, TCP, config, connect, eventually, follow};
 use crate::network::address::peer_id_text;

@@ -5,8 +5,8 @@ use std::sync::LazyLock;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, TrySendError, sync_channel};
 use std::time::{Duration, Instant};
 
-use starling_crdt::id::{AuthorKey, Topic};
-use starling_crdt::internal::lock;
+use starling_crdt::base::id::{AuthorKey, Topic};
+use starling_crdt::base::locks::lock;
 use tokio::runtime::Runtime;
 use zeroize::Zeroizing;
 
@@ -132,7 +132,7 @@ impl Node {
             Event::Identified { peer, version } if *peer == other => Some(version.clone()),
             _ => None,
         });
-        assert_eq!(version, starling_crdt::feature::VERSION);
+        assert_eq!(version, starling_crdt::base::feature::VERSION);
     }
 
     pub(super) fn wait_down(&mut self, other: AuthorKey) {

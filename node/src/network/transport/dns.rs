@@ -16,7 +16,7 @@ use futures::future::{BoxFuture, select_all};
 use libp2p::Multiaddr;
 use libp2p::core::transport::{DialOpts, ListenerId, Transport, TransportError, TransportEvent};
 use libp2p::multiaddr::Protocol;
-use starling_crdt::internal::lock;
+use starling_crdt::base::locks::lock;
 use tokio::time::{Instant, timeout_at};
 
 use super::egress::Egress;

@@ -7,7 +7,7 @@
 use std::{sync::Arc, time::Duration};
 
 use starling_api::{Code, Problem};
-use starling_crdt::limits::{COMPARISONS_MAX, INBOX_INPUTS_MAX, WAITERS_MAX};
+use starling_crdt::base::limits::{COMPARISONS_MAX, INBOX_INPUTS_MAX, WAITERS_MAX};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Backend;
@@ -186,13 +186,10 @@ impl Backend {
 mod tests {
     use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
     use starling_api::{space::Role, token::Token};
-    use starling_crdt::{
-        document::Edit,
-        id::SpaceId,
-        internal::{Subject, WaitRequest},
-        replica::WriteRequest,
-        replica::{Condition, Nodes, Write},
-    };
+    use starling_crdt::base::id::SpaceId;
+    use starling_crdt::document::Edit;
+    use starling_crdt::replica::{Condition, Nodes, Write, WriteRequest};
+    use starling_crdt::replica::{Subject, WaitRequest};
     use tokio::task::unconstrained;
 
     use super::*;

@@ -7,12 +7,10 @@
 use std::collections::BTreeMap;
 
 use starling_api::Code;
-use starling_crdt::{
-    document::{Json, Poison},
-    id::{AuthorKey, ChangeHash, DocumentName, SpaceId},
-    replica::LocalRequest,
-    view::{Built, Reader},
-};
+use starling_crdt::base::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
+use starling_crdt::document::{Json, Poison};
+use starling_crdt::replica::LocalRequest;
+use starling_crdt::view::{Built, Reader};
 use tokio::task::{JoinSet, spawn_blocking};
 
 use super::{
@@ -242,7 +240,8 @@ mod tests {
 
     use futures::FutureExt as _;
     use starling_api::{space::Role, token::Token};
-    use starling_crdt::{id::StoreId, store::MemoryStore};
+    use starling_crdt::base::id::StoreId;
+    use starling_crdt::store::MemoryStore;
     use tokio::{runtime::Builder, time::timeout};
 
     use super::*;

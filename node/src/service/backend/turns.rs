@@ -10,8 +10,8 @@ use std::{
     sync::{Arc, Mutex, Weak},
 };
 
-use starling_crdt::id::{DocumentName, SpaceId};
-use starling_crdt::internal::lock;
+use starling_crdt::base::id::{DocumentName, SpaceId};
+use starling_crdt::base::locks::lock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::service::limits::{DOCUMENTS_READ_MAX, ROWS_READ_MAX};

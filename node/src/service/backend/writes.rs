@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use starling_crdt::id::{DocumentName, SpaceId};
-use starling_crdt::internal::Part;
-use starling_crdt::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
+use starling_crdt::base::id::{DocumentName, SpaceId};
+use starling_crdt::base::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
+use starling_crdt::replica::Part;
 use starling_crdt::replica::{Condition, Refusal, Reply, Waited, WriteOutcome, WriteRequest};
 use tokio::sync::oneshot;
 

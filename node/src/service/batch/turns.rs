@@ -6,7 +6,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use starling_crdt::{id::DocumentName, limits::DELTA_CHANGES_MAX, replica::Write};
+use starling_crdt::base::id::DocumentName;
+use starling_crdt::base::limits::DELTA_CHANGES_MAX;
+use starling_crdt::replica::Write;
 
 /// Maximum number of lines of a batch that have been read but have no result sent.
 pub(super) const LINES_MAX: u64 = 32_768;
@@ -71,7 +73,9 @@ impl RoundRobinQueue {
 
 #[cfg(test)]
 mod tests {
-    use starling_crdt::{document::Edit, id::SpaceId, replica::Condition};
+    use starling_crdt::base::id::SpaceId;
+    use starling_crdt::document::Edit;
+    use starling_crdt::replica::Condition;
 
     use super::*;
 

@@ -20,9 +20,9 @@ use crate::service::{Service, ServiceError, refused};
 use starling_api::Problem;
 use starling_api::warning::MEMBERS_AWAY;
 use starling_crdt::admin::Planner;
+use starling_crdt::base::feature::Release;
 use starling_crdt::charter::Draft;
-use starling_crdt::feature::Release;
-use starling_crdt::presence::State;
+use starling_crdt::protocol::membership::State;
 
 impl Service {
     /// Dismisses a warning: on every node if an admin signs, and otherwise on this one. `not-synced` is always this

@@ -9,14 +9,13 @@ use starling_api::{
     retention::{Erase, Erasure},
     space::Role,
 };
-use starling_crdt::{
-    admin::{Erased, Settling},
-    feature::Release,
-    id::{AuthorKey, SpaceId, StatementId},
-    internal::{Backoff, Need, OwnWrites, Selected, Selection, Subject, WaitRequest},
-    presence::State,
-    replica::{LocalRequest, Nodes, RetentionStatus},
-};
+use starling_crdt::admin::{Erased, Settling};
+use starling_crdt::base::backoff::Backoff;
+use starling_crdt::base::feature::Release;
+use starling_crdt::base::id::{AuthorKey, SpaceId, StatementId};
+use starling_crdt::protocol::membership::State;
+use starling_crdt::replica::{LocalRequest, Nodes, RetentionStatus};
+use starling_crdt::replica::{Need, OwnWrites, Selected, Selection, Subject, WaitRequest};
 use tokio::time::sleep;
 
 use super::{Signed, Signing, key, malformed};

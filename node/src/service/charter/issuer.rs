@@ -14,18 +14,16 @@ use starling_api::{
     retention::SetRetention,
     space::{CreateInvite, Role},
 };
-use starling_crdt::{
-    address::Address,
-    charter::{
-        Charter, Genesis, Grant, Invite, InviteState, Label, OFFLINE_KEY_NAME, Prefix, Revoke, StatementBody,
-        Succession, Ticket, VerifiedStatement,
-    },
-    id::{AuthorKey, StatementId},
-    identity::Identity,
-    internal::{charter_for_secret, mark_ephemeral},
-    seal::EpochKey,
-    time::WallTime,
+use starling_crdt::base::address::Address;
+use starling_crdt::base::id::{AuthorKey, StatementId};
+use starling_crdt::base::identity::Identity;
+use starling_crdt::base::seal::EpochKey;
+use starling_crdt::base::time::WallTime;
+use starling_crdt::charter::{
+    Charter, Genesis, Grant, Invite, InviteState, Label, OFFLINE_KEY_NAME, Prefix, Revoke, StatementBody,
+    Succession, Ticket, VerifiedStatement,
 };
+use starling_crdt::charter::{charter_for_secret, mark_ephemeral};
 
 use crate::bootstrap::{Bootstrap, decode_charter, encode_statement};
 use crate::process::clock::Clock;

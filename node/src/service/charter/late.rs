@@ -6,12 +6,10 @@ use starling_api::{
     charter::{KeptRun, LateChanges, LateQuery},
     space::Role,
 };
-use starling_crdt::{
-    admin::{LateRun, late_runs},
-    charter::Charter,
-    id::SpaceId,
-    view::Reader,
-};
+use starling_crdt::admin::{LateRun, late_runs};
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::charter::Charter;
+use starling_crdt::view::Reader;
 
 use crate::service::{Service, ServiceError, access::Part, read};
 

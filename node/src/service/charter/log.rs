@@ -9,14 +9,12 @@ use starling_api::{
     duration::exact,
     space::Role,
 };
+use starling_crdt::admin::first_seen;
+use starling_crdt::base::feature::Release;
+use starling_crdt::base::id::AuthorKey;
+use starling_crdt::base::time::WallTime;
 use starling_crdt::charter::StatementBody;
-use starling_crdt::feature::Release;
-use starling_crdt::{
-    admin::first_seen,
-    charter::{Charter, InviteState, Prefix, RetentionPolicy, VerifiedStatement},
-    id::AuthorKey,
-    time::WallTime,
-};
+use starling_crdt::charter::{Charter, InviteState, Prefix, RetentionPolicy, VerifiedStatement};
 
 use super::removal::find_statement;
 use crate::service::{Service, ServiceError, access::Part, limits::PAGE_ITEMS_MAX, report, roster::Roster};

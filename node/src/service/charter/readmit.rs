@@ -14,14 +14,13 @@ use starling_api::{
     space::Role,
     undo::{DocumentDiff, Effect},
 };
-use starling_crdt::{
-    charter::Charter,
-    id::{AuthorKey, ChangeHash, DocumentName, SpaceId},
-    internal::Need,
-    replica::LocalRequest,
-    store::{Table, tables::walk_prefix},
-    view::{HiddenChange, Reader},
-};
+use starling_crdt::base::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
+use starling_crdt::charter::Charter;
+use starling_crdt::replica::LocalRequest;
+use starling_crdt::replica::Need;
+use starling_crdt::store::Table;
+use starling_crdt::store::tables::walk_prefix;
+use starling_crdt::view::{HiddenChange, Reader};
 
 use self::holders::Holders;
 use crate::service::{

@@ -13,13 +13,11 @@ use starling_api::{
     prefix,
     space::Role,
 };
-use starling_crdt::{
-    admin::{Plan, PlanError, Planner, Removal},
-    charter::{Charter, InviteState, Prefix},
-    id::{AuthorKey, SpaceId, StatementId},
-    internal::{CheckRequest, Need, Selection, Subject, WaitRequest},
-    replica::Nodes,
-};
+use starling_crdt::admin::{Plan, PlanError, Planner, Removal};
+use starling_crdt::base::id::{AuthorKey, SpaceId, StatementId};
+use starling_crdt::charter::{Charter, InviteState, Prefix};
+use starling_crdt::replica::Nodes;
+use starling_crdt::replica::{CheckRequest, Need, Selection, Subject, WaitRequest};
 
 use super::retention::UNDOES_PRUNES;
 use super::{Planned, Signing, describe, find_member, key, malformed};
@@ -194,7 +192,7 @@ fn plan_removal(planner: &Planner<'_>, roster: &Roster, request: &Revoke, mut re
     let named = removal.members.clone();
     removal.is_from_all_spaces = request.all_spaces;
     if let Some(seconds) = request.away_for_s {
-        removal.members.extend(starling_crdt::internal::lasting_members(
+        removal.members.extend(starling_crdt::charter::lasting_members(
             charter,
             roster.away_for(Duration::from_secs(seconds)),
         ));

@@ -15,15 +15,13 @@ use starling_api::{
     },
     space::Role,
 };
-use starling_crdt::internal::RULES_DOCUMENT;
-use starling_crdt::{
-    admin::Planner,
-    charter::{Charter, Prefix, RetentionPolicy},
-    feature::Release,
-    id::{AuthorKey, SpaceId},
-    internal::{CheckRequest, Need},
-    replica::{LocalRequest, Reply, RetentionStatus},
-};
+use starling_crdt::admin::Planner;
+use starling_crdt::base::feature::Release;
+use starling_crdt::base::id::{AuthorKey, SpaceId};
+use starling_crdt::charter::{Charter, Prefix, RetentionPolicy};
+use starling_crdt::document::RULES_DOCUMENT;
+use starling_crdt::replica::{CheckRequest, Need};
+use starling_crdt::replica::{LocalRequest, Reply, RetentionStatus};
 
 use super::{Signed, Signing, key, malformed};
 use crate::service::freshness::ALLOW_STALE;
@@ -131,7 +129,7 @@ fn plan_retention(
     let charter = planner.charter();
     let (policy, plan) = match &request.accept_prune {
         Some(id) => {
-            let id: starling_crdt::id::StatementId =
+            let id: starling_crdt::base::id::StatementId =
                 id.parse().map_err(|_| malformed("a prune's ID has 64 hex digits"))?;
             let policy =
                 charter.retention_policy().ok_or_else(|| malformed("the space has never had a retention"))?;

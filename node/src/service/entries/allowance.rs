@@ -11,12 +11,10 @@ use std::{
 };
 
 use starling_api::{Code, Problem};
-use starling_crdt::internal::lock;
-use starling_crdt::{
-    entry::{CLOCK_SKEW_MAX, NAMES_PER_AUTHOR_MAX, PUTS_PER_AUTHOR},
-    id::{DocumentName, SpaceId},
-    time::Moment,
-};
+use starling_crdt::base::id::{DocumentName, SpaceId};
+use starling_crdt::base::locks::lock;
+use starling_crdt::base::time::Moment;
+use starling_crdt::protocol::entry::{CLOCK_SKEW_MAX, NAMES_PER_AUTHOR_MAX, PUTS_PER_AUTHOR};
 
 use crate::service::{ServiceError, token_store::Credential};
 

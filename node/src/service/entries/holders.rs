@@ -6,11 +6,9 @@
 
 use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
-use starling_crdt::internal::lock;
-use starling_crdt::{
-    id::{DocumentName, SpaceId},
-    time::Moment,
-};
+use starling_crdt::base::id::{DocumentName, SpaceId};
+use starling_crdt::base::locks::lock;
+use starling_crdt::base::time::Moment;
 
 /// Longest claim without a refresh. `register` refreshes at least once a minute.
 const CLAIM_MAX: Duration = Duration::from_secs(90);

@@ -6,8 +6,10 @@
 use std::time::Duration;
 
 use starling_api::{Code, space::Role};
-use starling_crdt::internal::WaitReason;
-use starling_crdt::{entry::Saved, id::SpaceId, replica::LocalRequest};
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::protocol::entry::Saved;
+use starling_crdt::replica::LocalRequest;
+use starling_crdt::replica::WaitReason;
 use tokio::time::{sleep, timeout};
 
 use crate::driver::entry_cache::{ARRIVAL_MAX, Contents};

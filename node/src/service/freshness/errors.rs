@@ -1,10 +1,8 @@
 //! Refuses destructive requests while this node's copy of a space may be stale. Each error says why.
 
 use starling_api::{Code, Problem};
-use starling_crdt::{
-    id::{AuthorKey, SpaceId},
-    internal::{CheckRequest, Shortfall},
-};
+use starling_crdt::base::id::{AuthorKey, SpaceId};
+use starling_crdt::replica::{CheckRequest, Shortfall};
 
 use super::Freshness;
 use crate::service::warnings::join_names;

@@ -5,11 +5,9 @@
 //! refuses every read in that way, because a grant may end that too.
 
 use starling_api::{Code, Problem};
-use starling_crdt::{
-    id::SpaceId,
-    internal::{CopyState, FreshnessReport, WaitReason},
-    replica::{Recovery, SpaceReport},
-};
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::replica::{CopyState, FreshnessReport, WaitReason};
+use starling_crdt::replica::{Recovery, SpaceReport};
 
 use super::Freshness;
 use crate::service::ServiceError;

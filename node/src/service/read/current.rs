@@ -2,15 +2,11 @@
 
 use std::cell::RefCell;
 
-use starling_crdt::{
-    id::{DocumentName, SpaceId},
-    internal::{TinyDocuments, ValueRow, peek_short},
-    store::{
-        Table,
-        tables::{DocumentRecord, SpaceIndex, document_record},
-    },
-    view::{ReadFault, Reader, peek},
-};
+use starling_crdt::base::id::{DocumentName, SpaceId};
+use starling_crdt::store::Table;
+use starling_crdt::store::tables::{DocumentRecord, SpaceIndex, document_record};
+use starling_crdt::view::{ReadFault, Reader, peek};
+use starling_crdt::view::{TinyDocuments, ValueRow, peek_short};
 
 use crate::driver::value_cache::{Rendered, ValueCache};
 

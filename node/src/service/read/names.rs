@@ -6,12 +6,10 @@ use std::{
 };
 
 use starling_api::{Code, Problem, fleet};
-use starling_crdt::internal::lock;
-use starling_crdt::{
-    id::SpaceId,
-    store::{StoreError, StoreRead},
-    view::Reader,
-};
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::base::locks::lock;
+use starling_crdt::store::{StoreError, StoreRead};
+use starling_crdt::view::Reader;
 
 use crate::service::error::ServiceError;
 use crate::storage::store_summary;

@@ -13,13 +13,11 @@ use starling_api::{
     internal::json::Raw,
     listing::{Item, Listing, ListingQuery},
 };
-use starling_crdt::{
-    entry::Entry,
-    id::{DocumentName, SpaceId},
-    store::tables::DocumentRecord,
-    time::Moment,
-    view::Reader,
-};
+use starling_crdt::base::id::{DocumentName, SpaceId};
+use starling_crdt::base::time::Moment;
+use starling_crdt::protocol::entry::Entry;
+use starling_crdt::store::tables::DocumentRecord;
+use starling_crdt::view::Reader;
 
 use super::{Access, CurrentValues, Rendered, ValueCache, position, render};
 use crate::driver::entry_cache::LiveEntries;

@@ -1,12 +1,11 @@
 //! Space summaries computed from the store, for a node that is not running.
 
 use starling_api::space::{JoinState, Space};
-use starling_crdt::{
-    charter::{Charter, Genesis},
-    id::{AuthorKey, SpaceId},
-    store::{Totals, tables::record},
-    view::Reader,
-};
+use starling_crdt::base::id::{AuthorKey, SpaceId};
+use starling_crdt::charter::{Charter, Genesis};
+use starling_crdt::store::Totals;
+use starling_crdt::store::tables::record;
+use starling_crdt::view::Reader;
 
 use crate::service::{error::ServiceError, report};
 

@@ -11,9 +11,10 @@ use std::time::{Duration, Instant};
 
 use starling_api::filter::rules::{Rules, rule_of};
 use starling_api::past::{BrokenRule, ConflictsQuery};
-use starling_crdt::id::{DocumentName, SpaceId};
-use starling_crdt::internal::{RULES_DOCUMENT, lock};
-use starling_crdt::limits::CHECK_BYTES_MAX;
+use starling_crdt::base::id::{DocumentName, SpaceId};
+use starling_crdt::base::limits::CHECK_BYTES_MAX;
+use starling_crdt::base::locks::lock;
+use starling_crdt::document::RULES_DOCUMENT;
 use starling_crdt::view::{ReadFault, Reader};
 
 use crate::inspect::{Inspector, load_problem};

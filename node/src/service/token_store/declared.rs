@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use starling_api::internal::secrets::shown_path;
 use starling_api::warning::{BAD_TOKEN_FILE, NO_TOKEN_FILE};
 use starling_api::{Code, Problem, status::Warning, text, token::Token};
-use starling_crdt::internal::lock;
+use starling_crdt::base::locks::lock;
 
 use super::{Credential, Credentials, TOKENS_MAX, check_new, decode, encode, hash, sorted};
 use crate::process::pipe;

@@ -2,7 +2,7 @@
 
 use starling_api::command::in_space;
 use starling_api::status::Warning;
-use starling_crdt::id::SpaceId;
+use starling_crdt::base::id::SpaceId;
 
 /// The spaces that a warning is about.
 #[derive(Clone, Copy)]

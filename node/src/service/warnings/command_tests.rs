@@ -4,12 +4,10 @@ use std::collections::BTreeSet;
 use std::process::Command;
 use std::time::Instant;
 
-use starling_crdt::{
-    charter::{Label, Prefix, Right, Role, Struck},
-    id::{SpaceId, StatementId},
-    internal::WaitReason,
-    replica::{Affected, IncidentKind},
-};
+use starling_crdt::base::id::{SpaceId, StatementId};
+use starling_crdt::charter::{Label, Prefix, Right, Role, Struck};
+use starling_crdt::replica::WaitReason;
+use starling_crdt::replica::{Affected, IncidentKind};
 use starling_testkit::mesh::Mesh;
 
 use super::tests::{member, node_snapshot, space};

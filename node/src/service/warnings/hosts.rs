@@ -12,7 +12,9 @@ use starling_api::{
     status::Warning,
     warning::{CLOCK, FALLING_BEHIND, MEMBERS_AWAY, PARTLY_REVOKED, VERSIONS},
 };
-use starling_crdt::{presence::State, replica::MemberReport, time::WallTime};
+use starling_crdt::base::time::WallTime;
+use starling_crdt::protocol::membership::State;
+use starling_crdt::replica::MemberReport;
 
 use super::command::Scope;
 use super::{SpaceSnapshot, compare_with, is_alive, join_names, name};
@@ -20,7 +22,7 @@ use starling_api::warning::PARTLY_ROTATED;
 
 /// Maximum tolerated clock offset. A heartbeat delivered by anti-entropy is a few seconds old, and its age appears as
 /// offset.
-const CLOCK_OFFSET_MAX_MS: u64 = starling_crdt::entry::CLOCK_SKEW_MAX.as_millis() as u64;
+const CLOCK_OFFSET_MAX_MS: u64 = starling_crdt::protocol::entry::CLOCK_SKEW_MAX.as_millis() as u64;
 
 /// Time a member must be away before a warning is raised. Most return sooner.
 pub(super) const AWAY_AFTER: Duration = Duration::from_secs(5 * 60);

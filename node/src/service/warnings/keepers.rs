@@ -7,7 +7,7 @@ use starling_api::command::suggest;
 use starling_api::duration;
 use starling_api::status::Warning;
 use starling_api::warning::{KEEPER_AWAY, KEEPER_NOT_JOINED};
-use starling_crdt::id::AuthorKey;
+use starling_crdt::base::id::AuthorKey;
 use starling_crdt::replica::RetentionStatus;
 
 use super::command::Scope;

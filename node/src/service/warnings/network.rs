@@ -7,7 +7,7 @@ use starling_api::{
     status::Warning,
     warning::{CANNOT_SYNC, NO_PEERS, NOT_LISTENING},
 };
-use starling_crdt::presence::State;
+use starling_crdt::protocol::membership::State;
 
 use super::{ADD_PEER_ADVICE, EVENT_WARNING_TIME, NodeSnapshot, join_names};
 

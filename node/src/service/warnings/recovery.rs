@@ -18,15 +18,13 @@ use starling_api::{
         PRUNE_DIFFERS, PRUNE_INVALID, PRUNE_REFUSED, PRUNE_WITHDRAWN, STRUCK, WarningKind,
     },
 };
-use starling_crdt::{
-    charter::{RetentionPolicy, Role, Struck},
-    id::{AuthorKey, DocumentName},
-    replica::{Affected, IncidentKind, Recovery, RetentionStatus, SpaceReport},
-};
+use starling_crdt::base::id::{AuthorKey, DocumentName};
+use starling_crdt::charter::{RetentionPolicy, Role, Struck};
+use starling_crdt::replica::{Affected, IncidentKind, Recovery, RetentionStatus, SpaceReport};
 
 use super::command::Scope;
 use super::{ADD_PEER_ADVICE, join_names, short_key};
-use starling_crdt::internal::WaitReason;
+use starling_crdt::replica::WaitReason;
 
 /// A host that joins with a stolen secret is struck like an honest one, so no warning suggests a key to grant.
 const GRANT_CAUTION: &str = "; a thief can choose any name, so use `starling grant KEY` only with the key that \
@@ -205,7 +203,7 @@ impl RecoverySnapshot {
             self.name(prune.keeper)
         ));
         warning.command = suggest("space retention")
-            .option("--accept-prune", starling_crdt::id::StatementId(id))
+            .option("--accept-prune", starling_crdt::base::id::StatementId(id))
             .to_string();
         Some(warning)
     }

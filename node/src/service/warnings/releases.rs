@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use starling_api::status::Warning;
 use starling_api::warning::OLD_VERSION;
-use starling_crdt::feature::Release;
-use starling_crdt::id::AuthorKey;
+use starling_crdt::base::feature::Release;
+use starling_crdt::base::id::AuthorKey;
 
 use super::{SpaceSnapshot, join_names, name, short_key};
 

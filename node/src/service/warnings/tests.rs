@@ -1,8 +1,6 @@
-use starling_crdt::{
-    charter::{Admitted, Member},
-    id::{AuthorKey, Position, SpaceId, StoreId},
-    time::WallTime,
-};
+use starling_crdt::base::id::{AuthorKey, Position, SpaceId, StoreId};
+use starling_crdt::base::time::WallTime;
+use starling_crdt::charter::{Admitted, Member};
 
 use super::*;
 
@@ -54,7 +52,7 @@ pub(crate) fn space(members: Vec<MemberReport>) -> SpaceSnapshot {
         bytes: 700,
         bytes_max: None,
         fingerprint: 0,
-        release_min: starling_crdt::feature::Release::CURRENT,
+        release_min: starling_crdt::base::feature::Release::CURRENT,
         large: BTreeMap::new(),
     };
     SpaceSnapshot {

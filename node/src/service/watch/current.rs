@@ -5,10 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use starling_crdt::{
-    id::{DocumentName, SpaceId},
-    view::{ReadFault, Reader},
-};
+use starling_crdt::base::id::{DocumentName, SpaceId};
+use starling_crdt::view::{ReadFault, Reader};
 
 use super::{
     PAGE_CHANGES,
@@ -119,15 +117,11 @@ impl CurrentState {
 
 #[cfg(test)]
 mod tests {
-    use starling_crdt::{
-        codec::encode,
-        id::{AuthorKey, StoreId},
-        store::{
-            MemoryStore, Store, Table, WriteBatch,
-            tables::{DocumentRecord, META_KEY, MetaRecord, SpaceIndex, SpaceRecord},
-        },
-        time::WallTime,
-    };
+    use starling_crdt::base::codec::encode;
+    use starling_crdt::base::id::{AuthorKey, StoreId};
+    use starling_crdt::base::time::WallTime;
+    use starling_crdt::store::tables::{DocumentRecord, META_KEY, MetaRecord, SpaceIndex, SpaceRecord};
+    use starling_crdt::store::{MemoryStore, Store, Table, WriteBatch};
 
     use super::*;
 

@@ -9,10 +9,8 @@ use std::{
 };
 
 use starling_api::{Heads, document::WatchEvent, feed::Change};
-use starling_crdt::{
-    entry::Entry,
-    id::{Position, SpaceId},
-};
+use starling_crdt::base::id::{Position, SpaceId};
+use starling_crdt::protocol::entry::Entry;
 use tokio::sync::broadcast::error::RecvError;
 
 use super::spaces::Followed;

@@ -23,12 +23,10 @@ use starling_api::{
     Code,
     feed::{Change, FeedQuery, State, Update, Waiting},
 };
-use starling_crdt::{
-    id::{Position, SpaceId},
-    replica::DocumentChange,
-    store::Timeline,
-    view::Reader,
-};
+use starling_crdt::base::id::{Position, SpaceId};
+use starling_crdt::replica::DocumentChange;
+use starling_crdt::store::Timeline;
+use starling_crdt::view::Reader;
 
 use super::{
     CurrentState, Event, Watch,
@@ -66,7 +64,7 @@ pub(crate) struct TextFeed {
     pub(crate) updates: BoxStream<'static, Step>,
     pub(crate) progress: Progress,
     pub(crate) positions: Positions,
-    pub(crate) node: starling_crdt::id::AuthorKey,
+    pub(crate) node: starling_crdt::base::id::AuthorKey,
     /// True if corrected values may follow the marker.
     pub(crate) is_correcting: bool,
 }
@@ -134,7 +132,7 @@ impl Service {
         }
         let replaced = query.replaces.as_deref().map(Positions::parse).transpose()?;
         let replaces_other = replaced.is_some_and(|(position, _)| {
-            !starling_crdt::internal::is_of_store(position, watch.node.store().store_id())
+            !starling_crdt::base::id::is_of_store(position, watch.node.store().store_id())
         });
         let watcher = match (replaces_other, since.is_some() && state.is_none()) {
             (true, _) => Watcher::OfOtherStore,

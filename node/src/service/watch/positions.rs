@@ -5,7 +5,7 @@
 //! deleted before it.
 
 use starling_api::Code;
-use starling_crdt::id::Position;
+use starling_crdt::base::id::Position;
 
 use crate::service::{ServiceError, refused};
 
@@ -42,7 +42,7 @@ impl Positions {
 
 #[cfg(test)]
 mod tests {
-    use starling_crdt::id::StoreId;
+    use starling_crdt::base::id::StoreId;
 
     use super::*;
 

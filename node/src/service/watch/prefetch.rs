@@ -4,10 +4,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use starling_crdt::{
-    id::{DocumentName, SpaceId},
-    view::Reader,
-};
+use starling_crdt::base::id::{DocumentName, SpaceId};
+use starling_crdt::view::Reader;
 
 use super::Event;
 use crate::driver::value_cache::{Rendered, ValueCache};

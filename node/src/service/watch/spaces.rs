@@ -6,12 +6,10 @@ use std::{
 };
 
 use starling_api::fleet;
-use starling_crdt::{
-    id::{DocumentName, SpaceId},
-    internal::Incomplete,
-    store::tables::DocumentRecord,
-    view::{ReadFault, Reader},
-};
+use starling_crdt::base::id::{DocumentName, SpaceId};
+use starling_crdt::store::Incomplete;
+use starling_crdt::store::tables::DocumentRecord;
+use starling_crdt::view::{ReadFault, Reader};
 
 use super::{PAGE_CHANGES, check_feed};
 use crate::service::{Service, ServiceError, backend::Backend, read};

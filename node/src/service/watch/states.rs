@@ -7,12 +7,10 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant, SystemTime};
 
 use starling_api::{Code, duration, feed::HOLD_MAX};
-use starling_crdt::{
-    id::SpaceId,
-    internal::Incomplete,
-    time::WallTime,
-    view::{ReadFault, Reader},
-};
+use starling_crdt::base::id::SpaceId;
+use starling_crdt::base::time::WallTime;
+use starling_crdt::store::Incomplete;
+use starling_crdt::view::{ReadFault, Reader};
 
 use super::Watch;
 use crate::service::{ServiceError, refused};

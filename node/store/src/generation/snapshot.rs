@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use starling_crdt::id::StoreId;
+use starling_crdt::base::id::StoreId;
 use starling_crdt::store::{KeyRange, Row, StoreError, StoreRead, Table};
 
 use super::Generation;

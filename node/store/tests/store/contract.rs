@@ -6,7 +6,7 @@ use std::ops::Bound;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use redb::backends::InMemoryBackend;
-use starling_crdt::id::StoreId;
+use starling_crdt::base::id::StoreId;
 use starling_crdt::store::{KeyRange, MemoryStore, Store, StoreRead, Table, WriteBatch, contract};
 use starling_store::backend::{Loss, LossyBackend};
 use starling_store::{RedbStore, StoreOptions, Takeover};

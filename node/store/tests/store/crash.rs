@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use starling_crdt::id::StoreId;
+use starling_crdt::base::id::StoreId;
 use starling_crdt::store::{KeyRange, Store, StoreRead, Table, WriteBatch};
 use starling_store::backend::{Loss, LossyBackend};
 use starling_store::{OpenError, RedbStore, StoreOptions, Takeover};

@@ -3,7 +3,7 @@
 
 use std::io::ErrorKind;
 
-use starling_crdt::id::StoreId;
+use starling_crdt::base::id::StoreId;
 use starling_crdt::store::{KeyRange, Store, StoreError, StoreRead, Table, WriteBatch};
 use starling_store::backend::{Lasting, Loss, LossyBackend, Operation, Plan};
 use starling_store::{RESERVE_BYTES, RedbStore, StoreOptions, Takeover};

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use crate::life::{Life, STEPS, Shown, options, rows};
 use redb::StorageBackend;
+use starling_crdt::admin::verify::{repair, verify};
 use starling_crdt::store::{MemoryStore, Store, Table};
-use starling_crdt::verify::{repair, verify};
 use starling_store::backend::{Loss, LossyBackend};
 use starling_store::{RedbStore, Salvage};
 

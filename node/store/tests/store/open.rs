@@ -8,7 +8,7 @@ use std::process::Command;
 
 use redb::{Database, TableDefinition};
 use sha2::{Digest, Sha256};
-use starling_crdt::id::StoreId;
+use starling_crdt::base::id::StoreId;
 use starling_crdt::store::tables::NEEDS_0_9_KEY;
 use starling_crdt::store::{KeyRange, Store, StoreError, StoreRead, Table, WriteBatch};
 use starling_store::backend::{LossyBackend, Operation};

@@ -4,7 +4,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::Path;
 
-use starling_crdt::id::StoreId;
+use starling_crdt::base::id::StoreId;
 use starling_crdt::store::tables::REWRITE_KEY;
 use starling_crdt::store::{KeyRange, Row, Store, StoreRead, Table, WriteBatch};
 use starling_store::{OpenError, RedbStore, StoreOptions};

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::life::{ID, rows};
-use starling_crdt::id::StoreId;
+use starling_crdt::base::id::StoreId;
 use starling_crdt::store::{Store, StoreRead, Table, WriteBatch};
 use starling_store::backend::{Loss, LossyBackend};
 use starling_store::{OpenError, RedbStore, StoreOptions, Takeover};

@@ -1,11 +1,11 @@
 //! Messages from a hostile member, with the log events and metrics that each must cause.
 
 use minicbor::bytes::ByteVec;
-use starling_crdt::delta::{Announcement, Delta};
-use starling_crdt::exchange::{Request, Response, encode_message};
-use starling_crdt::gossip::Frame;
-use starling_crdt::id::{Actor, ChangeHash, SpaceId};
-use starling_crdt::seal;
+use starling_crdt::base::id::{Actor, ChangeHash, SpaceId};
+use starling_crdt::base::seal;
+use starling_crdt::history::delta::{Announcement, Delta};
+use starling_crdt::protocol::gossip::Frame;
+use starling_crdt::protocol::sync::{Request, Response, encode_message};
 
 use super::member::Member;
 use super::victim::Expected;

@@ -5,7 +5,7 @@ use starling_api::client::WriteOptions;
 use starling_api::evidence::QuarantineQuery;
 use starling_api::past::HistoryQuery;
 use starling_api::space::Role;
-use starling_crdt::chunk::ChangeChunk;
+use starling_crdt::history::chunk::ChangeChunk;
 use tokio::time::{Instant, sleep};
 
 use super::Attack;

@@ -1,8 +1,8 @@
 //! Hostile peers replay the fuzzer's corpus and past failures against a real node.
 
 use starling_api::space::Role;
-use starling_crdt::exchange::{Response, decode_message};
-use starling_crdt::seal;
+use starling_crdt::base::seal;
+use starling_crdt::protocol::sync::{Response, decode_message};
 
 use super::member::{Hostile, Member, address};
 use super::victim::Victim;

@@ -6,12 +6,12 @@ use std::time::Duration;
 use minicbor::bytes::ByteVec;
 use starling_api::Client;
 use starling_api::space::{CreateInvite, Role, USES_UNLIMITED};
+use starling_crdt::base::codec;
+use starling_crdt::base::id::{AuthorKey, SpaceId, Topic};
+use starling_crdt::base::identity::Identity;
 use starling_crdt::charter::{JoinRequest, Label, StatementBody, Ticket, VerifiedStatement};
-use starling_crdt::codec;
-use starling_crdt::exchange::{OfferedItem, Request, Response, decode_message, encode_message};
 use starling_crdt::history::ItemKey;
-use starling_crdt::id::{AuthorKey, SpaceId, Topic};
-use starling_crdt::identity::Identity;
+use starling_crdt::protocol::sync::{OfferedItem, Request, Response, decode_message, encode_message};
 use starling_node::metrics::Registry;
 use starling_node::network::{Command, Event, NetworkConfig, NetworkHandle, RequestFailure, start};
 use tokio::runtime::Handle;
@@ -112,7 +112,7 @@ impl Hostile {
     pub fn gossip(&self, topic: Topic, payload: Vec<u8>) {
         self.handle.set_topic_members(vec![(
             topic,
-            starling_crdt::feature::Release::PREVIOUS,
+            starling_crdt::base::feature::Release::PREVIOUS,
             vec![self.node],
         )]);
         self.send(Command::Publish { topic, payload });

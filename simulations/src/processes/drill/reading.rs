@@ -9,7 +9,7 @@ use serde_json::Value;
 use starling_api::evidence::{QuarantineItem, QuarantineQuery};
 use starling_api::listing::ListingQuery;
 use starling_api::{Client, ClientError, Code, Heads};
-use starling_crdt::feature::Release;
+use starling_crdt::base::feature::Release;
 use tokio::time::sleep;
 
 use super::agreement::Agreement;

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use starling_crdt::base::id::ChangeHash;
 use starling_crdt::document::{Edit, Json, Pointer};
-use starling_crdt::id::ChangeHash;
 
 use super::judge::RECONNECT;
 use crate::oracle::archive::Archive;

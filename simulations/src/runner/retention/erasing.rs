@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use starling_crdt::admin::{Erased, PlanError, Settling};
-use starling_crdt::id::{AuthorKey, StatementId};
-use starling_crdt::internal::{OwnWrites, Selected, Selection, Subject, WaitRequest};
-use starling_crdt::presence::State;
+use starling_crdt::base::id::{AuthorKey, StatementId};
+use starling_crdt::protocol::membership::State;
 use starling_crdt::replica::{LocalRequest, Nodes, PendingErasure, Refusal, Reply};
+use starling_crdt::replica::{OwnWrites, Selected, Selection, Subject, WaitRequest};
 
 use super::Due;
 use crate::oracle::archive::{Changes, Erasure};

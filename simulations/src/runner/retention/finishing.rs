@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use starling_crdt::id::{AuthorKey, SpaceId, StatementId};
+use starling_crdt::base::id::{AuthorKey, SpaceId, StatementId};
 use starling_crdt::replica::{PendingErasure, RetentionStatus};
 
 use super::judge::RECONNECT;

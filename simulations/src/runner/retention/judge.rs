@@ -10,9 +10,9 @@
 
 use std::collections::BTreeMap;
 
-use starling_crdt::id::{ChangeHash, DocumentName};
+use starling_crdt::admin::verify::verify;
+use starling_crdt::base::id::{ChangeHash, DocumentName};
 use starling_crdt::replica::{DocumentChange, IncidentKind};
-use starling_crdt::verify::verify;
 
 use crate::oracle::archive::{Change, Changes};
 use crate::oracle::contents::Contents;

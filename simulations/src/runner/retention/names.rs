@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use starling_crdt::id::DocumentName;
+use starling_crdt::base::id::DocumentName;
 
 #[derive(Default)]
 pub(super) struct Names {

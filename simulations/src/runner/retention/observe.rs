@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 
-use starling_crdt::id::{Actor, ChangeHash, DocumentName};
+use starling_crdt::base::id::{Actor, ChangeHash, DocumentName};
 use starling_crdt::replica::IncidentKind;
 use starling_crdt::store::Table;
 use starling_crdt::store::tables::{DeltaRecord, OVERDUE, delta_key, record};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use starling_api::filter::Filter;
 use starling_api::member::Nodes;
-use starling_crdt::id::DocumentName;
+use starling_crdt::base::id::DocumentName;
 
 use super::Lint;
 use crate::scenario::application::{Assertion, When, Write};

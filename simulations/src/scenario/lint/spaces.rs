@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use starling_api::member::Nodes;
+use starling_crdt::base::limits::SPACES_MAX;
 use starling_crdt::charter::{Label, Prefix};
-use starling_crdt::limits::SPACES_MAX;
 
 use super::Lint;
 use crate::scenario::layout::{self, DOCUMENTS_MAX, NODE, Space, SpacePlan};

@@ -1,7 +1,7 @@
 //! Semantic checks of a scenario's `[workload]` and of the workloads of its `[[space]]` tables.
 
 use starling_api::member::Nodes;
-use starling_crdt::limits::{CHANGE_BYTES_MAX, CHANGE_OPS_MAX};
+use starling_crdt::base::limits::{CHANGE_BYTES_MAX, CHANGE_OPS_MAX};
 
 use super::Lint;
 use crate::scenario::workload::WRITES_MAX;

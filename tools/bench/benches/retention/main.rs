@@ -11,11 +11,11 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use starling_crdt::address::Address;
 use starling_crdt::admin::Planner;
+use starling_crdt::base::address::Address;
+use starling_crdt::base::id::{SpaceId, StoreId};
 use starling_crdt::charter::{RetentionPolicy, Role, Ticket};
 use starling_crdt::document::Edit;
-use starling_crdt::id::{SpaceId, StoreId};
 use starling_crdt::replica::{self, Input, LocalRequest, Output, Reply, RequestTicket};
 use starling_crdt::store::tables::walk_prefix;
 use starling_crdt::store::{MemoryStore, Store, Table};
@@ -185,7 +185,7 @@ fn sync(hub: &mut Node<impl Store>, leaf: &mut Node<impl Store>, clock: &Clock) 
     let up = |peer| {
         Ok::<_, Box<dyn std::error::Error>>(vec![
             Input::PeerUp { peer, address: Address::new("bench")?, inbound: true },
-            Input::identified(peer, starling_crdt::feature::VERSION),
+            Input::identified(peer, starling_crdt::base::feature::VERSION),
         ])
     };
     let mut to_hub = up(leaf.key)?;

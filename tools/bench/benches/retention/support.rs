@@ -9,16 +9,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use starling_crdt::base::id::{AuthorKey, DocumentName, SpaceId, Topic};
+use starling_crdt::base::identity::Identity;
+use starling_crdt::base::seal::EpochKey;
+use starling_crdt::base::time::{Moment, Now, WallTime};
 use starling_crdt::charter::Label;
 use starling_crdt::document::{Edit, Json};
-use starling_crdt::id::{AuthorKey, DocumentName, SpaceId, Topic};
-use starling_crdt::identity::Identity;
 use starling_crdt::replica::{
     Condition, Input, LocalRequest, Options, Output, Replica, Reply, RequestTicket, Write,
 };
-use starling_crdt::seal::EpochKey;
 use starling_crdt::store::Store;
-use starling_crdt::time::{Moment, Now, WallTime};
 
 pub type Outcome<T> = Result<T, Box<dyn Error>>;
 

@@ -6,9 +6,9 @@ use std::error::Error;
 use std::time::UNIX_EPOCH;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use starling_crdt::base::identity::Identity;
+use starling_crdt::base::time::WallTime;
 use starling_crdt::charter::{Charter, JoinRequest, Label, Ticket, VerifiedStatement};
-use starling_crdt::identity::Identity;
-use starling_crdt::time::WallTime;
 
 const DAY_MS: i64 = 86_400_000;
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use serde_json::{Value, json};
-use starling_crdt::backup::{BackupReader, Part};
+use starling_crdt::store::backup::{BackupReader, Part};
 use starling_crdt::store::{KeyRange, Row, StoreRead, Table};
 use starling_store::{RedbStore, StoreOptions};
 

@@ -6,9 +6,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use serde_json::Value;
-use starling_crdt::internal::ValueRow;
 use starling_crdt::store::{KeyRange, Table};
 use starling_crdt::view::Reader;
+use starling_crdt::view::ValueRow;
 use starling_store::{RedbStore, StoreOptions};
 
 use super::{RECORDED_BUNDLE, apply_bundle, files, merged_values, sync_bundle};

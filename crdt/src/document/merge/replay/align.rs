@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::chunk::{Action, Scalar};
 use crate::document::{diff, digest};
+use crate::history::chunk::{Action, Scalar};
 
 /// Pairs the n-th occurrence of a value on one side with its n-th occurrence on the other.
 pub(super) fn elements([one, other]: &[Vec<u64>; 2]) -> Vec<[usize; 2]> {

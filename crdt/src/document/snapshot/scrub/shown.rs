@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use automerge::ObjId;
 
+use crate::base::id::Actor;
 use crate::document::conflicts::DeletionConflict;
 use crate::document::index::{Clock, Effect, OpRef, Place};
 use crate::document::merge::Scope;
 use crate::document::read::{Crashed, Entry, Node, View};
 use crate::document::{Document, Json};
-use crate::id::Actor;
 
 /// Operations by counter and actor, which are the same in every snapshot.
 #[derive(Default)]

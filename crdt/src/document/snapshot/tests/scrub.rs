@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::chunk::{Action, Scalar};
 use crate::document::{Rewrite, ScrubKey, digest};
+use crate::history::chunk::{Action, Scalar};
 
 /// Characters that are too long to occur in a hash by chance.
 const LETTERS: [(char, char); 4] = [('x', '𝔵'), ('y', '𝔶'), ('c', '𝔠'), ('d', '𝔡')];

@@ -6,9 +6,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use super::{DocumentHistory, PREFIX_BYTES, PrefixRow, Summary, prefix_row_key};
-use crate::chunk::ChangeChunk;
+use crate::base::id::{Actor, ChangeHash};
+use crate::history::chunk::ChangeChunk;
 use crate::history::{Source, Stream};
-use crate::id::{Actor, ChangeHash};
 use crate::store::cache::{self, Cache};
 use crate::store::tables::walk_prefix;
 use crate::store::{KeyRange, StoreError, Table};

@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::base::id::{AuthorKey, ChangeHash, DocumentName};
 use crate::charter::Charter;
 use crate::history::DocumentHistory;
-use crate::id::{AuthorKey, ChangeHash, DocumentName};
 use crate::replica::state::space::Space;
 use crate::store::{StoreError, StoreRead};
 

@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::base::id::{Actor, ChangeHash, DocumentName};
 use crate::history::{Source, seqs};
 use crate::history::{chunks_up_to, frontier};
-use crate::id::{Actor, ChangeHash, DocumentName};
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::output::Refusal;
 use crate::replica::state::space::Space;

@@ -20,11 +20,11 @@ use std::collections::BTreeSet;
 
 use super::authorship::Authorship;
 use super::replay::Replay;
+use crate::base::id::{AuthorKey, ChangeHash, DocumentName};
+use crate::base::planted::is_planted;
 use crate::document::{Document, Fit, NotWritten, RULES, fits};
 use crate::history::{DocumentHistory, StoredChange, changes_up_to, frontier};
 use crate::history::{Source, seqs};
-use crate::id::{AuthorKey, ChangeHash, DocumentName};
-use crate::planted::is_planted;
 use crate::replica::authority::review::review;
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::output::{Note, Refusal};

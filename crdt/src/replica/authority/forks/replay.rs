@@ -4,13 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::chunk::ChangeChunk;
+use crate::base::id::ChangeHash;
 use crate::document::{
     Annotation, Annotations, Deed, Document, EditError, Fit, LocalChange, Matching, NotWritten, OnClash,
     Pointer, Rewrite, SavedEdit, Telling, Told,
 };
+use crate::history::chunk::ChangeChunk;
 use crate::history::{DocumentHistory, StoredChange};
-use crate::id::ChangeHash;
 
 /// Maximum length, in characters, of the values described in a quarantine row.
 const VALUES_CHARS_MAX: usize = 64 * 1024;

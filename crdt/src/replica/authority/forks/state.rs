@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use minicbor::{Decode, Encode};
 
-use crate::id::{Actor, AuthorKey, DocumentName};
+use crate::base::id::{Actor, AuthorKey, DocumentName};
+use crate::base::time::{Moment, WallTime};
 use crate::store::tables::record;
-use crate::time::{Moment, WallTime};
 
 /// Delay before edits are re-issued, so that the proof can spread and an earlier fork can be found.
 const RECOVERY_DELAY: Duration = Duration::from_secs(3);

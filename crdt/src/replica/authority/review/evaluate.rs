@@ -8,10 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Exclusion;
+use crate::base::id::{Actor, AuthorKey, ChangeHash, DocumentName};
+use crate::base::planted::is_planted;
 use crate::charter::Accepted;
 use crate::history::{DocumentHistory, ItemKey};
-use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName};
-use crate::planted::is_planted;
 use crate::replica::state::space::Space;
 use crate::store::{StoreError, StoreRead};
 

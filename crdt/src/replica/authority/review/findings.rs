@@ -9,9 +9,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Exclusion;
-use crate::codec::Signable;
+use crate::base::codec::Signable;
+use crate::base::id::{Actor, AuthorKey, ChangeHash, DocumentName, StatementId};
 use crate::history::{DocumentHistory, Source};
-use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, StatementId};
 use crate::replica::interface::recovery::{Affected, Incident, IncidentKind};
 use crate::replica::state::space::Space;
 use crate::store::{StoreError, StoreRead};

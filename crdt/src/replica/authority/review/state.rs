@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::findings::Findings;
+use crate::base::id::{Actor, AuthorKey, DocumentName};
+use crate::base::time::Moment;
 use crate::charter::Warrant;
 use crate::history::ItemKey;
-use crate::id::{Actor, AuthorKey, DocumentName};
 use crate::replica::maintenance::background::RetryTimer;
-use crate::time::Moment;
 
 /// Maximum number of cached warrants. The cache is cleared when full.
 const WARRANTS_MAX: usize = 65_536;

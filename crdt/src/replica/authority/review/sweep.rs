@@ -7,10 +7,10 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use super::state::{Cached, Cursor};
+use crate::base::id::{Actor, DocumentName};
 use crate::charter::Cutoff;
-use crate::delta::Delta;
+use crate::history::delta::Delta;
 use crate::history::{ItemKey, Source};
-use crate::id::{Actor, DocumentName};
 use crate::replica::state::space::Space;
 use crate::store::tables::named_key;
 use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
@@ -73,7 +73,11 @@ impl Space {
         Ok(cutoff.is_some_and(|cutoff| cutoff.seq < delta.first_seq))
     }
 
-    pub(super) fn scan(&mut self, store: &dyn StoreRead, now: crate::time::Moment) -> Result<(), StoreError> {
+    pub(super) fn scan(
+        &mut self,
+        store: &dyn StoreRead,
+        now: crate::base::time::Moment,
+    ) -> Result<(), StoreError> {
         match self.review.cursor.take() {
             Some(Cursor::Items(from)) => self.scan_items(store, from),
             Some(Cursor::Quarantine(from)) => self.scan_quarantine(store, &from),

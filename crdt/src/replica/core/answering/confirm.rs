@@ -5,16 +5,17 @@
 //! acknowledgement, which returns along the request's path. Intermediate nodes can drop it but not forge it. The
 //! requesting side's state is in [`crate::replica::sync::waits`].
 
-use crate::budget::{OverBudget, Usage};
-use crate::exchange::confirm::{
+use crate::base::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
+use crate::base::planted::is_planted;
+use crate::base::time::Moment;
+use crate::history::Source;
+use crate::protocol::budget::{OverBudget, Usage};
+use crate::protocol::gossip::Frame;
+use crate::protocol::gossip::router::Routing;
+use crate::protocol::sync::confirm::{
     Ack, Answer, ConfirmRequest, PushedAnswer, PushedRequest, REQUEST_DOCUMENTS_MAX, Signed,
 };
-use crate::exchange::{DocumentHeads, Response};
-use crate::gossip::Frame;
-use crate::gossip::router::Routing;
-use crate::history::Source;
-use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
-use crate::planted::is_planted;
+use crate::protocol::sync::{DocumentHeads, Response};
 use crate::replica::core::{Core, SyncParts};
 use crate::replica::documents::loads::WriteError;
 use crate::replica::interface::output::{Note, Output, Reply, Verdict, store_error};
@@ -23,7 +24,6 @@ use crate::replica::sync::server::{busy, not_admitted};
 use crate::replica::sync::waits::{Departure, Surroundings};
 use crate::store::tables::document_record;
 use crate::store::{StoreError, StoreRead, Table};
-use crate::time::Moment;
 
 /// Retry delay returned while the last commit is uncertain. Each request triggers a probe of the store.
 const UNCERTAIN_COMMIT_RETRY_MS: u32 = 100;

@@ -4,16 +4,16 @@
 
 use minicbor::bytes::ByteVec;
 
-use crate::budget::{Offence, Usage};
+use crate::base::codec;
+use crate::base::id::{AuthorKey, SpaceId};
 use crate::charter::JoinRequest;
-use crate::codec;
-use crate::exchange::retention::RetentionRequest;
-use crate::exchange::{
+use crate::protocol::budget::{Offence, Usage};
+use crate::protocol::gossip::ScreenedRequest;
+use crate::protocol::membership::View;
+use crate::protocol::sync::retention::RetentionRequest;
+use crate::protocol::sync::{
     Greeting, Look, MessageError, RefusalCode, Request, Response, encode_message, greeting_tag,
 };
-use crate::gossip::ScreenedRequest;
-use crate::id::{AuthorKey, SpaceId};
-use crate::presence::View;
 use crate::replica::core::Core;
 use crate::replica::core::governing::admission::WitnessFault;
 use crate::replica::core::governing::statements::LOG_FULL;

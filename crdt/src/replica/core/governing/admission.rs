@@ -2,20 +2,20 @@
 //!
 //! A member *witnesses* a join: it checks the new node's ticket and signs the statement that makes the node a member.
 
-use crate::address::Address;
+use crate::base::address::Address;
+use crate::base::id::{AuthorKey, SpaceId, StatementId};
+use crate::base::limits::{ADDRESSES_MAX, SPACES_MAX};
+use crate::base::seal::EpochKey;
+use crate::base::time::WallTime;
 use crate::charter::{Genesis, Invite, JoinRefused, JoinRequest, Label, StatementBody, Ticket};
-use crate::id::{AuthorKey, SpaceId, StatementId};
-use crate::limits::{ADDRESSES_MAX, SPACES_MAX};
 use crate::replica::core::Core;
 use crate::replica::interface::output::{Output, Refusal, Reply};
 use crate::replica::interface::request::LocalRequest;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::replica::sync::server::STATEMENTS_PAGE_BYTES;
-use crate::seal::EpochKey;
 use crate::store::Table;
 use crate::store::tables::gossip_key_key;
-use crate::time::WallTime;
 
 /// Maximum number of other members' addresses in a ticket.
 const TICKET_PEERS_MAX: usize = 2;
@@ -188,7 +188,11 @@ impl Core {
         }
         step.touched.retain(|(space, _), _| *space != id);
         if is_member {
-            self.membership().send_heartbeat(step, id, Some(crate::presence::Departure::LeftSpace));
+            self.membership().send_heartbeat(
+                step,
+                id,
+                Some(crate::protocol::membership::Departure::LeftSpace),
+            );
         }
         step.outputs.push(Output::Unsubscribe(topic));
         step.transaction.make_room();

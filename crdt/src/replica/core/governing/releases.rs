@@ -3,12 +3,12 @@
 //! Only the live connection is judged, because a stored heartbeat can be a year old. A refused peer is neither penalised
 //! nor disconnected. It keeps its store, and its writes arrive by ordinary sync once it is upgraded.
 
+use crate::base::codec;
+use crate::base::feature::Release;
+use crate::base::id::{AuthorKey, SpaceId};
 use crate::charter::{JoinRequest, Label, StatementBody, VerifiedStatement};
-use crate::codec;
-use crate::exchange::{RefusalCode, Request, Response};
-use crate::feature::Release;
-use crate::gossip::ScreenedRequest;
-use crate::id::{AuthorKey, SpaceId};
+use crate::protocol::gossip::ScreenedRequest;
+use crate::protocol::sync::{RefusalCode, Request, Response};
 use crate::replica::core::Core;
 use crate::replica::members::raising::{find_holder, holders};
 use crate::replica::state::step::Step;

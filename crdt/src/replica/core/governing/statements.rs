@@ -7,19 +7,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::admin::FirstSeen;
-use crate::budget::{Offence, Usage};
+use crate::base::id::{AuthorKey, SpaceId};
+use crate::base::seal::EpochKey;
 use crate::charter::{InsertError, Inserted, IssueError, StatementBody, VerifiedStatement, VoidReason};
-use crate::exchange::{RefusalCode, Response};
-use crate::gossip::router::Routing;
-use crate::gossip::{Frame, ScreenedStatement, statement_offence};
-use crate::id::{AuthorKey, SpaceId};
+use crate::protocol::budget::{Offence, Usage};
+use crate::protocol::gossip::router::Routing;
+use crate::protocol::gossip::{Frame, ScreenedStatement, statement_offence};
+use crate::protocol::sync::{RefusalCode, Response};
 use crate::replica::authority::gossip_key::{KeyMismatch, KeyOffer};
 use crate::replica::core::Core;
 use crate::replica::interface::output::{Counted, Note, Refusal, Verdict};
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::replica::sync::server::busy;
-use crate::seal::EpochKey;
 use crate::store::tables::first_seen_key;
 use crate::store::{StoreError, Table};
 

@@ -1,7 +1,7 @@
 //! Starts the background load of a history, and installs the result of any load.
 
+use crate::base::id::{DocumentName, SpaceId};
 use crate::history::{DocumentHistory, Source};
-use crate::id::{DocumentName, SpaceId};
 use crate::replica::core::Core;
 use crate::replica::documents::loads::job::{DocumentLoad, Finished, Outcome, Part, Task};
 use crate::replica::documents::loads::queue::Waiting;

@@ -6,9 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::chunk::ChangeChunk;
+use crate::base::id::{ChangeHash, DocumentName, SpaceId};
+use crate::history::chunk::ChangeChunk;
 use crate::history::{DocumentHistory, Floor, Source, Start};
-use crate::id::{ChangeHash, DocumentName, SpaceId};
 use crate::replica::core::Core;
 use crate::replica::interface::output::{Note, Refusal, store_error};
 use crate::replica::state::step::Step;

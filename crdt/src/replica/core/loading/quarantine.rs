@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::base::id::{ChangeHash, DocumentName, SpaceId};
 use crate::document::{Poison, PoisonReason, RULES};
-use crate::id::{ChangeHash, DocumentName, SpaceId};
 use crate::replica::core::Core;
 use crate::replica::interface::output::{Counted, Note, Refusal};
 use crate::replica::state::step::{Step, Touch};

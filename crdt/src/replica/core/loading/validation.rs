@@ -13,13 +13,13 @@
 //! A document that would exceed the whole memory budget for documents is built only on first use. Otherwise a small
 //! host would run out of memory after every start.
 
-use crate::document::{OP_BYTES, Poison};
-use crate::history::{DocumentHistory, Source};
-use crate::id::{DocumentName, SpaceId};
-use crate::limits::{
+use crate::base::id::{DocumentName, SpaceId};
+use crate::base::limits::{
     BUILD_BYTES_MAX, CHECK_BYTES_MAX, CHECK_GRAPH_BYTES_MAX, CHECK_GRAPH_WORK_MAX, CHECK_OPS_MAX,
     DOCUMENT_OPS_MAX,
 };
+use crate::document::{OP_BYTES, Poison};
+use crate::history::{DocumentHistory, Source};
 use crate::replica::core::Core;
 use crate::replica::documents::cache::Documents;
 use crate::replica::documents::loads::WriteError;
@@ -229,10 +229,10 @@ fn building_bytes(history: &DocumentHistory) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chunk::ChangeChunk;
-    use crate::id::{Actor, ChangeHash, StoreId};
+    use crate::base::id::{Actor, ChangeHash, StoreId};
+    use crate::base::time::Moment;
+    use crate::history::chunk::ChangeChunk;
     use crate::store::MemoryStore;
-    use crate::time::Moment;
 
     /// Creates a history in which each of `actors` actors has one change of `bytes` bytes.
     fn history(actors: u128, bytes: u32) -> DocumentHistory {

@@ -2,9 +2,9 @@
 //! history. Invalid changes that a build finds are quarantined, and slow builds move to a background thread.
 
 use super::validation::takes_long;
+use crate::base::id::{DocumentName, SpaceId};
 use crate::document::Poison;
 use crate::history::Source;
-use crate::id::{DocumentName, SpaceId};
 use crate::replica::authority::review::review_if_due;
 use crate::replica::core::Core;
 use crate::replica::documents::loads::WriteError;

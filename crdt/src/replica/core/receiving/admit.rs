@@ -7,15 +7,15 @@
 use std::collections::VecDeque;
 
 use super::NOT_ALLOWED;
-use crate::admission::Waiting;
-use crate::budget::Offence;
+use crate::base::id::{Actor, AuthorKey, ChangeHash, SpaceId};
+use crate::base::planted::is_planted;
 use crate::charter::MissingTips;
-use crate::chunk::Share;
-use crate::delta::VerifiedDelta;
+use crate::history::chunk::Share;
+use crate::history::delta::VerifiedDelta;
+use crate::history::incarnation::VerifiedIncarnation;
 use crate::history::{ItemKey, Misfit};
-use crate::id::{Actor, AuthorKey, ChangeHash, SpaceId};
-use crate::incarnation::VerifiedIncarnation;
-use crate::planted::is_planted;
+use crate::protocol::admission::Waiting;
+use crate::protocol::budget::Offence;
 use crate::replica::authority::forks;
 use crate::replica::core::Core;
 use crate::replica::documents::arrival::{Arrival, DeltaOutcome};
@@ -53,7 +53,7 @@ impl Core {
         &mut self,
         step: &mut Step<'_>,
         space: SpaceId,
-        statement: crate::id::StatementId,
+        statement: crate::base::id::StatementId,
     ) -> Result<(), StoreError> {
         for orphan in self.documents.wake_statement(space, statement) {
             self.admit(step, orphan.from, Arrival::Other, orphan.delta, None)?;

@@ -1,21 +1,21 @@
 //! The last stage of the receive path: stores admitted deltas and fork proofs, and buffers *orphans*, the deltas that
 //! still lack a dependency.
 
-use crate::admission::{Orphan, Waiting};
-use crate::codec;
-use crate::delta::VerifiedDelta;
+use crate::base::codec;
+use crate::base::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
+use crate::base::planted::is_planted;
+use crate::base::time::WallTime;
+use crate::history::delta::VerifiedDelta;
+use crate::history::incarnation::VerifiedIncarnation;
+use crate::history::proof::{ProvenFork, VerifiedFork};
 use crate::history::stored_delta;
-use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
-use crate::incarnation::VerifiedIncarnation;
-use crate::planted::is_planted;
-use crate::proof::{ProvenFork, VerifiedFork};
+use crate::protocol::admission::{Orphan, Waiting};
 use crate::replica::core::Core;
 use crate::replica::documents::arrival::DeltaOutcome;
 use crate::replica::interface::output::Counted;
 use crate::replica::state::step::{Step, Touch};
 use crate::store::tables::{ForkRecord, FrontierRecord, QuarantineRecord};
 use crate::store::{StoreError, Table};
-use crate::time::WallTime;
 
 impl Core {
     /// Stores a delta of which at least one change was admitted.

@@ -4,10 +4,10 @@
 //! minute. Old messages that this node already has are therefore not forwarded. Otherwise one neighbour could make all
 //! nodes gossip the whole history repeatedly.
 
-use crate::gossip::{ScreenedDelta, ScreenedFrame};
+use crate::base::time::WallTime;
 use crate::history::ItemKey;
+use crate::protocol::gossip::{ScreenedDelta, ScreenedFrame};
 use crate::replica::state::space::Space;
-use crate::time::WallTime;
 
 /// Age in milliseconds, by the author's clock, up to which an already known message is still forwarded. Anti-entropy
 /// can overtake gossip that is queued on a slow link.

@@ -8,16 +8,17 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use crate::budget::Offence;
+use crate::base::id::{AuthorKey, SpaceId};
+use crate::base::limits::{FETCH_WANTS_MAX, STATEMENTS_MAX};
+use crate::base::planted::is_planted;
+use crate::base::time::Moment;
 use crate::charter::VerifiedStatement;
-use crate::exchange::retention::RetentionAnswer;
-use crate::exchange::{Greeting, RangeAnswer, RefusalCode, Response};
-use crate::gossip::{ScreenedAnswer, ScreenedDelta};
 use crate::history::ItemKey;
-use crate::id::{AuthorKey, SpaceId};
-use crate::incarnation::VerifiedIncarnation;
-use crate::limits::{FETCH_WANTS_MAX, STATEMENTS_MAX};
-use crate::planted::is_planted;
+use crate::history::incarnation::VerifiedIncarnation;
+use crate::protocol::budget::Offence;
+use crate::protocol::gossip::{ScreenedAnswer, ScreenedDelta};
+use crate::protocol::sync::retention::RetentionAnswer;
+use crate::protocol::sync::{Greeting, RangeAnswer, RefusalCode, Response};
 use crate::replica::core::Core;
 use crate::replica::core::answering::requests::UNSUPPORTED;
 use crate::replica::documents::arrival::{Arrival, DeltaOutcome};
@@ -29,7 +30,6 @@ use crate::replica::sync::sessions::rounds::Round;
 use crate::replica::sync::sessions::{Goal, Goals, InFlight, Pull, Task};
 use crate::replica::sync::waits::Context;
 use crate::store::StoreError;
-use crate::time::Moment;
 
 impl Core {
     /// Handles the response to a request, or the request's failure.

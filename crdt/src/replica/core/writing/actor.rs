@@ -1,8 +1,8 @@
 //! The actor under which this process writes in a space.
 
-use crate::id::{Actor, SpaceId};
-use crate::incarnation::VerifiedIncarnation;
-use crate::planted::is_planted;
+use crate::base::id::{Actor, SpaceId};
+use crate::base::planted::is_planted;
+use crate::history::incarnation::VerifiedIncarnation;
 use crate::replica::core::Core;
 use crate::replica::documents::spare_actors::SpareActors;
 use crate::replica::interface::output::Refusal;

@@ -1,7 +1,7 @@
 //! The first phase of a write: loads its document, and checks the permission, the limits and the conditions.
 
+use crate::base::id::{DocumentName, SpaceId};
 use crate::document::{Edit, EditError, has_capacity, percent_used};
-use crate::id::{DocumentName, SpaceId};
 use crate::replica::core::Core;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::interface::input::{Condition, EntityTag, Write};
@@ -103,11 +103,11 @@ impl Core {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chunk::ChangeChunk;
+    use crate::base::id::{Actor, ChangeHash, DocumentName, StoreId};
+    use crate::base::limits::{CHANGE_OPS_MAX, DOCUMENT_OPS_MAX};
     use crate::document::Json;
     use crate::history::DocumentHistory;
-    use crate::id::{Actor, ChangeHash, DocumentName, StoreId};
-    use crate::limits::{CHANGE_OPS_MAX, DOCUMENT_OPS_MAX};
+    use crate::history::chunk::ChangeChunk;
     use crate::store::MemoryStore;
 
     /// Creates a history of concurrent changes with the maximum number of operations.

@@ -1,10 +1,10 @@
 //! Turns one edit into changes, on the fast path or in a built document.
 
 use super::stale_base::{Made, NextBase, StalePut, stale_put};
+use crate::base::id::ChangeHash;
 use crate::document::check::Fields;
 use crate::document::{Commit, EditError};
 use crate::history::Source;
-use crate::id::ChangeHash;
 use crate::replica::core::Core;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::interface::input::Write;

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::base::id::{DocumentName, SpaceId};
 use crate::document::Edit;
-use crate::id::{DocumentName, SpaceId};
 use crate::replica::interface::input::{Condition, Input, RequestTicket, Write};
 use crate::replica::interface::request::{LocalRequest, WriteRequest};
 

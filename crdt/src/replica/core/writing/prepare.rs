@@ -6,10 +6,10 @@ use rand_chacha::rand_core::Rng as _;
 
 use super::priority;
 use super::transaction::{Failure, Prepared, Validation, only_tests};
-use crate::chunk::Share;
+use crate::base::id::{DocumentName, SpaceId};
 use crate::document::Json;
 use crate::document::check::Fields;
-use crate::id::{DocumentName, SpaceId};
+use crate::history::chunk::Share;
 use crate::replica::core::Core;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::interface::input::Write;

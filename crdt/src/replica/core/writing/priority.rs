@@ -3,11 +3,11 @@
 use std::borrow::Cow;
 
 use super::transaction::only_tests;
+use crate::base::time::WallTime;
 use crate::document::{Annotation, Edit, EditError, Stamp};
 use crate::replica::interface::input::Write;
 use crate::replica::interface::output::Refusal;
 use crate::replica::interface::request::WriteOptions;
-use crate::time::WallTime;
 
 pub(super) fn assign(options: &WriteOptions, now: WallTime) -> Cow<'_, WriteOptions> {
     if options.annotation.always {

@@ -2,14 +2,14 @@
 
 use super::stale_base::{Made, NextBase};
 use super::transaction::Prepared;
+use crate::base::id::{Actor, ChangeHash, DocumentName, SpaceId};
+use crate::base::time::WallTime;
 use crate::document::{Annotation, Edit, LocalChange};
-use crate::id::{Actor, ChangeHash, DocumentName, SpaceId};
 use crate::replica::core::Core;
 use crate::replica::interface::input::Write;
 use crate::replica::interface::output::{Counted, Refusal, Written};
 use crate::replica::interface::request::WriteOptions;
 use crate::replica::state::step::{Step, Touch, UnsignedChanges};
-use crate::time::WallTime;
 
 impl Core {
     /// Adds a prepared write to the history. Returns its result and the next base.

@@ -10,7 +10,7 @@ use crate::replica::documents::loads::WriteError;
 use crate::replica::interface::input::Write;
 use crate::replica::interface::request::WriteOptions;
 use crate::replica::state::step::Step;
-use crate::retention::renewal_interval;
+use crate::view::retention::renewal_interval;
 
 /// The message of a renewal that has no other.
 const RENEWED_MESSAGE: &str = "renewed";

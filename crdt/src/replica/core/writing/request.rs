@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::transaction::{Failure, only_tests};
 use super::{priority, undo};
+use crate::base::id::{ChangeHash, SpaceId};
 use crate::document::Edit;
-use crate::id::{ChangeHash, SpaceId};
 use crate::replica::core::Core;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::loads::queue::Waiting;

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use minicbor::bytes::ByteVec;
 
-use crate::delta::{Delta, VerifiedDelta};
-use crate::gossip::ScreenedDelta;
-use crate::gossip::outgoing::Outgoing;
+use crate::base::id::{ChangeHash, DocumentName, SpaceId};
+use crate::base::limits::{DELTA_BYTES_MAX, DELTA_CHANGES_MAX};
+use crate::base::planted::is_planted;
+use crate::history::delta::{Delta, VerifiedDelta};
+use crate::history::incarnation::{Incarnation, VerifiedIncarnation};
 use crate::history::{ItemKey, stored_delta};
-use crate::id::{ChangeHash, DocumentName, SpaceId};
-use crate::incarnation::{Incarnation, VerifiedIncarnation};
-use crate::limits::{DELTA_BYTES_MAX, DELTA_CHANGES_MAX};
-use crate::planted::is_planted;
+use crate::protocol::gossip::ScreenedDelta;
+use crate::protocol::gossip::outgoing::Outgoing;
 use crate::replica::authority::review::review;
 use crate::replica::core::Core;
 use crate::replica::documents::arrival::{Arrival, DeltaOutcome};

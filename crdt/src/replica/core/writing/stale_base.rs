@@ -9,11 +9,11 @@
 //! body, only the change on the base is such a version. So for an editor it is kept even without a conflict.
 //! That version is returned to the editor as its *next base*.
 
-use crate::chunk::Serial;
+use crate::base::id::{Actor, ChangeHash};
 use crate::document::{Commit, Document, Edit, EditError, Edited, Json, LocalChange};
+use crate::history::chunk::Serial;
+use crate::history::incarnation::VerifiedIncarnation;
 use crate::history::{ItemKey, Source};
-use crate::id::{Actor, ChangeHash};
-use crate::incarnation::VerifiedIncarnation;
 use crate::replica::core::Core;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::spare_actors::{SpareActor, SpareActors};

@@ -2,10 +2,10 @@
 //! stored together or not at all.
 
 use super::stale_base::Made;
-use crate::chunk::Share;
+use crate::base::id::Actor;
 use crate::document::check::{Fields, Validator};
 use crate::document::{Edit, Json, LocalChange, PatchStep};
-use crate::id::Actor;
+use crate::history::chunk::Share;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::interface::input::Write;
 use crate::replica::interface::output::Refusal;

@@ -2,8 +2,8 @@
 //!
 //! It stops at an edit whose target has been written since.
 
+use crate::base::id::DocumentName;
 use crate::document::{NotWritten, OnClash, SavedEdit};
-use crate::id::DocumentName;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::output::{Refusal, Written};

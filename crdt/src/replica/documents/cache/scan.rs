@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use crate::base::id::DocumentName;
 use crate::document::RULES;
-use crate::id::DocumentName;
 use crate::store::tables::{QuarantineRecord, SpaceIndex, changed_key, named_key, record, walk_prefix};
 use crate::store::{KeyRange, StoreError, StoreRead, Table};
 use crate::view::DocumentKey;

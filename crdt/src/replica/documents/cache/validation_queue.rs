@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::scan::{changed_between, with_outdated_quarantine};
+use crate::base::time::Moment;
 use crate::store::tables::{MetaRecord, SpaceIndex};
 use crate::store::{StoreError, StoreRead};
-use crate::time::Moment;
 use crate::view::DocumentKey;
 
 /// Time without remote changes after which the node counts as idle.
@@ -250,7 +250,7 @@ impl ValidationQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::{DocumentName, StoreId};
+    use crate::base::id::{DocumentName, StoreId};
     use crate::store::{MemoryStore, Store, Table, WriteBatch};
 
     fn document(name: &str) -> DocumentKey {

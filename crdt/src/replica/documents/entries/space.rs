@@ -7,13 +7,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::backoff::Backoff;
-use crate::entry::{Digest, SlotKey, Table};
-use crate::exchange::{NOTICE_ITEMS_MAX, Request};
-use crate::id::{AuthorKey, SpaceId};
+use crate::base::backoff::Backoff;
+use crate::base::id::{AuthorKey, SpaceId};
+use crate::base::time::{Moment, Now};
+use crate::protocol::entry::{Digest, SlotKey, Table};
+use crate::protocol::sync::{NOTICE_ITEMS_MAX, Request};
 use crate::replica::state::space::Space;
 use crate::replica::sync::notices::Outbox;
-use crate::time::{Moment, Now};
 
 /// Initial interval between digests, which then doubles. It is short because a new neighbour may not know every
 /// author's rights yet.

@@ -4,9 +4,9 @@
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use crate::base::id::SpaceId;
+use crate::history::incarnation::VerifiedIncarnation;
 use crate::history::{Loaded, Source, Start};
-use crate::id::SpaceId;
-use crate::incarnation::VerifiedIncarnation;
 use crate::replica::documents::values::job::ValueJob;
 use crate::replica::interface::input::Input;
 use crate::replica::interface::load::LoadResult;

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::job::{DocumentLoad, Load, Task};
-use crate::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
+use crate::base::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
 use crate::replica::documents::values::job::ValueJob;
 use crate::replica::interface::input::RequestTicket;
 use crate::replica::interface::request::WriteRequest;

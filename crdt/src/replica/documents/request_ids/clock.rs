@@ -1,8 +1,8 @@
 //! The clock by which request IDs (idempotency keys) expire. It ignores forward jumps of the wall clock, which would
 //! otherwise expire an ID early and let a retried write apply twice.
 
-use crate::limits::REQUEST_MEMORY;
-use crate::time::{Moment, Now, WallTime};
+use crate::base::limits::REQUEST_MEMORY;
+use crate::base::time::{Moment, Now, WallTime};
 
 /// The wall clock has jumped if it gains more than this many milliseconds on the monotonic clock between two readings.
 /// A smaller gain barely shortens an ID's lifetime.

@@ -3,7 +3,7 @@
 //! It is stored for a day, so it must be stable across releases and changes to type layout. Like all signed data, it is
 //! therefore hashed field by field.
 
-use crate::codec::Signable;
+use crate::base::codec::Signable;
 use crate::document::{Edit, Patch, PatchStep};
 use crate::replica::interface::input::{Condition, Write};
 
@@ -88,8 +88,8 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+    use crate::base::id::{ChangeHash, SpaceId};
     use crate::document::Json;
-    use crate::id::{ChangeHash, SpaceId};
     use crate::replica::EntityTag;
 
     fn write(edit: Edit, condition: Condition) -> Write {

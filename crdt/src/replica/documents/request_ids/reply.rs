@@ -5,8 +5,8 @@
 
 use minicbor::{Decode, Encode};
 
-use crate::codec;
-use crate::id::{ChangeHash, Position};
+use crate::base::codec;
+use crate::base::id::{ChangeHash, Position};
 use crate::replica::interface::output::{WriteOutcome, Written};
 use crate::store::StoreError;
 use crate::store::tables::record;
@@ -62,7 +62,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<WriteOutcome, StoreError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::StoreId;
+    use crate::base::id::StoreId;
 
     #[test]
     fn replies_survive_an_upgrade_and_a_rollback() {

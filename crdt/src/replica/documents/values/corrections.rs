@@ -3,8 +3,8 @@
 //! Its heads are unchanged, so nothing else would make a follower read it again. The pass over all commits that follows a
 //! start finds these documents. Each then moves to a new commit, which takes it out of the pass after a restart.
 
+use crate::base::id::{DocumentName, SpaceId};
 use crate::history::Source;
-use crate::id::{DocumentName, SpaceId};
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::output::store_error;
 use crate::replica::state::step::Step;

@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use crate::base::id::DocumentName;
+use crate::base::time::WallTime;
 use crate::history::Source;
-use crate::id::DocumentName;
 use crate::replica::state::step::Step;
 use crate::store::retention::BlobId;
 use crate::store::tables::{DocumentRecord, SpaceIndex};
 use crate::store::{Row, StoreRead, Table};
-use crate::time::WallTime;
 use crate::view::value_row::{ValueRow, inspect};
 
 /// A job ends once the histories that it has replayed and their rows have this size.

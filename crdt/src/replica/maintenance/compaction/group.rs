@@ -1,7 +1,7 @@
 //! The unit of compaction: a run of one actor's consecutive deltas, merged into one delta under the last signature.
 
-use crate::id::Actor;
-use crate::limits::{DELTA_BYTES_MAX, DELTA_CHANGES_MAX};
+use crate::base::id::Actor;
+use crate::base::limits::{DELTA_BYTES_MAX, DELTA_CHANGES_MAX};
 use crate::store::tables::DeltaRecord;
 
 /// Consecutive deltas of one actor that fit under one signature.

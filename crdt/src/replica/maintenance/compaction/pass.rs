@@ -6,10 +6,10 @@ use std::ops::Bound;
 use minicbor::{Decode, Encode};
 
 use super::group::Group;
-use crate::delta::VerifiedDelta;
-use crate::gossip::Screener;
-use crate::id::{DocumentName, SpaceId};
-use crate::limits::DELTA_CHANGES_MAX;
+use crate::base::id::{DocumentName, SpaceId};
+use crate::base::limits::DELTA_CHANGES_MAX;
+use crate::history::delta::VerifiedDelta;
+use crate::protocol::gossip::Screener;
 use crate::replica::interface::input::RequestTicket;
 use crate::replica::interface::output::{Compacted, Note};
 use crate::replica::state::space::cached_incarnation;
@@ -199,7 +199,7 @@ impl Pass {
             return Ok(());
         }
         let key = group.key.clone();
-        let value = crate::codec::encode(&group.merged);
+        let value = crate::base::codec::encode(&group.merged);
         if !self.is_signed(step, spaces, index, name, &group)? {
             // One of the parts is corrupt. Leave them all unchanged; verification identifies it.
             self.stats.deltas_after += group.parts;

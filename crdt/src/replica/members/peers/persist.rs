@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use super::Peers;
-use crate::address::Address;
-use crate::id::AuthorKey;
-use crate::presence::Everybody;
+use crate::base::address::Address;
+use crate::base::id::AuthorKey;
+use crate::base::time::{Moment, Now};
+use crate::protocol::membership::Everybody;
 use crate::replica::members::stored::store_held;
 use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
 use crate::store::tables::{record, walk_prefix};
 use crate::store::{StoreError, StoreRead, Table};
-use crate::time::{Moment, Now};
 
 /// Sustained interval between writes of peer addresses, so that flapping peers cause few commits.
 const PEERS_STORED_EVERY: Duration = Duration::from_secs(2);

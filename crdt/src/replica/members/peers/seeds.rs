@@ -6,16 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use minicbor::{Decode, Encode};
 
 use super::Peers;
-use crate::address::Address;
-use crate::codec::Signable;
-use crate::id::AuthorKey;
-use crate::limits::SEEDS_MAX;
+use crate::base::address::Address;
+use crate::base::codec::Signable;
+use crate::base::id::AuthorKey;
+use crate::base::limits::SEEDS_MAX;
+use crate::base::time::Moment;
 use crate::replica::interface::output::{Refusal, Reply};
 use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
 use crate::store::tables::record;
 use crate::store::{StoreError, StoreRead, Table};
-use crate::time::Moment;
 
 /// Key in [`Table::Meta`] of the addresses the operator added.
 const ADDED_KEY: &[u8] = b"seeds";

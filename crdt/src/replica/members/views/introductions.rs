@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::id::AuthorKey;
-use crate::presence::{Presence, ShortKey};
-use crate::time::Moment;
+use crate::base::id::AuthorKey;
+use crate::base::time::Moment;
+use crate::protocol::membership::{Presence, ShortKey};
 
 /// Time after which a neighbour's answer is no longer awaited.
 const ANSWER_TIME: Duration = Duration::from_secs(3);

@@ -10,10 +10,10 @@ use std::time::Duration;
 use rand_chacha::ChaCha8Rng;
 
 use super::introductions::Introductions;
-use crate::id::AuthorKey;
-use crate::jitter::{between, shuffle};
-use crate::presence::{Presence, State, own_beacon_period};
-use crate::time::Moment;
+use crate::base::id::AuthorKey;
+use crate::base::jitter::{between, shuffle};
+use crate::base::time::Moment;
+use crate::protocol::membership::{Presence, State, own_beacon_period};
 
 /// Delay before the first membership view is sent from an empty queue. Gossip often delivers the same information in
 /// the meantime.

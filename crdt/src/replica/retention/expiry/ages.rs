@@ -9,7 +9,7 @@ use std::time::Duration;
 use minicbor::{Decode, Encode};
 
 use crate::replica::retention::keeper::millis;
-use crate::retention::renewal_interval;
+use crate::view::retention::renewal_interval;
 
 /// Samples in a rule's age. A document can expire late by one interval between them.
 const SAMPLES: u64 = 256;

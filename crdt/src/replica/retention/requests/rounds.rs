@@ -12,20 +12,20 @@ use std::time::Duration;
 use minicbor::{Decode, Encode};
 
 use super::Answers;
-use crate::backoff::Backoff;
+use crate::base::backoff::Backoff;
+use crate::base::id::{AuthorKey, DocumentName, StatementId};
+use crate::base::planted::is_planted;
 use crate::document::{ScrubKey, Unscrubbed};
-use crate::exchange::Signed;
-use crate::exchange::retention::BaselineId;
-use crate::id::{AuthorKey, DocumentName, StatementId};
-use crate::planted::is_planted;
+use crate::protocol::sync::Signed;
+use crate::protocol::sync::retention::BaselineId;
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::retention::keeper::millis;
 use crate::replica::retention::{Context, Progress, Retention};
 use crate::replica::state::step::Step;
-use crate::retention::{Cut, DocumentKey, Erasing, Prune, Request, document_key, name_of, short_id};
 use crate::store::retention::{Kind, name_in};
 use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, StoreRead, Table};
+use crate::view::retention::{Cut, DocumentKey, Erasing, Prune, Request, document_key, name_of, short_id};
 
 /// The pause before another round.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_hours(24));

@@ -5,21 +5,21 @@
 //! the erasure stands, and the revoking node has written the value itself because it lacked the rewrite.
 
 use super::writer_of;
+use crate::base::id::{Actor, AuthorKey, DocumentName};
+use crate::base::time::WallTime;
 use crate::charter::{Charter, StatementBody, VerifiedStatement};
 use crate::document::Annotation;
 use crate::history::Source;
-use crate::id::{Actor, AuthorKey, DocumentName};
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::output::Refusal;
 use crate::replica::retention::apply::{IfEmpty, apply_prune};
 use crate::replica::retention::{Context, Progress, Retention};
 use crate::replica::state::step::Step;
-use crate::retention::Deleted;
 use crate::store::retention::Kind;
 use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, Table};
-use crate::time::WallTime;
 use crate::view::ERASED_MESSAGE;
+use crate::view::retention::Deleted;
 
 const OUTDATED_REVOCATION: &str = "changes at once: the member has just erased a document; revoke it again";
 

@@ -18,20 +18,20 @@ use super::super::job::Output;
 use super::super::rewrites::erase_page;
 use super::super::shares::add_missed_shares;
 use super::super::work::{Candidate, Pruning, Stage, Work};
-use crate::exchange::Signed;
+use crate::base::id::SpaceId;
+use crate::base::id::{AuthorKey, StatementId};
 use crate::history::ItemKey;
-use crate::id::SpaceId;
-use crate::id::{AuthorKey, StatementId};
+use crate::protocol::sync::Signed;
 use crate::replica::documents::writer::DocumentWriter;
 use crate::replica::interface::output::{self, store_error};
 use crate::replica::maintenance::background::{RetryTimer, run_page};
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
-use crate::retention::{Baseline, Checked, Deleted, Garbage, Header, Page, Prune, PrunePage, Rules};
 use crate::store::retention::{BlobId, Kind};
 use crate::store::tables::REWRITE_KEY;
 use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, Table};
+use crate::view::retention::{Baseline, Checked, Deleted, Garbage, Header, Page, Prune, PrunePage, Rules};
 use std::collections::BTreeMap;
 
 /// Most unused blobs removed in one step.

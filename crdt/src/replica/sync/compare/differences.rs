@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::CompareRequest;
-use crate::exchange::{ItemName, Reconciliation, Standing};
+use crate::base::id::{Actor, AuthorKey};
+use crate::base::limits::COMPARED_ITEMS_MAX;
 use crate::history::{ItemKey, Items};
-use crate::id::{Actor, AuthorKey};
-use crate::limits::COMPARED_ITEMS_MAX;
+use crate::protocol::sync::{ItemName, Reconciliation, Standing};
 use crate::replica::interface::comparison::Difference;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;

@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minicbor::bytes::ByteVec;
 
-use crate::codec;
-use crate::exchange::Want;
-use crate::gossip::Screener;
+use crate::base::codec;
+use crate::base::id::{Actor, DocumentName};
+use crate::base::limits::EXCHANGE_CHUNK_BYTES;
+use crate::history::incarnation::Incarnation;
 use crate::history::{Item, stored_delta};
-use crate::id::{Actor, DocumentName};
-use crate::incarnation::Incarnation;
-use crate::limits::EXCHANGE_CHUNK_BYTES;
+use crate::protocol::gossip::Screener;
+use crate::protocol::sync::Want;
 use crate::replica::state::space::{Space, cached_incarnation};
 use crate::replica::state::step::Step;
 use crate::store::StoreError;

@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 
-use crate::exchange::{Response, Want};
-use crate::id::{AuthorKey, SpaceId};
-use crate::limits::FETCH_WANTS_MAX;
+use crate::base::id::{AuthorKey, SpaceId};
+use crate::base::limits::FETCH_WANTS_MAX;
+use crate::protocol::sync::{Response, Want};
 
 /// Maximum number of queued fetches: two for each possible peer, plus some headroom.
 const WAITING_MAX: usize = 256;

@@ -11,11 +11,11 @@ use std::time::Duration;
 use rand_chacha::ChaCha8Rng;
 
 use super::Sessions;
-use crate::backoff::Backoff;
-use crate::id::AuthorKey;
-use crate::jitter::between;
-use crate::limits::EXCHANGES_MAX;
-use crate::time::Moment;
+use crate::base::backoff::Backoff;
+use crate::base::id::AuthorKey;
+use crate::base::jitter::between;
+use crate::base::limits::EXCHANGES_MAX;
+use crate::base::time::Moment;
 
 /// The delay doubles with each failure that follows a completed delay.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::MAX);

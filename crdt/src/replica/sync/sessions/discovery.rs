@@ -12,9 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Sessions;
 use super::greetings::greetings_for;
 use super::peer::Peer;
-use crate::exchange::{Greeting, greeting_tag};
-use crate::id::{AuthorKey, SpaceId};
-use crate::limits::{SPACES_MAX, SPACES_PER_PEER_BASE};
+use crate::base::id::{AuthorKey, SpaceId};
+use crate::base::limits::{SPACES_MAX, SPACES_PER_PEER_BASE};
+use crate::protocol::sync::{Greeting, greeting_tag};
 use crate::replica::state::space::Space;
 use crate::replica::state::spaces::Spaces;
 

@@ -8,11 +8,11 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::AntiEntropy;
-use crate::id::AuthorKey;
-use crate::limits::PEERS_KNOWN_MAX;
+use crate::base::id::AuthorKey;
+use crate::base::limits::PEERS_KNOWN_MAX;
+use crate::base::time::Moment;
 use crate::replica::interface::output::Output;
 use crate::replica::state::step::Step;
-use crate::time::Moment;
 
 /// Ages at which the loss of a connection counts as a failure if its sync has not advanced. A younger connection was
 /// closed, not timed out, and an older one has answered pings for several timeouts.

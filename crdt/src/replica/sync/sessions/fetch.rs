@@ -4,11 +4,11 @@ use super::listing::BEHIND_OFFERS_MAX;
 use super::peer::DELIVERY_BYTES_MIN;
 use super::rounds::Round;
 use super::{Goal, Goals, InFlight, Sessions, Task};
-use crate::exchange::{OfferedItem, Request, Want};
+use crate::base::id::{AuthorKey, SpaceId};
+use crate::base::limits::FETCH_WANTS_MAX;
+use crate::base::time::Moment;
 use crate::history::ItemKey;
-use crate::id::{AuthorKey, SpaceId};
-use crate::limits::FETCH_WANTS_MAX;
-use crate::time::Moment;
+use crate::protocol::sync::{OfferedItem, Request, Want};
 
 /// Maximum number of items per offer, which keeps it far below the frame size limit.
 pub(super) const OFFERED_ITEMS_MAX: usize = 8_192;

@@ -10,13 +10,13 @@ use rand_chacha::rand_core::Rng;
 use super::listing::BEHIND_OFFERS_MAX;
 use super::stall::Fingerprints;
 use super::{BUSY_DELAY, Goal, Goals, RETRY_DELAY, RETRY_DOUBLINGS_MAX, Sessions, Task};
-use crate::backoff::Backoff;
-use crate::exchange::Reconciliation;
+use crate::base::backoff::Backoff;
+use crate::base::id::{Actor, AuthorKey, DocumentName, SpaceId};
+use crate::base::jitter::between;
+use crate::base::time::Moment;
 use crate::history::ItemKey;
-use crate::id::{Actor, AuthorKey, DocumentName, SpaceId};
-use crate::jitter::between;
+use crate::protocol::sync::Reconciliation;
 use crate::replica::state::step::Step;
-use crate::time::Moment;
 
 impl Sessions<'_> {
     /// Aborts a session and schedules a retry, after `retry` or with exponential backoff.

@@ -13,15 +13,15 @@ use super::discovery::Tagged;
 use super::listing::{ListTask, declared_size};
 use super::stall::Fingerprints;
 use super::{Pull, SYNC_LATER, Sessions, Task};
-use crate::exchange::{Greeting, Reconciliation, greeting_tag};
-use crate::id::{AuthorKey, SpaceId};
-use crate::jitter::between;
+use crate::base::id::{AuthorKey, SpaceId};
+use crate::base::jitter::between;
+use crate::base::time::Moment;
+use crate::protocol::sync::{Greeting, Reconciliation, greeting_tag};
 use crate::replica::freshness::check::CONNECT_TIME;
 use crate::replica::freshness::{Answer, Claim, Claimed, fetching};
 use crate::replica::members::leaves;
 use crate::replica::members::removed::removed_side;
 use crate::replica::state::space::Space;
-use crate::time::Moment;
 
 /// One in this many reconciliations of a large space uses a random salt, and so hashes all items.
 const RANDOM_SALT_EVERY: u64 = 1_024;
@@ -138,7 +138,7 @@ impl Sessions<'_> {
     /// only an earlier join, which they may have rejected.
     pub(crate) fn sync_with_holders(&mut self, now: Moment, space: SpaceId) {
         for key in self.possible_holders(space) {
-            if !crate::planted::is_planted("prove-only-first-join") {
+            if !crate::base::planted::is_planted("prove-only-first-join") {
                 self.state.peers.entry(key).and_modify(|peer| peer.forget_pushes(space));
             }
             self.sync_now(now, key);

@@ -12,13 +12,13 @@ use super::discovery::Tagged;
 use super::fetch::OFFERED_ITEMS_MAX;
 use super::stall::Fingerprints;
 use super::{Goal, Goals, InFlight, Sessions, Task};
-use crate::codec::Signable;
-use crate::exchange::{Greeting, LISTED_ITEMS_MAX, OfferedItem, Request, offered};
+use crate::base::codec::Signable;
+use crate::base::id::{AuthorKey, SpaceId};
+use crate::base::limits::FETCH_WANTS_MAX;
+use crate::base::planted::is_planted;
+use crate::base::time::Moment;
 use crate::history::{ItemKey, Items};
-use crate::id::{AuthorKey, SpaceId};
-use crate::limits::FETCH_WANTS_MAX;
-use crate::planted::is_planted;
-use crate::time::Moment;
+use crate::protocol::sync::{Greeting, LISTED_ITEMS_MAX, OfferedItem, Request, offered};
 
 /// A node is far behind if it lacks this many items, and at least one in [`BEHIND_SHARE`]. A listing includes the items
 /// that the node has, so it costs more than a reconciliation if few are missing.

@@ -7,14 +7,14 @@ use minicbor::bytes::ByteVec;
 use super::fetch::OFFERED_ITEMS_MAX;
 
 use super::{InFlight, Sessions, Task};
+use crate::base::codec;
+use crate::base::id::{AuthorKey, SpaceId, StatementId};
+use crate::base::limits::EXCHANGE_CHUNK_BYTES;
+use crate::base::time::Moment;
 use crate::charter::JoinRequest;
-use crate::codec;
-use crate::exchange::{Request, encode_message};
-use crate::id::{AuthorKey, SpaceId, StatementId};
-use crate::limits::EXCHANGE_CHUNK_BYTES;
+use crate::protocol::sync::{Request, encode_message};
 use crate::replica::interface::output::Output;
 use crate::replica::state::step::Step;
-use crate::time::Moment;
 
 impl Sessions<'_> {
     /// Returns a join task for each space whose join is not approved yet, and that the peer may hold.

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use crate::id::SpaceId;
+use crate::base::id::SpaceId;
 use crate::replica::sync::server::chunk::CHUNK_BYTES;
 
 /// Initial response size. It takes 16 s at 64 kbit/s.

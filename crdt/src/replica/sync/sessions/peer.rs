@@ -10,14 +10,14 @@ use super::pace::Pace;
 use super::pulls::PullState;
 use super::stall::Stall;
 use super::{FETCHES_MAX, Goal, Goals, InFlight, Task};
-use crate::address::Address;
+use crate::base::address::Address;
+use crate::base::feature::Release;
+use crate::base::id::SpaceId;
+use crate::base::limits::{EXCHANGES_MAX, FETCH_WANTS_MAX, REFUSED_ITEMS_MAX};
+use crate::base::time::Moment;
 use crate::charter::Label;
-use crate::feature::Release;
 use crate::history::ItemKey;
-use crate::id::SpaceId;
-use crate::limits::{EXCHANGES_MAX, FETCH_WANTS_MAX, REFUSED_ITEMS_MAX};
 use crate::replica::freshness::Answer;
-use crate::time::Moment;
 
 /// Maximum number of offered items queued for fetching, per peer and space. The next reconciliation finds the rest.
 const OFFERED_GOALS_MAX: usize = 65_536;

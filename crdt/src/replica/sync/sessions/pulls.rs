@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use super::peer::Peer;
 use super::{InFlight, Sessions, Task};
+use crate::base::id::{AuthorKey, SpaceId, StatementId};
+use crate::base::limits::STATEMENT_TIPS_TOLD_MAX;
+use crate::base::time::Moment;
 use crate::charter::Charter;
-use crate::id::{AuthorKey, SpaceId, StatementId};
-use crate::limits::STATEMENT_TIPS_TOLD_MAX;
 use crate::replica::state::step::Step;
 use crate::store::StoreError;
-use crate::time::Moment;
 
 /// Time without progress after which a second pull starts. It doubles for each further one, because the link may be full.
 const PULL_TIMEOUT: Duration = Duration::from_secs(3);

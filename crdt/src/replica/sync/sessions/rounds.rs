@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 use std::mem::take;
 
 use super::Goals;
+use crate::base::limits::FETCH_WANTS_MAX;
 use crate::history::ItemKey;
-use crate::limits::FETCH_WANTS_MAX;
 
 /// Maximum number of items per page that count as early. An honest response has fewer, and the limit ensures that
 /// probing terminates.

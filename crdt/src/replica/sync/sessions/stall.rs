@@ -10,10 +10,10 @@
 use std::time::Duration;
 
 use super::Sessions;
-use crate::backoff::Backoff;
-use crate::id::{AuthorKey, SpaceId};
+use crate::base::backoff::Backoff;
+use crate::base::id::{AuthorKey, SpaceId};
+use crate::base::time::Moment;
 use crate::replica::state::space::QuotaState;
-use crate::time::Moment;
 
 /// Initial delay for a stalled sync. It doubles with each further reconciliation that yields nothing.
 const WAIT_FIRST: Duration = Duration::from_secs(60);

@@ -1,8 +1,8 @@
 //! Starts anti-entropy early when a heartbeat or a notice shows that a peer's state differs.
 
 use super::Sessions;
-use crate::id::{AuthorKey, SpaceId};
-use crate::presence::Progress;
+use crate::base::id::{AuthorKey, SpaceId};
+use crate::protocol::membership::Progress;
 use crate::replica::state::space::Space;
 
 /// A neighbour that is behind by more changes than this is still catching up, so its report triggers no sync.

@@ -7,14 +7,14 @@ use super::due_parts;
 use super::evidence::Evidence;
 use super::parts::{append, are_held};
 use super::waiter::Waiter;
-use crate::exchange::DocumentHeads;
-use crate::id::{AuthorKey, SpaceId};
+use crate::base::id::{AuthorKey, SpaceId};
+use crate::base::time::Moment;
+use crate::protocol::sync::DocumentHeads;
 use crate::replica::state::space::Space;
 use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
 use crate::replica::sync::sessions::Connected;
 use crate::replica::sync::slots::{Kind, Slots};
-use crate::time::Moment;
 
 /// Batching delay for the next request while another is in flight.
 const BATCH_DELAY: Duration = Duration::from_millis(8);

@@ -6,10 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::exchange::confirm::{Ack, Fetch, RequestNumber, Signed};
-use crate::exchange::retention::BaselineId;
-use crate::id::{AuthorKey, DocumentName};
-use crate::presence::ShortKey;
+use crate::base::id::{AuthorKey, DocumentName};
+use crate::protocol::membership::ShortKey;
+use crate::protocol::sync::confirm::{Ack, Fetch, RequestNumber, Signed};
+use crate::protocol::sync::retention::BaselineId;
 use crate::replica::state::space::Space;
 
 /// Most carriers that one request asks for a new handover. The others follow once these have made theirs.

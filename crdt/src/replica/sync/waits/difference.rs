@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
-use crate::exchange::Reconciliation;
+use crate::base::id::AuthorKey;
 use crate::history::ItemKey;
-use crate::id::AuthorKey;
+use crate::protocol::sync::Reconciliation;
 use crate::replica::state::space::Space;
 use crate::replica::sync::lag::first_lacked;
 use crate::store::StoreRead;

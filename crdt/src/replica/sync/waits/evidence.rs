@@ -11,12 +11,12 @@ use super::inclusion::{Inclusion, Target};
 use super::parts::Part;
 use super::questions::NEIGHBOURS_MAX;
 use super::{GOSSIP_TIME, REQUEST_TIMEOUT};
-use crate::exchange::confirm::{Ack, Fetch, Question, RequestNumber, Signed};
-use crate::id::AuthorKey;
-use crate::presence::{ShortKey, Sighting, State};
+use crate::base::id::AuthorKey;
+use crate::base::time::Moment;
+use crate::protocol::membership::{ShortKey, Sighting, State};
+use crate::protocol::sync::confirm::{Ack, Fetch, Question, RequestNumber, Signed};
 use crate::replica::state::space::Space;
 use crate::replica::sync::sessions::Connected;
-use crate::time::Moment;
 
 /// Bounds on the delay before asking a peer again about a write it lacked. The delay is the time waited so far, because
 /// a recent write is usually on its way. The maximum is not a round number, to avoid locking into phase with a periodic

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use super::difference::Direction;
 use super::inclusion::{Inclusion, Target};
 use super::questions::{OPEN_MAX, OPEN_TIME};
-use crate::exchange::confirm::{ConfirmRequest, Handover, Signed};
-use crate::id::{AuthorKey, DocumentName, SpaceId};
+use crate::base::id::{AuthorKey, DocumentName, SpaceId};
+use crate::base::time::Moment;
+use crate::protocol::sync::confirm::{ConfirmRequest, Handover, Signed};
 use crate::replica::state::space::Space;
 use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
-use crate::time::Moment;
 
 #[derive(Default)]
 pub(crate) struct Handovers {

@@ -12,16 +12,16 @@ use std::time::Duration;
 
 use super::difference::{Difference, Direction, LACKED_MAX};
 use super::{BUSY_MAX, GOSSIP_TIME, REQUEST_TIMEOUT};
-use crate::backoff::Backoff;
-use crate::exchange::{DocumentHeads, Look, RangeAnswer, Reconciliation, Request, Response, Standing};
-use crate::gossip::ScreenedAnswer;
+use crate::base::backoff::Backoff;
+use crate::base::id::{AuthorKey, DocumentName, SpaceId, StatementId};
+use crate::base::limits::STATEMENT_TIPS_TOLD_MAX;
+use crate::base::time::Moment;
 use crate::history::ItemKey;
-use crate::id::{AuthorKey, DocumentName, SpaceId, StatementId};
-use crate::limits::STATEMENT_TIPS_TOLD_MAX;
+use crate::protocol::gossip::ScreenedAnswer;
+use crate::protocol::sync::{DocumentHeads, Look, RangeAnswer, Reconciliation, Request, Response, Standing};
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::replica::sync::sessions::{AntiEntropy, InFlight, Sessions};
-use crate::time::Moment;
 
 /// Bounds on the pause after a request that brought no progress, which is a quarter of the time so far.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(2));

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::evidence::Reach;
-use crate::time::Moment;
+use crate::base::time::Moment;
 
 /// Delay of the first request in a wait that the hubs alone may satisfy.
 const COUNT_DELAY: Duration = Duration::from_millis(500);

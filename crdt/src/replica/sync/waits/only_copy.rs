@@ -1,8 +1,8 @@
 //! Decides whether a write would be lost with an ephemeral host that stops without a confirmation.
 
+use crate::base::id::AuthorKey;
 use crate::history::Source;
-use crate::id::AuthorKey;
-use crate::presence::Sighting;
+use crate::protocol::membership::Sighting;
 use crate::replica::state::space::Space;
 use crate::store::tables::changed_key;
 use crate::store::{KeyRange, StoreError, StoreRead, Table};

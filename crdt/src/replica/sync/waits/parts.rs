@@ -6,10 +6,10 @@ use minicbor::Encode;
 
 use super::carriers::Carriers;
 use super::difference::Direction;
-use crate::codec;
-use crate::exchange::DocumentHeads;
-use crate::exchange::confirm::REQUEST_DOCUMENTS_MAX;
-use crate::exchange::versions::{DocumentSet, NAMES_MAX};
+use crate::base::codec;
+use crate::protocol::sync::DocumentHeads;
+use crate::protocol::sync::confirm::REQUEST_DOCUMENTS_MAX;
+use crate::protocol::sync::versions::{DocumentSet, NAMES_MAX};
 
 /// Maximum bytes of document names and heads per request, so that it fits in a gossip message with its targets.
 pub(super) const DOCUMENTS_BYTES_MAX: usize = 36 * 1024;

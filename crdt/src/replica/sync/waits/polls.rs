@@ -11,17 +11,17 @@ use super::evidence::Evidence;
 use super::inclusion::Target;
 use super::parts::{DOCUMENTS_BYTES_MAX, Part, append, are_held, encoded_len};
 use super::waiter::Waiter;
-use crate::exchange::confirm::{Ack, ConfirmRequest, Question, RequestNumber, Signed};
-use crate::exchange::versions::{DocumentSet, Versions};
-use crate::gossip::Frame;
-use crate::gossip::router::Routing;
-use crate::id::{AuthorKey, SpaceId};
-use crate::identity::Identity;
+use crate::base::id::{AuthorKey, SpaceId};
+use crate::base::identity::Identity;
+use crate::base::time::Moment;
+use crate::protocol::gossip::Frame;
+use crate::protocol::gossip::router::Routing;
+use crate::protocol::sync::confirm::{Ack, ConfirmRequest, Question, RequestNumber, Signed};
+use crate::protocol::sync::versions::{DocumentSet, Versions};
 use crate::replica::interface::output::Note;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::replica::sync::sessions::Connected;
-use crate::time::Moment;
 
 /// Minimum interval between polls. Waits that start in between share the next one.
 const SPACING: Duration = Duration::from_millis(50);

@@ -13,13 +13,13 @@ use super::GOSSIP_TIME;
 use super::batches::Batch;
 use super::evidence::{Evidence, RETRY_DELAY};
 use super::waiter::{Waiter, is_ephemeral};
-use crate::exchange::confirm::{PushedAnswer, PushedRequest};
-use crate::feature::Release;
-use crate::id::{AuthorKey, SpaceId};
-use crate::limits::WAITERS_MAX;
+use crate::base::feature::Release;
+use crate::base::id::{AuthorKey, SpaceId};
+use crate::base::limits::WAITERS_MAX;
+use crate::base::time::Moment;
+use crate::protocol::sync::confirm::{PushedAnswer, PushedRequest};
 use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
-use crate::time::Moment;
 
 /// Most requests whose answers are still accepted.
 const SENT_MAX: usize = 2 * WAITERS_MAX;

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use super::difference::Direction;
 use super::inclusion::{Inclusion, Target};
-use crate::exchange::confirm::{Answer, ConfirmRequest, Question, Signed};
-use crate::id::{AuthorKey, SpaceId};
-use crate::presence::ShortKey;
+use crate::base::id::{AuthorKey, SpaceId};
+use crate::base::time::Moment;
+use crate::protocol::membership::ShortKey;
+use crate::protocol::sync::confirm::{Answer, ConfirmRequest, Question, Signed};
 use crate::replica::state::space::Space;
 use crate::replica::state::spaces::Spaces;
 use crate::replica::sync::sessions::Connected;
-use crate::time::Moment;
 
 /// Most open questions. A further one is taken when it is repeated and there is room.
 pub(super) const OPEN_MAX: usize = 1_024;

@@ -3,7 +3,7 @@
 //!
 //! A wait for the caller's own write follows that write, and ignores older edits. Any other wait covers them all.
 
-use crate::id::ChangeHash;
+use crate::base::id::ChangeHash;
 use crate::replica::interface::request::OwnWrites;
 use crate::replica::retention::{Fate, Overdue};
 

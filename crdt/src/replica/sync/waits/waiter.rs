@@ -14,11 +14,12 @@ use super::inclusion::Target;
 use super::liveness::Liveness;
 use super::only_copy::has_unconfirmed_write;
 use super::parts::Part;
+use crate::base::id::{AuthorKey, SpaceId};
+use crate::base::time::Moment;
 use crate::charter::Label;
-use crate::connect::ConnectPolicy;
 use crate::history::ItemKey;
-use crate::id::{AuthorKey, SpaceId};
-use crate::presence::{Sighting, State};
+use crate::protocol::connect::ConnectPolicy;
+use crate::protocol::membership::{Sighting, State};
 use crate::replica::documents::cache::Documents;
 use crate::replica::interface::input::RequestTicket;
 use crate::replica::interface::output::{Refusal, Reply, Waited};
@@ -29,7 +30,6 @@ use crate::replica::state::step::Step;
 use crate::replica::status::progress_of;
 use crate::replica::sync::sessions::Connected;
 use crate::store::StoreError;
-use crate::time::Moment;
 
 /// Time for which a [`Drain::Idle`] waits for a first response.
 const IDLE_DRAIN_TIME: Duration = Duration::from_millis(750);

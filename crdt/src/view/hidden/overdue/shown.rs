@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
+use crate::base::id::ChangeHash;
 use crate::document::{EditId, SeqRange};
 use crate::history::{Source, Stream, originals};
-use crate::id::ChangeHash;
 use crate::store::StoreError;
 
 /// The changes of a document that are shown and not pruned.

@@ -10,10 +10,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Entry, OverdueEdits};
+use crate::base::id::{AuthorKey, ChangeHash};
 use crate::document::{
     Document, EditId, Json, LocalChange, NotWritten, OnClash, Rewrite, SavedEdit, SeqRange, Waiting,
 };
-use crate::id::{AuthorKey, ChangeHash};
 use crate::store::retention::replaced_base_hash;
 
 /// Trials after which all groups are held. Each one that fails moves at least one group to its next [`Mode`].

@@ -5,8 +5,8 @@ use std::num::NonZeroU64;
 
 use automerge::legacy::{ElementId, Key, ObjectId, Op, OpId, OpType, SortedVec};
 use automerge::{ActorId, Change, ExpandedChange, ObjType, ScalarValue};
+use starling_crdt::base::id::{Actor, ChangeHash};
 use starling_crdt::document::{Document, canonical};
-use starling_crdt::id::{Actor, ChangeHash};
 
 use super::super::choices::Choices;
 use super::history::{Known, known};

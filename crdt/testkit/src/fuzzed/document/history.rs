@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use automerge::Change;
 use automerge::legacy::{Op, OpId};
-use starling_crdt::chunk::ChangeChunk;
+use starling_crdt::base::id::Actor;
 use starling_crdt::document::{Commit, Document, Edit, Json, Pointer, canonical};
-use starling_crdt::id::Actor;
+use starling_crdt::history::chunk::ChangeChunk;
 
 use super::super::choices::Choices;
 

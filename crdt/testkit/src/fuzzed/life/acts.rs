@@ -3,20 +3,20 @@
 use std::time::Duration;
 
 use minicbor::bytes::ByteVec;
-use starling_crdt::address::Address;
+use starling_crdt::base::address::Address;
+use starling_crdt::base::id::{ChangeHash, DocumentName, StatementId};
+use starling_crdt::base::identity::{Identity, Signature};
+use starling_crdt::base::time::WallTime;
 use starling_crdt::charter::{CloseInvite, Grant, Invite, Label, Role, Statement, StatementBody};
-use starling_crdt::delta::Delta;
 use starling_crdt::document::{Edit, Json, Patch, Pointer};
-use starling_crdt::exchange::{
+use starling_crdt::history::ItemKey;
+use starling_crdt::history::delta::Delta;
+use starling_crdt::protocol::gossip::Frame;
+use starling_crdt::protocol::membership::{Beacon, Facts, Lost, VerifiedBeacon};
+use starling_crdt::protocol::sync::{
     OfferedItem, RangeAnswer, RangeFingerprint, Request, Response, Tiles, Want, encode_message,
 };
-use starling_crdt::gossip::Frame;
-use starling_crdt::history::ItemKey;
-use starling_crdt::id::{ChangeHash, DocumentName, StatementId};
-use starling_crdt::identity::{Identity, Signature};
-use starling_crdt::presence::{Beacon, Facts, Lost, VerifiedBeacon};
 use starling_crdt::replica::{Condition, Input, LocalRequest, MessageToken, Nodes, RequestTicket, Write};
-use starling_crdt::time::WallTime;
 
 use super::flaky_store::Fate;
 use super::{BEGINNING, Life};
@@ -173,7 +173,7 @@ impl Life<'_> {
             0 => Input::PeerDown { peer },
             inbound => Input::PeerUp { peer, address, inbound: inbound == 1 },
         });
-        self.inputs.push(Input::identified(peer, starling_crdt::feature::VERSION));
+        self.inputs.push(Input::identified(peer, starling_crdt::base::feature::VERSION));
     }
 
     fn key(&mut self) -> ItemKey {
@@ -214,7 +214,7 @@ impl Life<'_> {
     fn answer(&mut self) {
         let Some(id) = self.asked.pop() else { return };
         let made = self.made.values().flatten().map(|(made, _)| made);
-        let signed = made.map(|made| starling_crdt::codec::encode(&self.rogue.delta("d/0", &[made])));
+        let signed = made.map(|made| starling_crdt::base::codec::encode(&self.rogue.delta("d/0", &[made])));
         let deltas: Vec<ByteVec> = signed.map(ByteVec::from).collect();
         let response = match self.choices.below(7) {
             0 => Response::Done,
@@ -289,7 +289,7 @@ impl Life<'_> {
         let number = u64::from(self.choices.next());
         let facts = Facts {
             name: Label::new("rogue").expect("a label"),
-            version: Label::new(starling_crdt::feature::VERSION).expect("a label"),
+            version: Label::new(starling_crdt::base::feature::VERSION).expect("a label"),
             addresses: Vec::new(),
             statements: [self.choices.next(); 8],
             documents: [self.choices.next(); 8],

@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, Mutex};
 
-use starling_crdt::id::StoreId;
-use starling_crdt::internal::lock;
+use starling_crdt::base::id::StoreId;
+use starling_crdt::base::locks::lock;
 use starling_crdt::store::{KeyRange, MemoryStore, Row, Store, StoreError, StoreRead, Table, WriteBatch};
 
 /// The outcome of a commit.

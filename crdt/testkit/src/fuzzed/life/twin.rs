@@ -1,10 +1,10 @@
 //! Checks that a member that was offline converges through anti-entropy.
 
-use starling_crdt::address::Address;
-use starling_crdt::exchange::{Response, decode_message};
+use starling_crdt::admin::verify::verify;
+use starling_crdt::base::address::Address;
+use starling_crdt::protocol::sync::{Response, decode_message};
 use starling_crdt::replica::{Input, Output, Replica};
 use starling_crdt::store::{MemoryStore, Store};
-use starling_crdt::verify::verify;
 
 use super::{BEGINNING, Shown, decode_request, now, open, shown};
 
@@ -53,7 +53,7 @@ impl<S: Store> Side<'_, S> {
 /// # Panics
 /// If they do not end up with the same documents.
 pub fn agrees<S: Store>(replica: &mut Replica<S>, mut at: u64) {
-    let store = MemoryStore::new(starling_crdt::id::StoreId([3; 16]));
+    let store = MemoryStore::new(starling_crdt::base::id::StoreId([3; 16]));
     let mut filled = store.clone();
     filled.commit(&BEGINNING.twin_rows).expect("memory");
     let mut twin = open(store.clone(), 3, 200, at);
@@ -61,7 +61,7 @@ pub fn agrees<S: Store>(replica: &mut Replica<S>, mut at: u64) {
     let up = |peer, inbound| {
         vec![
             Input::PeerUp { peer, address: address(), inbound },
-            Input::identified(peer, starling_crdt::feature::VERSION),
+            Input::identified(peer, starling_crdt::base::feature::VERSION),
         ]
     };
     let own = replica.key();

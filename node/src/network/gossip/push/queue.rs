@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use starling_crdt::id::Topic;
-use starling_crdt::internal::router::{Packet, Priority};
+use starling_crdt::base::id::Topic;
+use starling_crdt::protocol::gossip::router::{Packet, Priority};
 use tokio::time::Instant;
 
 use super::wire;
@@ -107,7 +107,7 @@ fn topic_of(packet: &Packet) -> Option<Topic> {
 
 #[cfg(test)]
 mod tests {
-    use starling_crdt::internal::router::Message;
+    use starling_crdt::protocol::gossip::router::Message;
 
     use super::*;
     use crate::network::gossip::flooded;

@@ -2,9 +2,9 @@
 
 use minicbor::bytes::ByteSlice;
 use minicbor::{Decode, Decoder, Encode};
-use starling_crdt::id::Topic;
-use starling_crdt::internal::router::{Control, Message, Mode, Packet, TreeId};
-use starling_crdt::limits::GOSSIP_BYTES_MAX;
+use starling_crdt::base::id::Topic;
+use starling_crdt::base::limits::GOSSIP_BYTES_MAX;
+use starling_crdt::protocol::gossip::router::{Control, Message, Mode, Packet, TreeId};
 
 use crate::network::gossip::flooded;
 
@@ -19,7 +19,7 @@ enum Item<'a> {
 
 /// Appends a packet to a batch.
 pub(super) fn encode(packet: Packet, batch: &mut Vec<u8>) {
-    let mut append = |item: Item<'_>| batch.extend(starling_crdt::codec::encode(&item));
+    let mut append = |item: Item<'_>| batch.extend(starling_crdt::base::codec::encode(&item));
     match packet {
         Packet::Message(Message { topic, tree, mode, payload, .. }) => {
             append(Item::Message(topic, tree, mode, (&*payload).into()));
@@ -53,7 +53,7 @@ pub(crate) fn decode_v0(mut batch: &[u8]) -> impl Iterator<Item = Packet> {
 
 #[cfg(test)]
 mod tests {
-    use starling_crdt::internal::router::MessageId;
+    use starling_crdt::protocol::gossip::router::MessageId;
 
     use super::*;
 

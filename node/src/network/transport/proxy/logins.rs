@@ -8,7 +8,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use starling_crdt::internal::lock;
+use starling_crdt::base::locks::lock;
 use tokio::time::Instant;
 
 /// The first and the longest pause after rejected credentials. Frequent tries could lock the account for every site.

@@ -1,10 +1,8 @@
 //! Names the members that can restore an *overdue* edit, one that needs pruned or erased history.
 
 use starling_api::Code;
-use starling_crdt::{
-    id::{AuthorKey, SpaceId},
-    replica::IncidentKind,
-};
+use starling_crdt::base::id::{AuthorKey, SpaceId};
+use starling_crdt::replica::IncidentKind;
 
 use crate::service::{ServiceError, backend::Backend, roster::Roster};
 

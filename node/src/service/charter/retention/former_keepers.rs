@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use starling_api::{Code, retention::RetentionChange};
-use starling_crdt::id::{AuthorKey, SpaceId, StatementId};
-use starling_crdt::internal::{CheckRequest, Need, Shortfall, Subject, WaitRequest};
+use starling_crdt::base::id::{AuthorKey, SpaceId, StatementId};
 use starling_crdt::replica::Nodes;
+use starling_crdt::replica::{CheckRequest, Need, Shortfall, Subject, WaitRequest};
 use tokio::time::timeout;
 
 use crate::service::charter::{Signed, Signing};

@@ -7,18 +7,18 @@
 
 use std::collections::BTreeMap;
 
+use starling_crdt::admin::verify::verify;
+use starling_crdt::base::id::{DocumentName, SpaceId, StoreId};
+use starling_crdt::base::identity::Identity;
+use starling_crdt::base::seal::EpochKey;
+use starling_crdt::base::time::{Moment, Now, WallTime};
 use starling_crdt::charter::{Genesis, Label};
 use starling_crdt::document::{Edit, Json, Pointer};
-use starling_crdt::id::{DocumentName, SpaceId, StoreId};
-use starling_crdt::identity::Identity;
 use starling_crdt::replica::{
     Condition, Input, LocalRequest, Options, Output, Replica, RequestTicket, Write,
 };
-use starling_crdt::seal::EpochKey;
 use starling_crdt::store::tables::walk_prefix;
 use starling_crdt::store::{KeyRange, MemoryStore, Store, StoreRead, Table};
-use starling_crdt::time::{Moment, Now, WallTime};
-use starling_crdt::verify::verify;
 use starling_crdt::view::{ReadFault, Reader};
 use starling_store::backend::LossyBackend;
 use starling_store::{OpenError, RedbStore, StoreOptions, Takeover};
@@ -72,7 +72,7 @@ impl<S: Store> Life<S> {
     /// Starts the node on a store, for the `starts`th time.
     pub fn start(store: S, starts: u8) -> Result<Self, starling_crdt::store::StoreError> {
         let name = Label::new("torture").unwrap();
-        let version = Label::new(starling_crdt::feature::VERSION).unwrap();
+        let version = Label::new(starling_crdt::base::feature::VERSION).unwrap();
         let options = Options { name, version, seeds: Vec::new(), space_bytes_max: None };
         let mut drawn = 0;
         let nonces = Box::new(move || {

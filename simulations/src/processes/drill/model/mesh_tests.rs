@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use serde_json::Value;
+use starling_crdt::base::id::{ChangeHash, DocumentName, SpaceId};
 use starling_crdt::document::{Annotation, Document, Edit as CoreEdit, Json, Pointer};
-use starling_crdt::id::{ChangeHash, DocumentName, SpaceId};
 use starling_crdt::view::ChangeFilter;
 use starling_testkit::mesh::Mesh;
 
@@ -285,7 +285,7 @@ fn try_seed(seed: u64) -> Result<usize, String> {
 fn replicas_follow_the_model_under_random_edits_and_undos() {
     let number = |name, default| std::env::var(name).map_or(default, |text| text.parse::<u64>().expect(name));
     if let Ok(defect) = std::env::var("STARLING_PLANT") {
-        assert!(starling_crdt::planted::plant(&defect), "this build has no defects");
+        assert!(starling_crdt::base::planted::plant(&defect), "this build has no defects");
     }
     let first = number("MODEL_FROM", 0);
     for seed in first..first + number("MODEL_SEEDS", 20) {
