@@ -7,7 +7,6 @@
 //! This crate is internal to Starling and has no stable API: any item may change in any release. Use the simulator
 //! through `starling sim`.
 
-pub mod charter_model;
 pub mod command;
 pub mod internal;
 mod journal;

@@ -15,7 +15,7 @@ fn lies_in(path: &str, places: &[&str]) -> bool {
 // Manifests
 
 /// The workspace members and the crates beside them, each with the members that it may depend on.
-const MEMBERS: [(&str, &str, &[&str]); 11] = [
+const MEMBERS: [(&str, &str, &[&str]); 12] = [
     ("examples/rust/Cargo.toml", "till", &["starling-node"]),
     ("crdt/Cargo.toml", "starling-crdt", &["starling-testkit"]),
     ("crdt/testkit/Cargo.toml", "starling-testkit", &["starling-crdt"]),
@@ -31,8 +31,9 @@ const MEMBERS: [(&str, &str, &[&str]); 11] = [
     (
         "simulations/Cargo.toml",
         "starling-simulations",
-        &["starling-crdt", "starling-store", "starling-api", "starling-testkit"],
+        &["starling-crdt", "starling-store", "starling-api", "starling-testkit", "starling-charter-model"],
     ),
+    ("simulations/model/Cargo.toml", "starling-charter-model", &[]),
     (
         "cli/Cargo.toml",
         "starling-cli",

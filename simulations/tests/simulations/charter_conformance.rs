@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use starling_charter_model::charter::Charter;
+use starling_charter_model::clean;
+use starling_charter_model::records::{Change, Effect, History, Kind, Prefix, Role, Statement};
+use starling_charter_model::rules::Rules;
+use starling_charter_model::set::Set;
 use starling_crdt::base::id::{Actor, ChangeHash, DocumentName, StatementId};
 use starling_crdt::base::identity::Identity;
 use starling_crdt::base::time::WallTime;
 use starling_crdt::charter::{self as real, Inserted, StatementBody, VerifiedStatement};
 use starling_crdt::history::ItemKey;
-use starling_simulations::charter_model::charter::Charter;
-use starling_simulations::charter_model::clean;
-use starling_simulations::charter_model::records::{Change, Effect, History, Kind, Prefix, Role, Statement};
-use starling_simulations::charter_model::rules::Rules;
-use starling_simulations::charter_model::set::Set;
 
 use crate::charter_model_random::Dice;
 

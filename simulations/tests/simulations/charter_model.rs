@@ -1,14 +1,14 @@
 //! Tests that the intended rules hold in every family, and that the expected property detects each injected defect.
 
-use starling_simulations::charter_model::behaviour::honest_change;
-use starling_simulations::charter_model::casts;
-use starling_simulations::charter_model::charter::Charter;
-use starling_simulations::charter_model::families::Family;
-use starling_simulations::charter_model::records::{Change, Effect, History};
-use starling_simulations::charter_model::rules::{DEFECTS, Defect, Rules};
-use starling_simulations::charter_model::search::{Counts, search};
-use starling_simulations::charter_model::set::Set;
-use starling_simulations::charter_model::{clean, document};
+use starling_charter_model::behaviour::honest_change;
+use starling_charter_model::casts;
+use starling_charter_model::charter::Charter;
+use starling_charter_model::families::Family;
+use starling_charter_model::records::{Change, Effect, History};
+use starling_charter_model::rules::{DEFECTS, Defect, Rules};
+use starling_charter_model::search::{Counts, search};
+use starling_charter_model::set::Set;
+use starling_charter_model::{clean, document};
 use std::collections::BTreeSet;
 use std::time::Instant;
 

@@ -3,18 +3,14 @@
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-use starling_simulations::charter_model::behaviour::{
-    authorised, floor, honest_change, honest_statement, next_holdings,
-};
-use starling_simulations::charter_model::charter::Charter;
-use starling_simulations::charter_model::incremental::Incremental;
-use starling_simulations::charter_model::properties::{Case, check_set};
-use starling_simulations::charter_model::records::{
-    Change, Effect, History, Key, Kind, Known, Prefix, Role, Statement,
-};
-use starling_simulations::charter_model::reissue::reissue;
-use starling_simulations::charter_model::rules::Rules;
-use starling_simulations::charter_model::set::Set;
+use starling_charter_model::behaviour::{authorised, floor, honest_change, honest_statement, next_holdings};
+use starling_charter_model::charter::Charter;
+use starling_charter_model::incremental::Incremental;
+use starling_charter_model::properties::{Case, check_set};
+use starling_charter_model::records::{Change, Effect, History, Key, Kind, Known, Prefix, Role, Statement};
+use starling_charter_model::reissue::reissue;
+use starling_charter_model::rules::Rules;
+use starling_charter_model::set::Set;
 
 const STATEMENTS_MAX: usize = 14;
 const CHANGES_MAX: usize = 30;

@@ -1,9 +1,9 @@
 //! Runs the charter model's exhaustive search on all families, or on the named ones. `--larger` raises the bound by one
 //! record.
 
-use starling_simulations::charter_model::casts::{self, Bound};
-use starling_simulations::charter_model::rules::{DEFECTS, Rules};
-use starling_simulations::charter_model::search::search;
+use starling_charter_model::casts::{self, Bound};
+use starling_charter_model::rules::{DEFECTS, Rules};
+use starling_charter_model::search::search;
 use std::process::ExitCode;
 use std::time::Instant;
 
