@@ -15,7 +15,7 @@ use std::thread;
 use std::time::Duration;
 
 use serde::Deserialize;
-use starling_simulations::properties;
+use starling_simulations::checks::properties;
 use starling_simulations::record::{RunRecord, Verdict};
 use starling_simulations::report::stored;
 use starling_simulations::runner;

@@ -9,6 +9,7 @@ mod lint;
 mod processes;
 mod run;
 mod shrink;
+mod shrinker;
 mod stored;
 mod sweep;
 
@@ -23,6 +24,8 @@ pub use run::{RunArgs, Seeds};
 pub use shrink::ShrinkArgs;
 
 use crate::scenario::Complaint;
+
+pub use self::shrinker::{ShrinkError, shrunk};
 
 /// Every command of `sim`.
 #[derive(Clone, Debug, Subcommand)]

@@ -1,21 +1,26 @@
 //! Starling's deterministic simulator: runs the real replication code in virtual time, under faults.
 //!
-//! A [`scenario`] describes a fleet, a workload and faults. The [`runner`] executes it and returns a
-//! [`record::RunRecord`], from which every [`report`] is rendered. [`command`] implements the command line. The
-//! [`charter_model`] is a separate model of the access control rules.
+//! Each module imports only those below it, and a test enforces that.
+//!
+//! | Module | Job |
+//! | --- | --- |
+//! | [`command`] | The `sim` commands, and the shrinking of a failed scenario |
+//! | [`processes`] | Runs of real processes, the lab and the drills |
+//! | [`runner`] | Schedules faults and writes, and hands observations to the checks |
+//! | [`report`] | Renders a record |
+//! | [`checks`] | The oracles, and the checks of each property |
+//! | [`world`] | Virtual time, the network and the disks; the faults and writes that a seed gives |
+//! | [`record`] | The result of a run |
+//! | [`scenario`] | A fleet, its workload and its faults, as a file describes them |
 //!
 //! This crate is internal to Starling and has no stable API: any item may change in any release. Use the simulator
 //! through `starling sim`.
 
+pub mod checks;
 pub mod command;
-pub mod internal;
-mod journal;
-pub mod oracle;
-mod processes;
-pub mod properties;
+pub mod processes;
 pub mod record;
 pub mod report;
 pub mod runner;
 pub mod scenario;
-mod shrink;
 pub mod world;

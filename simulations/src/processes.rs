@@ -37,6 +37,11 @@ use crate::record::coverage::Coverage;
 use crate::scenario::Loaded;
 use crate::world::queue::Time;
 
+pub use self::lab::{
+    AssertionState, AssertionStatus, Judgement, Lab, LabError, LinkState, LinkStatus, NodeChange, NodeState,
+    NodeStatus, Plan, Status,
+};
+
 /// The name of the space that the fleet shares.
 const SPACE: &str = "fleet";
 /// The pause between attempts to reach a starting node.

@@ -10,7 +10,7 @@ mod curves;
 pub(crate) mod data;
 mod missed;
 #[cfg(test)]
-mod schema;
+mod schema_tests;
 
 use std::collections::BTreeMap;
 
@@ -19,6 +19,8 @@ use serde::{Deserialize, Serialize};
 use coverage::Coverage;
 use data::{Data, SUMMARY_ITEMS_MAX};
 
+use crate::scenario::Span;
+use crate::scenario::formatting::time;
 pub use curves::{Bytes, Divergence, Lag, Propagation, Quantile, Resources, SAMPLES_MAX};
 pub use missed::{MISSED_MAX, Missed, Received, Waited};
 
@@ -442,5 +444,13 @@ impl Verdict {
             Self::Undecided => "undecided",
             Self::Violated => "violated",
         }
+    }
+}
+
+impl Judged {
+    /// The measured value for display, with a duration rounded.
+    pub(crate) fn measurement(&self) -> String {
+        let measured = self.measured.as_deref().unwrap_or("nothing");
+        measured.parse::<Span>().map_or_else(|_| measured.to_owned(), |span| time(span.0))
     }
 }

@@ -5,9 +5,8 @@
 
 pub(crate) mod coverage;
 pub(crate) mod data;
+pub mod descriptions;
 pub mod explain;
-#[doc(alias = "formatting")]
-pub mod figures;
 pub mod junit;
 pub mod page;
 mod seeds;
@@ -16,8 +15,6 @@ mod summary;
 pub(crate) mod sweep;
 pub mod terminal;
 pub mod trace;
-#[doc(alias = "descriptions")]
-pub mod words;
 
 use crate::record::{RunRecord, Verdict};
 

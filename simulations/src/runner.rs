@@ -9,7 +9,6 @@ mod commands;
 mod entries;
 pub(crate) mod expected;
 mod fates;
-pub mod faults;
 pub(crate) mod findings;
 pub mod fleet;
 mod forks;
@@ -41,7 +40,6 @@ pub(crate) mod summarise;
 mod transfers;
 mod watch;
 mod winners;
-pub mod workload;
 mod writes;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -51,12 +49,13 @@ use std::thread;
 use starling_crdt::base::identity::remembering;
 use starling_crdt::base::locks::{lock, unpoisoned};
 
-use self::faults::PlannedFault;
-use crate::properties::exceptions::Exceptions;
-use crate::properties::{self, determinism};
+use crate::checks::properties::exceptions::Exceptions;
+use crate::checks::properties::{self, determinism};
 use crate::record::{RunRecord, Verdict, Violation};
 use crate::scenario::layout::{self, Layout};
 use crate::scenario::{Loaded, Scenario};
+use crate::world::faults;
+use crate::world::faults::PlannedFault;
 use crate::world::founding::{FoundedSpace, Founding};
 use crate::world::log::EventLog;
 

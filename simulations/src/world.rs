@@ -8,20 +8,15 @@
 //! Threads, sockets and the HTTP API are not modelled; they are tested on real processes.
 
 mod authority;
-#[doc(alias = "rng")]
-pub mod chance;
 pub mod clock;
 mod connections;
-#[doc(alias = "partition")]
-pub mod cut;
 pub mod disk;
 mod entries;
 pub mod event;
-#[doc(alias = "bootstrap")]
+pub mod fault_injection;
+pub mod faults;
 pub mod founding;
 pub mod gossip;
-#[doc(alias = "fault injection")]
-pub mod harm;
 pub mod hostile;
 pub mod link;
 pub mod log;
@@ -29,6 +24,7 @@ mod messages;
 mod network;
 pub mod node;
 mod parcels;
+pub mod partition;
 pub mod process;
 pub mod queue;
 pub(crate) mod reach;
@@ -37,6 +33,7 @@ mod retransmission;
 mod step;
 pub mod trace;
 mod traffic;
+pub mod workload;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,7 +43,6 @@ use starling_crdt::protocol::gossip::Screener;
 use starling_crdt::replica::{CopyState, FreshnessReport, WaitReason};
 use starling_crdt::replica::{Input, LocalRequest, RequestTicket};
 
-use self::chance::Chance;
 use self::connections::Connections;
 use self::event::{Event, Observation, Seen};
 use self::link::Link;
@@ -57,6 +53,7 @@ use self::queue::{Queue, Time};
 use self::reach::Reach;
 use self::trace::Trace;
 pub use self::traffic::Traffic;
+use crate::scenario::rng::Chance;
 
 /// The initial configuration of a world.
 pub struct WorldSetup {

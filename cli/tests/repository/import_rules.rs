@@ -196,7 +196,7 @@ const CONFINED: [Confined; 9] = [
         within: "cli/src/",
         places: &["cli/src/commands/sim.rs", "cli/src/commands/lab"],
     },
-    Confined { name: "starling_crdt", within: "simulations/src/properties", places: &[] },
+    Confined { name: "starling_crdt", within: "simulations/src/checks/properties", places: &[] },
 ];
 
 fn names_out_of_place(sources: &[Source]) -> Vec<String> {
@@ -249,7 +249,7 @@ fn a_planted_name_is_found() {
         ("cli/src/commands/put.rs", "use starling_node::Config;"),
         ("cli/src/commands/id.rs", "extern crate starling_crdt;"),
         ("cli/src/commands/up.rs", "use starling_simulations::run;"),
-        ("simulations/src/properties/convergence.rs", "use starling_crdt::base::id::Actor;"),
+        ("simulations/src/checks/properties/convergence.rs", "use starling_crdt::base::id::Actor;"),
     ] {
         assert_eq!(names_out_of_place(&[Source::planted(path, text)]).len(), 1, "{path}: {text}");
     }
@@ -303,6 +303,17 @@ const CORE_LAYERS: Layers = &[
     &["base"],
 ];
 
+const SIMULATOR_LAYERS: Layers = &[
+    &["command"],
+    &["processes"],
+    &["runner"],
+    &["report"],
+    &["checks"],
+    &["world"],
+    &["record"],
+    &["scenario"],
+];
+
 const CLI_LAYERS: Layers = &[
     &["command_line", "init"],
     &["dispatch"],
@@ -330,13 +341,15 @@ fn without_reexports(code: &str) -> String {
 
 fn upward_imports(sources: &[Source]) -> Vec<String> {
     let mut complaints = Vec::new();
-    for Source { path, text } in
-        sources.iter().filter(|source| lies_in(&source.path, &["crdt/src/", "node/src/", "cli/src/"]))
+    for Source { path, text } in sources
+        .iter()
+        .filter(|source| lies_in(&source.path, &["crdt/src/", "node/src/", "cli/src/", "simulations/src/"]))
     {
         let code = text::without_tests(&text::code(text));
         let (layers, code) = match path.split('/').next() {
             Some("crdt") => (CORE_LAYERS, code),
             Some("node") => (NODE_LAYERS, without_reexports(&code)),
+            Some("simulations") => (SIMULATOR_LAYERS, code),
             _ => (CLI_LAYERS, code),
         };
         let inner = path.split_once("/src/").map_or("", |(_, inner)| inner);
@@ -367,7 +380,7 @@ fn upward_imports(sources: &[Source]) -> Vec<String> {
 }
 
 #[test]
-fn the_core_the_node_and_the_cli_import_downward_only() {
+fn each_crate_imports_downward_only() {
     let sources = files("rs");
     let store = sources.iter().find(|source| source.path == "crdt/src/store.rs").unwrap();
     assert!(text::first_names(&text::code(&store.text), "crate::").iter().any(|found| found.1 == "base"));
@@ -385,6 +398,8 @@ fn a_planted_upward_import_is_found() {
         ("crdt/src/charter/right.rs", "use crate::document::Json;"),
         ("crdt/src/view.rs", "use crate::Anything;"),
         ("crdt/src/novelty.rs", ""),
+        ("simulations/src/checks/journal.rs", "use crate::runner::Stage;"),
+        ("simulations/src/scenario/lint.rs", "use crate::world::World;"),
         ("node/src/service.rs", "use crate::{process::clock::Clock, http::Http};"),
         ("node/src/service/read.rs", "use super::super::http::verified;"),
         ("node/src/http.rs", "use crate::node::STORE_FILE;"),

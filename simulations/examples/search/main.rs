@@ -16,7 +16,7 @@ use std::{fs, thread};
 use clap::Parser;
 use mimalloc::MiMalloc;
 use rustix::time::{ClockId, clock_gettime};
-use starling_simulations::internal::shrunk;
+use starling_simulations::command::shrunk;
 use starling_simulations::record::{RunRecord, Verdict};
 use starling_simulations::runner::Stage;
 use starling_simulations::scenario::{Loaded, load_text};

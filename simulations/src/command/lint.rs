@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 
 use super::{CHECK_FAILED, Console, FAILED, HELD, NOT_FOUND, OutputFormat, USAGE};
-use crate::report::figures::several;
+use crate::scenario::formatting::several;
 use crate::scenario::{self, clipping, shipped};
 
 /// The file that `new` writes without `--from`: the first example, under a name of its own.

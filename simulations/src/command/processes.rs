@@ -15,12 +15,12 @@ use super::{Console, FAILED, USAGE};
 use crate::processes::drill::{Drill, Drilled};
 use crate::processes::{self, Binaries, support};
 use crate::record::RunRecord;
-use crate::report::figures::{several, time};
 use crate::report::stored;
 use crate::report::terminal::harmless;
 use crate::runner::Stage;
 use crate::scenario::Loaded;
 use crate::scenario::drill::Kind;
+use crate::scenario::formatting::{several, time};
 
 /// Arguments of `processes`.
 #[derive(Clone, Debug, Args)]

@@ -8,11 +8,11 @@ use clap::Args;
 use serde_json::json;
 
 use super::{Console, FAILED, HELD, OutputFormat, USAGE};
-use crate::report::figures::several;
+use crate::command::shrinker::Shrinker;
 use crate::report::terminal::harmless;
-use crate::report::{stored, words};
+use crate::report::{descriptions, stored};
+use crate::scenario::formatting::several;
 use crate::scenario::{self, Scenario};
-use crate::shrink::Shrinker;
 
 /// Arguments of `shrink`.
 #[derive(Clone, Debug, Args)]
@@ -53,7 +53,7 @@ pub(super) fn shrink(args: &ShrinkArgs, console: &mut Console<'_>) -> io::Result
         Ok(shrinker) => shrinker,
         Err(error) => return console.fail(FAILED, harmless(&error.to_string())),
     };
-    let title = words::title(violation);
+    let title = descriptions::title(violation);
     // Saving every improvement keeps the result of an interrupted search.
     loop {
         if let Err(error) = stored::write(&target, &format!("# Violates {title}.\n{}", shrinker.text())) {

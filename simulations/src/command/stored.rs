@@ -28,9 +28,9 @@ pub(super) fn explain(path: &Path, console: &mut Console<'_>) -> io::Result<u8> 
     };
     if console.format == OutputFormat::Json {
         let explained = json!({
-            "version": 1, "verdict": record.verdict, "cause": crate::report::words::cause(&record),
+            "version": 1, "verdict": record.verdict, "cause": crate::report::descriptions::cause(&record),
             "violations": record.violations, "missed": record.missed,
-            "missed_total": record.missed_total, "waits": crate::report::words::waits(&record), "replay": record.replay,
+            "missed_total": record.missed_total, "waits": crate::report::descriptions::waits(&record), "replay": record.replay,
             "data": record.data, "coverage": record.coverage,
         });
         writeln!(console.out, "{explained:#}")?;

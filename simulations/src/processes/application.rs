@@ -20,7 +20,7 @@ use super::fleet::Fleet;
 use super::judge::Acknowledged;
 use super::scripted::Script;
 use super::{Clock, POLL, ProcessError, SPACE};
-use crate::journal::{self, Journal, Version};
+use crate::checks::journal::{self, Journal, Version};
 use crate::record::Writes;
 use crate::record::data::{Authored, Checked, Conflict, display_conflicting};
 use crate::scenario::{Role, Scenario};

@@ -14,8 +14,8 @@ use tokio::sync::mpsc::Sender;
 
 use super::arrivals::Sighting;
 use super::{Clock, POLL, SPACE};
-use crate::runner::workload::{PlannedEdit, PlannedWrite};
 use crate::world::founding::document_name;
+use crate::world::workload::{PlannedEdit, PlannedWrite};
 
 /// Sends a write with a value of about `bytes` bytes.
 pub(super) async fn write(client: &Client, write: &PlannedWrite, bytes: u64) -> Result<Written, ClientError> {

@@ -52,7 +52,7 @@ use self::operator::Operator;
 use self::site::Site;
 use super::sandbox::Sandbox;
 use super::{Binaries, ProcessError, timeline};
-use crate::properties::Finding;
+use crate::checks::properties::Finding;
 use crate::record::RunRecord;
 use crate::record::coverage::Coverage;
 use crate::runner::Stage;

@@ -21,13 +21,13 @@ use super::fleet::Fleet;
 use super::judge::{Acknowledged, Observed};
 use super::timeline::{self, Action};
 use super::{Clock, ProcessError, SPACE};
-use crate::properties::health::Health;
-use crate::properties::{Finding, availability, confirmation, idempotence, membership};
+use crate::checks::properties::health::Health;
+use crate::checks::properties::{Finding, availability, confirmation, idempotence, membership};
 use crate::record::{RunRecord, SAMPLES_MAX};
-use crate::runner::workload::PlannedWrite;
 use crate::scenario::Scenario;
 use crate::world::founding::document_name;
 use crate::world::queue::{MILLISECOND, SECOND, Time};
+use crate::world::workload::PlannedWrite;
 
 /// Interval between checks of processes and connections.
 const TICK: Time = 100 * MILLISECOND;

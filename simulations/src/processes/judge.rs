@@ -12,12 +12,13 @@ use super::application::Contents;
 use super::arrivals::{Arrivals, Sighting};
 use super::played::Played;
 use super::support;
-use crate::properties::{Finding, durability, firing, liveness};
+use crate::checks::expectations::not_as_expected;
+use crate::checks::expectations::{at_least, at_most};
+use crate::checks::properties::{Finding, durability, firing, liveness};
 use crate::record::{Divergence, Judged, MISSED_MAX, Missed, RunRecord, Timings, Writes};
-use crate::report::words;
-use crate::runner::expected::{at_least, at_most};
+use crate::report::descriptions;
 use crate::runner::findings::{Findings, cut_between};
-use crate::runner::summarise::{distribution, not_as_expected};
+use crate::runner::summarise::distribution;
 use crate::scenario::{Expect, Scenario, Span};
 use crate::world::queue::{SECOND, Time};
 
@@ -254,7 +255,7 @@ pub(super) fn add_delays(record: &mut RunRecord, hubs: &[usize], deliveries: &[D
     delays.sort_unstable();
     let lost = record.missed.iter().filter(|missed| missed.until_us.is_none()).count();
     record.propagation = distribution(&delays, lost as u64);
-    record.waits = words::waits(record);
+    record.waits = descriptions::waits(record);
     record.missed_total = record.missed.len() as u64;
     record.missed.sort_by_key(|missed| Reverse(missed.until_us.unwrap_or(Time::MAX) - missed.since_us));
     record.missed.truncate(MISSED_MAX);
@@ -366,7 +367,7 @@ pub(super) fn expectations(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::journal::Version;
+    use crate::checks::journal::Version;
     use crate::record::NodeRecord;
 
     /// Node 0 writes change `a…` at 1 s, the heal is at 4 s, and node 1 sees it at 6 s. Each node ends with the given

@@ -16,7 +16,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::spawn_local;
 
 use super::{Clock, sockets};
-use crate::world::chance::{Chance, Draws, Purpose};
+use crate::scenario::rng::{Chance, Draws, Purpose};
 use crate::world::link::{Carriage, DIAL_RETRANSMITS, Way};
 use crate::world::queue::{MILLISECOND, Time};
 use crate::world::reach::Reach;

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use super::application::Recorded;
 use super::judge::Acknowledged;
 use super::{Clock, SPACE, clients};
-use crate::journal::OwnWrite;
+use crate::checks::journal::OwnWrite;
 use crate::scenario::application::Operation;
 use crate::world::queue::Time;
 

@@ -1,8 +1,8 @@
 //! Detects scenario features that real processes cannot run or measure, so that none is skipped silently.
 
-use crate::runner::faults;
 use crate::scenario::application::When;
 use crate::scenario::{Behaviour, Clock, Expect, FaultKind, Loaded, verbatim};
+use crate::world::faults;
 
 /// The largest fleet: about 5 GiB of memory.
 const NODES_MAX: usize = 100;

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use super::fleet::Outage;
 use super::proxy::Network;
 use crate::record::{Band, FaultSpan, RunRecord};
-use crate::runner::faults::{self, PlannedFault, PlannedOccurrence};
-use crate::runner::workload::{self, PlannedWrite};
+use crate::scenario::rng::Chance;
 use crate::scenario::{FaultKind, Scenario};
-use crate::world::chance::Chance;
-use crate::world::cut::Cut;
+use crate::world::faults::{self, PlannedFault, PlannedOccurrence};
 use crate::world::link::Added;
+use crate::world::partition::Cut;
 use crate::world::queue::Time;
 use crate::world::reach::Scope;
+use crate::world::workload::{self, PlannedWrite};
 
 /// A scheduled action. An `id` pairs the start of a network fault with its end.
 pub(super) enum Action {

@@ -1,9 +1,9 @@
 //! Report text about a run's coverage: the faults, writes and assertions that it exercised.
 
-use super::figures::{count, several, time};
 use crate::record::RunRecord;
 use crate::record::coverage::{FaultTable, Period, WriteTable};
 use crate::record::data::Checked;
+use crate::scenario::formatting::{count, several, time};
 
 /// The lines of a summary, as (label, text), with at most `listed_max` tables of each kind, and periods of each fault.
 pub(crate) fn lines(record: &RunRecord, listed_max: usize) -> Vec<(&'static str, String)> {

@@ -1,9 +1,9 @@
 //! Report text about what a run did to the documents: conflicts, stale reads and the results of assertions.
 
-use super::figures::{count, several, time};
 use super::summary;
 use crate::record::RunRecord;
 use crate::record::data::{Absence, Checked, Conflict, Data, Failure, Fates, Stale, cut};
+use crate::scenario::formatting::{count, several, time};
 
 /// Longest value on a line of text.
 const VALUE_CHARS_MAX: usize = 60;

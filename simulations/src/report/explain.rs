@@ -4,9 +4,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use super::{figures, words};
 use crate::record::data::Step;
 use crate::record::{Judged, Missed, RunRecord, Violation, Waited};
+use crate::report::descriptions;
+use crate::scenario::formatting;
 
 /// Maximum entries per section.
 const LINES_MAX: usize = 12;
@@ -19,7 +20,7 @@ pub fn explain(record: &RunRecord) -> String {
     let data = record.data.as_ref();
     let mut out = String::new();
     let _ = writeln!(out, "{}: {} (seed {})", record.verdict.word(), record.scenario, record.seed);
-    let _ = writeln!(out, "{}", words::cause(record));
+    let _ = writeln!(out, "{}", descriptions::cause(record));
     if let Some(planted) = &record.planted {
         let _ = writeln!(out, "This build has an injected defect: {planted}.");
     }
@@ -49,21 +50,21 @@ fn violations(record: &RunRecord, out: &mut String) {
             Some(judged) => {
                 let name = &judged.name;
                 let bound = &judged.bound;
-                let measured = words::measured_in(record, judged);
+                let measured = descriptions::measured_in(record, judged);
                 let _ = writeln!(out, "  {:>12}  expected {name} {bound}, measured {measured}", "whole run");
             }
             None => {
                 let node =
                     violation.node.map_or(String::new(), |node| format!(" at {}", record.node_name(node)));
-                let time = figures::time(violation.at_us);
-                let title = words::title(violation);
+                let time = formatting::time(violation.at_us);
+                let title = descriptions::title(violation);
                 let _ = writeln!(out, "  {time:>12}  {title}{node}: {}", violation.words);
             }
         }
-        if let Some(culprits) = words::culprits(record, violation) {
+        if let Some(culprits) = descriptions::culprits(record, violation) {
             let _ = writeln!(out, "  {:>12}  responsible: {culprits}", "");
         }
-        if let Some(cause) = words::likely_cause(record, violation) {
+        if let Some(cause) = descriptions::likely_cause(record, violation) {
             let _ = writeln!(out, "  {:>12}  likely cause: {cause}", "");
         }
     }
@@ -86,7 +87,7 @@ fn expectations(record: &RunRecord, out: &mut String) {
             .any(|listed| listed.property.is_none() && listed.name == name)
     };
     for judged in record.expectations.iter().filter(|judged| !judged.held && !listed(&judged.name)) {
-        let measured = words::measured_in(record, judged);
+        let measured = descriptions::measured_in(record, judged);
         let _ = writeln!(out, "  expected {} {}, measured {measured}", judged.name, judged.bound);
     }
 }
@@ -97,11 +98,11 @@ fn lost_with_disks(record: &RunRecord, listed: &[Step], out: &mut String) {
         let _ = writeln!(
             out,
             "\nlost with a disk: {}",
-            figures::several(all, super::summary::acknowledged(record).1)
+            formatting::several(all, super::summary::acknowledged(record).1)
         );
     }
     for Step { at_us, node, text } in listed.iter().take(LINES_MAX) {
-        let _ = writeln!(out, "  {} wrote {text} at {}", record.node_name(*node), figures::time(*at_us));
+        let _ = writeln!(out, "  {} wrote {text} at {}", record.node_name(*node), formatting::time(*at_us));
     }
     if !listed.is_empty() {
         more(all, listed.len().min(LINES_MAX), out);
@@ -113,11 +114,11 @@ fn taken(record: &RunRecord, fates: &crate::record::data::Fates, out: &mut Strin
         let _ = writeln!(
             out,
             "\ndropped, hidden or erased: {}",
-            figures::several(fates.taken(), "acknowledged change")
+            formatting::several(fates.taken(), "acknowledged change")
         );
     }
     for Step { at_us, node, text } in fates.listed.iter().take(LINES_MAX) {
-        let _ = writeln!(out, "  {} at {}, to {text}", record.node_name(*node), figures::time(*at_us));
+        let _ = writeln!(out, "  {} at {}, to {text}", record.node_name(*node), formatting::time(*at_us));
     }
     more(fates.taken(), fates.listed.len().min(LINES_MAX), out);
 }
@@ -128,7 +129,7 @@ fn lost(record: &RunRecord, out: &mut String) {
     if lost.is_empty() {
         return;
     }
-    let all: u64 = words::waits(record).iter().map(|waited| waited.never).sum();
+    let all: u64 = descriptions::waits(record).iter().map(|waited| waited.never).sum();
     let _ = writeln!(out, "\nstill missing at the end: {}", of_which(all, lost.len()));
     for missed in lost.iter().take(LINES_MAX) {
         let _ = writeln!(
@@ -138,10 +139,10 @@ fn lost(record: &RunRecord, out: &mut String) {
             missed.write,
             record.node_name(missed.author),
             missed.document,
-            figures::time(missed.since_us),
-            words::because(record, missed.fault),
+            formatting::time(missed.since_us),
+            descriptions::because(record, missed.fault),
         );
-        if let Some(received) = words::received(record, missed) {
+        if let Some(received) = descriptions::received(record, missed) {
             let _ = writeln!(out, "    {} {received}", record.node_name(missed.node));
         }
     }
@@ -150,7 +151,7 @@ fn lost(record: &RunRecord, out: &mut String) {
 
 /// Lists the longest delays, by node and fault.
 fn waited(record: &RunRecord, out: &mut String) {
-    let mut waits = words::waits(record);
+    let mut waits = descriptions::waits(record);
     waits.retain(|waited| waited.late > 0);
     if waits.is_empty() {
         return;
@@ -165,10 +166,10 @@ fn waited(record: &RunRecord, out: &mut String) {
             out,
             "  {} waited up to {} for {}, since {} ({})",
             record.node_name(waited.node),
-            figures::time(waited.longest_us),
-            figures::several(waited.late, "change"),
-            figures::time(waited.since_us),
-            words::because(record, waited.fault),
+            formatting::time(waited.longest_us),
+            formatting::several(waited.late, "change"),
+            formatting::time(waited.since_us),
+            descriptions::because(record, waited.fault),
         );
     }
     more(waits.len() as u64, shown.len(), out);
@@ -189,21 +190,26 @@ fn shown(waits: &[Waited]) -> Vec<Waited> {
 /// Formats a count of deliveries, and notes how many of them the record lists if it does not list all.
 fn of_which(all: u64, kept: usize) -> String {
     let kept = kept as u64;
-    let all_words = format!("{} {}", figures::count(all), if all == 1 { "delivery" } else { "deliveries" });
-    if kept >= all { all_words } else { format!("{all_words} (of which {} are kept)", figures::count(kept)) }
+    let all_words =
+        format!("{} {}", formatting::count(all), if all == 1 { "delivery" } else { "deliveries" });
+    if kept >= all {
+        all_words
+    } else {
+        format!("{all_words} (of which {} are kept)", formatting::count(kept))
+    }
 }
 
 /// Lists the faults that had no effect.
 fn silent(record: &RunRecord, out: &mut String) {
     for fault in record.faults.iter().filter(|fault| fault.fired == 0) {
-        let _ = writeln!(out, "\nnever fired: {}", words::fault(record, fault));
+        let _ = writeln!(out, "\nnever fired: {}", descriptions::fault(record, fault));
     }
 }
 
 fn more(all: u64, shown: usize, out: &mut String) {
     let left = all.saturating_sub(shown as u64);
     if left > 0 {
-        let _ = writeln!(out, "  … and {} more", figures::count(left));
+        let _ = writeln!(out, "  … and {} more", formatting::count(left));
     }
 }
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use super::words;
 use crate::record::{RunRecord, Verdict};
+use crate::report::descriptions;
 
 /// The runs as a JUnit file.
 pub fn junit(records: &[RunRecord]) -> String {
@@ -47,8 +47,8 @@ fn case(record: &RunRecord, out: &mut String) {
     let _ = writeln!(
         out,
         ">\n      <{tag} message=\"{}\">{}\nrun it again: {}</{tag}>\n    </testcase>",
-        escape(&words::verdict(record)),
-        escape(&words::cause(record)),
+        escape(&descriptions::verdict(record)),
+        escape(&descriptions::cause(record)),
         escape(&record.replay),
     );
 }

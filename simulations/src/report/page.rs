@@ -15,11 +15,12 @@ mod timeline;
 
 use std::fmt::Write as _;
 
-use super::figures;
 use super::junit::escape;
-use super::{seeds, summary, words};
+use super::{seeds, summary};
 use crate::record::{RunRecord, Verdict};
+use crate::report::descriptions;
 use crate::scenario::application::DEFAULTS;
+use crate::scenario::formatting;
 
 /// Renders the report for `record`. `beside` lists all runs of the same scenario, for the header.
 ///
@@ -53,7 +54,9 @@ pub fn page(record: &RunRecord, beside: &[&RunRecord]) -> String {
 
 fn coverage(record: &RunRecord, out: &mut String) {
     let mut lines = vec![("writes", summary::writes(record))];
-    lines.extend(record.expectations.iter().map(|judged| ("expected", words::expectation(record, judged))));
+    lines.extend(
+        record.expectations.iter().map(|judged| ("expected", descriptions::expectation(record, judged))),
+    );
     lines.extend(super::coverage::lines(record, usize::MAX));
     let rows = String::from_iter(
         lines.iter().map(|(label, text)| format!("<tr><th>{label}</th><td>{}</td></tr>", escape(text))),
@@ -105,11 +108,11 @@ fn head(record: &RunRecord, beside: &[&RunRecord], out: &mut String) {
         name = escape(&record.scenario),
         seed = number("/seed", record.seed, record.seed.to_string()),
         summary = escape(&record.summary),
-        cause = escape(&words::cause(record)),
+        cause = escape(&descriptions::cause(record)),
         replay = escape(&record.replay),
     );
     for violation in record.violations.iter().skip(1).take(VIOLATIONS_SHOWN_MAX) {
-        let text = format!("{}: {}", words::title(violation), violation.words);
+        let text = format!("{}: {}", descriptions::title(violation), violation.words);
         let _ = write!(out, "<p class=\"also\">✕ {}</p>", escape(&text));
     }
     if let Some(more @ 1..) = record.violations.len().checked_sub(1 + VIOLATIONS_SHOWN_MAX) {
@@ -152,7 +155,7 @@ fn tiles(record: &RunRecord, out: &mut String) {
         let _ = write!(out, "<div><span>{name}</span>{number}<em>{note}</em></div>");
     };
     let settled = match record.timings.convergence_us {
-        Some(us) => number("/timings/convergence_us", us, figures::time(us)),
+        Some(us) => number("/timings/convergence_us", us, formatting::time(us)),
         None => "<b>never</b>".into(),
     };
     tile(
@@ -162,10 +165,10 @@ fn tiles(record: &RunRecord, out: &mut String) {
     );
     let writes = record.writes;
     let note =
-        format!("of {} attempted", number("/writes/asked", writes.asked, figures::count(writes.asked)));
+        format!("of {} attempted", number("/writes/asked", writes.asked, formatting::count(writes.asked)));
     tile(
         "writes acknowledged",
-        number("/writes/acknowledged", writes.acknowledged, figures::count(writes.acknowledged)),
+        number("/writes/acknowledged", writes.acknowledged, formatting::count(writes.acknowledged)),
         note,
     );
     let points = &record.propagation.points;
@@ -174,7 +177,7 @@ fn tiles(record: &RunRecord, out: &mut String) {
             let path = format!("/propagation/points/{index}/us");
             tile(
                 "99th percentile of delivery",
-                number(&path, us, figures::time(us)),
+                number(&path, us, formatting::time(us)),
                 expected(record, "propagation_p99_max"),
             );
         }
@@ -184,16 +187,16 @@ fn tiles(record: &RunRecord, out: &mut String) {
         let path = format!("/bytes/{last}/useful");
         let note = format!(
             "+ {} redundant, {} control",
-            number(&format!("/bytes/{last}/redundant"), bytes.redundant, figures::bytes(bytes.redundant)),
-            number(&format!("/bytes/{last}/control"), bytes.control, figures::bytes(bytes.control)),
+            number(&format!("/bytes/{last}/redundant"), bytes.redundant, formatting::bytes(bytes.redundant)),
+            number(&format!("/bytes/{last}/control"), bytes.control, formatting::bytes(bytes.control)),
         );
-        tile("useful bytes sent", number(&path, bytes.useful, figures::bytes(bytes.useful)), note);
+        tile("useful bytes sent", number(&path, bytes.useful, formatting::bytes(bytes.useful)), note);
     }
     let took = record.timings;
-    let note = format!("in {}", number("/timings/real_us", took.real_us, figures::time(took.real_us)));
+    let note = format!("in {}", number("/timings/real_us", took.real_us, formatting::time(took.real_us)));
     tile(
         if record.is_real() { "time on real processes" } else { "virtual time" },
-        number("/timings/virtual_us", took.virtual_us, figures::time(took.virtual_us)),
+        number("/timings/virtual_us", took.virtual_us, formatting::time(took.virtual_us)),
         note,
     );
     out.push_str("</section>");
@@ -215,9 +218,10 @@ fn invariants(record: &RunRecord, out: &mut String) {
     for (index, property) in properties {
         let path = |key: &str| format!("/properties/{index}/{key}");
         let (class, result) = if property.was_checked() {
-            let checks = number(&path("checks"), property.checks, figures::several(property.checks, "check"));
+            let checks =
+                number(&path("checks"), property.checks, formatting::several(property.checks, "check"));
             let violations =
-                number(&path("violations"), property.violations, figures::count(property.violations));
+                number(&path("violations"), property.violations, formatting::count(property.violations));
             let class = if property.violations == 0 { "held" } else { "violated" };
             (class, format!("<td>{checks}</td><td>{violations} violated</td>"))
         } else {
@@ -242,7 +246,7 @@ fn foot(record: &RunRecord, out: &mut String) {
         escape(&record.binary),
         escape(if record.is_real() { "none" } else { &record.trace_hash }),
         escape(&record.scenario_digest),
-        number("/timings/events", record.timings.events, figures::count(record.timings.events)),
+        number("/timings/events", record.timings.events, formatting::count(record.timings.events)),
     );
 }
 

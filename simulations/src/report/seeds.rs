@@ -3,10 +3,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::figures::{count, several};
 use super::{data, summary};
 use crate::record::RunRecord;
 use crate::record::data::{Data, Final, SUMMARY_ITEMS_MAX, cut};
+use crate::scenario::formatting::{count, several};
 
 /// Most outcomes that are listed.
 const OUTCOMES_MAX: usize = 20;

@@ -3,9 +3,9 @@
 //! A *write* is a request, and a *change* is its effect on one document. A transaction makes several changes, and an entry
 //! or an equal value none. Losses are counted in changes, which are called writes only if there are as many of both.
 
-use super::figures::{count, several};
 use crate::record::data::Fates;
 use crate::record::{RunRecord, Verdict};
+use crate::scenario::formatting::{count, several};
 
 /// The count of each verdict: `4 of 8 runs held, 4 violated`.
 pub(crate) fn verdicts<'a>(runs: impl IntoIterator<Item = &'a RunRecord>) -> String {
@@ -87,7 +87,7 @@ mod tests {
         let worst = super::super::worst(runs).expect("a run");
         let page = page(worst, &Vec::from_iter(runs));
         let terminal = summary(std::slice::from_ref(worst), &[], Colour::Off);
-        let mut expected = vec![super::super::words::cause(worst)];
+        let mut expected = vec![crate::report::descriptions::cause(worst)];
         for line in terminal.lines() {
             match line.trim_start().split_once(' ') {
                 Some(("data" | "lost" | "changes" | "stale" | "entries" | "writes" | "expected", text)) => {

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use serde::{Serialize, Serializer};
 
-use super::{figures, stored};
+use super::stored;
 use crate::record::{RunRecord, Verdict};
+use crate::scenario::formatting;
 
 /// The runs of one combination. A measurement is the median of them unless its name says otherwise.
 #[derive(Debug, Serialize)]
@@ -82,7 +83,7 @@ impl Row {
 }
 
 fn time_or_never(us: Option<u64>) -> String {
-    us.map_or_else(|| "never".to_owned(), figures::time)
+    us.map_or_else(|| "never".to_owned(), formatting::time)
 }
 
 /// The head and the rows: the settings, and then these columns.
@@ -104,9 +105,9 @@ pub(super) fn summary_cells(rows: &[Row]) -> Vec<Vec<String>> {
             format!("{} of {}", row.held, row.runs),
             time_or_never(row.convergence_us),
             time_or_never(row.convergence_max_us),
-            figures::count(row.conflicts),
-            figures::bytes(row.bytes),
-            figures::several(row.failed_assertions, "run"),
+            formatting::count(row.conflicts),
+            formatting::bytes(row.bytes),
+            formatting::several(row.failed_assertions, "run"),
         ]
     })
 }

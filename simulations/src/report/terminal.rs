@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use super::{coverage, data, figures, seeds, summary, words};
+use super::{coverage, data, seeds, summary};
 use crate::record::data::SUMMARY_ITEMS_MAX;
 use crate::record::{RunRecord, Verdict};
+use crate::report::descriptions;
+use crate::scenario::formatting;
 
 /// Maximum number of runs to show in full. Beyond it, only those that did not hold are shown in full.
 const RUNS_SHOWN_MAX: usize = 5;
@@ -100,35 +102,35 @@ fn run(record: &RunRecord, colour: Colour, out: &mut String) {
         badge(record.verdict, colour),
         harmless(&record.scenario).replace('\n', " "),
         record.seed,
-        words::verdict(record),
+        descriptions::verdict(record),
     );
     // A scenario with its own data shows that data before the cause.
     let is_own = record.data.as_ref().is_some_and(|data| data.is_own);
     if !is_own {
-        line(out, "", &words::cause(record));
+        line(out, "", &descriptions::cause(record));
     }
     for (label, text) in record.data.iter().flat_map(|data| data::lines(record, data, SUMMARY_ITEMS_MAX)) {
         line(out, label, &text.replace('\n', " "));
     }
     if is_own {
-        line(out, "outcome", &words::cause(record));
+        line(out, "outcome", &descriptions::cause(record));
     }
     if let Some(planted) = &record.planted {
         line(out, "planted", &format!("this build has an injected defect: {planted}"));
     }
     for judged in &record.expectations {
-        line(out, "expected", &words::expectation(record, judged));
+        line(out, "expected", &descriptions::expectation(record, judged));
     }
     for fault in record.faults.iter().filter(|fault| !fault.is_action()) {
         let drawn = if fault.drawn { ", drawn" } else { "" };
         let did = match fault.fired {
             0 => "NEVER FIRED".to_owned(),
-            _ => words::did(fault),
+            _ => descriptions::did(fault),
         };
-        line(out, "fault", &format!("{}{drawn}: {did}", words::fault(record, fault)));
+        line(out, "fault", &format!("{}{drawn}: {did}", descriptions::fault(record, fault)));
     }
     for action in record.faults.iter().filter(|fault| fault.is_action()) {
-        let at = figures::time(action.spans.first().map_or(0, |span| span.from_us));
+        let at = formatting::time(action.spans.first().map_or(0, |span| span.from_us));
         line(out, "action", &format!("{at}: {}{}", action.words, if action.drawn { ", drawn" } else { "" }));
     }
     coverage::lines(record, SUMMARY_ITEMS_MAX)
@@ -142,7 +144,7 @@ fn run(record: &RunRecord, colour: Colour, out: &mut String) {
         } else {
             "about other features"
         };
-        let invariants = figures::several(unchecked.len() as u64, "invariant");
+        let invariants = formatting::several(unchecked.len() as u64, "invariant");
         line(out, "skipped", &format!("not checked: {invariants} {reason}"));
     } else if !unchecked.is_empty() {
         line(out, "skipped", &format!("not checked: {}", unchecked.join(", ")));
@@ -159,23 +161,23 @@ fn measurements(record: &RunRecord, out: &mut String) {
     if let Some(bytes) = record.bytes.last() {
         let text = format!(
             "{} useful, {} redundant, {} control",
-            figures::bytes(bytes.useful),
-            figures::bytes(bytes.redundant),
-            figures::bytes(bytes.control)
+            formatting::bytes(bytes.useful),
+            formatting::bytes(bytes.redundant),
+            formatting::bytes(bytes.control)
         );
         line(out, "bytes", &text);
     }
     let took = record.timings;
     if record.is_real() {
-        return line(out, "time", &format!("{} on real processes", figures::time(took.virtual_us)));
+        return line(out, "time", &format!("{} on real processes", formatting::time(took.virtual_us)));
     }
     let speed = took.virtual_us.checked_div(took.real_us).unwrap_or_default();
     let text = format!(
         "{} in {} ({}× real time), {}",
-        figures::time(took.virtual_us),
-        figures::time(took.real_us),
-        figures::count(speed),
-        figures::several(took.events, "event"),
+        formatting::time(took.virtual_us),
+        formatting::time(took.real_us),
+        formatting::count(speed),
+        formatting::several(took.events, "event"),
     );
     line(out, "time", &text);
 }
@@ -205,15 +207,15 @@ fn table(records: &[RunRecord], out: &mut String) {
                 };
                 format!(
                     "{subject}converged in {} (median), {} (slowest){never}",
-                    figures::time(*median),
-                    figures::time(*most)
+                    formatting::time(*median),
+                    formatting::time(*most)
                 )
             }
             _ => "never converged".into(),
         };
         let conflicts = runs.iter().filter_map(|record| Some(record.data.as_ref()?.conflicts_total)).max();
         let conflicts = conflicts
-            .map(|most| format!(", at most {}", figures::several(most, "conflict")))
+            .map(|most| format!(", at most {}", formatting::several(most, "conflict")))
             .unwrap_or_default();
         let _ =
             writeln!(out, "  {:<width$}  {held} of {} held, {spread}{conflicts}", harmless(name), runs.len());

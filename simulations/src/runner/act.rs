@@ -8,11 +8,11 @@
 
 use std::collections::BTreeSet;
 
-use super::faults::{PlannedFault, PlannedOccurrence, added};
 use super::run::{Agenda, Run};
 use super::strike::dies;
 use crate::record::FaultSpan;
 use crate::scenario::FaultKind;
+use crate::world::faults::{PlannedFault, PlannedOccurrence, added};
 use crate::world::process::Death;
 use crate::world::queue::{SECOND, Time};
 

@@ -8,7 +8,7 @@ use starling_crdt::document::{Document, Json};
 
 use super::run::Run;
 use super::scripted::Scripts;
-use crate::journal::{self, Journal, Version};
+use crate::checks::journal::{self, Journal, Version};
 use crate::record::data::{Authored, Conflict, Step, display_conflicting};
 use crate::scenario::Scenario;
 use crate::scenario::layout::SHARED;

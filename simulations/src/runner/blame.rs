@@ -5,9 +5,9 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::properties;
+use crate::checks::properties;
 use crate::record::{RunRecord, Waited};
-use crate::report::words;
+use crate::report::descriptions;
 use crate::scenario::Scenario;
 
 /// Extra runs for one failing run. Suspects beyond these are not blamed.
@@ -51,7 +51,7 @@ pub(super) fn verify_loss(record: &mut RunRecord, lossless: &RunRecord) {
     for violation in &mut record.violations {
         if lossless.violations.iter().all(|other| other.name != violation.name) {
             (violation.fault, violation.other_faults) = (None, Vec::new());
-            violation.words.push_str(words::WITHOUT_LOSS);
+            violation.words.push_str(descriptions::WITHOUT_LOSS);
         }
     }
 }

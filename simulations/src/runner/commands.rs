@@ -13,11 +13,11 @@ use starling_crdt::replica::{IncidentKind, LocalRequest, Refusal, Reply};
 
 use super::freshness::Guarded;
 use super::run::{Agenda, Run};
-use crate::properties::exceptions::Exception;
+use crate::checks::properties::exceptions::Exception;
 use crate::record::{FaultRecord, FaultSpan};
 use crate::scenario::Selector;
 use crate::scenario::events::CommandKind;
-use crate::world::chance::Purpose;
+use crate::scenario::rng::Purpose;
 use crate::world::founding::FoundedSpace;
 use crate::world::queue::Time;
 

@@ -9,7 +9,7 @@ use starling_crdt::protocol::entry::Put;
 use starling_crdt::replica::{LocalRequest, Refusal, Reply};
 
 use super::run::{Agenda, Run};
-use crate::properties::entries::{self, SKEW_MS, Sighting, TTL_MS};
+use crate::checks::properties::entries::{self, SKEW_MS, Sighting, TTL_MS};
 use crate::world::queue::{MILLISECOND, SECOND, Time};
 
 const REFRESH_SECONDS: u64 = 7;

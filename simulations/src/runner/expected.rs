@@ -1,9 +1,9 @@
 //! Evaluation of a scenario's `[expect]` limits against the run's measurements.
 
 use std::collections::BTreeSet;
-use std::fmt::Display;
 
 use super::run::Run;
+use crate::checks::expectations::{at_least, at_most};
 use crate::record::{Judged, Propagation};
 use crate::scenario::{Expect, Span};
 
@@ -105,25 +105,5 @@ impl Run<'_> {
                 at_most("away_within", bound, self.presences.away_after(self.world.now()).map(Span))
             }),
         ]
-    }
-}
-
-/// Holds if there is a measurement and it is at most `bound`.
-pub(crate) fn at_most<T: PartialOrd + Display>(name: &str, bound: T, measured: Option<T>) -> Judged {
-    Judged {
-        name: name.to_owned(),
-        held: measured.as_ref().is_some_and(|measured| *measured <= bound),
-        bound: format!("at most {bound}"),
-        measured: measured.map(|measured| measured.to_string()),
-    }
-}
-
-/// Holds if the measurement is at least `bound`.
-pub(crate) fn at_least<T: PartialOrd + Display>(name: &str, bound: T, measured: T) -> Judged {
-    Judged {
-        name: name.to_owned(),
-        held: measured >= bound,
-        bound: format!("at least {bound}"),
-        measured: Some(measured.to_string()),
     }
 }

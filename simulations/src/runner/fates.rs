@@ -4,8 +4,8 @@ use starling_crdt::base::id::{ChangeHash, DocumentName};
 use starling_crdt::store::Table;
 
 use super::run::Run;
-use crate::oracle::chunk::Hash;
-use crate::oracle::rows;
+use crate::checks::oracle::chunk::Hash;
+use crate::checks::oracle::rows;
 use crate::record::data::{Fates, Step};
 use crate::world::queue::Time;
 

@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::faults::added;
 use super::run::Run;
-use crate::properties::{self, Finding};
+use crate::checks::properties::{self, Finding};
 use crate::record::{Band, FaultSpan, PropertyCount, Verdict, Violation};
 use crate::scenario::FaultKind;
+use crate::world::faults::added;
 use crate::world::queue::{SECOND, Time};
 
 /// Maximum violations recorded per run. The earliest are kept, because they point to the cause.

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use starling_crdt::base::id::StoreId;
 use starling_crdt::store::{Store, WriteBatch};
 
-use super::faults::some_of;
 use crate::scenario::fleet::DiskKind as PlannedDisk;
 use crate::scenario::network::{REGIONS, Topology};
+use crate::scenario::rng::{Chance, Draws, Purpose};
+use crate::scenario::selector::some_of;
 use crate::scenario::{Profile, Region, Scenario, Selector};
 use crate::world::WorldSetup;
-use crate::world::chance::{Chance, Draws, Purpose};
 use crate::world::clock::Clock;
 use crate::world::disk::{Disk, DiskKind};
 use crate::world::founding::Founding;

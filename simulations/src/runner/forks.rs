@@ -8,10 +8,10 @@ use starling_crdt::store::Table;
 use starling_crdt::store::tables::{QuarantineRecord, REISSUED, record};
 
 use super::run::{Agenda, Run};
-use super::workload::PlannedWrite;
-use crate::oracle::chunk::Hash;
-use crate::properties::authority::{Breach, FORKS};
+use crate::checks::oracle::chunk::Hash;
+use crate::checks::properties::authority::{Breach, FORKS};
 use crate::world::founding::document_name;
+use crate::world::workload::PlannedWrite;
 
 #[derive(Default)]
 pub(super) struct Forks {

@@ -13,9 +13,9 @@ use starling_crdt::replica::{CheckRequest, CopyState, Need, WaitReason};
 use starling_crdt::replica::{LocalRequest, Refusal, Reply};
 
 use super::run::{Agenda, Run};
-use crate::oracle::ledger::RunKey;
-use crate::properties::Finding;
-use crate::properties::recovery::CURRENT;
+use crate::checks::oracle::ledger::RunKey;
+use crate::checks::properties::Finding;
+use crate::checks::properties::recovery::CURRENT;
 use crate::world::queue::{SECOND, Time};
 
 /// Interval at which the operator repeats a command until it is accepted.

@@ -7,8 +7,8 @@ use starling_crdt::store::tables::{DocumentRecord, SpaceIndex, record};
 use starling_crdt::view::Reader;
 
 use super::run::Run;
-use crate::oracle::rows;
-use crate::properties::confirmation;
+use crate::checks::oracle::rows;
+use crate::checks::properties::confirmation;
 use crate::scenario::layout::SHARED;
 
 /// Most nodes whose claims are checked, and most members for each, at one sample.

@@ -16,9 +16,11 @@ use starling_crdt::view::ValueRow;
 
 use super::act::StagedFault;
 use super::run::Run;
-use crate::oracle::ledger::RunKey;
-use crate::oracle::{self, chunk};
-use crate::properties::{self, Finding, availability, bounds, durability, integrity, isolation, quiescence};
+use crate::checks::oracle::ledger::RunKey;
+use crate::checks::oracle::{self, chunk};
+use crate::checks::properties::{
+    self, Finding, availability, bounds, durability, integrity, isolation, quiescence,
+};
 use crate::scenario::FaultKind;
 use crate::world::queue::Time;
 

@@ -3,13 +3,13 @@
 //! In a swizzle-clog, nodes drop out one by one and return in another order. Each cut is recorded as a `Band` for the
 //! report.
 
-use super::faults::cut;
 use super::run::{Agenda, Run};
 use super::summarise::span_words;
 use crate::record::{Band, Release};
 use crate::scenario::FaultKind;
 use crate::scenario::fault::{FLAPS_MAX, Partition, Shape};
-use crate::world::chance::Purpose;
+use crate::scenario::rng::Purpose;
+use crate::world::faults::cut;
 use crate::world::queue::Time;
 
 impl Run<'_> {

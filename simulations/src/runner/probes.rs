@@ -10,9 +10,9 @@ use starling_crdt::protocol::membership::State;
 use starling_crdt::replica::{Confirmation, LocalRequest, Nodes, Refusal, Reply};
 
 use super::run::Run;
-use crate::oracle::chunk::Hash;
-use crate::properties::health::Health;
-use crate::properties::{Finding, confirmation, membership};
+use crate::checks::oracle::chunk::Hash;
+use crate::checks::properties::health::Health;
+use crate::checks::properties::{Finding, confirmation, membership};
 use crate::scenario::layout::SHARED;
 use crate::world::queue::Time;
 

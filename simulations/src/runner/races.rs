@@ -13,13 +13,13 @@ use starling_crdt::document::{Annotation, Conflict, Document, Json, body};
 use starling_crdt::replica::{Condition, Refusal, Reply, Write, WriteOutcome, WriteRequest};
 
 use super::run::{Agenda, Run};
-use super::workload;
-use crate::oracle::causal::Causality;
-use crate::oracle::chunk::Hash;
-use crate::properties::Finding;
-use crate::properties::merging::{self, Outcome, Race};
-use crate::world::chance::{Chance, Purpose};
+use crate::checks::oracle::causal::Causality;
+use crate::checks::oracle::chunk::Hash;
+use crate::checks::properties::Finding;
+use crate::checks::properties::merging::{self, Outcome, Race};
+use crate::scenario::rng::{Chance, Purpose};
 use crate::world::queue::{MILLISECOND, SECOND};
+use crate::world::workload;
 
 /// Maximum nodes in one race.
 const NODES_MAX: usize = 3;

@@ -17,13 +17,13 @@ use starling_crdt::store::{StoreRead, Table};
 
 use super::judge::Occasion;
 use super::run::Run;
-use super::workload::{PlannedEdit, PlannedWrite};
-use crate::oracle::causal::{Causality, Past};
-use crate::oracle::chunk::Hash;
-use crate::properties::durability::{self, Effect, Hidden, Place, Reading};
-use crate::properties::panics::Misbehaved;
-use crate::properties::{availability, convergence, idempotence, panics};
+use crate::checks::oracle::causal::{Causality, Past};
+use crate::checks::oracle::chunk::Hash;
+use crate::checks::properties::durability::{self, Effect, Hidden, Place, Reading};
+use crate::checks::properties::panics::Misbehaved;
+use crate::checks::properties::{availability, convergence, idempotence, panics};
 use crate::world::process;
+use crate::world::workload::{PlannedEdit, PlannedWrite};
 
 /// Maximum nodes at which a sweep reads every document as JSON. Larger fleets are sampled evenly.
 const JSON_NODES_MAX: usize = 24;

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use starling_crdt::replica::Verdict;
 
 use super::run::Run;
-use crate::oracle::ledger::RunKey;
-use crate::properties::{authenticity, durability};
+use crate::checks::oracle::ledger::RunKey;
+use crate::checks::properties::{authenticity, durability};
 use crate::record::Received;
 use crate::world::queue::Time;
 

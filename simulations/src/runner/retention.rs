@@ -28,18 +28,18 @@ use self::erasing::Erasing;
 use self::names::Names;
 use super::freshness::Guarded;
 use super::run::{Agenda, Run};
-use super::workload;
-use crate::oracle::archive::{Archive, Changes};
-use crate::properties::exceptions::Exception;
-use crate::properties::retention::{NO_RESURRECTION, NOT_APPLICABLE};
-use crate::properties::winners::Rank;
+use crate::checks::oracle::archive::{Archive, Changes};
+use crate::checks::properties::exceptions::Exception;
+use crate::checks::properties::retention::{NO_RESURRECTION, NOT_APPLICABLE};
+use crate::checks::properties::winners::Rank;
 use crate::record::{FaultRecord, FaultSpan};
 use crate::scenario::events::Erase;
 use crate::scenario::layout::SHARED;
-use crate::world::chance::Purpose;
+use crate::scenario::rng::Purpose;
 use crate::world::link::ppm;
 use crate::world::process::Death;
 use crate::world::queue::{SECOND, Time};
+use crate::world::workload;
 
 /// Interval at which every node is asked for its incidents.
 const POLL: Time = 2 * SECOND;

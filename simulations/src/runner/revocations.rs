@@ -14,15 +14,15 @@ use starling_crdt::store::Table;
 
 use super::freshness::Guarded;
 use super::run::{Agenda, Run};
-use super::workload::PlannedWrite;
-use crate::oracle::archive::Change;
-use crate::oracle::chunk::Hash;
-use crate::properties::Finding;
-use crate::properties::authority::{Breach, REVOCATION};
-use crate::properties::exceptions::Exception;
+use crate::checks::oracle::archive::Change;
+use crate::checks::oracle::chunk::Hash;
+use crate::checks::properties::Finding;
+use crate::checks::properties::authority::{Breach, REVOCATION};
+use crate::checks::properties::exceptions::Exception;
 use crate::record::{FaultRecord, FaultSpan};
 use crate::scenario::layout::SHARED;
 use crate::world::queue::{SECOND, Time};
+use crate::world::workload::PlannedWrite;
 
 /// Time in which a node fetches another keeper's baseline, and then waits for a rival to it.
 const RIVAL_WAIT: Time = 20 * SECOND;

@@ -1,7 +1,7 @@
 //! Periodic sampling of metrics for the report, and the checks that run with each sample.
 
 use super::run::Run;
-use crate::properties::bounds;
+use crate::checks::properties::bounds;
 use crate::record::{Bytes, Divergence, Lag, Resources};
 
 /// The time series of a run.

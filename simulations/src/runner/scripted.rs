@@ -14,7 +14,7 @@ use starling_crdt::replica::{OwnWrites, Subject, WaitRequest};
 
 use super::probes::confirmation_of;
 use super::run::{Agenda, Run};
-use crate::journal::{self, OwnWrite};
+use crate::checks::journal::{self, OwnWrite};
 use crate::scenario::FaultKind;
 use crate::world::queue::Time;
 

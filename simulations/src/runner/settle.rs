@@ -5,7 +5,7 @@
 
 use super::judge;
 use super::run::Run;
-use crate::oracle::Goal;
+use crate::checks::oracle::Goal;
 use crate::world::queue::Time;
 
 impl Run<'_> {

@@ -1,7 +1,7 @@
 //! Liveness during a partition: the nodes on each side must keep converging with each other.
 
 use super::run::Run;
-use crate::properties::liveness;
+use crate::checks::properties::liveness;
 use crate::scenario::FaultKind;
 use crate::scenario::fault::Shape;
 use crate::world::queue::Time;

@@ -15,11 +15,11 @@ use starling_crdt::store::tables::{DeltaRecord, ForkRecord, delta_key, record};
 use starling_crdt::store::{StoreRead, Table};
 
 use super::run::Run;
-use crate::oracle::ledger::RunKey;
-use crate::oracle::wrong::Wrong;
-use crate::oracle::{self, chunk};
-use crate::properties::Finding;
-use crate::properties::authenticity::{self, Signed, Taken};
+use crate::checks::oracle::anomaly::Wrong;
+use crate::checks::oracle::ledger::RunKey;
+use crate::checks::oracle::{self, chunk};
+use crate::checks::properties::Finding;
+use crate::checks::properties::authenticity::{self, Signed, Taken};
 
 impl Run<'_> {
     /// Checks a changed document's signatures while any node is hostile, so that a violation is detected close to its

@@ -7,11 +7,11 @@ use starling_crdt::replica::LocalRequest;
 use starling_crdt::replica::{CopyState, WaitReason};
 
 use super::run::Run;
-use super::workload::PlannedWrite;
-use crate::oracle::separation;
-use crate::properties::separation::NUMBER;
+use crate::checks::oracle::separation;
+use crate::checks::properties::separation::NUMBER;
 use crate::scenario::layout::SHARED;
 use crate::world::queue::Time;
+use crate::world::workload::PlannedWrite;
 
 impl Run<'_> {
     /// The ID of the space that holds a document.

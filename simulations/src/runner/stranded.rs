@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use starling_crdt::charter::Charter;
 
 use super::run::Run;
-use crate::properties::exceptions::Exception;
+use crate::checks::properties::exceptions::Exception;
 
 impl Run<'_> {
     pub(super) fn exclude_stranded(&mut self) {

@@ -6,12 +6,12 @@
 
 use starling_crdt::replica::WaitReason;
 
-use super::faults::churn_delay;
 use super::run::{Agenda, Run};
 use crate::record::FaultSpan;
 use crate::scenario::FaultKind;
-use crate::world::chance::Purpose;
+use crate::scenario::rng::Purpose;
 use crate::world::disk::Disk;
+use crate::world::faults::churn_delay;
 use crate::world::link::ppm;
 use crate::world::process::Death;
 use crate::world::queue::SECOND;

@@ -8,19 +8,19 @@ use std::collections::BTreeSet;
 
 use starling_crdt::base::id::ChangeHash;
 
-use super::faults;
 use super::missed::MissedSummary;
 use super::naming;
 use super::planted;
 use super::run::Run;
+use crate::checks::expectations::not_as_expected;
 use crate::record::coverage::{Coverage, Period};
 use crate::record::{
-    FaultRecord, FaultSpan, Judged, NodeRecord, Propagation, Quantile, RECORD_VERSION, RunRecord, Timings,
-    Violation, Writes,
+    FaultRecord, FaultSpan, NodeRecord, Propagation, Quantile, RECORD_VERSION, RunRecord, Timings, Writes,
 };
-use crate::report::{figures, words};
+use crate::scenario::formatting;
 use crate::scenario::load::digest;
 use crate::scenario::{FaultKind, word};
+use crate::world::faults;
 use crate::world::queue::Time;
 
 /// The reported quantiles of delivery latency.
@@ -38,14 +38,6 @@ pub(crate) fn distribution(delays: &[u64], missing: u64) -> Propagation {
         delays.get(place).map(|us| Quantile { share: *share, us: *us })
     });
     Propagation { arrivals: delays.len() as u64, missing, points: points.collect() }
-}
-
-pub(crate) fn not_as_expected(judged: &Judged, at_us: Time) -> Violation {
-    let name = &judged.name;
-    let bound = &judged.bound;
-    let measured = words::measured(judged);
-    let words = format!("expected {name} {bound}, measured {measured}");
-    Violation { property: None, name: name.clone(), at_us, words, ..Violation::default() }
 }
 
 impl Run<'_> {
@@ -228,7 +220,7 @@ impl Run<'_> {
         let sides = fault.occurrences.first().map(|first| first.sides.clone()).unwrap_or_default();
         let words = span_words(self, number, &sides);
         let target_words = self.target_words(number);
-        let waited = figures::time(self.world.kill_wait());
+        let waited = formatting::time(self.world.kill_wait());
         let unmet = fault.unmet;
         match fault.kind {
             FaultKind::KillInIo { step } if unmet > 0 && unmet == fault.fired => {
@@ -237,7 +229,7 @@ impl Run<'_> {
                 )
             }
             FaultKind::KillInIo { .. } | FaultKind::TornWrite if unmet > 0 => {
-                let times = figures::several(unmet, "time");
+                let times = formatting::several(unmet, "time");
                 format!(
                     "{words}{target_words}; {times} no such operation came in time ({waited} at most) and the power was cut"
                 )

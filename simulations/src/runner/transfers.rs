@@ -12,9 +12,9 @@ use starling_crdt::replica::{Condition, Refusal, Reply, Write, WriteRequest};
 use starling_crdt::view::ReadFault;
 
 use super::run::Run;
-use crate::properties::Finding;
+use crate::checks::properties::Finding;
 use crate::scenario::layout::SHARED;
-use crate::world::chance::{Chance, Purpose};
+use crate::scenario::rng::{Chance, Purpose};
 
 const ACCOUNTS: [&str; 2] = ["transfer/from", "transfer/to"];
 /// The invariant that acknowledged writes are kept.

@@ -13,10 +13,10 @@ use starling_crdt::replica::Note;
 use starling_crdt::store::StoreError;
 
 use super::run::{Agenda, Run};
-use crate::oracle::chunk::Hash;
-use crate::oracle::ledger::Holding;
-use crate::oracle::wrong::Wrong;
-use crate::properties;
+use crate::checks::oracle::anomaly::Wrong;
+use crate::checks::oracle::chunk::Hash;
+use crate::checks::oracle::ledger::Holding;
+use crate::checks::properties;
 use crate::world::event::{Observation, Seen};
 use crate::world::queue::{SECOND, Time};
 

@@ -9,8 +9,8 @@ use starling_crdt::document::{Conflict, ConflictValue, Json};
 use starling_crdt::replica::{Refusal, Reply, WriteOutcome};
 
 use super::run::Run;
-use crate::properties::winners::{Rank, WriteTime};
-use crate::properties::{Finding, merging};
+use crate::checks::properties::winners::{Rank, WriteTime};
+use crate::checks::properties::{Finding, merging};
 
 #[derive(Default)]
 pub(super) struct Winners {

@@ -6,11 +6,11 @@ use starling_crdt::replica::{LocalRequest, Refusal, Reply, WriteOutcome};
 
 use super::reading::Written;
 use super::run::Run;
-use super::workload::{PlannedEdit, PlannedWrite};
-use crate::properties;
-use crate::properties::winners::Rank;
+use crate::checks::properties;
+use crate::checks::properties::winners::Rank;
 use crate::record::Writes;
 use crate::world::queue::{SECOND, Time};
+use crate::world::workload::{PlannedEdit, PlannedWrite};
 
 /// One in this many writes is preceded by a read of its document, as in a read-modify-write.
 const READ_EVERY: u64 = 16;

@@ -18,7 +18,7 @@ use starling_crdt::protocol::entry::Put;
 use super::layout::NODE;
 use super::tree::{self, Complaint, Node};
 use super::{NodePlan, Selector, Span};
-use crate::report::figures::time;
+use crate::scenario::formatting::time;
 
 /// The placeholder for the name of a node's group.
 const GROUP: &str = "{group}";

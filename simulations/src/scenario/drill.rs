@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::rules::Rules;
 use super::tree::{Complaint, Node};
 use super::{Role, Scenario, Selector, Span, Topology};
-use crate::world::chance::{Chance, Draws, Purpose};
+use crate::scenario::rng::{Chance, Draws, Purpose};
 
 /// The faults that a drill can have. Only the operator stops and starts processes.
 const FAULTS: [&str; 6] = ["partition", "loss", "burst", "slow", "narrow", "corrupt"];

@@ -12,10 +12,11 @@ use super::events::{CommandKind, Retention};
 use super::fault::{DISK_KINDS, FLAPS_MAX, FaultKind, OCCURRENCES_MAX, Partition, Shape};
 use super::fleet::{DiskKind, Role};
 use super::network::{Latency, Topology};
+use super::rng::{Chance, Purpose};
 use super::shape::suggestion;
 use super::tree::{Complaint, Node};
 use super::{Expect, Fault, NODES_MAX, Scenario, Selector, Span, Until};
-use crate::world::founding::identity;
+use starling_crdt::base::id::AuthorKey;
 
 /// Returns every error in a scenario whose keys, types and ranges are valid.
 pub(crate) fn lint(scenario: &Scenario, tree: &Node) -> Vec<Complaint> {
@@ -147,9 +148,12 @@ impl Lint<'_> {
         if keepers.iter().any(|keeper| nodes[*keeper].group.role == Role::Reader) {
             self.complain(&key, "a reader cannot be a keeper");
         }
-        if let Err(error) =
-            retention.policy(keepers.into_iter().map(|keeper| identity(keeper).key()).collect())
-        {
+        if let Err(error) = retention.policy(
+            keepers
+                .into_iter()
+                .map(|keeper| AuthorKey(Chance::new(0).bytes(Purpose::Identity, keeper as u64, 0)))
+                .collect(),
+        ) {
             self.complain(path, error.to_string());
         }
     }

@@ -7,6 +7,7 @@
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::Scenario;
+use super::rng::Draws;
 
 /// A selection of nodes.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
@@ -91,5 +92,15 @@ impl Selector {
         });
         let count = self.random.map(|random| random as usize);
         share.unwrap_or(candidates).min(count.unwrap_or(candidates)).min(candidates)
+    }
+}
+
+/// Reduces `nodes` to a random subset of the size that the selector specifies, in fleet order.
+pub(crate) fn some_of(nodes: &mut Vec<usize>, selector: &Selector, draws: &mut Draws) {
+    let take = selector.take(nodes.len());
+    if take < nodes.len() {
+        draws.shuffle(nodes);
+        nodes.truncate(take);
+        nodes.sort_unstable();
     }
 }

@@ -28,11 +28,11 @@ use starling_crdt::store::tables::{META_KEY, MetaRecord, SpaceIndex, SpaceRecord
 use starling_crdt::store::{KeyRange, MemoryStore, StoreError, StoreRead, Table, WriteBatch};
 use starling_crdt::view::Reader;
 
-use super::chance::{Chance, Purpose};
 use super::clock::Clock;
 use super::disk::rows_of;
 use crate::scenario::Role;
 use crate::scenario::layout::{SHARED, SpacePlan};
+use crate::scenario::rng::{Chance, Purpose};
 
 /// Seed for the fleet's keys and other state shared by all runs of a scenario.
 const FLEET_SEED: u64 = 0x5ca1_ab1e;

@@ -20,11 +20,11 @@ use starling_crdt::store::tables::{DeltaRecord, delta_key, named_key, record};
 use starling_crdt::store::{KeyRange, Table};
 
 use super::World;
-use super::chance::{Draws, Purpose};
 use super::event::Parcel;
 use super::founding::{DOCUMENT_FIRST, document_name};
 use super::link::Carriage;
 use crate::scenario::Hostility;
+use crate::scenario::rng::{Draws, Purpose};
 
 /// Messages sent per hostile act.
 const PER_ACT: usize = 8;

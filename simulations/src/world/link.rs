@@ -3,10 +3,10 @@
 //! Streams retransmit lost frames, as TCP and QUIC do, so a request experiences loss as delay. On a link with a fault
 //! or heavy loss, lost gossip is not retransmitted, as if the sender's queue were full. This exercises anti-entropy.
 
-use super::chance::Draws;
 use super::queue::{MILLISECOND, SECOND, Time};
 use crate::scenario::LinkShape;
 use crate::scenario::network::{Latency, LinkOverrides};
+use crate::scenario::rng::Draws;
 
 /// The packet headers of a frame.
 const HEADER_BYTES: u64 = 60;
@@ -312,8 +312,8 @@ fn drawn(latency: Latency, draws: &mut Draws) -> Time {
 
 #[cfg(test)]
 mod tests {
-    use super::super::chance::{Chance, Purpose};
     use super::*;
+    use crate::scenario::rng::{Chance, Purpose};
     use crate::scenario::{Preset, Region};
 
     fn plain() -> Link {

@@ -15,14 +15,14 @@ use starling_crdt::protocol::connect::DialTarget;
 use starling_crdt::replica::Input;
 
 use super::World;
-use super::chance::Purpose;
 use super::connections::Connection;
-use super::cut::Cut;
 use super::event::{Dial, Event};
 use super::link::{Added, Way};
 use super::node::{address, place};
 use super::queue::{MILLISECOND, SECOND, Time};
 use super::reach::Scope;
+use crate::scenario::rng::Purpose;
+use crate::world::partition::Cut;
 
 /// Timeout of an unanswered dial.
 const DIAL_TIMEOUT: Time = 10 * SECOND;

@@ -15,9 +15,9 @@ use starling_crdt::view::Reader;
 use super::clock::Clock;
 use super::disk::{Disk, SimStore};
 use super::gossip::Neighbourhood;
-use super::harm::Trouble;
 use super::queue::Time;
 use crate::scenario::{Hostility, Region};
+use crate::world::fault_injection::Trouble;
 
 /// The address at which a node listens.
 pub(super) fn address(node: usize) -> Address {

@@ -14,10 +14,10 @@ use starling_crdt::protocol::gossip::{ScreenedAnswer, ScreenedRequest};
 use starling_crdt::replica::Input;
 
 use super::World;
-use super::chance::Purpose;
 use super::event::{Event, Parcel};
 use super::link::Carriage;
 use super::queue::{SECOND, Time};
+use crate::scenario::rng::Purpose;
 
 /// Timeout of a request to a peer, counted from the last progress of a transfer with it.
 const REQUEST_TIMEOUT: Time = 20 * SECOND;

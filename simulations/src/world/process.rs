@@ -12,11 +12,11 @@ use starling_crdt::view::Reader;
 use starling_store::backend::Loss;
 
 use super::World;
-use super::chance::Purpose;
 use super::event::{Event, Observation};
 use super::gossip::Neighbourhood;
 use super::node::{Most, Process, address};
 use super::queue::Time;
+use crate::scenario::rng::Purpose;
 
 /// Size of a simulated node's cache of built documents, in bytes.
 const READER_BYTES: usize = 8 * 1024 * 1024;

@@ -135,8 +135,8 @@ impl<E> Queue<E> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::chance::{Chance, Purpose};
     use super::*;
+    use crate::scenario::rng::{Chance, Purpose};
 
     #[test]
     fn events_come_by_time_then_by_the_order_of_scheduling() {

@@ -1,7 +1,7 @@
 //! Reachability in the simulated network: the links between nodes, their impairments and the active partitions.
 
-use super::cut::Cut;
 use super::link::{Added, Link};
+use crate::world::partition::Cut;
 
 /// The current state of the network between the nodes.
 pub(crate) struct Reach {
@@ -168,8 +168,8 @@ impl Reach {
 
 #[cfg(test)]
 mod tests {
-    use super::super::cut::Hearing;
     use super::*;
+    use crate::world::partition::Hearing;
 
     #[test]
     fn a_twin_is_cut_off_with_the_node_it_is_a_copy_of() {

@@ -5,12 +5,12 @@
 //! real nodes.
 
 use super::World;
-use super::chance::Purpose;
 use super::connections::Connection;
 use super::event::Event;
 use super::link::{Carriage, DIAL_RETRANSMITS};
 use super::queue::{MILLISECOND, SECOND, Time};
 use crate::scenario::Transport;
+use crate::scenario::rng::Purpose;
 
 /// Linux's first timeout beyond the round trip: 200 ms, and the slack of its timers. It then doubles (RFC 6298).
 const TCP_TIMEOUT: Time = 208 * MILLISECOND;

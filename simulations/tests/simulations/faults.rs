@@ -248,7 +248,7 @@ fn a_node_whose_disk_is_too_small_refuses_writes_and_is_named() {
     assert_eq!(full, ["west-0", "west-1"], "{}", details(&record));
     assert!(record.writes.refused > 0);
     assert_eq!(record.verdict, Verdict::Violated, "they cannot hold what the others wrote");
-    let cause = starling_simulations::report::words::cause(&record);
+    let cause = starling_simulations::report::descriptions::cause(&record);
     assert!(cause.contains("The disk of west-"), "{cause}");
     assert!(record.violations.iter().all(|violation| violation.property != Some(13)), "{}", details(&record));
 }

@@ -13,7 +13,7 @@ use hyper::{Method, Request, StatusCode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use starling_simulations::internal::{Lab, NodeChange};
+use starling_simulations::processes::{Lab, NodeChange};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 

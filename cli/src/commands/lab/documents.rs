@@ -13,7 +13,7 @@ use starling_api::document::Operation;
 use starling_api::internal::json::Plain;
 use starling_api::listing::ListingQuery;
 use starling_api::{Client, ClientError, Code};
-use starling_simulations::internal::Lab;
+use starling_simulations::processes::Lab;
 
 use super::refusal::Refusal;
 

@@ -6,7 +6,7 @@ use std::process::Stdio;
 
 use clap::Args;
 use starling_api::ExitCode as Exit;
-use starling_simulations::internal::{Lab, Plan};
+use starling_simulations::processes::{Lab, Plan};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 

@@ -12,7 +12,7 @@ use serde_json::json;
 use starling_api::ExitCode as Exit;
 use starling_api::command::suggest;
 use starling_api::internal::json::Plain;
-use starling_simulations::internal::{NodeState, NodeStatus};
+use starling_simulations::processes::{NodeState, NodeStatus};
 
 use super::report::Report;
 use crate::terminal::args::Global;

@@ -4,7 +4,7 @@ use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use starling_api::command::suggest;
 use starling_api::{ClientError, ExitCode as Exit};
-use starling_simulations::internal::LabError;
+use starling_simulations::processes::LabError;
 
 use crate::terminal::failure::Failure;
 

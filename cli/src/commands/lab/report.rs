@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use starling_api::ExitCode as Exit;
-use starling_simulations::internal::{
+use starling_simulations::processes::{
     AssertionState, AssertionStatus, LabError, LinkState, LinkStatus, NodeStatus, Status,
 };
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use clap::Args;
 use rustix::process::Pid;
 use starling_api::ExitCode as Exit;
-use starling_simulations::internal::{Judgement, Lab, Plan};
+use starling_simulations::processes::{Judgement, Lab, Plan};
 use tokio::process::{Child, Command};
 
 use super::api::Api;

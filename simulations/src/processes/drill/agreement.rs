@@ -29,8 +29,8 @@ use super::secrets::SHARED;
 use super::site::{Output, Site};
 use super::traffic::{self, INTERVAL};
 use super::{Halt, PROGRESS};
-use crate::properties::Finding;
-use crate::properties::recovery::{self, CURRENT, KEPT, REPORTED, View, Write};
+use crate::checks::properties::Finding;
+use crate::checks::properties::recovery::{self, CURRENT, KEPT, REPORTED, View, Write};
 use crate::scenario::drill::{Kind, State};
 use crate::scenario::word;
 use crate::world::queue::{SECOND, Time};
@@ -69,7 +69,7 @@ pub(super) struct Partition {
     pub(super) state: State,
 }
 
-/// The knowledge that a command needs, by `docs/reference/recovery-cases.md`.
+/// The knowledge that a command needs, by `docs/reference/health.md`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Needs {
     Nothing,

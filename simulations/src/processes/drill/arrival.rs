@@ -21,8 +21,8 @@ use super::effects::Outcome;
 use super::model::{Atom, Edit, Place};
 use super::reading::{self, DATA, Listing, POLL};
 use super::site::Site;
-use crate::properties::Finding;
-use crate::properties::recovery::KEPT;
+use crate::checks::properties::Finding;
+use crate::checks::properties::recovery::KEPT;
 use crate::scenario::drill::{Arrival, Step};
 
 pub(super) struct Returning<'a, 'b> {

@@ -16,9 +16,9 @@ use super::ledger::{Host, Shared, Standing};
 use super::secrets::SHARED;
 use super::site::{Output, Site};
 use super::{Halt, reading};
+use crate::checks::properties::Finding;
+use crate::checks::properties::recovery::EXCLUDED;
 use crate::processes::SPACE;
-use crate::properties::Finding;
-use crate::properties::recovery::EXCLUDED;
 
 /// The prefix of the load's documents.
 pub(super) const LOAD: &str = "load/";

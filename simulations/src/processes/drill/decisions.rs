@@ -26,9 +26,9 @@ use super::reading::{self, DATA, Listing, OVERDUE};
 use super::site::Site;
 use super::traffic::INTERVAL;
 use super::{Halt, repairs};
-use crate::properties::Finding;
-use crate::properties::retention::NO_RESURRECTION;
-use crate::world::chance::Draws;
+use crate::checks::properties::Finding;
+use crate::checks::properties::retention::NO_RESURRECTION;
+use crate::scenario::rng::Draws;
 use crate::world::queue::{SECOND, Time};
 
 /// A quarantine that stays the same for this long waits for a person.

@@ -25,9 +25,9 @@ use super::reading::{self, DATA, Listing};
 use super::secrets::SHARED;
 use super::site::Site;
 use super::writes::{Handle, Writer};
-use crate::properties::Finding;
-use crate::properties::recovery::{EXCLUDED, KEPT};
-use crate::properties::retention::{EXACT_COUNTERS, NO_RESURRECTION};
+use crate::checks::properties::Finding;
+use crate::checks::properties::recovery::{EXCLUDED, KEPT};
+use crate::checks::properties::retention::{EXACT_COUNTERS, NO_RESURRECTION};
 use crate::scenario::drill::{DOCUMENTS, Kind, Step};
 use crate::scenario::word;
 

@@ -17,10 +17,10 @@ use super::agreement::{Agreement, Needs};
 use super::secrets::SHARED;
 use super::site::{Site, text};
 use super::{Halt, reading};
+use crate::checks::properties::Finding;
+use crate::checks::properties::recovery::{KEPT, REPORTED};
+use crate::checks::properties::retention::NO_RESURRECTION;
 use crate::processes::fleet::Outage;
-use crate::properties::Finding;
-use crate::properties::recovery::{KEPT, REPORTED};
-use crate::properties::retention::NO_RESURRECTION;
 use crate::scenario::drill::{Kind, Step};
 
 /// Waits until `hosts` all show a document or entry, or all lack it.
@@ -232,7 +232,7 @@ pub(super) async fn host_guest(
         };
         agreement.until(node, "lists a revoked guest", lists).await?;
     }
-    let cut = site.disconnect(crate::world::cut::Hearing::Alone, &[vec![by]]);
+    let cut = site.disconnect(crate::world::partition::Hearing::Alone, &[vec![by]]);
     site.start(guest).await?;
     site.run(guest, &["put", "unsent", "{\"sold\":1}"]).await?;
     site.reconnect(cut);
@@ -258,7 +258,7 @@ pub(super) async fn host_guest(
         site.attempt(guest, &["space", "rotate-admin", "--admin-key", admin_key, "--out", &out]).await?;
     if rotation.is_success() {
         agreement.report(Finding::at(
-            crate::properties::recovery::CURRENT,
+            crate::checks::properties::recovery::CURRENT,
             by,
             "has a revoked guest that accepts `space rotate-admin`",
         ));

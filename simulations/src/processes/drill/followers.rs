@@ -23,9 +23,9 @@ use super::ledger::Shared;
 use super::model::Content;
 use super::reading::{DATA, POLL};
 use super::site::Site;
+use crate::checks::properties::Finding;
+use crate::checks::properties::recovery::FOLLOWED;
 use crate::processes::SPACE;
-use crate::properties::Finding;
-use crate::properties::recovery::FOLLOWED;
 use crate::world::queue::{SECOND, Time};
 
 /// The host on which `sync` runs.

@@ -26,11 +26,11 @@ use super::ledger::{Shared, Standing};
 use super::secrets::SHARED;
 use super::site::Site;
 use super::{Halt, admin, busy, traffic};
+use crate::checks::properties::Finding;
+use crate::checks::properties::recovery::{self, CURRENT, REPORTED};
 use crate::processes::fleet::Outage;
-use crate::properties::Finding;
-use crate::properties::recovery::{self, CURRENT, REPORTED};
 use crate::scenario::drill::{Kind, Step};
-use crate::world::cut::Hearing;
+use crate::world::partition::Hearing;
 use crate::world::queue::Time;
 
 const ROTATE: [&str; 2] = ["id", "rotate"];

@@ -14,11 +14,11 @@ use std::rc::Rc;
 
 use super::effects::Effects;
 use super::traffic::SALES;
+use crate::checks::properties::Finding;
+use crate::checks::properties::recovery::{self, EXCLUDED, KEPT, View, Write, Writes};
 use crate::processes::Clock;
 use crate::processes::played::Played;
 use crate::processes::timeline::Action;
-use crate::properties::Finding;
-use crate::properties::recovery::{self, EXCLUDED, KEPT, View, Write, Writes};
 use crate::record::RunRecord;
 use crate::runner::findings::Findings;
 use crate::scenario::Scenario;

@@ -23,15 +23,15 @@ use super::record::{self, Taken};
 use super::secrets::SHARED;
 use super::site::Site;
 use super::{Halt, admin, busy, decisions, errands, repairs};
+use crate::checks::properties::Finding;
+use crate::checks::properties::recovery::CURRENT;
 use crate::processes::ProcessError;
 use crate::processes::fleet::Outage;
 use crate::processes::judge::Observed;
-use crate::properties::Finding;
-use crate::properties::recovery::CURRENT;
 use crate::record::Violation;
 use crate::scenario::drill::{Arrival, Kind, Rules, State, Step};
 use crate::scenario::{Role, Scenario, Span};
-use crate::world::cut::Hearing;
+use crate::world::partition::Hearing;
 use crate::world::queue::Time;
 
 /// The procedures that can end without an effect, and so count themselves.

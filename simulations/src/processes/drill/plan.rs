@@ -4,8 +4,8 @@
 //! plan stays possible. Upgrades from an earlier release, and the rounds of `rounds.rs`, are added last.
 
 use crate::scenario::drill::{self, Kind, Step};
+use crate::scenario::rng::{Chance, Draws, Purpose};
 use crate::scenario::{Role, Scenario, Span};
-use crate::world::chance::{Chance, Draws, Purpose};
 
 /// The kinds to draw from. Those that combine with most others appear twice.
 const DRAWN: [Kind; 10] = [

@@ -16,7 +16,7 @@ use super::agreement::Agreement;
 use super::model::{Content, Evidence};
 use super::site::Site;
 use super::{Halt, PROGRESS};
-use crate::properties::Finding;
+use crate::checks::properties::Finding;
 
 /// The prefix of the documents that the model describes.
 pub(super) const DATA: &str = "data/";

@@ -4,12 +4,12 @@
 //! The operator's actions are listed after the faults.
 
 use super::ledger::{Ledger, Standing};
+use crate::checks::properties::recovery::Write;
 use crate::processes::judge::{self, Acknowledged, Delivery, Observed};
-use crate::properties::recovery::Write;
 use crate::record::coverage::{FaultTable, Period};
 use crate::record::{FaultRecord, FaultSpan, RunRecord, SAMPLES_MAX};
-use crate::report::figures::time;
 use crate::scenario::drill::{Arrival, Kind, Step};
+use crate::scenario::formatting::time;
 use crate::scenario::{Scenario, word};
 use crate::world::queue::Time;
 

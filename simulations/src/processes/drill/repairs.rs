@@ -16,8 +16,8 @@ use super::reading;
 use super::secrets::SHARED;
 use super::site::Site;
 use super::traffic::{self, INTERVAL};
-use crate::properties::Finding;
-use crate::properties::recovery::REPAIRED;
+use crate::checks::properties::Finding;
+use crate::checks::properties::recovery::REPAIRED;
 
 /// Warnings about the machine that runs the drill, or about an upgrade that is not finished.
 const EXPECTED: [&str; 6] = ["no-room", "low-room", "low-memory", "clock-unset", "versions", "old-version"];

@@ -19,8 +19,8 @@ use crate::scenario::drill::Kind::{
     Undo,
 };
 use crate::scenario::drill::{Arrival, DOCUMENTS, Kind, Rules, State, Step};
+use crate::scenario::rng::{Chance, Draws, Purpose};
 use crate::scenario::{Scenario, Span};
-use crate::world::chance::{Chance, Draws, Purpose};
 
 /// The key of the random stream. Random actions use `1 << 41`.
 const STREAM: u64 = 1 << 42;

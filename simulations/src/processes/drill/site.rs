@@ -27,8 +27,8 @@ use crate::processes::fleet::{Fleet, Outage};
 use crate::processes::sandbox::Sandbox;
 use crate::processes::{Binaries, ProcessError};
 use crate::scenario::{Role, Scenario};
-use crate::world::cut::{Cut, Hearing};
 use crate::world::founding::{DOCUMENT_FIRST, document_name};
+use crate::world::partition::{Cut, Hearing};
 
 /// Timeout of one command. None of them waits for longer than a sync in each space.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);

@@ -23,13 +23,13 @@ use super::effects::Outcome;
 use super::ledger::Shared;
 use super::script::Script;
 use super::site::Site;
+use crate::checks::properties::recovery::View;
 use crate::processes::proxy::Network;
 use crate::processes::timeline::Action;
 use crate::processes::{SPACE, clients};
-use crate::properties::recovery::View;
-use crate::runner::workload::{PlannedEdit, PlannedWrite};
 use crate::world::founding::document_name;
 use crate::world::queue::Time;
+use crate::world::workload::{PlannedEdit, PlannedWrite};
 
 /// The pause between two readings of a process. It is also the resolution of the charts.
 pub(super) const INTERVAL: Duration = Duration::from_millis(400);

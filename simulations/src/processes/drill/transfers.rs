@@ -16,10 +16,10 @@ use super::agreement::Agreement;
 use super::effects::Outcome;
 use super::secrets::SHARED;
 use super::site::Site;
+use crate::checks::properties::Finding;
+use crate::checks::properties::recovery::{FOLLOWED, KEPT};
 use crate::processes::SPACE;
 use crate::processes::fleet::Outage;
-use crate::properties::Finding;
-use crate::properties::recovery::{FOLLOWED, KEPT};
 
 const ACCOUNTS: [&str; 2] = ["transfer/to", "transfer/from"];
 const RULES: &str = r#"{"transfer/": "@.n > -1000000"}"#;

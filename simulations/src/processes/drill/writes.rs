@@ -11,7 +11,7 @@ use super::Halt;
 use super::model::{Atom, Content, Edit, Place};
 use super::site::{Output, Site};
 use crate::scenario::drill::{Kind, Step};
-use crate::world::chance::Draws;
+use crate::scenario::rng::Draws;
 
 /// The argument by which `undo` finds a write.
 #[derive(Clone, Debug)]

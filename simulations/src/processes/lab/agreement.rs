@@ -10,7 +10,7 @@ use starling_api::{Client, ClientError};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::journal::Version;
+use crate::checks::journal::Version;
 use crate::processes::{SPACE, application};
 
 /// Timeout for a node to report its state. A node that misses it agrees with no other.

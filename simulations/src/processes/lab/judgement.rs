@@ -10,7 +10,7 @@ use starling_api::ClientError;
 use starling_api::past::{ChangeItem, Deed, DeedKind};
 
 use super::Lab;
-use crate::journal::ASSERTION;
+use crate::checks::journal::ASSERTION;
 use crate::processes::application::{Application, Contents, history};
 use crate::record::data::{SUMMARY_ITEMS_MAX, Step, cut, display};
 use crate::record::{NodeRecord, RunRecord};

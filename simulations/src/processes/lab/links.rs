@@ -9,8 +9,8 @@ use crate::processes::proxy::Network;
 use crate::processes::timeline::Action;
 use crate::scenario::Span;
 use crate::scenario::network::Latency;
-use crate::world::cut::{Cut, Hearing};
 use crate::world::link::Added;
+use crate::world::partition::{Cut, Hearing};
 use crate::world::reach::Scope;
 
 /// The fault index of a fault that is not in the scenario.

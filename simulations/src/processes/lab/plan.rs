@@ -5,8 +5,9 @@ use std::path::Path;
 use super::LabError;
 use crate::processes::support;
 use crate::processes::timeline::{self, Action};
-use crate::runner::{Stage, faults};
+use crate::runner::Stage;
 use crate::scenario::{self, Loaded};
+use crate::world::faults;
 use crate::world::queue::Time;
 
 const DEFAULT_SCENARIO: &str = include_str!("default.toml");

@@ -9,8 +9,8 @@ use crate::processes::Clock;
 use crate::processes::played::{Played, Target};
 use crate::processes::timeline::Action;
 use crate::record::coverage::Coverage;
-use crate::report::figures::time;
 use crate::scenario::Scenario;
+use crate::scenario::formatting::time;
 use crate::world::queue::Time;
 
 pub(super) struct Schedule {

@@ -2,10 +2,10 @@
 
 use std::fmt::Write as _;
 
-use super::super::figures;
 use super::super::junit::escape;
 use super::frame::{TimeAxis, begin, binned, end, heal, round_up};
 use crate::record::RunRecord;
+use crate::scenario::formatting;
 
 /// Width of a chart, in units of its view box: half a page.
 const WIDTH: f64 = 580.0;
@@ -143,7 +143,7 @@ fn time_marks((least, most): (f64, f64), x: impl Fn(f64) -> f64, out: &mut Strin
             continue;
         }
         let at = x(log);
-        let text = figures::time(us);
+        let text = formatting::time(us);
         let _ = write!(out, "<path class=\"axis\" d=\"M{at:.1} {BOTTOM}v4\"/>");
         let half = LETTER * text.chars().count() as f64 / 2.0;
         let middle = at.min(RIGHT + 12.0 - half);
@@ -163,7 +163,7 @@ fn time_marks((least, most): (f64, f64), x: impl Fn(f64) -> f64, out: &mut Strin
 /// integers.
 fn nice_top(most: f64, unit: fn(u64) -> String) -> f64 {
     // A byte axis is recognised by its formatter's output. It is rounded in KiB, MiB or GiB.
-    if unit(1 << 20) != figures::bytes(1 << 20) {
+    if unit(1 << 20) != formatting::bytes(1 << 20) {
         return round_up(most.max(4.0) / 4.0).ceil() * 4.0;
     }
     let scale = [1u64 << 30, 1 << 20, 1 << 10, 1].into_iter().find(|scale| most >= *scale as f64);
@@ -241,9 +241,9 @@ mod tests {
     #[test]
     fn the_axis_reaches_above_the_highest_value() {
         for most in [0.0, 1.0, 3.0, 37.0, 41.0, 999.0, 70_000.0, 3_000_000.0] {
-            assert!(nice_top(most, figures::count) >= most);
-            assert!(nice_top(most, figures::bytes) >= most);
+            assert!(nice_top(most, formatting::count) >= most);
+            assert!(nice_top(most, formatting::bytes) >= most);
         }
-        assert_eq!(nice_top(70_000.0, figures::bytes), 80.0 * 1024.0);
+        assert_eq!(nice_top(70_000.0, formatting::bytes), 80.0 * 1024.0);
     }
 }

@@ -2,9 +2,9 @@
 
 use std::fmt::Write as _;
 
-use super::super::figures;
 use super::chart::{Chart, Curve, Point};
 use crate::record::RunRecord;
+use crate::scenario::formatting;
 
 pub(super) fn pictures(record: &RunRecord, out: &mut String) {
     out.push_str("<div class=\"pair\">");
@@ -35,7 +35,7 @@ fn curve<T>(
         y: value(sample) as f64,
         path: format!("/{list}/{index}/{key}"),
         value: value(sample).to_string(),
-        label: figures::time(at(sample)),
+        label: formatting::time(at(sample)),
     });
     Curve { class, name, points: points.collect() }
 }
@@ -47,7 +47,7 @@ fn divergence(record: &RunRecord, out: &mut String) {
         title: "Divergence",
         words: "Changes missing, summed over all honest nodes.".into(),
         curves: vec![curve],
-        unit: figures::count,
+        unit: formatting::count,
     }
     .over_time(record, out);
 }
@@ -59,7 +59,7 @@ fn states(record: &RunRecord, out: &mut String) {
         title: "Distinct states among honest nodes",
         words: "One state means that the fleet has converged.".into(),
         curves: vec![curve],
-        unit: figures::count,
+        unit: formatting::count,
     }
     .over_time(record, out);
 }
@@ -71,15 +71,15 @@ fn propagation(record: &RunRecord, out: &mut String) {
         y: point.share,
         path: format!("/propagation/points/{index}/us"),
         value: point.us.to_string(),
-        label: format!("{:.0} % within {}", point.share * 100.0, figures::time(point.us)),
+        label: format!("{:.0} % within {}", point.share * 100.0, formatting::time(point.us)),
     });
     let mut caption =
-        format!("Time from a write to another node, over {}", figures::several(all.arrivals, "arrival"));
+        format!("Time from a write to another node, over {}", formatting::several(all.arrivals, "arrival"));
     let _ = write!(
         caption,
         "{}.",
         if all.missing > 0 {
-            format!("; {} never arrived", figures::count(all.missing))
+            format!("; {} never arrived", formatting::count(all.missing))
         } else {
             String::new()
         }
@@ -88,7 +88,7 @@ fn propagation(record: &RunRecord, out: &mut String) {
         title: "Delivery latency",
         words: caption,
         curves: vec![Curve { class: "c0", name: "arrived", points: points.collect() }],
-        unit: figures::count,
+        unit: formatting::count,
     }
     .distribution(out);
 }
@@ -105,7 +105,7 @@ fn bytes(record: &RunRecord, out: &mut String) {
             of("control", "c2", "control", |at| at.control),
             of("redundant", "c1", "redundant", |at| at.redundant),
         ],
-        unit: figures::bytes,
+        unit: formatting::bytes,
     }
     .over_time(record, out);
 }
@@ -121,7 +121,7 @@ fn memory(record: &RunRecord, out: &mut String) {
             of("memory_max", "c0", "state", |at| at.memory_max),
             of("orphans_max", "c1", "orphans", |at| at.orphans_max),
         ],
-        unit: figures::bytes,
+        unit: formatting::bytes,
     }
     .over_time(record, out);
 }
@@ -137,7 +137,7 @@ fn queues(record: &RunRecord, out: &mut String) {
             of("inbox_max", "c0", "queued", |at| at.inbox_max),
             of("frames", "c2", "in flight", |at| at.frames),
         ],
-        unit: figures::count,
+        unit: formatting::count,
     }
     .over_time(record, out);
 }

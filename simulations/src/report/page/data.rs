@@ -6,10 +6,11 @@ use std::fmt::Write as _;
 use serde_json::Value;
 
 use super::super::junit::escape;
-use super::super::{data as words, figures, summary};
+use super::super::{data as words, summary};
 use super::frame::{LEFT, TimeAxis, WIDTH, begin, end, row_label};
 use crate::record::RunRecord;
 use crate::record::data::{Data, Step, Timeline, cut};
+use crate::scenario::formatting;
 
 /// Height of a node's row, and of the row of partitions above them.
 const ROW: f64 = 24.0;
@@ -43,7 +44,7 @@ pub(super) fn section(record: &RunRecord, data: &Data, out: &mut String) {
         let how = escape(&words::failure(record, failure));
         let _ = write!(out, "<p class=\"failed\">✕ <b>{name}</b> {holds}: {how}.</p>");
         let row = |write: &Step| {
-            [figures::time(write.at_us), record.node_name(write.node).to_owned(), write.text.clone()]
+            [formatting::time(write.at_us), record.node_name(write.node).to_owned(), write.text.clone()]
         };
         let title = "The writes that led to it";
         folded(title, ["time", "node", "write"], failure.writes.iter().map(row), failure.writes_total, out);
@@ -52,7 +53,7 @@ pub(super) fn section(record: &RunRecord, data: &Data, out: &mut String) {
     let taken = data.fates.iter().flat_map(|fates| &fates.listed).map(|write| (write, write.text.clone()));
     let gone = lost
         .chain(taken)
-        .map(|(write, text)| [figures::time(write.at_us), record.node_name(write.node).to_owned(), text]);
+        .map(|(write, text)| [formatting::time(write.at_us), record.node_name(write.node).to_owned(), text]);
     folded(
         &format!("Lost: {}s", summary::acknowledged(record).1),
         ["time", "node", "document"],
@@ -109,7 +110,7 @@ fn table<const N: usize>(
         out,
         "<details{}><summary>{title} ({listed}{})</summary><table><tr>{}</tr><tr>{}</tr></table></details>",
         if is_open { " open" } else { "" },
-        figures::count(all),
+        formatting::count(all),
         head.map(|name| format!("<th>{name}</th>")).concat(),
         rows.join("</tr><tr>"),
     );
@@ -122,7 +123,7 @@ fn chart(record: &RunRecord, data: &Data, timeline: &Timeline, out: &mut String)
     let labels = labels(timeline);
     let bottom = ROW * (rows.len() + 1) as f64;
     let caption = match timeline.cut_us {
-        Some(at) => format!("It changed too often to be recorded after {}.", figures::time(at)),
+        Some(at) => format!("It changed too often to be recorded after {}.", formatting::time(at)),
         None if labels.len() > COLOURS => {
             "Colours repeat. Point at a value to see the whole document.".to_owned()
         }
@@ -150,7 +151,7 @@ fn chart(record: &RunRecord, data: &Data, timeline: &Timeline, out: &mut String)
         for (step, until) in steps.iter().zip(ends) {
             let (rank, label) = &labels[step.text.as_str()];
             let class = format!("side{}", rank % COLOURS);
-            let title = format!("from {}: {}", figures::time(step.at_us), step.text);
+            let title = format!("from {}: {}", formatting::time(step.at_us), step.text);
             block((&class, label, &title), (time.x(step.at_us), time.x(until)), y, out);
         }
         for fault in record.faults.iter().filter(|fault| OUTAGES.contains(&fault.kind.as_str())) {

@@ -5,11 +5,11 @@
 
 use std::fmt::Write as _;
 
-use super::super::figures;
 use super::super::junit::escape;
 use super::frame::{LEFT, TimeAxis, WIDTH, begin, binned, end, heal, row_label};
 use super::islands::{self, Stretch};
 use crate::record::RunRecord;
+use crate::scenario::formatting;
 
 /// Maximum node rows. In a larger fleet, the nodes that lacked the most writes are shown.
 const ROWS_MAX: usize = 40;
@@ -102,8 +102,8 @@ fn stretch_of(record: &RunRecord, stretch: &Stretch, y: f64, height: f64, time: 
         height - 2.0,
         stretch.from_us,
         escape(&cuts.join("; ")),
-        figures::time(stretch.from_us),
-        figures::time(stretch.to_us),
+        formatting::time(stretch.from_us),
+        formatting::time(stretch.to_us),
     );
 }
 
@@ -199,7 +199,7 @@ fn cells(
         let caption = if value < 0 {
             "not running".to_owned()
         } else {
-            format!("{} missing", figures::count(value.unsigned_abs()))
+            format!("{} missing", formatting::count(value.unsigned_abs()))
         };
         let _ = write!(
             out,
@@ -210,7 +210,7 @@ fn cells(
             (time.x(to) - time.x(from)).max(0.6),
             height - 1.0,
             escape(name),
-            figures::time(from),
+            formatting::time(from),
         );
         at = next;
     }
@@ -241,7 +241,7 @@ fn legend(record: &RunRecord, most: i64, y: f64, out: &mut String) {
             "<text class=\"label\" x=\"{:.1}\" y=\"{:.1}\" data-path=\"{path}\" data-value=\"{most}\">{} missing</text>",
             x + 6.0,
             y + 10.0,
-            figures::count(most.unsigned_abs())
+            formatting::count(most.unsigned_abs())
         );
     }
 }

@@ -2,9 +2,9 @@
 
 use std::fmt::Write as _;
 
-use super::super::figures;
 use super::super::junit::escape;
 use crate::record::RunRecord;
+use crate::scenario::formatting;
 
 /// Width of a full-width chart, in view box units.
 pub(super) const WIDTH: f64 = 1180.0;
@@ -52,7 +52,7 @@ impl TimeAxis {
                 "<text class=\"tick\" x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"{anchor}\">{}</text>",
                 if anchor == "end" { x + 12.0 } else { x },
                 y + 15.0,
-                figures::time(at)
+                formatting::time(at)
             );
             at = at.saturating_add(step);
         }
@@ -121,7 +121,7 @@ pub(super) fn heal(record: &RunRecord, time: TimeAxis, top: f64, bottom: f64, ou
         out,
         "<path class=\"heal\" data-path=\"/timings/healed_us\" data-value=\"{healed}\" d=\"M{x:.1} {top:.1}V{bottom:.1}\">\
          <title>everything healed at {}</title></path>",
-        figures::time(healed)
+        formatting::time(healed)
     );
 }
 

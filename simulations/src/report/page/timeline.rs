@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use super::super::figures;
 use super::super::junit::escape;
-use super::super::words;
 use super::frame::{LEFT, RIGHT, TimeAxis, WIDTH, begin, end, row_label};
 use crate::record::RunRecord;
+use crate::report::descriptions;
+use crate::scenario::formatting;
 
 /// Maximum rows in each chart.
 const ROWS_MAX: usize = 16;
@@ -71,9 +71,9 @@ fn chart(record: &RunRecord, indexes: &[usize], [title, words]: [&str; 2], out: 
                 y + 2.0,
                 (to - from).max(3.0),
                 height - 4.0,
-                escape(&words::fault(record, fault)),
-                figures::time(from_us),
-                figures::time(to_us),
+                escape(&descriptions::fault(record, fault)),
+                formatting::time(from_us),
+                formatting::time(to_us),
             );
         }
         fired(record, index, y + 12.5, time, out);
@@ -113,11 +113,11 @@ fn fired(record: &RunRecord, index: usize, y: f64, time: TimeAxis, out: &mut Str
     let (x, anchor, width) =
         if is_inside { (left + 14.0, "start", right - left - 28.0) } else { (x, anchor, width) };
     // The row label already shows the kind. The description goes before the count, because the end may be truncated.
-    let what = words::what(record, fault);
+    let what = descriptions::what(record, fault);
     let (class, caption) = match fault.fired {
         0 => ("did never", format!("never fired · {what}")),
         _ if fault.is_action() => ("label", what),
-        _ => ("did", format!("{what} · {}", words::did(fault))),
+        _ => ("did", format!("{what} · {}", descriptions::did(fault))),
     };
     let caption = shortened(&caption, (width / LETTER) as usize);
     let _ = write!(

@@ -9,12 +9,12 @@ use starling_crdt::base::id::ChangeHash;
 use starling_crdt::document::{Edit, Json, Pointer};
 
 use super::judge::RECONNECT;
-use crate::oracle::archive::Archive;
-use crate::oracle::contents::Contents;
-use crate::properties::exceptions::Exception;
-use crate::properties::retention::{self, EXACT_COUNTERS};
+use crate::checks::oracle::archive::Archive;
+use crate::checks::oracle::contents::Contents;
+use crate::checks::properties::exceptions::Exception;
+use crate::checks::properties::retention::{self, EXACT_COUNTERS};
 use crate::runner::run::Run;
-use crate::runner::workload::PlannedEdit;
+use crate::world::workload::PlannedEdit;
 
 /// A counter that only increments have changed.
 struct Counter {

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use starling_crdt::document::Json;
 
 use super::Retention;
-use crate::oracle::archive::{Archive, Changes, Erasure};
-use crate::oracle::contents::Contents;
-use crate::properties::exceptions::Exception;
-use crate::properties::retention::ERASURE;
+use crate::checks::oracle::archive::{Archive, Changes, Erasure};
+use crate::checks::oracle::contents::Contents;
+use crate::checks::properties::exceptions::Exception;
+use crate::checks::properties::retention::ERASURE;
 use crate::runner::run::Run;
 use crate::world::disk::rows_of;
 

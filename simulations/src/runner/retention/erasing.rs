@@ -11,8 +11,8 @@ use starling_crdt::replica::{LocalRequest, Nodes, PendingErasure, Refusal, Reply
 use starling_crdt::replica::{OwnWrites, Selected, Selection, Subject, WaitRequest};
 
 use super::Due;
-use crate::oracle::archive::{Changes, Erasure};
-use crate::properties::exceptions::Exception;
+use crate::checks::oracle::archive::{Changes, Erasure};
+use crate::checks::properties::exceptions::Exception;
 use crate::record::{FaultRecord, FaultSpan};
 use crate::runner::run::{Agenda, Run};
 use crate::world::queue::{SECOND, Time};

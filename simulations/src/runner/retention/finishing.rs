@@ -8,9 +8,9 @@ use starling_crdt::base::id::{AuthorKey, SpaceId, StatementId};
 use starling_crdt::replica::{PendingErasure, RetentionStatus};
 
 use super::judge::RECONNECT;
-use crate::properties::Finding;
-use crate::properties::exceptions::Exception;
-use crate::properties::retention::FINISHES;
+use crate::checks::properties::Finding;
+use crate::checks::properties::exceptions::Exception;
+use crate::checks::properties::retention::FINISHES;
 use crate::runner::run::Run;
 use crate::scenario::FaultKind;
 use crate::world::queue::Time;

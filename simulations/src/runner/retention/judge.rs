@@ -14,17 +14,17 @@ use starling_crdt::admin::verify::verify;
 use starling_crdt::base::id::{ChangeHash, DocumentName};
 use starling_crdt::replica::{DocumentChange, IncidentKind};
 
-use crate::oracle::archive::{Change, Changes};
-use crate::oracle::contents::Contents;
-use crate::properties::Finding;
-use crate::properties::exceptions::Exception;
-use crate::properties::retention::{
+use crate::checks::oracle::archive::{Change, Changes};
+use crate::checks::oracle::contents::Contents;
+use crate::checks::properties::Finding;
+use crate::checks::properties::exceptions::Exception;
+use crate::checks::properties::retention::{
     self, EXPIRY, NO_FALSE_DELETION, NO_RESURRECTION, NO_SILENT_LOSS, TWIN, UNNOTICED,
 };
-use crate::report::figures;
 use crate::runner::fates::Fate;
 use crate::runner::run::Run;
 use crate::scenario::events::CommandKind;
+use crate::scenario::formatting;
 use crate::world::queue::{SECOND, Time};
 
 /// Time that nodes may need to reconnect and sync after a fault.
@@ -124,7 +124,7 @@ impl Run<'_> {
     pub(super) fn describe(&self, document: usize, number: usize) -> String {
         let change = &self.retention.archives[document].changes[number];
         let author = &self.world.node(change.author).name;
-        let at = figures::time(change.born);
+        let at = formatting::time(change.born);
         format!("the {} by {author} at {at}", if change.deletes { "deletion" } else { "write" })
     }
 
@@ -268,7 +268,7 @@ impl Run<'_> {
             let archive = &self.retention.archives[document];
             let change = &archive.changes[deletion];
             if self.is_honest(node) && change.listed.is_none() {
-                let at = figures::time(since);
+                let at = formatting::time(since);
                 let words =
                     format!("showed the document again at {at}, after {}", self.describe(document, deletion));
                 self.judge(NO_RESURRECTION, node, document, Some(words));

@@ -16,11 +16,11 @@ use starling_crdt::store::Table;
 use starling_crdt::store::tables::{DeltaRecord, OVERDUE, delta_key, record};
 use starling_crdt::view::{KeptOut, ReadFault};
 
-use crate::oracle;
-use crate::oracle::archive::Changes;
-use crate::properties::Finding;
-use crate::properties::exceptions::Exception;
-use crate::properties::retention::{self, NO_RESURRECTION, UNNOTICED};
+use crate::checks::oracle;
+use crate::checks::oracle::archive::Changes;
+use crate::checks::properties::Finding;
+use crate::checks::properties::exceptions::Exception;
+use crate::checks::properties::retention::{self, NO_RESURRECTION, UNNOTICED};
 use crate::runner::run::Run;
 use crate::world::queue::Time;
 

@@ -18,6 +18,9 @@ use std::collections::BTreeSet;
 use starling_api::evidence::QuarantineItem;
 
 use super::{Documents, Key, Record, Versions};
+use crate::checks::properties::Finding;
+use crate::checks::properties::recovery::KEPT;
+use crate::checks::properties::retention::{ERASURE, NO_RESURRECTION, UNNOTICED};
 use crate::processes::drill::Halt;
 use crate::processes::drill::agreement::Agreement;
 use crate::processes::drill::decisions::Settled;
@@ -25,9 +28,6 @@ use crate::processes::drill::effects::Outcome;
 use crate::processes::drill::model::{Atom, Content, Edit, Evidence, History, Log, Place, Version};
 use crate::processes::drill::reading::{self, OVERDUE};
 use crate::processes::drill::site::Site;
-use crate::properties::Finding;
-use crate::properties::recovery::KEPT;
-use crate::properties::retention::{ERASURE, NO_RESURRECTION, UNNOTICED};
 
 /// The last thing that happened before a judgement.
 #[derive(Clone, Copy, PartialEq, Eq)]

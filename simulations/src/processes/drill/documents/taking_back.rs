@@ -13,6 +13,8 @@
 use starling_api::ExitCode as Exit;
 
 use super::{Documents, Record, name};
+use crate::checks::properties::Finding;
+use crate::checks::properties::recovery::KEPT;
 use crate::processes::drill::Halt;
 use crate::processes::drill::agreement::{Agreement, Needs};
 use crate::processes::drill::effects::Outcome;
@@ -20,8 +22,6 @@ use crate::processes::drill::model::Content;
 use crate::processes::drill::reading::{self, DATA};
 use crate::processes::drill::site::Site;
 use crate::processes::drill::writes::Handle;
-use crate::properties::Finding;
-use crate::properties::recovery::KEPT;
 use crate::scenario::drill::{Kind, Step};
 
 /// An undo or a revert chooses among this many of the latest writes.

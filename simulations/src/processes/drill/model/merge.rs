@@ -15,8 +15,8 @@
 use std::collections::BTreeSet;
 
 use super::{Atom, Content, Effect, Item, Log, Operation, Place, Version};
-use crate::properties::recovery::KEPT;
-use crate::properties::retention::{EXACT_COUNTERS, NO_RESURRECTION};
+use crate::checks::properties::recovery::KEPT;
+use crate::checks::properties::retention::{EXACT_COUNTERS, NO_RESURRECTION};
 
 /// The state that every member shows after the heal.
 #[derive(Clone, Debug, Default)]

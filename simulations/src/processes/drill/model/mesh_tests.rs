@@ -12,7 +12,7 @@ use starling_crdt::view::ChangeFilter;
 use starling_testkit::mesh::Mesh;
 
 use super::*;
-use crate::world::chance::{Chance, Draws, Purpose};
+use crate::scenario::rng::{Chance, Draws, Purpose};
 
 /// The number of recent writes among which an undo chooses, as in a drill.
 const RECENT: usize = 3;

@@ -6,11 +6,11 @@ use starling_crdt::base::id::{DocumentName, SpaceId};
 use starling_crdt::document::{Edit, Json};
 use starling_crdt::replica::{Condition, LocalRequest, Write};
 
-use super::faults::some_of;
 use crate::scenario::layout::{self, Layout, SHARED, SpacePlan};
+use crate::scenario::rng::{Chance, Draws, Purpose};
+use crate::scenario::selector::some_of;
 use crate::scenario::workload::WRITES_MAX;
 use crate::scenario::{Behaviour, Scenario, Span, Workload};
-use crate::world::chance::{Chance, Draws, Purpose};
 use crate::world::founding::document_name;
 use crate::world::link::ppm;
 use crate::world::queue::{MILLISECOND, SECOND, Time};
@@ -65,7 +65,7 @@ pub fn plan(scenario: &Scenario, seed: u64) -> Vec<PlannedWrite> {
 }
 
 /// Plans the writes of all spaces, in time order. Each workload has its own random streams.
-pub(super) fn plan_spaces(scenario: &Scenario, spaces: &[SpacePlan], seed: u64) -> Vec<PlannedWrite> {
+pub(crate) fn plan_spaces(scenario: &Scenario, spaces: &[SpacePlan], seed: u64) -> Vec<PlannedWrite> {
     let chance = Chance::new(seed);
     let mut all = Vec::new();
     for (stream, spaces) in (0..).zip(spaces.chunk_by(|one, other| one.table == other.table)) {
@@ -152,7 +152,7 @@ fn plan_workload(
 }
 
 /// The nodes that write in the shared space.
-pub(super) fn writers(scenario: &Scenario, layout: &Layout, chance: &Chance) -> Vec<usize> {
+pub(crate) fn writers(scenario: &Scenario, layout: &Layout, chance: &Chance) -> Vec<usize> {
     let shared = std::slice::from_ref(&layout.spaces[SHARED]);
     let writers = selected(scenario, &scenario.workload, shared, &mut chance.stream(Purpose::Workload, 1, 0));
     writers.into_iter().map(|writer| writer.node).collect()
@@ -213,7 +213,7 @@ impl PlannedWrite {
     }
 
     /// Like [`Self::request`], for a document that may have a prefix or be in a further space.
-    pub(super) fn request_to(&self, space: SpaceId, document: DocumentName, bytes: u64) -> LocalRequest {
+    pub(crate) fn request_to(&self, space: SpaceId, document: DocumentName, bytes: u64) -> LocalRequest {
         let value = self.value(bytes);
         let pointer = |text: &str| text.parse().expect("a pointer of plain words");
         let edit = match self.what {

@@ -1,7 +1,7 @@
 //! Property 8: each node gives read-your-writes and monotonic reads, across restarts.
 
 use super::Finding;
-use crate::oracle::wrong::Wrong;
+use crate::checks::oracle::anomaly::Wrong;
 
 /// Reports a frontier that moved backwards.
 pub fn monotonic(node: usize, wrong: &Wrong) -> Option<Finding> {

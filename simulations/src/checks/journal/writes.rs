@@ -6,10 +6,10 @@ use std::rc::Rc;
 
 use crate::record::Judged;
 use crate::record::coverage::WriteTable;
-use crate::runner::faults::some_of;
 use crate::scenario::Scenario;
 use crate::scenario::application::Operation;
-use crate::world::chance::{Chance, Purpose};
+use crate::scenario::rng::{Chance, Purpose};
+use crate::scenario::selector::some_of;
 use crate::world::queue::Time;
 
 /// The key of the random stream that samples the nodes of a write.

@@ -4,13 +4,13 @@
 use starling_crdt::base::id::StoreId;
 
 use super::World;
-use super::chance::Purpose;
 use super::clock::Clock;
 use super::disk::{Disk, DiskKind};
 use super::event::Event;
 use super::node::{Node, NodeSetup};
 use super::process::Death;
 use super::queue::{MILLISECOND, Time};
+use crate::scenario::rng::Purpose;
 
 /// Time that a kill waits for a disk operation before it is carried out anyway.
 const KILL_WAIT: Time = 5_000 * MILLISECOND;

@@ -7,7 +7,7 @@ use starling_crdt::store::tables::{SpaceRecord, named_key, record};
 use starling_crdt::store::{StoreRead, Table};
 
 use super::rows;
-use crate::properties::{Finding, separation};
+use crate::checks::properties::{Finding, separation};
 
 /// Checks that every space, row and document in a node's store belongs to one of its `spaces`.
 ///

@@ -2,7 +2,7 @@
 //! node holds it.
 //!
 //! It observes client replies, store rows and document heads, and uses only the core's public read interface. It only
-//! collects facts; [`crate::properties`] checks them.
+//! collects facts; [`crate::checks::properties`] checks them.
 //!
 //! A *chain* is the sequence of one actor's changes to one document. Identifiers such as `RunKey` call it a run.
 //!
@@ -10,14 +10,13 @@
 //! is the one that has every node. Among the anomalies, `Bare` is a change that is held without a dependency, and
 //! `Hollow` is a node's own change that is in its frontier but not in its store.
 
+pub mod anomaly;
 pub(crate) mod archive;
 pub mod causal;
 pub mod chunk;
 pub(crate) mod contents;
 pub mod ledger;
 pub(crate) mod separation;
-#[doc(alias = "anomaly")]
-pub mod wrong;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,9 +28,9 @@ use starling_crdt::store::tables::{
 };
 use starling_crdt::store::{KeyRange, Row, StoreRead, Table, after_prefix};
 
+use self::anomaly::Wrong;
 use self::chunk::Hash;
 use self::ledger::{Actor, Ledger, RunKey};
-use self::wrong::Wrong;
 use crate::scenario::layout::{Layout, SHARED};
 use crate::world::World;
 use crate::world::queue::Time;

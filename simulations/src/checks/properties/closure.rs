@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::Finding;
-use crate::oracle::chunk::Change;
-use crate::oracle::wrong::Wrong;
+use crate::checks::oracle::anomaly::Wrong;
+use crate::checks::oracle::chunk::Change;
 
 /// Reports a newly arrived change for which the node lacks a dependency.
 #[doc(alias = "missing dependency")]

@@ -11,9 +11,9 @@ use super::Version;
 use super::absences::Absences;
 use super::writes::Gaps;
 use crate::record::data::{Checked, Failure, display};
-use crate::report::figures::time;
 use crate::scenario::Scenario;
 use crate::scenario::application::{Assertion, When};
+use crate::scenario::formatting::time;
 use crate::world::queue::Time;
 
 pub(super) struct Check {

@@ -1,6 +1,6 @@
 //! Properties 29 to 34, 36, 39 and 40: pruning and erasure remove what they should, and nothing else.
 
-use crate::oracle::archive::{Archive, Changes};
+use crate::checks::oracle::archive::{Archive, Changes};
 
 /// A deleted document returns only through a write.
 pub(crate) const NO_RESURRECTION: u32 = 29;
@@ -75,8 +75,8 @@ pub(crate) fn miscount(shown: Option<i64>, sure: i64, perhaps: i64) -> Option<St
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::oracle::archive::example;
-    use crate::oracle::contents::Contents;
+    use crate::checks::oracle::archive::example;
+    use crate::checks::oracle::contents::Contents;
 
     #[test]
     fn deleted_changes_without_a_concurrent_edit_are_a_resurrection() {

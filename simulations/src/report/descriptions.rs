@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::figures::{count, several, time};
 use super::summary;
 use crate::record::{FaultRecord, Judged, Missed, RunRecord, Verdict, Violation, Waited};
-use crate::scenario::Span;
+use crate::scenario::formatting::{count, several, time};
 
 /// The end of the description of a violation that the links' own packet loss has caused.
 pub(crate) const WITHOUT_LOSS: &str = "; the same seed holds without packet loss";
@@ -38,15 +37,9 @@ pub fn verdict(record: &RunRecord) -> String {
     }
 }
 
-/// Formats an expectation's measured value, rounding durations.
-pub fn measured(judged: &Judged) -> String {
-    let measured = judged.measured.as_deref().unwrap_or("nothing");
-    measured.parse::<Span>().map_or_else(|_| measured.to_owned(), |span| time(span.0))
-}
-
 /// Like [`measured`], with the writes of this run that the expectation leaves out.
 pub(crate) fn measured_in(record: &RunRecord, judged: &Judged) -> String {
-    let mut text = measured(judged);
+    let mut text = judged.measurement();
     if judged.name == "writes_accepted_min" && record.writes.refused > 0 {
         text += ", counting only healthy nodes";
     }
@@ -75,7 +68,7 @@ pub(crate) fn expectation(record: &RunRecord, judged: &Judged) -> String {
 pub fn title(violation: &Violation) -> String {
     match violation.property {
         Some(number) => format!("invariant {number}, {}", violation.name),
-        None if violation.name.starts_with(crate::journal::ASSERTION) => violation.name.clone(),
+        None if violation.name.starts_with(crate::checks::journal::ASSERTION) => violation.name.clone(),
         None => format!("expectation {}", violation.name),
     }
 }

@@ -1,7 +1,7 @@
 //! Property 10: the store stays consistent after a fault at any I/O operation.
 
 use super::Finding;
-use crate::oracle::wrong::Wrong;
+use crate::checks::oracle::anomaly::Wrong;
 
 /// One actor's frontier row and stored changes.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,12 +10,13 @@ use std::collections::BTreeSet;
 use toml::Value;
 
 use self::edits::Edit;
-use crate::journal::ASSERTION;
+use crate::checks::journal::ASSERTION;
 use crate::record::RunRecord;
-use crate::runner::{RunError, Stage, faults};
+use crate::runner::{RunError, Stage};
 use crate::scenario::fault::Shape;
+use crate::scenario::rng::Chance;
 use crate::scenario::{FaultKind, Loaded, Scenario, Selector, load_text};
-use crate::world::chance::Chance;
+use crate::world::faults;
 
 /// Shrinking could not start.
 #[derive(Debug, thiserror::Error)]

@@ -4,7 +4,7 @@
 //! signatures first, and reports them under property 5.
 
 use super::Finding;
-use crate::oracle::wrong::Wrong;
+use crate::checks::oracle::anomaly::Wrong;
 
 /// Reports a fork observed at `seen_at` if its author is honest.
 pub fn check(seen_at: usize, wrong: &Wrong, is_honest: impl Fn(usize) -> bool) -> Option<Finding> {

@@ -3,8 +3,8 @@
 use ed25519_dalek::{Signature, VerifyingKey};
 
 use super::Finding;
-use crate::oracle::chunk::Change;
-use crate::oracle::wrong::Wrong;
+use crate::checks::oracle::anomaly::Wrong;
+use crate::checks::oracle::chunk::Change;
 
 /// The purpose for which a node stores a delta.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

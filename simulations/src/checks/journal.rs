@@ -21,13 +21,13 @@ use self::absences::Absences;
 use self::assertion::Check;
 use self::writes::Tallies;
 pub(crate) use self::writes::{OwnWrite, plan, write_deadline};
+use crate::checks::expectations::at_most;
+use crate::checks::expectations::not_as_expected;
 use crate::record::coverage::Coverage;
 use crate::record::data::{
     Checked, Conflict, Data, Failure, Fates, Final, Stale, Step, Timeline, cut, display,
 };
 use crate::record::{RunRecord, Verdict, Violation};
-use crate::runner::expected::at_most;
-use crate::runner::summarise::not_as_expected;
 use crate::scenario::{Expect, Scenario};
 use crate::world::founding::document_name;
 use crate::world::queue::Time;

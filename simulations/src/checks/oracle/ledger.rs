@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::chunk::{Change, Hash};
-use super::wrong::Wrong;
+use crate::checks::oracle::anomaly::Wrong;
 use crate::scenario::layout::{Layout, SHARED};
 use crate::world::queue::Time;
 

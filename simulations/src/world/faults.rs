@@ -9,10 +9,11 @@
 
 use crate::scenario::fault::{DISK_KINDS, Occurrence, Partition, Shape};
 use crate::scenario::fleet::{DiskKind, Hostility};
+use crate::scenario::rng::{Chance, Draws, Purpose};
+use crate::scenario::selector::some_of;
 use crate::scenario::{Fault, FaultKind, Scenario, Selector, Span, word};
-use crate::world::chance::{Chance, Draws, Purpose};
-use crate::world::cut::{Cut, Hearing, SIDES_MAX};
 use crate::world::link::{Added, ppm};
+use crate::world::partition::{Cut, Hearing, SIDES_MAX};
 use crate::world::queue::SECOND;
 use crate::world::reach::Scope;
 
@@ -102,16 +103,6 @@ fn planned(scenario: &Scenario, chance: &Chance, number: usize, fault: &Fault, d
         PlannedOccurrence { when, nodes, sides }
     });
     PlannedFault { kind: fault.kind.clone(), drawn, occurrences: occurrences.collect() }
-}
-
-/// Reduces `nodes` to a random subset of the size that the selector specifies, in fleet order.
-pub(crate) fn some_of(nodes: &mut Vec<usize>, selector: &Selector, draws: &mut Draws) {
-    let take = selector.take(nodes.len());
-    if take < nodes.len() {
-        draws.shuffle(nodes);
-        nodes.truncate(take);
-        nodes.sort_unstable();
-    }
 }
 
 fn selected(scenario: &Scenario, sides: &[Selector], draws: &mut Draws) -> Vec<Vec<usize>> {
