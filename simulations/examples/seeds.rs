@@ -15,7 +15,7 @@ use std::thread;
 use std::time::Duration;
 
 use serde::Deserialize;
-use starling_simulations::checks::properties;
+use starling_simulations::checks::properties::Property;
 use starling_simulations::record::{RunRecord, Verdict};
 use starling_simulations::report::stored;
 use starling_simulations::runner;
@@ -75,7 +75,13 @@ impl Shown {
         match &self.outcome {
             Outcome::Judged(record) => {
                 let broken = record.violations.iter().map(|found| match found.property {
-                    Some(number) => format!("{number} {}", properties::name(number)),
+                    Some(number) => format!(
+                        "{number} {}",
+                        Property::ALL
+                            .iter()
+                            .find(|it| it.number() == number)
+                            .map_or("unknown", |it| it.name())
+                    ),
                     None => "an expectation".to_owned(),
                 });
                 broken.collect()

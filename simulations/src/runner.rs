@@ -49,8 +49,9 @@ use std::thread;
 use starling_crdt::base::identity::remembering;
 use starling_crdt::base::locks::{lock, unpoisoned};
 
+use crate::checks::properties::Property;
+use crate::checks::properties::determinism;
 use crate::checks::properties::exceptions::Exceptions;
-use crate::checks::properties::{self, determinism};
 use crate::record::{RunRecord, Verdict, Violation};
 use crate::scenario::layout::{self, Layout};
 use crate::scenario::{Loaded, Scenario};
@@ -199,14 +200,16 @@ pub enum Turns {
 /// Adds the result of the determinism check to the first of two runs with the same seed.
 fn compared(mut first: RunRecord, second: &RunRecord) -> RunRecord {
     let found = determinism::check(&first.trace_hash, &second.trace_hash);
-    if let Some(count) = first.properties.iter_mut().find(|count| count.number == determinism::NUMBER) {
+    if let Some(count) =
+        first.properties.iter_mut().find(|count| count.number == Property::Determinism.number())
+    {
         count.checks += 1;
         count.violations += u64::from(found.is_some());
     }
     if let Some(found) = found {
         first.violations.push(Violation {
-            property: Some(found.property),
-            name: properties::name(found.property).to_owned(),
+            property: Some(found.property.number()),
+            name: found.property.name().to_owned(),
             at_us: first.timings.virtual_us,
             words: found.words,
             ..Violation::default()
@@ -223,7 +226,7 @@ mod tests {
 
     #[test]
     fn two_runs_of_one_seed_that_went_different_ways_are_a_violation() {
-        let count = PropertyCount { number: determinism::NUMBER, ..PropertyCount::default() };
+        let count = PropertyCount { number: Property::Determinism.number(), ..PropertyCount::default() };
         let first = RunRecord {
             trace_hash: "a".into(),
             verdict: Verdict::Held,
@@ -234,6 +237,6 @@ mod tests {
         assert_eq!((same.verdict, same.properties[0].checks), (Verdict::Held, 1));
         let other = compared(first.clone(), &RunRecord { trace_hash: "b".into(), ..first });
         assert_eq!((other.verdict, other.properties[0].violations), (Verdict::Violated, 1));
-        assert_eq!(other.violations[0].property, Some(determinism::NUMBER));
+        assert_eq!(other.violations[0].property, Some(Property::Determinism.number()));
     }
 }

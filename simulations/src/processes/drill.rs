@@ -53,14 +53,12 @@ use self::site::Site;
 use super::sandbox::Sandbox;
 use super::{Binaries, ProcessError, timeline};
 use crate::checks::properties::Finding;
+use crate::checks::properties::Property;
 use crate::record::RunRecord;
 use crate::record::coverage::Coverage;
 use crate::runner::Stage;
 use crate::scenario::drill::Step;
 use crate::scenario::{Loaded, Span};
-
-/// The property that a procedure violates by failing or by never finishing: liveness.
-const PROGRESS: u32 = 2;
 
 /// The reason that a drill ends early.
 #[derive(Debug)]
@@ -72,7 +70,7 @@ enum Halt {
 
 impl Halt {
     fn stuck(node: usize, words: impl Into<String>) -> Self {
-        Self::Violated(vec![Finding::at(PROGRESS, node, words)])
+        Self::Violated(vec![Finding::at(Property::Liveness, node, words)])
     }
 }
 

@@ -21,6 +21,7 @@ use super::fleet::Fleet;
 use super::judge::{Acknowledged, Observed};
 use super::timeline::{self, Action};
 use super::{Clock, ProcessError, SPACE};
+use crate::checks::properties::Property;
 use crate::checks::properties::health::Health;
 use crate::checks::properties::{Finding, availability, confirmation, idempotence, membership};
 use crate::record::{RunRecord, SAMPLES_MAX};
@@ -188,7 +189,7 @@ impl<'a, 'sandbox> Driver<'a, 'sandbox> {
         }
         for node in 0..nodes {
             if let Some(exit) = self.fleet.supervise(node)? {
-                self.check(16, Some(Finding::at(16, node, exit)));
+                self.check(Property::NoPanic, Some(Finding::at(Property::NoPanic, node, exit)));
             }
             if !self.fleet.is_serving(node) {
                 self.harmed.insert(node, now);
@@ -246,12 +247,12 @@ impl<'a, 'sandbox> Driver<'a, 'sandbox> {
                         confirmation::check(node, write, waited.holders.len().saturating_sub(1), asked)
                     }
                     Err(error) => Some(Finding::at(
-                        confirmation::NUMBER,
+                        Property::Confirmations,
                         node,
                         format!("cannot confirm write {write}: {error}"),
                     )),
                 };
-                self.check(confirmation::NUMBER, finding);
+                self.check(Property::Confirmations, finding);
             }
             Reply::Probed { start, result: Ok(report) } => {
                 self.observed.offences.insert((node, start), report.offences);
@@ -259,7 +260,7 @@ impl<'a, 'sandbox> Driver<'a, 'sandbox> {
                     .filter(|other| report.absent.contains(&self.simulated.nodes[*other].name));
                 let absent: Vec<usize> = absent.collect();
                 if is_healthy {
-                    self.check(membership::NUMBER, membership::check(node, &absent));
+                    self.check(Property::Membership, membership::check(node, &absent));
                 }
             }
             Reply::Confirmed { .. } | Reply::Probed { .. } => {}
@@ -271,7 +272,10 @@ impl<'a, 'sandbox> Driver<'a, 'sandbox> {
         let now = self.clock.now();
         let harmed = self.harmed.get(&node).is_some_and(|last| *last >= sent);
         let refused = result.as_ref().err().map(ToString::to_string);
-        self.check(13, availability::check(&availability::Fared { node, took: now - sent, refused, harmed }));
+        self.check(
+            Property::Availability,
+            availability::check(&availability::Fared { node, took: now - sent, refused, harmed }),
+        );
         self.observed.healthy_writes += u64::from(!harmed);
         self.observed.healthy_acknowledged += u64::from(!harmed && result.is_ok());
         self.observed.writes.refused += u64::from(matches!(result, Err(ClientError::Refused(_))));
@@ -280,9 +284,10 @@ impl<'a, 'sandbox> Driver<'a, 'sandbox> {
         let document = document_name(write.document).as_str().to_owned();
         let heads = written.heads.into();
         if let Some(first) = self.observed.acknowledged.get(&write.number) {
-            let differs = (first.heads != heads)
-                .then(|| Finding::at(9, node, idempotence::DIFFERENT_REPLY).in_document(&document));
-            return self.check(9, differs);
+            let differs = (first.heads != heads).then(|| {
+                Finding::at(Property::Idempotence, node, idempotence::DIFFERENT_REPLY).in_document(&document)
+            });
+            return self.check(Property::Idempotence, differs);
         }
         self.confirm(node, write.number, &document);
         self.observed.acknowledged.insert(write.number, Acknowledged { node, at: now, document, heads });
@@ -302,7 +307,7 @@ impl<'a, 'sandbox> Driver<'a, 'sandbox> {
         });
     }
 
-    fn check(&mut self, property: u32, finding: Option<Finding>) {
+    fn check(&mut self, property: Property, finding: Option<Finding>) {
         self.observed.findings.count_checks(property, 1);
         if let Some(finding) = finding {
             self.observed

@@ -14,6 +14,7 @@ use super::played::Played;
 use super::support;
 use crate::checks::expectations::not_as_expected;
 use crate::checks::expectations::{at_least, at_most};
+use crate::checks::properties::Property;
 use crate::checks::properties::{Finding, durability, firing, liveness};
 use crate::record::{Divergence, Judged, MISSED_MAX, Missed, RunRecord, Timings, Writes};
 use crate::report::descriptions;
@@ -101,7 +102,12 @@ pub(super) fn record(
         findings.add(finding, end, |node| simulated.node_name(node as u32));
     }
     let documents = contents.nodes.values().map(Vec::len).sum();
-    for (property, checks) in [(1, documents), (2, 1), (3, deliveries.len()), (16, record.nodes.len())] {
+    for (property, checks) in [
+        (Property::Convergence, documents),
+        (Property::Liveness, 1),
+        (Property::Durability, deliveries.len()),
+        (Property::NoPanic, record.nodes.len()),
+    ] {
         findings.count_checks(property, checks as u64);
     }
     if scenario.workload.rate > 0.0 && deliveries.is_empty() {
@@ -124,7 +130,7 @@ pub(super) fn conclude(scenario: &Scenario, record: RunRecord, mut findings: Fin
     let requested =
         record.faults.iter().zip(0..).filter(|(fault, index)| !fault.drawn && !scenario.is_optional(*index));
     let requested = requested.map(|(fault, _)| (fault.kind.as_str(), fault.fired));
-    findings.count_checks(18, scenario.faults.len() as u64);
+    findings.count_checks(Property::FaultsFired, scenario.faults.len() as u64);
     findings
         .undecided
         .extend(firing::check(requested).into_iter().chain(support::unmeasured(&scenario.expect)));
@@ -327,9 +333,13 @@ fn differing_values(contents: &Contents) -> Vec<Finding> {
                 *first.entry((&document.name, &document.heads)).or_insert((*node, &document.value));
             if *value != document.value {
                 findings.push(
-                    Finding::at(1, *node, "has the same heads as {other} but shows different JSON")
-                        .about(other)
-                        .in_document(&document.name),
+                    Finding::at(
+                        Property::Convergence,
+                        *node,
+                        "has the same heads as {other} but shows different JSON",
+                    )
+                    .about(other)
+                    .in_document(&document.name),
                 );
             }
         }

@@ -5,7 +5,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::checks::properties;
+use crate::checks::properties::Property;
 use crate::record::{RunRecord, Waited};
 use crate::report::descriptions;
 use crate::scenario::Scenario;
@@ -31,7 +31,7 @@ pub(super) fn verify<E>(
         let mut faults = causes.get(&violation.name).into_iter().flatten().copied();
         (violation.fault, violation.other_faults) = (faults.next(), faults.collect());
     }
-    blame_lost_writes(record, causes.get(properties::name(2)).and_then(BTreeSet::first).copied());
+    blame_lost_writes(record, causes.get(Property::Liveness.name()).and_then(BTreeSet::first).copied());
     Ok(())
 }
 

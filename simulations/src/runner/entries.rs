@@ -9,6 +9,7 @@ use starling_crdt::protocol::entry::Put;
 use starling_crdt::replica::{LocalRequest, Refusal, Reply};
 
 use super::run::{Agenda, Run};
+use crate::checks::properties::Property;
 use crate::checks::properties::entries::{self, SKEW_MS, Sighting, TTL_MS};
 use crate::world::queue::{MILLISECOND, SECOND, Time};
 
@@ -78,7 +79,7 @@ impl Run<'_> {
             if self.is_harmed(node) {
                 continue;
             }
-            self.findings.count_checks(entries::NUMBER, self.entries.last.len() as u64);
+            self.findings.count_checks(Property::EntriesExpire, self.entries.last.len() as u64);
             let finding = self.entries.last.iter().find_map(|(name, put)| {
                 let seen = Sighting {
                     is_shown: self.world.shows_entry(node, name)?,

@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::run::Run;
-use crate::checks::properties::{self, Finding};
+use crate::checks::properties::Finding;
+use crate::checks::properties::Property;
 use crate::record::{Band, FaultSpan, PropertyCount, Verdict, Violation};
 use crate::scenario::FaultKind;
 use crate::world::faults::added;
@@ -20,18 +21,18 @@ const VIOLATIONS_MAX: usize = 100;
 pub(crate) struct Findings {
     pub(crate) violations: Vec<Violation>,
     /// The (property, node, document) combinations that were already reported.
-    known: BTreeSet<(u32, Option<usize>, Option<String>)>,
+    known: BTreeSet<(Property, Option<usize>, Option<String>)>,
     /// Number of checks per property.
-    checks: BTreeMap<u32, u64>,
+    checks: BTreeMap<Property, u64>,
     /// Reasons that make the run undecided.
     pub(crate) undecided: Vec<String>,
     /// The properties that this run cannot check. They are reported as not checked.
-    pub(crate) not_applicable: &'static [u32],
+    pub(crate) not_applicable: &'static [Property],
 }
 
 impl Findings {
     /// Adds `times` to a property's check count.
-    pub(crate) fn count_checks(&mut self, property: u32, times: u64) {
+    pub(crate) fn count_checks(&mut self, property: Property, times: u64) {
         if !self.not_applicable.contains(&property) {
             *self.checks.entry(property).or_default() += times;
         }
@@ -58,8 +59,8 @@ impl Findings {
             }
         }
         self.violations.push(Violation {
-            property: Some(finding.property),
-            name: properties::name(finding.property).to_owned(),
+            property: Some(finding.property.number()),
+            name: finding.property.name().to_owned(),
             at_us: at,
             node: finding.node.map(|node| node as u32),
             document: finding.document,
@@ -79,11 +80,15 @@ impl Findings {
 
     /// The number of checks and violations of each property.
     pub(crate) fn counts(&self) -> Vec<PropertyCount> {
-        let counts = properties::ALL.iter().map(|(number, name)| PropertyCount {
-            number: *number,
-            name: (*name).to_owned(),
-            checks: self.checks.get(number).copied().unwrap_or(0),
-            violations: self.violations.iter().filter(|found| found.property == Some(*number)).count() as u64,
+        let counts = Property::ALL.iter().map(|property| PropertyCount {
+            number: property.number(),
+            name: property.name().to_owned(),
+            checks: self.checks.get(property).copied().unwrap_or(0),
+            violations: self
+                .violations
+                .iter()
+                .filter(|found| found.property == Some(property.number()))
+                .count() as u64,
         });
         counts.collect()
     }
@@ -91,7 +96,7 @@ impl Findings {
 
 impl Run<'_> {
     /// Counts one check of a property.
-    pub(super) fn count_check(&mut self, property: u32) {
+    pub(super) fn count_check(&mut self, property: Property) {
         self.findings.count_checks(property, 1);
     }
 
@@ -110,11 +115,19 @@ impl Run<'_> {
     fn culprits(&self, finding: &Finding, fault: Option<u32>) -> Vec<u32> {
         let places = match finding.property {
             // Without a fault to explain it, the node itself is responsible.
-            3 | 4 | 8 | 10 | 16 if fault.is_none() => vec![finding.node],
+            Property::Durability
+            | Property::CausalClosure
+            | Property::SessionGuarantees
+            | Property::StoreIntegrity
+            | Property::NoPanic
+                if fault.is_none() =>
+            {
+                vec![finding.node]
+            }
             // Blame the fork's author, not its observer.
-            7 => vec![finding.other],
-            5 => vec![finding.node, finding.sent_by],
-            12 => self.oracle.hostile.iter().copied().map(Some).collect(),
+            Property::NoSelfFork => vec![finding.other],
+            Property::Authenticity => vec![finding.node, finding.sent_by],
+            Property::Isolation => self.oracle.hostile.iter().copied().map(Some).collect(),
             _ => Vec::new(),
         };
         places.into_iter().flatten().map(|node| node as u32).collect()
@@ -126,9 +139,13 @@ impl Run<'_> {
         let from = finding.since.unwrap_or(at);
         match finding.property {
             // A local failure can be caused by a fault on that node, but never by a network fault.
-            3 | 7 | 8 | 10 | 16 => self.strike_at(finding.other.unwrap_or(node), from, at),
+            Property::Durability
+            | Property::NoSelfFork
+            | Property::SessionGuarantees
+            | Property::StoreIntegrity
+            | Property::NoPanic => self.strike_at(finding.other.unwrap_or(node), from, at),
             // Forgeries and blocked deliveries come from hostile nodes.
-            5 | 12 => self.hostility(finding.sent_by, at),
+            Property::Authenticity | Property::Isolation => self.hostility(finding.sent_by, at),
             _ => self.blame(node, finding.other, from, at),
         }
     }

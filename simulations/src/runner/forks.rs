@@ -9,7 +9,8 @@ use starling_crdt::store::tables::{QuarantineRecord, REISSUED, record};
 
 use super::run::{Agenda, Run};
 use crate::checks::oracle::chunk::Hash;
-use crate::checks::properties::authority::{Breach, FORKS};
+use crate::checks::properties::Property;
+use crate::checks::properties::authority::Breach;
 use crate::world::founding::document_name;
 use crate::world::workload::PlannedWrite;
 
@@ -79,14 +80,14 @@ impl Run<'_> {
             for node in self.sound() {
                 let heads =
                     self.oracle.ledger.holding(node).heads.get(name.as_str()).cloned().unwrap_or_default();
-                self.count_check(FORKS);
+                self.count_check(Property::Forks);
                 if let Some(author) = self.branch_below(fork.document, &heads) {
                     self.find(Breach::ShowsBranch.at(node, author).in_document(name.as_str()));
                 }
             }
         }
         for (write, hash, author) in self.forks.cut.clone().into_values() {
-            self.count_check(FORKS);
+            self.count_check(Property::Forks);
             if !self.loses_disk(write.node) && self.is_recovered(&write, hash) != Some(true) {
                 self.find(
                     Breach::LostEdit

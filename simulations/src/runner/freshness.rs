@@ -15,7 +15,7 @@ use starling_crdt::replica::{LocalRequest, Refusal, Reply};
 use super::run::{Agenda, Run};
 use crate::checks::oracle::ledger::RunKey;
 use crate::checks::properties::Finding;
-use crate::checks::properties::recovery::CURRENT;
+use crate::checks::properties::Property;
 use crate::world::queue::{SECOND, Time};
 
 /// Interval at which the operator repeats a command until it is accepted.
@@ -99,14 +99,14 @@ impl Run<'_> {
         };
         self.inspect_store(node, None);
         self.recount_missing();
-        self.count_check(CURRENT);
+        self.count_check(Property::NoStaleAction);
         let tips = &self.oracle.ledger.holding(node).tips;
         if let Some((key, _)) =
             wiped.needed.iter().find(|(key, seq)| tips.get(key).is_none_or(|tip| tip.0 < **seq))
         {
             let words =
                 format!("{act} without a write that every current member held before its disk was wiped");
-            self.find(Finding::at(CURRENT, node, words).in_document(&key.0));
+            self.find(Finding::at(Property::NoStaleAction, node, words).in_document(&key.0));
         }
     }
 
@@ -181,13 +181,13 @@ impl Run<'_> {
         // Restored hosts become current together, unless they wait for the address of a revoked one.
         let may_need_operator = !(self.freshness.wiped.is_empty() && self.scenario.revoke.is_empty());
         if nodes.len() > 1 && (!may_need_operator || nodes.iter().any(|node| self.is_current(*node))) {
-            self.count_check(CURRENT);
+            self.count_check(Property::NoStaleAction);
             // With `true`, the copy must also be current on more than the node's own word.
             let is_late =
                 |node: &usize| self.world.node(*node).copy.is_some_and(|copy| !copy.is_complete(true));
             if let Some(node) = nodes.into_iter().find(is_late) {
                 self.find(Finding::at(
-                    CURRENT,
+                    Property::NoStaleAction,
                     node,
                     "is not ready at the end, although every fault has healed",
                 ));

@@ -18,6 +18,7 @@ use super::act::StagedFault;
 use super::run::Run;
 use crate::checks::oracle::ledger::RunKey;
 use crate::checks::oracle::{self, chunk};
+use crate::checks::properties::Property;
 use crate::checks::properties::{
     self, Finding, availability, bounds, durability, integrity, isolation, quiescence,
 };
@@ -94,7 +95,7 @@ impl Run<'_> {
                 findings.extend(self.wrong_value_row(node, reader, document));
             }
         }
-        for property in [4, 5, 10] {
+        for property in [Property::CausalClosure, Property::Authenticity, Property::StoreIntegrity] {
             self.count_check(property);
         }
         for finding in findings {
@@ -107,8 +108,12 @@ impl Run<'_> {
         let record = reader.document(self.space_id(document), &name).ok()?;
         let index = self.oracle.index_of(reader.store(), document);
         (ValueRow::is_wrong(reader.store(), index, &name, &record) && !self.is_harmed(node)).then(|| {
-            Finding::at(10, node, "its stored value differs from its history".to_owned())
-                .in_document(document)
+            Finding::at(
+                Property::StoreIntegrity,
+                node,
+                "its stored value differs from its history".to_owned(),
+            )
+            .in_document(document)
         })
     }
 
@@ -122,7 +127,7 @@ impl Run<'_> {
         let states = self.oracle.ledger.states(sound.iter().copied());
         let all: u64 = missing.iter().map(|(_, missing)| missing).sum();
         let within = self.world.now() - self.healed.unwrap_or(0);
-        self.count_check(2);
+        self.count_check(Property::Liveness);
         let down = (0..self.world.nodes().len()).filter(|node| self.is_honest(*node));
         let down = down.filter(|node| !self.world.node(*node).runs()).collect();
         let settled = properties::liveness::Settled { missing, down, states, within };
@@ -139,7 +144,7 @@ impl Run<'_> {
         self.sound().into_iter().for_each(|node| self.check_transfers(node));
         self.idle(sound.len() as u64);
         self.storm(&sound);
-        self.count_check(16);
+        self.count_check(Property::NoPanic);
         let requested = self
             .faults
             .iter()
@@ -147,7 +152,7 @@ impl Run<'_> {
             .filter(|(fault, index)| !fault.drawn && !self.scenario.is_optional(*index));
         let requested: Vec<(&str, u64)> =
             requested.map(|(fault, _)| (fault.kind.name(), fault.fired)).collect();
-        self.findings.count_checks(18, (requested.len() + self.acts.len()) as u64);
+        self.findings.count_checks(Property::FaultsFired, (requested.len() + self.acts.len()) as u64);
         let mut never = properties::firing::check(requested);
         let behaved =
             self.plans.iter().enumerate().filter(|(_, plan)| plan.group.behaviour.hostility().is_some());
@@ -213,7 +218,7 @@ impl Run<'_> {
             };
             findings.extend(durability::check(&fate));
         }
-        self.findings.count_checks(3, checked);
+        self.findings.count_checks(Property::Durability, checked);
         for finding in findings {
             self.find(finding);
         }
@@ -243,7 +248,7 @@ impl Run<'_> {
 
     /// Checks that hostile nodes blocked no honest write, and that no honest node was penalised.
     fn isolated(&mut self, missing: u64) {
-        self.count_check(12);
+        self.count_check(Property::Isolation);
         let harm = !self.oracle.hostile.is_empty();
         let honest = |node: usize| self.is_honest(node) && !self.has_bit_rot(node);
         let charged = self.offences.iter().filter(|((by, of), _)| honest(*by) && honest(*of));
@@ -270,7 +275,7 @@ impl Run<'_> {
         if !misbehaves {
             return;
         }
-        self.count_check(12);
+        self.count_check(Property::Isolation);
         for node in self.sound() {
             let progress = isolation::Progress { node, overdue: self.unexcused_before(node, until) };
             if let Some(found) = isolation::check_progress(&progress) {
@@ -297,7 +302,7 @@ impl Run<'_> {
         // The allowance does not cover baselines.
         let applies = self.oracle.hostile.is_empty() && !self.retention.is_on();
         let Some(noted) = self.heal_noted.filter(|_| applies) else { return };
-        self.count_check(14);
+        self.count_check(Property::Quiescence);
         let after: u64 = self
             .oracle
             .ledger
@@ -344,7 +349,7 @@ impl Run<'_> {
             disk.changes += held.len() as u64;
             disk.admitted += held.map(|entry| entry.bytes).sum::<u64>();
         }
-        self.count_check(11);
+        self.count_check(Property::BoundedResources);
         if let Some(found) = bounds::check_disk(node, &disk) {
             self.find(found);
         }
@@ -367,7 +372,7 @@ impl Run<'_> {
         if seconds < 10 || !rests || twins || prunes || !self.oracle.hostile.is_empty() {
             return;
         }
-        self.count_check(14);
+        self.count_check(Property::Quiescence);
         let rested = self.healed.map_or(0, |healed| from.saturating_sub(healed) / 1_000_000);
         let bytes = (self.world.traffic().total() - bytes)
             .saturating_sub(self.further_idle_bytes_max(rested) * seconds);

@@ -11,6 +11,7 @@ use starling_crdt::replica::{Confirmation, LocalRequest, Nodes, Refusal, Reply};
 
 use super::run::Run;
 use crate::checks::oracle::chunk::Hash;
+use crate::checks::properties::Property;
 use crate::checks::properties::health::Health;
 use crate::checks::properties::{Finding, confirmation, membership};
 use crate::scenario::layout::SHARED;
@@ -125,7 +126,7 @@ impl Run<'_> {
         let Some((at, probe)) = self.probes.pending.remove(&ticket) else { return };
         let is_healthy = self.probes.health.holds_since(at);
         let property =
-            if matches!(probe, Probe::Members) { membership::NUMBER } else { confirmation::NUMBER };
+            if matches!(probe, Probe::Members) { Property::Membership } else { Property::Confirmations };
         self.findings.count_checks(property, u64::from(is_healthy));
         let finding = match (probe, reply) {
             (Probe::Members, Ok(Reply::Members(members))) if is_healthy => {

@@ -16,6 +16,7 @@ use super::run::{Agenda, Run};
 use crate::checks::oracle::causal::Causality;
 use crate::checks::oracle::chunk::Hash;
 use crate::checks::properties::Finding;
+use crate::checks::properties::Property;
 use crate::checks::properties::merging::{self, Outcome, Race};
 use crate::scenario::rng::{Chance, Purpose};
 use crate::world::queue::{MILLISECOND, SECOND};
@@ -59,7 +60,7 @@ impl Run<'_> {
         let from = workload.from.0;
         let end = self.scenario.duration.0;
         let until = workload.until.map_or(end, |until| until.0.min(end));
-        let mut draws = chance.stream(Purpose::Workload, u64::from(merging::NUMBER), 0);
+        let mut draws = chance.stream(Purpose::Workload, Property::Merges.number().into(), 0);
         for race in 0..count {
             let at = from + draws.below(until.saturating_sub(from).max(1));
             let mut left = writers.clone();
@@ -133,9 +134,9 @@ impl Run<'_> {
                     outcome(kind(race), &writes, &causality, view.document())
                 });
                 let Ok((Some(outcome), _)) = seen else { continue };
-                self.count_check(merging::NUMBER);
+                self.count_check(Property::Merges);
                 if let Some(words) = kind(race).check(&outcome) {
-                    self.find(Finding::at(merging::NUMBER, *node, words).in_document(name.as_str()));
+                    self.find(Finding::at(Property::Merges, *node, words).in_document(name.as_str()));
                 }
             }
         }

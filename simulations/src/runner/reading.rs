@@ -19,6 +19,7 @@ use super::judge::Occasion;
 use super::run::Run;
 use crate::checks::oracle::causal::{Causality, Past};
 use crate::checks::oracle::chunk::Hash;
+use crate::checks::properties::Property;
 use crate::checks::properties::durability::{self, Effect, Hidden, Place, Reading};
 use crate::checks::properties::panics::Misbehaved;
 use crate::checks::properties::{availability, convergence, idempotence, panics};
@@ -176,7 +177,7 @@ impl Run<'_> {
         {
             return;
         }
-        self.count_check(1);
+        self.count_check(Property::Convergence);
         if convergence::check(&shown).is_empty() {
             return;
         }
@@ -205,7 +206,7 @@ impl Run<'_> {
         // A disk that just failed is readable again only after the next commit. Bit rot can destroy anything, and a
         // node with a new disk may not have the document yet.
         let harmed = occasion == Occasion::Heal || self.has_bit_rot(node) || self.harm.bare.contains(&node);
-        self.count_check(13);
+        self.count_check(Property::Availability);
         if let Some(found) = availability::check_read(node, subject.name.as_str(), harmed, &why) {
             self.find(found);
         }
@@ -216,7 +217,7 @@ impl Run<'_> {
         let name = self.layout.name(number);
         let read = self.json_at(node, name);
         let harmed = self.has_bit_rot(node) || self.harm.bare.contains(&node);
-        self.count_check(13);
+        self.count_check(Property::Availability);
         let found = match read {
             Ok(_) | Err(Unread::NoProcess) => None,
             Err(Unread::Panicked(words)) => Some(panics::check(node, &Misbehaved::Panicked(words))),
@@ -293,7 +294,7 @@ impl Run<'_> {
                 }
             }
         }
-        self.count_check(3);
+        self.count_check(Property::Durability);
         let hidden = Hidden { node, document: here.document.clone(), without_reason };
         if let Some(found) = durability::check_hidden(&hidden) {
             self.find(found);
@@ -345,7 +346,7 @@ impl Run<'_> {
         let perhaps = subject.perhaps.clone();
         let asked = subject.asked.clone();
         let reading = Reading { node, document, effects: effects.collect(), json, perhaps, asked };
-        self.findings.count_checks(3, reading.effects.len() as u64);
+        self.findings.count_checks(Property::Durability, reading.effects.len() as u64);
         for finding in durability::check_shown(&reading) {
             self.find(finding);
         }
@@ -360,7 +361,7 @@ impl Run<'_> {
         if destroyed || self.oracle.ledger.missing(node) > 0 {
             return;
         }
-        self.count_check(9);
+        self.count_check(Property::Idempotence);
         let name = subject.name.as_str();
         if let Some(found) = idempotence::check_counter(node, name, value, sure, perhaps) {
             self.find(found);

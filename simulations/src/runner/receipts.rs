@@ -9,6 +9,7 @@ use starling_crdt::replica::Verdict;
 
 use super::run::Run;
 use crate::checks::oracle::ledger::RunKey;
+use crate::checks::properties::Property;
 use crate::checks::properties::{authenticity, durability};
 use crate::record::Received;
 use crate::world::queue::Time;
@@ -54,7 +55,7 @@ impl Run<'_> {
             let found = authenticity::accepted(node, &key.0, author, seq).sent_by(Some(liar));
             self.find(found);
         }
-        self.count_check(3);
+        self.count_check(Property::Durability);
         if self.holds(node, &key, seq) {
             return;
         }

@@ -29,8 +29,9 @@ use self::names::Names;
 use super::freshness::Guarded;
 use super::run::{Agenda, Run};
 use crate::checks::oracle::archive::{Archive, Changes};
+use crate::checks::properties::Property;
 use crate::checks::properties::exceptions::Exception;
-use crate::checks::properties::retention::{NO_RESURRECTION, NOT_APPLICABLE};
+use crate::checks::properties::retention::NOT_APPLICABLE;
 use crate::checks::properties::winners::Rank;
 use crate::record::{FaultRecord, FaultSpan};
 use crate::scenario::events::Erase;
@@ -341,7 +342,7 @@ impl Run<'_> {
     fn write_short_lived(&mut self, number: u64) -> Option<u64> {
         let chance = self.world.chance();
         let plan = &self.scenario.workload;
-        let mut draws = chance.stream(Purpose::Workload, u64::from(NO_RESURRECTION), number);
+        let mut draws = chance.stream(Purpose::Workload, Property::NoResurrection.number().into(), number);
         let next = self.world.now() + draws.exponential((1e6 / plan.rate) as Time).max(1);
         if next < plan.until.unwrap_or(self.scenario.duration).min(self.scenario.duration).0 {
             self.put(next, Agenda::Retention(Due::Write(number + 1)));

@@ -17,7 +17,8 @@ use super::run::{Agenda, Run};
 use crate::checks::oracle::archive::Change;
 use crate::checks::oracle::chunk::Hash;
 use crate::checks::properties::Finding;
-use crate::checks::properties::authority::{Breach, REVOCATION};
+use crate::checks::properties::Property;
+use crate::checks::properties::authority::Breach;
 use crate::checks::properties::exceptions::Exception;
 use crate::record::{FaultRecord, FaultSpan};
 use crate::scenario::layout::SHARED;
@@ -210,7 +211,7 @@ impl Run<'_> {
         });
         let finding =
             breached.map(|revocation| Breach::BuiltOnLate.at(node, revocation.member).in_document(document));
-        self.findings.count_checks(REVOCATION, known.len() as u64);
+        self.findings.count_checks(Property::Revocation, known.len() as u64);
         finding.into_iter().for_each(|finding| self.find(finding));
     }
 
@@ -227,7 +228,7 @@ impl Run<'_> {
             }
             let everywhere = known.map(|since| since.unwrap_or(Time::MAX)).max().unwrap_or(Time::MAX);
             findings.extend(nodes.iter().filter_map(|node| self.breach(*node, revocation, everywhere)));
-            self.findings.count_checks(REVOCATION, nodes.len() as u64);
+            self.findings.count_checks(Property::Revocation, nodes.len() as u64);
         }
         findings.into_iter().for_each(|finding| self.find(finding));
     }

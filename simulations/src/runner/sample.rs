@@ -1,6 +1,7 @@
 //! Periodic sampling of metrics for the report, and the checks that run with each sample.
 
 use super::run::Run;
+use crate::checks::properties::Property;
 use crate::checks::properties::bounds;
 use crate::record::{Bytes, Divergence, Lag, Resources};
 
@@ -60,7 +61,7 @@ impl Run<'_> {
         let most = self.world.most(node);
         let views = memory.histories + memory.views;
         let used = bounds::Use { inbox: most.inputs, orphans: most.orphans, views };
-        self.count_check(11);
+        self.count_check(Property::BoundedResources);
         if let Some(found) = bounds::check(node, &used) {
             self.find(found);
         }

@@ -1,6 +1,7 @@
 //! Liveness during a partition: the nodes on each side must keep converging with each other.
 
 use super::run::Run;
+use crate::checks::properties::Property;
 use crate::checks::properties::liveness;
 use crate::scenario::FaultKind;
 use crate::scenario::fault::Shape;
@@ -62,7 +63,7 @@ impl Run<'_> {
 
     /// Checks that a node holds the writes that its side acknowledged during `span`.
     fn side_at(&mut self, node: usize, side: &[usize], span: std::ops::Range<Time>) {
-        self.count_check(2);
+        self.count_check(Property::Liveness);
         if self.oracle.ledger.missing(node) == 0 {
             return;
         }

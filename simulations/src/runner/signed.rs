@@ -19,6 +19,7 @@ use crate::checks::oracle::anomaly::Wrong;
 use crate::checks::oracle::ledger::RunKey;
 use crate::checks::oracle::{self, chunk};
 use crate::checks::properties::Finding;
+use crate::checks::properties::Property;
 use crate::checks::properties::authenticity::{self, Signed, Taken};
 
 impl Run<'_> {
@@ -34,7 +35,7 @@ impl Run<'_> {
         let (first, last) = ((document.to_owned(), [0; 16]), (document.to_owned(), [0xff; 16]));
         let keys = holding.tips.range(first..=last).map(|(key, _)| key);
         let found: Vec<Finding> = keys.flat_map(|key| self.unsigned(node, reader.store(), key)).collect();
-        self.count_check(5);
+        self.count_check(Property::Authenticity);
         for finding in found {
             self.find(finding);
         }
@@ -50,7 +51,7 @@ impl Run<'_> {
         let Some(reader) = self.world.node(node).reader().filter(|_| self.is_honest(node)) else { return };
         let unsigned = |actor: &Actor| self.unsigned(node, reader.store(), &(name.to_string(), actor.0));
         let found = Vec::from_iter(actors.iter().flat_map(unsigned));
-        self.count_check(5);
+        self.count_check(Property::Authenticity);
         found.into_iter().for_each(|finding| self.find(finding));
     }
 
@@ -64,7 +65,8 @@ impl Run<'_> {
         };
         let Some(author) = self.author_in(store, &key.0, actor) else {
             return vec![
-                Finding::at(5, node, "shows changes of an actor without an author").in_document(&key.0),
+                Finding::at(Property::Authenticity, node, "shows changes of an actor without an author")
+                    .in_document(&key.0),
             ];
         };
         let mut found = Vec::new();

@@ -8,7 +8,7 @@ use starling_crdt::replica::{CopyState, WaitReason};
 
 use super::run::Run;
 use crate::checks::oracle::separation;
-use crate::checks::properties::separation::NUMBER;
+use crate::checks::properties::Property;
 use crate::scenario::layout::SHARED;
 use crate::world::queue::Time;
 use crate::world::workload::PlannedWrite;
@@ -130,7 +130,7 @@ impl Run<'_> {
             if let Ok(found) =
                 separation::check(node, reader.store(), &own, |name| ledger.replicates(node, name))
             {
-                self.count_check(NUMBER);
+                self.count_check(Property::SpacesSeparate);
                 found.into_iter().for_each(|found| self.find(found));
             }
         }

@@ -13,12 +13,11 @@ use starling_crdt::view::ReadFault;
 
 use super::run::Run;
 use crate::checks::properties::Finding;
+use crate::checks::properties::Property;
 use crate::scenario::layout::SHARED;
 use crate::scenario::rng::{Chance, Purpose};
 
 const ACCOUNTS: [&str; 2] = ["transfer/from", "transfer/to"];
-/// The invariant that acknowledged writes are kept.
-const DURABILITY: u32 = 3;
 /// The key of the random stream.
 const STREAM: u64 = 1 << 43;
 /// One in this many transfers ends with a line that fails.
@@ -100,14 +99,14 @@ impl Run<'_> {
         };
         let possible = numbers.acknowledged.len() as i64..=numbers.submitted.len() as i64;
         let [Some(from), Some(to)] = accounts().map(|name| self.balance(node, &name)) else { return };
-        self.count_check(DURABILITY);
+        self.count_check(Property::Durability);
         if from + to != 0 || !possible.contains(&to) {
             let words = format!(
                 "shows {from} and {to} after {} acknowledged transfers of {}",
                 possible.start(),
                 possible.end()
             );
-            self.find(Finding::at(DURABILITY, node, words).in_document(ACCOUNTS[1]));
+            self.find(Finding::at(Property::Durability, node, words).in_document(ACCOUNTS[1]));
         }
     }
 

@@ -17,6 +17,7 @@ use crate::checks::oracle::anomaly::Wrong;
 use crate::checks::oracle::chunk::Hash;
 use crate::checks::oracle::ledger::Holding;
 use crate::checks::properties;
+use crate::checks::properties::Property;
 use crate::world::event::{Observation, Seen};
 use crate::world::queue::{SECOND, Time};
 
@@ -41,7 +42,7 @@ impl Run<'_> {
         match &seen.what {
             Observation::Stepped { node, .. } if self.retention.is_on() => self.observe_step(*node),
             Observation::Changed { node, change } if self.retention.is_on() => {
-                self.count_check(7);
+                self.count_check(Property::NoSelfFork);
                 self.check_reported_change(*node, change);
                 self.note_value(*node, &change.document);
             }
@@ -61,9 +62,9 @@ impl Run<'_> {
                 self.check_monotonic_heads(*node, name, &before.unwrap_or_default(), &heads);
                 self.oracle.ledger.show(*node, name, heads);
                 self.note_value(*node, &change.document);
-                self.count_check(4);
-                self.count_check(7);
-                self.count_check(8);
+                self.count_check(Property::CausalClosure);
+                self.count_check(Property::NoSelfFork);
+                self.count_check(Property::SessionGuarantees);
                 self.recount_missing();
                 self.maybe_converged();
             }
@@ -96,8 +97,8 @@ impl Run<'_> {
         } else {
             self.check_monotonic_restart(node, &before);
         }
-        self.count_check(8);
-        self.count_check(10);
+        self.count_check(Property::SessionGuarantees);
+        self.count_check(Property::StoreIntegrity);
         self.sweep_store(node);
         self.check_transfers(node);
         if let Some(goal) = self.oracle.goal {
@@ -178,7 +179,7 @@ impl Run<'_> {
         for wrong in wrongs {
             let forged = self.forged_fork(node, &wrong);
             if !forged.is_empty() {
-                self.count_check(5);
+                self.count_check(Property::Authenticity);
                 for found in forged {
                     self.find(found);
                 }
@@ -241,7 +242,7 @@ impl Run<'_> {
             Observation::Stepped { node, inputs, effects } => {
                 self.note_freshness(node);
                 self.note_entries(node);
-                self.count_check(11);
+                self.count_check(Property::BoundedResources);
                 if self.is_honest(node)
                     && let Some(found) = properties::bounds::check_step(node, inputs, effects)
                 {

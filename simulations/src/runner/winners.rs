@@ -9,8 +9,9 @@ use starling_crdt::document::{Conflict, ConflictValue, Json};
 use starling_crdt::replica::{Refusal, Reply, WriteOutcome};
 
 use super::run::Run;
+use crate::checks::properties::Finding;
+use crate::checks::properties::Property;
 use crate::checks::properties::winners::{Rank, WriteTime};
-use crate::checks::properties::{Finding, merging};
 
 #[derive(Default)]
 pub(super) struct Winners {
@@ -52,10 +53,10 @@ impl Run<'_> {
             let Some(shown) = values.first().and_then(|value| self.time_of(name, value)) else { continue };
             let hidden = Vec::from_iter(values[1..].iter().filter_map(|value| self.time_of(name, value)));
             for time in hidden {
-                self.count_check(merging::NUMBER);
+                self.count_check(Property::Merges);
                 if time.beats(&shown) {
                     let words = format!("shows the wrong one of two concurrent values at {pointer}");
-                    self.find(Finding::at(merging::NUMBER, node, words).in_document(name.as_str()));
+                    self.find(Finding::at(Property::Merges, node, words).in_document(name.as_str()));
                 }
             }
         }

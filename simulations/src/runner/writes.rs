@@ -7,6 +7,7 @@ use starling_crdt::replica::{LocalRequest, Refusal, Reply, WriteOutcome};
 use super::reading::Written;
 use super::run::Run;
 use crate::checks::properties;
+use crate::checks::properties::Property;
 use crate::checks::properties::winners::Rank;
 use crate::record::Writes;
 use crate::world::queue::{SECOND, Time};
@@ -120,7 +121,7 @@ impl Run<'_> {
                 && (self.may_forget_members()
                     || self.is_revoked_with_witness(node)
                     || (self.has_closed_secret() && self.is_locked_out(node))));
-        self.count_check(13);
+        self.count_check(Property::Availability);
         // Exclude a write whose node was impaired while it was pending.
         let fair = fair && !harmed;
         self.clients.fair.0 += u64::from(fair);
@@ -156,7 +157,7 @@ impl Run<'_> {
         let name = self.layout.name(write.document);
         let first = self.clients.replies.get(&write.number).cloned();
         if let Some(first) = first {
-            self.count_check(9);
+            self.count_check(Property::Idempotence);
             // A destroyed or rolled-back disk also loses its request IDs.
             if !self.loses_disk(node)
                 && let Some(found) =

@@ -3,6 +3,7 @@
 use ed25519_dalek::{Signature, VerifyingKey};
 
 use super::Finding;
+use super::Property;
 use crate::checks::oracle::anomaly::Wrong;
 use crate::checks::oracle::chunk::Change;
 
@@ -53,7 +54,9 @@ pub fn is_chain(actor: &[u8], changes: &[Change]) -> bool {
 
 /// Checks a stored delta's authorisation, hash chain and signature.
 pub fn check(signed: &Signed) -> Option<Finding> {
-    let found = |words: String| Some(Finding::at(5, signed.node, words).in_document(&signed.document));
+    let found = |words: String| {
+        Some(Finding::at(Property::Authenticity, signed.node, words).in_document(&signed.document))
+    };
     let seq = signed.last_seq;
     if !signed.may_write {
         return found(format!("shows change {seq} by {{other}}, which may not write"));
@@ -92,13 +95,16 @@ pub fn check(signed: &Signed) -> Option<Finding> {
 /// Reports that a node accepted a delta with a forged signature, even if it already had the change.
 pub fn accepted(node: usize, document: &str, author: usize, seq: u64) -> Finding {
     let words = format!("accepted change {seq} of {{other}} under a signature that {{other}} never made");
-    Finding::at(5, node, words).in_document(document).about(author).since(0)
+    Finding::at(Property::Authenticity, node, words).in_document(document).about(author).since(0)
 }
 
 /// Reports a change that no node in the fleet made, honest or hostile.
 pub fn foreign(node: usize, wrong: &Wrong) -> Option<Finding> {
     let Wrong::Foreign { document } = wrong else { return None };
-    Some(Finding::at(5, node, "shows a change that its claimed author never made").in_document(document))
+    Some(
+        Finding::at(Property::Authenticity, node, "shows a change that its claimed author never made")
+            .in_document(document),
+    )
 }
 
 #[cfg(test)]
@@ -137,7 +143,10 @@ mod tests {
         assert!(check(&Signed { may_write: false, ..signed.clone() }).is_some());
         assert!(check(&Signed { signature: [0; 64], ..signed }).is_some());
         let accepted = accepted(3, "d", 1, 7);
-        assert_eq!((accepted.property, accepted.node, accepted.other), (5, Some(3), Some(1)));
+        assert_eq!(
+            (accepted.property, accepted.node, accepted.other),
+            (Property::Authenticity, Some(3), Some(1))
+        );
         assert!(foreign(0, &Wrong::Foreign { document: "d".into() }).is_some());
         assert_eq!(foreign(0, &Wrong::Shrunk { document: "d".into(), from: 2, to: 1 }), None);
     }

@@ -5,9 +5,7 @@
 //!   key.
 
 use super::Finding;
-
-pub(crate) const FORKS: u32 = 6;
-pub(crate) const REVOCATION: u32 = 15;
+use super::Property;
 
 /// A violation of either property at an honest node.
 #[derive(Clone, Copy, Debug)]
@@ -25,21 +23,24 @@ impl Breach {
     /// The finding at `node`, about the equivocating or revoked node `other`.
     pub(crate) fn at(self, node: usize, other: usize) -> Finding {
         let (property, words) = match self {
-            Self::ShowsBranch => (FORKS, "still shows one branch of the fork by {other}"),
-            Self::LostEdit => (FORKS, "did not recover its own write that depended on the fork by {other}"),
+            Self::ShowsBranch => (Property::Forks, "still shows one branch of the fork by {other}"),
+            Self::LostEdit => {
+                (Property::Forks, "did not recover its own write that depended on the fork by {other}")
+            }
             Self::BuiltOnLate => {
-                (REVOCATION, "wrote on top of a late change by {other}, whose revocation it knew")
+                (Property::Revocation, "wrote on top of a late change by {other}, whose revocation it knew")
             }
             Self::ShowsLate => {
-                (REVOCATION, "shows a late change by the revoked {other} that no member built on")
+                (Property::Revocation, "shows a late change by the revoked {other} that no member built on")
             }
             Self::DroppedAccepted => {
-                (REVOCATION, "quarantines a change by {other} that its revocation accepted")
+                (Property::Revocation, "quarantines a change by {other} that its revocation accepted")
             }
-            Self::Uninformed => (REVOCATION, "never learned of the revocation of {other}"),
-            Self::Leaked => {
-                (REVOCATION, "made a write that {other} received after every member knew its revocation")
-            }
+            Self::Uninformed => (Property::Revocation, "never learned of the revocation of {other}"),
+            Self::Leaked => (
+                Property::Revocation,
+                "made a write that {other} received after every member knew its revocation",
+            ),
         };
         Finding::at(property, node, words).about(other)
     }

@@ -1,6 +1,7 @@
 //! Property 13: every node serves local reads and writes during any partition.
 
 use super::Finding;
+use super::Property;
 
 /// Latency limit for a local write on a running node with a working disk, in microseconds. About a thousand times the
 /// duration of a commit.
@@ -26,16 +27,20 @@ pub fn check(fared: &Fared) -> Option<Finding> {
         return None;
     }
     if let Some(why) = &fared.refused {
-        return Some(Finding::at(13, fared.node, format!("refused a local write: {why}")));
+        return Some(Finding::at(
+            Property::Availability,
+            fared.node,
+            format!("refused a local write: {why}"),
+        ));
     }
     let words = format!("did not answer a local write within {} s", fared.took / 1_000_000);
-    (fared.took > ANSWER_WITHIN).then(|| Finding::at(13, fared.node, words))
+    (fared.took > ANSWER_WITHIN).then(|| Finding::at(Property::Availability, fared.node, words))
 }
 
 /// Reports a failed read, unless the node was impaired.
 pub fn check_read(node: usize, document: &str, harmed: bool, why: &str) -> Option<Finding> {
     let words = format!("refused a local read: {why}");
-    (!harmed).then(|| Finding::at(13, node, words).in_document(document))
+    (!harmed).then(|| Finding::at(Property::Availability, node, words).in_document(document))
 }
 
 #[cfg(test)]

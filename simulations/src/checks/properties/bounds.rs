@@ -1,6 +1,7 @@
 //! Property 11: memory, queues, disk use and work per message are bounded under hostile peers.
 
 use super::Finding;
+use super::Property;
 
 /// A node's inbox capacity, plus slack for inputs that were in flight when it filled.
 const INBOX_MAX: usize = 4_096 + 1_024;
@@ -43,7 +44,7 @@ pub fn check_disk(node: usize, disk: &Disk) -> Option<Finding> {
     let most = DISK_BYTES_ALWAYS + DISK_FACTOR * disk.admitted + DISK_BYTES_PER_CHANGE * disk.changes;
     let Disk { stored, changes, .. } = disk;
     let words = format!("stores {stored} bytes for {changes} changes (limit {most})");
-    (*stored > most).then(|| Finding::at(11, node, words))
+    (*stored > most).then(|| Finding::at(Property::BoundedResources, node, words))
 }
 
 /// A node's queue length and memory use.
@@ -65,14 +66,19 @@ pub fn check(node: usize, used: &Use) -> Option<Finding> {
         ("bytes of documents in memory", used.views, VIEWS_MAX),
     ];
     let (what, used, max) = over.into_iter().find(|(_, used, max)| used > max)?;
-    Some(Finding::at(11, node, format!("{used} {what} (limit {max})")))
+    Some(Finding::at(Property::BoundedResources, node, format!("{used} {what} (limit {max})")))
 }
 
 /// Checks that a step's number of effects is proportionate to its inputs.
 pub fn check_step(node: usize, inputs: usize, effects: usize) -> Option<Finding> {
     let max = (inputs + 1) * EFFECTS_PER_INPUT_MAX;
-    (effects > max)
-        .then(|| Finding::at(11, node, format!("one step produced {effects} effects from {inputs} inputs")))
+    (effects > max).then(|| {
+        Finding::at(
+            Property::BoundedResources,
+            node,
+            format!("one step produced {effects} effects from {inputs} inputs"),
+        )
+    })
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Finding;
+use super::Property;
 use crate::checks::oracle::anomaly::Wrong;
 use crate::checks::oracle::chunk::Change;
 
@@ -11,7 +12,7 @@ use crate::checks::oracle::chunk::Change;
 pub fn bare(node: usize, wrong: &Wrong) -> Option<Finding> {
     let Wrong::Bare { document, seq } = wrong else { return None };
     let words = format!("stored an actor's change {seq} without its dependencies");
-    Some(Finding::at(4, node, words).in_document(document))
+    Some(Finding::at(Property::CausalClosure, node, words).in_document(document))
 }
 
 /// Checks that a document's stored history, up to its frontier, contains all of its dependencies.
@@ -20,7 +21,7 @@ pub fn check(node: usize, document: &str, admitted: &[Change]) -> Vec<Finding> {
     let bare = admitted.iter().find(|change| change.dependencies.iter().any(|on| !held.contains(on)));
     bare.map(|change| {
         let words = format!("shows an actor's change {} without its dependencies", change.seq);
-        Finding::at(4, node, words).in_document(document)
+        Finding::at(Property::CausalClosure, node, words).in_document(document)
     })
     .into_iter()
     .collect()

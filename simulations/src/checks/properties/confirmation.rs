@@ -1,13 +1,12 @@
 //! Property 19: in a healthy, connected fleet a write is confirmed in time. A node that confirms a write has it.
 
 use super::Finding;
-
-pub(crate) const NUMBER: u32 = 19;
+use super::Property;
 
 /// Checks that a write in a healthy fleet was confirmed by at least `asked` nodes.
 pub(crate) fn check(node: usize, write: u64, confirmed: usize, asked: usize) -> Option<Finding> {
     let words = || format!("write {write} was confirmed by {confirmed} of {asked} nodes in a healthy fleet");
-    (confirmed < asked).then(|| Finding::at(NUMBER, node, words()))
+    (confirmed < asked).then(|| Finding::at(Property::Confirmations, node, words()))
 }
 
 /// Checks that each of `holders` really has the write.
@@ -20,7 +19,7 @@ pub(crate) fn check_holders(
     let holder = holders.into_iter().find(|holder| !has(*holder))?;
     Some(
         Finding::at(
-            NUMBER,
+            Property::Confirmations,
             node,
             format!("write {write} was confirmed by {{other}}, which does not have it"),
         )
@@ -30,8 +29,12 @@ pub(crate) fn check_holders(
 
 /// The finding for a node that says that a member has held `what`, although it lacks that.
 pub(crate) fn not_held(node: usize, member: usize, what: &str) -> Finding {
-    Finding::at(NUMBER, node, format!("{{other}} counts as having held {what}, which it does not have"))
-        .about(member)
+    Finding::at(
+        Property::Confirmations,
+        node,
+        format!("{{other}} counts as having held {what}, which it does not have"),
+    )
+    .about(member)
 }
 
 #[cfg(test)]

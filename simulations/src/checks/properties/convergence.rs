@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Finding;
+use super::Property;
 
 /// One node's records and view of one document.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +40,11 @@ pub fn check(shown: &[Shown]) -> Vec<Finding> {
             }
         }
         let words = format!("holds the same changes as {{other}} but shows different {what}");
-        findings.push(Finding::at(1, this.node, words).in_document(&this.document).about(other.node));
+        findings.push(
+            Finding::at(Property::Convergence, this.node, words)
+                .in_document(&this.document)
+                .about(other.node),
+        );
     }
     findings
 }

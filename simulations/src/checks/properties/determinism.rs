@@ -1,14 +1,13 @@
 //! Property 17: the same binary, scenario and seed give the same trace hash.
 
 use super::Finding;
-
-/// The property's number.
-pub const NUMBER: u32 = 17;
+use super::Property;
 
 /// Compares the trace hashes of two runs with the same seed.
 pub fn check(first: &str, second: &str) -> Option<Finding> {
-    (first != second)
-        .then(|| Finding::fleet(NUMBER, format!("one seed produced two traces: {first} and {second}")))
+    (first != second).then(|| {
+        Finding::fleet(Property::Determinism, format!("one seed produced two traces: {first} and {second}"))
+    })
 }
 
 #[cfg(test)]

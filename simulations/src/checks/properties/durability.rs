@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Finding;
+use super::Property;
 
 /// The final state of one acknowledged write.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,7 +34,11 @@ pub fn check(fate: &Fate) -> Option<Finding> {
     } else {
         format!("acknowledged write {} is gone from the node that acknowledged it", fate.number)
     };
-    Some(Finding::at(3, fate.author, words).in_document(&fate.document).since(fate.acknowledged))
+    Some(
+        Finding::at(Property::Durability, fate.author, words)
+            .in_document(&fate.document)
+            .since(fate.acknowledged),
+    )
 }
 
 /// Changes that a node stores but does not show.
@@ -51,7 +56,7 @@ pub struct Hidden {
 pub fn check_hidden(hidden: &Hidden) -> Option<Finding> {
     let seq = hidden.without_reason.first()?;
     let words = format!("stores an actor's change {seq}, but neither shows nor quarantines it");
-    Some(Finding::at(3, hidden.node, words).in_document(&hidden.document))
+    Some(Finding::at(Property::Durability, hidden.node, words).in_document(&hidden.document))
 }
 
 /// A gossiped change that a node accepted but does not hold.
@@ -83,7 +88,7 @@ pub fn check_vanished(vanished: &Vanished) -> Finding {
             format!("received write {write} of {{other}} from {from}, accepted it, but does not hold it")
         }
     };
-    Finding::at(3, *node, words).in_document(document).about(*author)
+    Finding::at(Property::Durability, *node, words).in_document(document).about(*author)
 }
 
 /// The location in a document that a write sets.
@@ -129,7 +134,8 @@ pub struct Reading {
 
 /// Checks a document's JSON against the writes in its history.
 pub fn check_shown(reading: &Reading) -> Vec<Finding> {
-    let found = |words: String| Finding::at(3, reading.node, words).in_document(&reading.document);
+    let found =
+        |words: String| Finding::at(Property::Durability, reading.node, words).in_document(&reading.document);
     let mut findings = Vec::new();
     let items: Vec<&str> = reading
         .json

@@ -1,9 +1,8 @@
 //! Property 24: an expiring entry shows everywhere while it is refreshed, and nowhere after it has expired.
 
 use super::Finding;
+use super::Property;
 
-/// The property's number.
-pub(crate) const NUMBER: u32 = 24;
 /// The TTL of the workload's entries.
 pub(crate) const TTL_MS: i64 = 20_000;
 /// The clock skew that the manual promises to tolerate.
@@ -32,7 +31,7 @@ pub(crate) fn check(node: usize, name: &str, seen: &Sighting) -> Option<Finding>
     let verb = if seen.is_shown { "still shows" } else { "lacks" };
     is_wrong.then(|| {
         let words = format!("{verb} {name} {} ms after its last put, with a TTL of {TTL_MS} ms", seen.age_ms);
-        Finding::at(NUMBER, node, words)
+        Finding::at(Property::EntriesExpire, node, words)
     })
 }
 

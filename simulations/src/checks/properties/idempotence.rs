@@ -1,6 +1,7 @@
 //! Property 9: a replayed message or request ID changes nothing.
 
 use super::Finding;
+use super::Property;
 
 pub(crate) const DIFFERENT_REPLY: &str = "answered a retried request with a different change";
 
@@ -12,7 +13,7 @@ pub fn check_replies(
     second: &[[u8; 32]],
 ) -> Option<Finding> {
     let words = DIFFERENT_REPLY;
-    (first != second).then(|| Finding::at(9, node, words).in_document(document))
+    (first != second).then(|| Finding::at(Property::Idempotence, node, words).in_document(document))
 }
 
 /// Checks a counter against the sums of acknowledged (`sure`) and unacknowledged (`perhaps`) increments.
@@ -27,7 +28,7 @@ pub fn check_counter(
     let shown = shown.map_or("nothing".to_owned(), |shown| shown.to_string());
     let words =
         format!("a counter shows {shown} after increments of {sure}, and {perhaps} that may have happened");
-    (!fits).then(|| Finding::at(9, node, words).in_document(document))
+    (!fits).then(|| Finding::at(Property::Idempotence, node, words).in_document(document))
 }
 
 #[cfg(test)]

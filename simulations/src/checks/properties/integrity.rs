@@ -1,6 +1,7 @@
 //! Property 10: the store stays consistent after a fault at any I/O operation.
 
 use super::Finding;
+use super::Property;
 use crate::checks::oracle::anomaly::Wrong;
 
 /// One actor's frontier row and stored changes.
@@ -31,7 +32,7 @@ pub fn check(row: &Row) -> Option<Finding> {
             }
         }
     };
-    Some(Finding::at(10, row.node, words).in_document(&row.document))
+    Some(Finding::at(Property::StoreIntegrity, row.node, words).in_document(&row.document))
 }
 
 /// Reports a node whose frontier includes a change of its own that is not in its store.
@@ -39,12 +40,13 @@ pub fn check(row: &Row) -> Option<Finding> {
 pub fn hollow(node: usize, wrong: &Wrong) -> Option<Finding> {
     let Wrong::Hollow { document, seq } = wrong else { return None };
     let words = format!("claims its own change {seq}, but does not store it");
-    Some(Finding::at(10, node, words).in_document(document))
+    Some(Finding::at(Property::StoreIntegrity, node, words).in_document(document))
 }
 
 /// Reports a store that failed to open, unless a fault may have destroyed it (`may_fail`).
 pub fn check_start(node: usize, may_fail: bool, why: &str) -> Option<Finding> {
-    (!may_fail).then(|| Finding::at(10, node, format!("its store does not open: {why}")))
+    (!may_fail)
+        .then(|| Finding::at(Property::StoreIntegrity, node, format!("its store does not open: {why}")))
 }
 
 #[cfg(test)]

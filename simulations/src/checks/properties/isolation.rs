@@ -1,6 +1,7 @@
 //! Property 12: one bad change, document, peer or space blocks no other.
 
 use super::Finding;
+use super::Property;
 
 /// Delivery deadline for an acknowledged write between honest nodes while hostile peers are the only fault, in
 /// microseconds. Allows two anti-entropy rounds, because the first may be with a hostile peer.
@@ -22,7 +23,7 @@ pub fn check_progress(progress: &Progress) -> Option<Finding> {
         progress.overdue,
         ARRIVES_WITHIN / 1_000_000
     );
-    (progress.overdue > 0).then(|| Finding::at(12, progress.node, words))
+    (progress.overdue > 0).then(|| Finding::at(Property::Isolation, progress.node, words))
 }
 
 /// The impact on honest nodes at the end of a run.
@@ -41,10 +42,11 @@ pub struct Despite {
 pub fn check(despite: &Despite) -> Vec<Finding> {
     let kept_away =
         || format!("{} deliveries of honest writes were blocked by hostile nodes", despite.missing);
-    let missing = (despite.harm && despite.missing > 0).then(|| Finding::fleet(12, kept_away()));
+    let missing =
+        (despite.harm && despite.missing > 0).then(|| Finding::fleet(Property::Isolation, kept_away()));
     let charged = despite.charged.iter().map(|(of, by, times)| {
         let words = format!("attributed {times} protocol violations to the honest node {{other}}");
-        Finding::at(12, *by, words).about(*of).since(0)
+        Finding::at(Property::Isolation, *by, words).about(*of).since(0)
     });
     missing.into_iter().chain(charged).collect()
 }

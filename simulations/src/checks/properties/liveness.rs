@@ -1,6 +1,7 @@
 //! Property 2: connected honest nodes converge within a time limit once faults end.
 
 use super::Finding;
+use super::Property;
 
 /// Delivery deadline for an acknowledged write within its own side of a partition while no other fault is active, in
 /// microseconds. Allows several anti-entropy rounds.
@@ -10,7 +11,7 @@ pub const SIDE_WITHIN: u64 = 120_000_000;
 pub fn check_side(node: usize, overdue: u64) -> Option<Finding> {
     let seconds = SIDE_WITHIN / 1_000_000;
     let words = format!("lacks {overdue} writes of its own side of the partition after {seconds} s");
-    (overdue > 0).then(|| Finding::at(2, node, words))
+    (overdue > 0).then(|| Finding::at(Property::Liveness, node, words))
 }
 
 /// The fleet's state at the end of the drain period.
@@ -33,7 +34,7 @@ pub fn check(settled: &Settled) -> Vec<Finding> {
     let mut findings: Vec<Finding> = behind
         .map(|(node, missing)| {
             Finding::at(
-                2,
+                Property::Liveness,
                 *node,
                 format!(
                     "lacks {missing} acknowledged changes after a drain of {seconds} s, which may be too short"
@@ -42,12 +43,12 @@ pub fn check(settled: &Settled) -> Vec<Finding> {
         })
         .collect();
     let down = settled.down.iter();
-    findings.extend(
-        down.map(|node| Finding::at(2, *node, format!("is still down after a drain of {seconds} s"))),
-    );
+    findings.extend(down.map(|node| {
+        Finding::at(Property::Liveness, *node, format!("is still down after a drain of {seconds} s"))
+    }));
     if findings.is_empty() && settled.states > 1 {
         let words = format!("{} different states after a drain of {seconds} s", settled.states);
-        findings.push(Finding::fleet(2, words));
+        findings.push(Finding::fleet(Property::Liveness, words));
     }
     findings
 }

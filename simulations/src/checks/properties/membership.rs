@@ -1,16 +1,19 @@
 //! Property 20: in a healthy, connected fleet no member is shown as away or left.
 
 use super::Finding;
-
-pub(crate) const NUMBER: u32 = 20;
+use super::Property;
 
 /// Checks one node's member list in a healthy fleet; `absent` are the nodes that it shows as away or left.
 pub(crate) fn check(node: usize, absent: &[usize]) -> Option<Finding> {
     let (first, rest) = absent.split_first()?;
     let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
     Some(
-        Finding::at(NUMBER, node, format!("shows {{other}}{more} as away or left in a healthy fleet"))
-            .about(*first),
+        Finding::at(
+            Property::Membership,
+            node,
+            format!("shows {{other}}{more} as away or left in a healthy fleet"),
+        )
+        .about(*first),
     )
 }
 

@@ -6,9 +6,6 @@
 
 use serde_json::{Value, json};
 
-/// The property's number.
-pub(crate) const NUMBER: u32 = 21;
-
 /// The writes that the nodes of a race make after creating the document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Race {

@@ -1,6 +1,7 @@
 //! Property 16: no panic or deadlock. Clock skew does not affect safety.
 
 use super::Finding;
+use super::Property;
 
 /// A process failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,15 +15,17 @@ pub enum Misbehaved {
 /// Reports a panic or busy loop.
 pub fn check(node: usize, misbehaved: &Misbehaved) -> Finding {
     match misbehaved {
-        Misbehaved::Panicked(words) => Finding::at(16, node, format!("panicked: {words}")),
-        Misbehaved::Spins => Finding::at(16, node, "is in a busy loop: its timer fires without progress"),
+        Misbehaved::Panicked(words) => Finding::at(Property::NoPanic, node, format!("panicked: {words}")),
+        Misbehaved::Spins => {
+            Finding::at(Property::NoPanic, node, "is in a busy loop: its timer fires without progress")
+        }
     }
 }
 
 /// Reports a livelock: events keep occurring while virtual time does not advance.
 #[doc(alias = "livelock")]
 pub fn stands_still(at: u64) -> Finding {
-    Finding::fleet(16, format!("livelock at {at} µs: virtual time does not advance"))
+    Finding::fleet(Property::NoPanic, format!("livelock at {at} µs: virtual time does not advance"))
 }
 
 #[cfg(test)]
@@ -33,6 +36,6 @@ mod tests {
     fn a_panic_is_reported_with_its_message() {
         assert!(check(3, &Misbehaved::Panicked("overflow".into())).words.contains("overflow"));
         assert_eq!(check(3, &Misbehaved::Spins).node, Some(3));
-        assert_eq!(stands_still(7).property, 16);
+        assert_eq!(stands_still(7).property, Property::NoPanic);
     }
 }

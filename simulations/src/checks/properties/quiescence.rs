@@ -1,6 +1,7 @@
 //! Property 14: an idle fleet sends little more than heartbeats, and a heal causes no traffic storm.
 
 use super::Finding;
+use super::Property;
 
 /// Size of one heartbeat in bytes, including framing.
 const HEARTBEAT_BYTES: u64 = 600;
@@ -62,7 +63,7 @@ pub fn check(idle: &Idle) -> Option<Finding> {
     let rate = idle.bytes / (idle.seconds * idle.nodes).max(1);
     let most = idle_bytes_max(idle.nodes, idle.rested);
     let words = format!("idle traffic is {rate} B/s per node (limit {most})");
-    (rate > most).then(|| Finding::fleet(14, words))
+    (rate > most).then(|| Finding::fleet(Property::Quiescence, words))
 }
 
 /// The cost of converging after all faults were healed.
@@ -88,7 +89,7 @@ pub fn check_heal(heal: &Heal) -> Option<Finding> {
         "{} bytes were sent after the heal for {} bytes that nodes lacked (limit {most})",
         heal.bytes, heal.lacking
     );
-    (heal.bytes > most).then(|| Finding::fleet(14, words))
+    (heal.bytes > most).then(|| Finding::fleet(Property::Quiescence, words))
 }
 
 /// Fleet activity in a time window.
@@ -110,7 +111,7 @@ pub fn storm(talk: &Talk) -> Option<Finding> {
     let Talk { events, seconds, nodes, writes } = *talk;
     let most = (STORM_EVENTS_MAX * seconds + STORM_EVENTS_PER_WRITE * writes) * nodes;
     let words = || format!("{events} events within {seconds} s: a message storm");
-    (events > most).then(|| Finding::fleet(14, words()))
+    (events > most).then(|| Finding::fleet(Property::Quiescence, words()))
 }
 
 #[cfg(test)]

@@ -13,14 +13,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Finding;
+use super::Property;
 use crate::world::queue::Time;
-
-pub(crate) const KEPT: u32 = 25;
-pub(crate) const REPORTED: u32 = 26;
-pub(crate) const CURRENT: u32 = 27;
-pub(crate) const EXCLUDED: u32 = 28;
-pub(crate) const FOLLOWED: u32 = 37;
-pub(crate) const REPAIRED: u32 = 38;
 
 /// Warnings that tell an operator about hidden changes.
 const HIDING_WARNINGS: [&str; 4] = ["hidden-changes", "quarantine", "fork", "revoked"];
@@ -71,7 +65,7 @@ impl Write {
             || self.field.is_some() && view.iter().filter_map(|number| writes.get(number)).any(replaces)
     }
 
-    fn finding(&self, property: u32, node: usize, words: &str) -> Finding {
+    fn finding(&self, property: Property, node: usize, words: &str) -> Finding {
         let words = words.replace("{write}", &format!("write {} by {{other}}", self.number));
         Finding::at(property, node, words).about(self.author).in_document(&self.document)
     }
@@ -89,19 +83,20 @@ pub(crate) fn missing<'a>(
 /// Property 25: reports the first protected write among `expected` that a node's view lacks.
 pub(crate) fn check_kept(node: usize, writes: &Writes, expected: &View, view: &View) -> Option<Finding> {
     let lost = missing(writes, expected, view).find(|write| write.must_stay())?;
-    Some(lost.finding(KEPT, node, "does not show the confirmed {write}"))
+    Some(lost.finding(Property::ConfirmedWritesStay, node, "does not show the confirmed {write}"))
 }
 
 /// Property 26: a node must warn while it, or a member that it administers, hides a write that it once showed.
 pub(crate) fn check_hiding_reported(node: usize, hidden: &Write, warnings: &[String]) -> Option<Finding> {
     let words = "has no warning, although {write} was shown and is now hidden";
-    (!has_any(warnings, &HIDING_WARNINGS)).then(|| hidden.finding(REPORTED, node, words))
+    (!has_any(warnings, &HIDING_WARNINGS))
+        .then(|| hidden.finding(Property::NothingHiddenSilently, node, words))
 }
 
 /// Property 26: a node must warn after a reversal, which `words` describes.
 pub(crate) fn check_reversal_reported(node: usize, words: &str, warnings: &[String]) -> Option<Finding> {
     (!has_any(warnings, &REVERSAL_WARNINGS))
-        .then(|| Finding::at(REPORTED, node, format!("{words}, and has no warning")))
+        .then(|| Finding::at(Property::NothingHiddenSilently, node, format!("{words}, and has no warning")))
 }
 
 fn has_any(warnings: &[String], codes: &[&str]) -> bool {
@@ -111,7 +106,11 @@ fn has_any(warnings: &[String], codes: &[&str]) -> bool {
 /// Property 27: a node did `act` with a store from the time `saved`. That is wrong if the store lacks confirmed work.
 pub(crate) fn check_current(node: usize, writes: &Writes, saved: Time, act: &str) -> Option<Finding> {
     let lacked = writes.values().find(|write| write.must_stay() && write.sent > saved)?;
-    Some(lacked.finding(CURRENT, node, &format!("{act} with a store that lacks the confirmed {{write}}")))
+    Some(lacked.finding(
+        Property::NoStaleAction,
+        node,
+        &format!("{act} with a store that lacks the confirmed {{write}}"),
+    ))
 }
 
 /// Property 28: `holder`, a process with a key or secret of `node`, must not show a write made after every member knew
@@ -123,7 +122,11 @@ pub(crate) fn check_excluded(
     view: &View,
 ) -> Option<Finding> {
     let read = view.iter().filter_map(|number| writes.get(number)).find(|write| write.sent > removed)?;
-    Some(read.finding(EXCLUDED, node, &format!("{holder} reads {{write}}, made after its removal")))
+    Some(read.finding(
+        Property::RemovedKeysReadNothing,
+        node,
+        &format!("{holder} reads {{write}}, made after its removal"),
+    ))
 }
 
 #[cfg(test)]
@@ -144,7 +147,7 @@ mod tests {
     }
 
     fn words(finding: Option<Finding>) -> String {
-        finding.map(|finding| format!("{}: {}", finding.property, finding.words)).unwrap_or_default()
+        finding.map(|finding| format!("{}: {}", finding.property.number(), finding.words)).unwrap_or_default()
     }
 
     #[test]

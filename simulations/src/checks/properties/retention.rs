@@ -1,28 +1,16 @@
 //! Properties 29 to 34, 36, 39 and 40: pruning and erasure remove what they should, and nothing else.
 
+use super::Property;
 use crate::checks::oracle::archive::{Archive, Changes};
 
-/// A deleted document returns only through a write.
-pub(crate) const NO_RESURRECTION: u32 = 29;
-/// Every write is shown, deleted, erased, or listed with a warning.
-pub(crate) const NO_SILENT_LOSS: u32 = 30;
-/// A counter is the sum of the increments in effect, each counted once.
-pub(crate) const EXACT_COUNTERS: u32 = 31;
-/// Values, conflicts and heads are those of the unpruned history.
-pub(crate) const TWIN: u32 = 32;
-/// No baseline is refused or withdrawn, and nothing is overdue while the members stay in touch.
-pub(crate) const UNNOTICED: u32 = 33;
-/// An erasure keeps the present value, and leaves earlier ones in no row.
-pub(crate) const ERASURE: u32 = 34;
-/// A keeper deletes no document early, or while a member that it can reach has a newer change.
-pub(crate) const EXPIRY: u32 = 36;
-/// No watcher sees a deletion that nobody made.
-pub(crate) const NO_FALSE_DELETION: u32 = 39;
-/// Every erasure ends, and pruning catches up.
-pub(crate) const FINISHES: u32 = 40;
-
 /// The properties whose checks need stores that hold every change. A run that prunes lists them as not checked.
-pub(crate) const NOT_APPLICABLE: &[u32] = &[3, 4, 6, 8, 19];
+pub(crate) const NOT_APPLICABLE: &[Property] = &[
+    Property::Durability,
+    Property::CausalClosure,
+    Property::Forks,
+    Property::SessionGuarantees,
+    Property::Confirmations,
+];
 
 /// Returns true if a view has changes that a deletion removed, without the deletion or an edit concurrent with it.
 pub(crate) fn undoes(archive: &Archive, view: &Changes, deletion: usize) -> bool {

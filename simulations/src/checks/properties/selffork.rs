@@ -4,6 +4,7 @@
 //! signatures first, and reports them under property 5.
 
 use super::Finding;
+use super::Property;
 use crate::checks::oracle::anomaly::Wrong;
 
 /// Reports a fork observed at `seen_at` if its author is honest.
@@ -12,7 +13,7 @@ pub fn check(seen_at: usize, wrong: &Wrong, is_honest: impl Fn(usize) -> bool) -
     is_honest(*author).then(|| {
         let words =
             format!("{{other}} made two different changes with the same actor and sequence number {seq}");
-        Finding::at(7, seen_at, words).in_document(document).about(*author).since(0)
+        Finding::at(Property::NoSelfFork, seen_at, words).in_document(document).about(*author).since(0)
     })
 }
 

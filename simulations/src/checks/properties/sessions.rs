@@ -1,25 +1,26 @@
 //! Property 8: each node gives read-your-writes and monotonic reads, across restarts.
 
 use super::Finding;
+use super::Property;
 use crate::checks::oracle::anomaly::Wrong;
 
 /// Reports a frontier that moved backwards.
 pub fn monotonic(node: usize, wrong: &Wrong) -> Option<Finding> {
     let Wrong::Shrunk { document, from, to } = wrong else { return None };
     let words = format!("held {from} changes of an actor and holds {to} now");
-    Some(Finding::at(8, node, words).in_document(document))
+    Some(Finding::at(Property::SessionGuarantees, node, words).in_document(document))
 }
 
 /// Reports a node whose new heads include neither a previously shown change nor a descendant of it.
 pub fn monotonic_heads(node: usize, document: &str, has_dropped: bool) -> Option<Finding> {
     let words = "shows a document without a change that it showed before";
-    has_dropped.then(|| Finding::at(8, node, words).in_document(document))
+    has_dropped.then(|| Finding::at(Property::SessionGuarantees, node, words).in_document(document))
 }
 
 /// Checks that a node holds a write at the moment it acknowledges it.
 pub fn own_write(node: usize, document: &str, is_held: bool) -> Option<Finding> {
     let words = "acknowledged a write that it does not hold";
-    (!is_held).then(|| Finding::at(8, node, words).in_document(document))
+    (!is_held).then(|| Finding::at(Property::SessionGuarantees, node, words).in_document(document))
 }
 
 #[cfg(test)]

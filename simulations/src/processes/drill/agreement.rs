@@ -22,15 +22,16 @@ use starling_api::evidence::QuarantineItem;
 use starling_api::space::Role;
 use tokio::time::sleep;
 
+use super::Halt;
 use super::effects::Outcome;
 use super::ledger::{Host, Ledger, Shared, Standing};
 use super::reading::{OVERDUE, POLL};
 use super::secrets::SHARED;
 use super::site::{Output, Site};
 use super::traffic::{self, INTERVAL};
-use super::{Halt, PROGRESS};
 use crate::checks::properties::Finding;
-use crate::checks::properties::recovery::{self, CURRENT, KEPT, REPORTED, View, Write};
+use crate::checks::properties::Property;
+use crate::checks::properties::recovery::{self, View, Write};
 use crate::scenario::drill::{Kind, State};
 use crate::scenario::word;
 use crate::world::queue::{SECOND, Time};
@@ -175,7 +176,7 @@ impl Agreement {
         self.ledger.borrow().clock.now()
     }
 
-    pub(super) fn check(&self, property: u32, finding: Option<Finding>) {
+    pub(super) fn check(&self, property: Property, finding: Option<Finding>) {
         self.ledger.borrow_mut().check(property, finding);
     }
 
@@ -237,7 +238,10 @@ impl Agreement {
                 self.count(Outcome::RefusedAsStale);
             }
             let words = format!("accepts `{}` although it is {} and cut off", output.verb(), word(state));
-            self.check(CURRENT, output.is_success().then(|| Finding::at(CURRENT, node, words)));
+            self.check(
+                Property::NoStaleAction,
+                output.is_success().then(|| Finding::at(Property::NoStaleAction, node, words)),
+            );
         }
     }
 
@@ -338,7 +342,11 @@ impl Agreement {
         sleep(INTERVAL / 2).await;
         for node in 0..site.fleet.size() {
             if let Some(exit) = site.fleet.supervise(node)? {
-                return Err(Halt::Violated(vec![Finding::at(16, site.fleet.network().place(node), exit)]));
+                return Err(Halt::Violated(vec![Finding::at(
+                    Property::NoPanic,
+                    site.fleet.network().place(node),
+                    exit,
+                )]));
             }
         }
         if !self.is_overdue(since) {
@@ -346,14 +354,19 @@ impl Agreement {
         }
         let lacking = lacking(&self.ledger.borrow(), expected, since);
         let findings = [self.disagreements(site).await, lacking, self.unreported(site).await].concat();
-        let otherwise = || vec![Finding::fleet(PROGRESS, "the members did not agree in time")];
+        let otherwise = || vec![Finding::fleet(Property::Liveness, "the members did not agree in time")];
         Err(Halt::Violated(if findings.is_empty() { otherwise() } else { findings }))
     }
 
     async fn check_reports(&self, site: &Site<'_>) {
         let clock = self.ledger.borrow().clock;
-        let is_known =
-            self.ledger.borrow().findings.violations.iter().any(|found| found.property == Some(REPORTED));
+        let is_known = self
+            .ledger
+            .borrow()
+            .findings
+            .violations
+            .iter()
+            .any(|found| found.property == Some(Property::NothingHiddenSilently.number()));
         let deadline = clock.now() + if is_known { 0 } else { GRACE };
         let mut findings = self.unreported(site).await;
         while !findings.is_empty() && clock.now() < deadline {
@@ -361,7 +374,7 @@ impl Agreement {
             findings = self.unreported(site).await;
         }
         let mut ledger = self.ledger.borrow_mut();
-        for property in [PROGRESS, KEPT, REPORTED] {
+        for property in [Property::Liveness, Property::ConfirmedWritesStay, Property::NothingHiddenSilently] {
             ledger.findings.count_checks(property, self.roster.keys.len() as u64);
         }
         ledger.report(findings);
@@ -377,7 +390,11 @@ impl Agreement {
         for (node, space) in self.roster.keys.keys().flat_map(spaces_of) {
             let name = &site.secrets.spaces[space].name;
             let Some(listing) = listing(site, node, space).await else {
-                findings.push(Finding::at(PROGRESS, node, format!("does not list the members of {name}")));
+                findings.push(Finding::at(
+                    Property::Liveness,
+                    node,
+                    format!("does not list the members of {name}"),
+                ));
                 continue;
             };
             let differences = self.roster.differences(&listing, &names);
@@ -393,7 +410,7 @@ impl Agreement {
             }
             if !differences.is_empty() {
                 findings.push(Finding::at(
-                    PROGRESS,
+                    Property::Liveness,
                     node,
                     format!("in {name}, {}", differences.join(", and ")),
                 ));
@@ -456,12 +473,14 @@ fn lacking(ledger: &Ledger, expected: &View, since: Time) -> Vec<Finding> {
     let check = |&node: &usize| {
         let host = &ledger.hosts[node];
         if host.viewed < since {
-            return Some(Finding::at(PROGRESS, node, "does not list its documents"));
+            return Some(Finding::at(Property::Liveness, node, "does not list its documents"));
         }
         recovery::check_kept(node, &ledger.writes, expected, &host.view).or_else(|| {
             let write = recovery::missing(&ledger.writes, expected, &host.view).find(is_shown)?;
             let words = format!("lacks write {} by {{other}}, which another member shows", write.number);
-            Some(Finding::at(PROGRESS, node, words).about(write.author).in_document(&write.document))
+            Some(
+                Finding::at(Property::Liveness, node, words).about(write.author).in_document(&write.document),
+            )
         })
     };
     members.iter().filter_map(check).collect()

@@ -22,7 +22,7 @@ use super::model::{Atom, Edit, Place};
 use super::reading::{self, DATA, Listing, POLL};
 use super::site::Site;
 use crate::checks::properties::Finding;
-use crate::checks::properties::recovery::KEPT;
+use crate::checks::properties::Property;
 use crate::scenario::drill::{Arrival, Step};
 
 pub(super) struct Returning<'a, 'b> {
@@ -159,8 +159,12 @@ impl Returning<'_, '_> {
             }
         }
         agreement.report(
-            Finding::at(KEPT, host, format!("has confirmed {atom}, which no other member has"))
-                .in_document(&name),
+            Finding::at(
+                Property::ConfirmedWritesStay,
+                host,
+                format!("has confirmed {atom}, which no other member has"),
+            )
+            .in_document(&name),
         );
         Ok(())
     }

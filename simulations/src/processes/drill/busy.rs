@@ -17,7 +17,7 @@ use super::secrets::SHARED;
 use super::site::{Output, Site};
 use super::{Halt, reading};
 use crate::checks::properties::Finding;
-use crate::checks::properties::recovery::EXCLUDED;
+use crate::checks::properties::Property;
 use crate::processes::SPACE;
 
 /// The prefix of the load's documents.
@@ -81,8 +81,15 @@ pub(super) async fn await_revocation(
         .map_err(|error| Halt::stuck(by, format!("`starling wait` printed no result: {error}")))?;
     for holder in waited.holders.iter().filter_map(|holder| agreement.roster.host_of(&holder.key)) {
         let members = site.fleet.client(holder).members(SPACE).await?.items;
-        let finding = Finding::at(EXCLUDED, holder, "lacks a revocation that `wait` has confirmed");
-        agreement.check(EXCLUDED, members.iter().any(|member| member.key == key).then_some(finding));
+        let finding = Finding::at(
+            Property::RemovedKeysReadNothing,
+            holder,
+            "lacks a revocation that `wait` has confirmed",
+        );
+        agreement.check(
+            Property::RemovedKeysReadNothing,
+            members.iter().any(|member| member.key == key).then_some(finding),
+        );
         if holder != by {
             agreement.count(Outcome::RevocationConfirmed);
         }

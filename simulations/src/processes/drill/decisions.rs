@@ -27,7 +27,7 @@ use super::site::Site;
 use super::traffic::INTERVAL;
 use super::{Halt, repairs};
 use crate::checks::properties::Finding;
-use crate::checks::properties::retention::NO_RESURRECTION;
+use crate::checks::properties::Property;
 use crate::scenario::rng::Draws;
 use crate::world::queue::{SECOND, Time};
 
@@ -212,10 +212,14 @@ pub(super) async fn check_lasting(
         decided.contains(&item.writer.change) && agreement.roster.host_of(&item.writer.author) == Some(host)
     };
     let finding = |item: &QuarantineItem| {
-        Finding::at(NO_RESURRECTION, host, format!("has forgotten a decision after {cause}: {}", item.reason))
-            .in_document(&item.doc)
+        Finding::at(
+            Property::NoResurrection,
+            host,
+            format!("has forgotten a decision after {cause}: {}", item.reason),
+        )
+        .in_document(&item.doc)
     };
-    agreement.check(NO_RESURRECTION, settled.items().find(is_back).map(finding));
+    agreement.check(Property::NoResurrection, settled.items().find(is_back).map(finding));
     agreement.count(outcome);
     documents.check(site, agreement, (space, 0), &format!("a decision and {cause}")).await.map(drop)
 }

@@ -26,8 +26,7 @@ use super::secrets::SHARED;
 use super::site::Site;
 use super::writes::{Handle, Writer};
 use crate::checks::properties::Finding;
-use crate::checks::properties::recovery::{EXCLUDED, KEPT};
-use crate::checks::properties::retention::{EXACT_COUNTERS, NO_RESURRECTION};
+use crate::checks::properties::Property;
 use crate::scenario::drill::{DOCUMENTS, Kind, Step};
 use crate::scenario::word;
 
@@ -232,13 +231,14 @@ impl Documents {
         for ((_, name), record) in self.records.iter_mut().filter(|(key, _)| key.0 == space) {
             let shown = listing.value(name).map(Content::of);
             let expected = record.versions[side].content();
-            agreement.check(EXACT_COUNTERS, None);
+            agreement.check(Property::ExactCounters, None);
             match listing
                 .value(name)
                 .map(|value| record.log.check_order(value, |number| record.authors.get(&number).copied()))
             {
                 Some(Ok(1..)) => agreement.count(Outcome::OrderChecked),
-                Some(Err(words)) => agreement.report(Finding::at(KEPT, hosts[0], words).in_document(name)),
+                Some(Err(words)) => agreement
+                    .report(Finding::at(Property::ConfirmedWritesStay, hosts[0], words).in_document(name)),
                 Some(Ok(0)) | None => {}
             }
             if shown != expected {
@@ -290,9 +290,13 @@ impl Documents {
             let read = contents.values().flat_map(Content::atoms).find(is_new);
             let space = &site.secrets.spaces[space].name;
             let finding = |atom| {
-                Finding::at(EXCLUDED, of, format!("has a removed key or secret that reads {atom} in {space}"))
+                Finding::at(
+                    Property::RemovedKeysReadNothing,
+                    of,
+                    format!("has a removed key or secret that reads {atom} in {space}"),
+                )
             };
-            agreement.check(EXCLUDED, read.map(finding));
+            agreement.check(Property::RemovedKeysReadNothing, read.map(finding));
         }
     }
 
@@ -319,15 +323,15 @@ impl Documents {
 }
 
 /// The property that a node violates by showing another value than expected.
-fn property(shown: Option<&Content>, expected: Option<&Content>) -> u32 {
+fn property(shown: Option<&Content>, expected: Option<&Content>) -> Property {
     let words = |content: Option<&Content>| {
         content.map(|content| {
             Vec::from_iter(content.atoms().filter(|atom| matches!(atom, Atom::Word(_))).cloned())
         })
     };
     match (words(shown), words(expected)) {
-        (Some(_), None) => NO_RESURRECTION,
-        (shown, expected) if shown == expected => EXACT_COUNTERS,
-        _ => KEPT,
+        (Some(_), None) => Property::NoResurrection,
+        (shown, expected) if shown == expected => Property::ExactCounters,
+        _ => Property::ConfirmedWritesStay,
     }
 }

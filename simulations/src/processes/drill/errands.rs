@@ -18,8 +18,7 @@ use super::secrets::SHARED;
 use super::site::{Site, text};
 use super::{Halt, reading};
 use crate::checks::properties::Finding;
-use crate::checks::properties::recovery::{KEPT, REPORTED};
-use crate::checks::properties::retention::NO_RESURRECTION;
+use crate::checks::properties::Property;
 use crate::processes::fleet::Outage;
 use crate::scenario::drill::{Kind, Step};
 
@@ -85,7 +84,7 @@ pub(super) async fn leave(site: &mut Site<'_>, agreement: &Agreement, step: Step
     site.run(on, &["space", "leave", &name, "--yes", "--force"]).await?;
     if has_secret && agreement.partition.is_none() {
         site.restart(on).await?;
-        let finding = Finding::at(NO_RESURRECTION, on, "is back in a space that it has left");
+        let finding = Finding::at(Property::NoResurrection, on, "is back in a space that it has left");
         if client.space(&name).await.is_ok() {
             agreement.report(finding);
             site.run(on, &["space", "leave", &name, "--yes", "--force"]).await?;
@@ -111,9 +110,13 @@ pub(super) async fn undo_author(site: &Site<'_>, agreement: &Agreement, step: St
     let undo = |author| ["undo", "--author", author, "--since", "1h", "--doc", &name, "--yes"];
     if agreement.roster.replaced.contains(&on) && !agreement.is_unaware(by) {
         let output = site.attempt_in(by, space, &undo(site.fleet.name(on))).await?;
-        let finding =
-            Finding::at(KEPT, by, "runs `undo --author` with a name that two hosts have had").about(on);
-        agreement.check(KEPT, output.is_success().then_some(finding));
+        let finding = Finding::at(
+            Property::ConfirmedWritesStay,
+            by,
+            "runs `undo --author` with a name that two hosts have had",
+        )
+        .about(on);
+        agreement.check(Property::ConfirmedWritesStay, output.is_success().then_some(finding));
     }
     if agreement.amend(site, (by, space), &undo(key), Needs::Sync).await?.is_some() {
         until_shown(site, agreement, (&hosts, space), (&name, false)).await?;
@@ -141,8 +144,10 @@ pub(super) async fn apply(site: &mut Site<'_>, agreement: &Agreement, step: Step
     let space = &site.secrets.spaces[step.space].name;
     for host in [0, 1].into_iter().flat_map(|side| agreement.hosts(site, step.space, side)) {
         let is_missing = site.fleet.client(host).document(space, &format!("{prefix}flags")).await.is_err();
-        let finding = Finding::at(KEPT, host, "lacks a document after `apply` succeeded").about(step.on);
-        agreement.check(KEPT, is_missing.then_some(finding));
+        let finding =
+            Finding::at(Property::ConfirmedWritesStay, host, "lacks a document after `apply` succeeded")
+                .about(step.on);
+        agreement.check(Property::ConfirmedWritesStay, is_missing.then_some(finding));
     }
     agreement.count_action(Kind::Apply);
     Ok(())
@@ -247,7 +252,7 @@ pub(super) async fn host_guest(
     };
     if !agreement.briefly(reports).await {
         agreement.report(Finding::at(
-            REPORTED,
+            Property::NothingHiddenSilently,
             by,
             "has a revoked guest that hides its unsent write without a warning",
         ));
@@ -258,7 +263,7 @@ pub(super) async fn host_guest(
         site.attempt(guest, &["space", "rotate-admin", "--admin-key", admin_key, "--out", &out]).await?;
     if rotation.is_success() {
         agreement.report(Finding::at(
-            crate::checks::properties::recovery::CURRENT,
+            Property::NoStaleAction,
             by,
             "has a revoked guest that accepts `space rotate-admin`",
         ));

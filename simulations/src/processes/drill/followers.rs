@@ -24,7 +24,7 @@ use super::model::Content;
 use super::reading::{DATA, POLL};
 use super::site::Site;
 use crate::checks::properties::Finding;
-use crate::checks::properties::recovery::FOLLOWED;
+use crate::checks::properties::Property;
 use crate::processes::SPACE;
 use crate::world::queue::{SECOND, Time};
 
@@ -94,7 +94,7 @@ impl Followers {
                 break;
             };
             if agreement.is_overdue(since) {
-                return Err(Halt::Violated(vec![Finding::at(FOLLOWED, host, words)]));
+                return Err(Halt::Violated(vec![Finding::at(Property::FollowersKeepDocuments, host, words)]));
             }
             sleep(POLL).await;
         }
@@ -125,9 +125,13 @@ impl State {
         let live = self.live.borrow();
         let lost = live.iter().find(|name| before.contains_key(*name) && !after.contains_key(*name));
         let finding = |name: &String| {
-            Finding::at(FOLLOWED, host, format!("made {follower} drop the live document {name}"))
+            Finding::at(
+                Property::FollowersKeepDocuments,
+                host,
+                format!("made {follower} drop the live document {name}"),
+            )
         };
-        self.ledger.borrow_mut().check(FOLLOWED, lost.map(finding));
+        self.ledger.borrow_mut().check(Property::FollowersKeepDocuments, lost.map(finding));
     }
 
     fn show(&self, host: usize, documents: &Documents) {

@@ -27,7 +27,7 @@ use super::reading;
 use super::site::Site;
 use super::traffic::INTERVAL;
 use crate::checks::properties::Finding;
-use crate::checks::properties::retention::{ERASURE, EXPIRY};
+use crate::checks::properties::Property;
 use crate::processes::fleet::Outage;
 use crate::scenario::Scenario;
 use crate::scenario::drill::{Kind, State, Step};
@@ -226,10 +226,14 @@ impl Forgetting {
         let listing = reading::agreed(site, agreement, (&hosts, space), EXPIRING).await?;
         let is_deleted = listing.value(&lease()).is_none() && agreement.now() < renewed + EXPIRY_AGE;
         let finding = |host: &usize| {
-            Finding::at(EXPIRY, *host, "has expired a document that a member had just written")
+            Finding::at(
+                Property::OnlyIdleExpire,
+                *host,
+                "has expired a document that a member had just written",
+            )
         };
         let finding = hosts.first().filter(|_| is_deleted).map(finding);
-        agreement.check(EXPIRY, finding.map(|finding| finding.in_document(&lease())));
+        agreement.check(Property::OnlyIdleExpire, finding.map(|finding| finding.in_document(&lease())));
         Ok(())
     }
 
@@ -277,9 +281,13 @@ impl Forgetting {
             site.start(node).await?;
             let found = find(&site.directory(node), &documents.erased_values())?;
             let finding = |value| {
-                Finding::at(ERASURE, node, format!("has the erased {value} in a file after a restart"))
+                Finding::at(
+                    Property::ErasedValuesGone,
+                    node,
+                    format!("has the erased {value} in a file after a restart"),
+                )
             };
-            agreement.check(ERASURE, found.map(finding));
+            agreement.check(Property::ErasedValuesGone, found.map(finding));
         }
         Ok(())
     }

@@ -27,7 +27,8 @@ use super::secrets::SHARED;
 use super::site::Site;
 use super::{Halt, admin, busy, traffic};
 use crate::checks::properties::Finding;
-use crate::checks::properties::recovery::{self, CURRENT, REPORTED};
+use crate::checks::properties::Property;
+use crate::checks::properties::recovery;
 use crate::processes::fleet::Outage;
 use crate::scenario::drill::{Kind, Step};
 use crate::world::partition::Hearing;
@@ -269,7 +270,7 @@ impl<'a> Hosts<'a> {
     fn check_current(&self, on: usize, saved: &Saved, act: Option<&str>) {
         let mut ledger = self.ledger.borrow_mut();
         let finding = act.and_then(|act| recovery::check_current(on, &ledger.writes, saved.at, act));
-        ledger.check(CURRENT, finding);
+        ledger.check(Property::NoStaleAction, finding);
     }
 
     /// Checks that a host that runs with a rotated key finds that out.
@@ -283,7 +284,7 @@ impl<'a> Hosts<'a> {
             }
             sleep(traffic::INTERVAL).await;
         };
-        self.agreement.check(REPORTED, finding);
+        self.agreement.check(Property::NothingHiddenSilently, finding);
     }
 
     /// Kills a host and takes its directory away, unless a thief already has.
@@ -337,9 +338,12 @@ impl<'a> Hosts<'a> {
                 answer.err().is_none_or(|error| error.problem().is_some_and(|problem| !problem.joining))
             };
             self.agreement.until(on, "does not finish its join", has_joined).await?;
-            let finding =
-                Finding::at(CURRENT, on, "counts as confirmed with an empty disk, while a seed is cut off");
-            self.agreement.check(CURRENT, self.site.is_ready(on).await.then_some(finding));
+            let finding = Finding::at(
+                Property::NoStaleAction,
+                on,
+                "counts as confirmed with an empty disk, while a seed is cut off",
+            );
+            self.agreement.check(Property::NoStaleAction, self.site.is_ready(on).await.then_some(finding));
             self.agreement.roster.replace(on, Some(self.site.key(on).await?));
         }
         self.site.reconnect(cut);

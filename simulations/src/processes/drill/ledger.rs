@@ -15,7 +15,8 @@ use std::rc::Rc;
 use super::effects::Effects;
 use super::traffic::SALES;
 use crate::checks::properties::Finding;
-use crate::checks::properties::recovery::{self, EXCLUDED, KEPT, View, Write, Writes};
+use crate::checks::properties::Property;
+use crate::checks::properties::recovery::{self, View, Write, Writes};
 use crate::processes::Clock;
 use crate::processes::played::Played;
 use crate::processes::timeline::Action;
@@ -190,18 +191,18 @@ impl Ledger {
                     !self.has_short_grace
                         || finding.document.as_ref().is_some_and(|name| name.starts_with(SALES))
                 };
-                self.check(KEPT, finding.filter(is_certain));
+                self.check(Property::ConfirmedWritesStay, finding.filter(is_certain));
             }
             Standing::Intruder { of, since, words } => {
                 let finding = recovery::check_excluded((of, words), &self.writes, since, &host.view);
-                self.check(EXCLUDED, finding);
+                self.check(Property::RemovedKeysReadNothing, finding);
             }
             Standing::Stolen | Standing::Guest | Standing::Clone { .. } => {}
         }
     }
 
     /// Counts one check of a property, and reports its finding.
-    pub(super) fn check(&mut self, property: u32, finding: Option<Finding>) {
+    pub(super) fn check(&mut self, property: Property, finding: Option<Finding>) {
         self.findings.count_checks(property, 1);
         self.report(finding);
     }

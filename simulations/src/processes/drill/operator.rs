@@ -24,7 +24,7 @@ use super::secrets::SHARED;
 use super::site::Site;
 use super::{Halt, admin, busy, decisions, errands, repairs};
 use crate::checks::properties::Finding;
-use crate::checks::properties::recovery::CURRENT;
+use crate::checks::properties::Property;
 use crate::processes::ProcessError;
 use crate::processes::fleet::Outage;
 use crate::processes::judge::Observed;
@@ -366,7 +366,7 @@ impl<'a> Operator<'a> {
             hosts.agreement.roster.replace(on, Some(hosts.site.key(on).await?));
         } else if !hosts.agreement.briefly(async || hosts.site.is_ready(on).await).await {
             hosts.agreement.report(Finding::at(
-                CURRENT,
+                Property::NoStaleAction,
                 on,
                 "was ready, and is not after a restart in a partition",
             ));

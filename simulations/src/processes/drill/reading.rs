@@ -12,11 +12,12 @@ use starling_api::{Client, ClientError, Code, Heads};
 use starling_crdt::base::feature::Release;
 use tokio::time::sleep;
 
+use super::Halt;
 use super::agreement::Agreement;
 use super::model::{Content, Evidence};
 use super::site::Site;
-use super::{Halt, PROGRESS};
 use crate::checks::properties::Finding;
+use crate::checks::properties::Property;
 
 /// The prefix of the documents that the model describes.
 pub(super) const DATA: &str = "data/";
@@ -87,7 +88,9 @@ pub(super) async fn agreed(
             let name = name.map_or(prefix, String::as_str);
             let space = &site.secrets.spaces[space].name;
             let words = format!("does not agree with {{other}} on {name} in {space}");
-            return Err(Halt::Violated(vec![Finding::at(PROGRESS, hosts[odd], words).about(hosts[0])]));
+            return Err(Halt::Violated(vec![
+                Finding::at(Property::Liveness, hosts[odd], words).about(hosts[0]),
+            ]));
         }
         sleep(POLL).await;
     }

@@ -4,6 +4,7 @@
 //! The operator's actions are listed after the faults.
 
 use super::ledger::{Ledger, Standing};
+use crate::checks::properties::Property;
 use crate::checks::properties::recovery::Write;
 use crate::processes::judge::{self, Acknowledged, Delivery, Observed};
 use crate::record::coverage::{FaultTable, Period};
@@ -59,7 +60,7 @@ pub(super) fn record(
     }
     let mut findings = std::mem::take(&mut ledger.findings);
     findings.undecided.append(&mut observed.findings.undecided);
-    findings.count_checks(16, record.nodes.len() as u64);
+    findings.count_checks(Property::NoPanic, record.nodes.len() as u64);
     if !honest.iter().any(|write| write.is_confirmed) {
         findings.undecided.push("no write was confirmed".into());
     }

@@ -17,7 +17,7 @@ use super::secrets::SHARED;
 use super::site::Site;
 use super::traffic::{self, INTERVAL};
 use crate::checks::properties::Finding;
-use crate::checks::properties::recovery::REPAIRED;
+use crate::checks::properties::Property;
 
 /// Warnings about the machine that runs the drill, or about an upgrade that is not finished.
 const EXPECTED: [&str; 6] = ["no-room", "low-room", "low-memory", "clock-unset", "versions", "old-version"];
@@ -55,7 +55,9 @@ pub(super) async fn paste(
         }
         _ => return Ok(()),
     };
-    let fault = |why: &str| Finding::at(REPAIRED, node, format!("warns {code}, and `{command}` {why}"));
+    let fault = |why: &str| {
+        Finding::at(Property::WarningsRepairable, node, format!("warns {code}, and `{command}` {why}"))
+    };
     // A word in capitals, such as `KEY`, is a placeholder that the node did not fill in.
     if words.iter().any(|word| word.len() > 2 && word.bytes().all(|byte| byte.is_ascii_uppercase())) {
         site.log(&["on", site.fleet.name(node), "status"]);
@@ -76,7 +78,7 @@ pub(super) async fn paste(
         }
     }
     agreement.check(
-        REPAIRED,
+        Property::WarningsRepairable,
         output
             .code
             .is_none_or(|code| [EXIT_INTERNAL, EXIT_USAGE].contains(&code))
@@ -172,11 +174,12 @@ pub(super) async fn clear(
             left.extend((!is_ready).then(|| (node, "is not ready".to_owned())));
         }
         if left.is_empty() {
-            agreement.check(REPAIRED, None);
+            agreement.check(Property::WarningsRepairable, None);
             return Ok(());
         } else if agreement.is_overdue(since) {
-            let finding =
-                |(node, words)| Finding::at(REPAIRED, node, format!("after the repairs, still {words}"));
+            let finding = |(node, words)| {
+                Finding::at(Property::WarningsRepairable, node, format!("after the repairs, still {words}"))
+            };
             return Err(Halt::Violated(left.into_iter().map(finding).collect()));
         }
         sleep(INTERVAL * 2).await;

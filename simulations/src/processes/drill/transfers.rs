@@ -17,7 +17,7 @@ use super::effects::Outcome;
 use super::secrets::SHARED;
 use super::site::Site;
 use crate::checks::properties::Finding;
-use crate::checks::properties::recovery::{FOLLOWED, KEPT};
+use crate::checks::properties::Property;
 use crate::processes::SPACE;
 use crate::processes::fleet::Outage;
 
@@ -62,8 +62,10 @@ pub(super) async fn run(site: &mut Site<'_>, agreement: &Agreement) -> Result<()
     let stored = stored.get();
     let is_whole = shows(&client, stored).await || shows(&client, stored + 1).await;
     agreement.check(
-        KEPT,
-        (!is_whole).then(|| Finding::at(KEPT, host, "has lost a part of a transaction in a crash")),
+        Property::ConfirmedWritesStay,
+        (!is_whole).then(|| {
+            Finding::at(Property::ConfirmedWritesStay, host, "has lost a part of a transaction in a crash")
+        }),
     );
     transfer(&client, stored, 1).await?;
     for host in hosts {
@@ -79,8 +81,11 @@ pub(super) async fn run(site: &mut Site<'_>, agreement: &Agreement) -> Result<()
             format!("showed a follower transfers with a total of {total}, and did not mark them as partial")
         };
         agreement.check(
-            FOLLOWED,
-            task.await.ok().flatten().map(|total| Finding::at(FOLLOWED, host, words(total))),
+            Property::FollowersKeepDocuments,
+            task.await
+                .ok()
+                .flatten()
+                .map(|total| Finding::at(Property::FollowersKeepDocuments, host, words(total))),
         );
     }
     Ok(())

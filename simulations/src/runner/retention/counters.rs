@@ -11,8 +11,9 @@ use starling_crdt::document::{Edit, Json, Pointer};
 use super::judge::RECONNECT;
 use crate::checks::oracle::archive::Archive;
 use crate::checks::oracle::contents::Contents;
+use crate::checks::properties::Property;
 use crate::checks::properties::exceptions::Exception;
-use crate::checks::properties::retention::{self, EXACT_COUNTERS};
+use crate::checks::properties::retention;
 use crate::runner::run::Run;
 use crate::world::workload::PlannedEdit;
 
@@ -141,6 +142,6 @@ impl Run<'_> {
         };
         let left = self.listed(node, document).into_iter().find(is_left);
         let left = left.map(|number| format!("did not readmit {}", self.describe(document, number)));
-        self.judge(EXACT_COUNTERS, node, document, miscount.or(left));
+        self.judge(Property::ExactCounters, node, document, miscount.or(left));
     }
 }

@@ -7,8 +7,8 @@ use starling_crdt::document::Json;
 use super::Retention;
 use crate::checks::oracle::archive::{Archive, Changes, Erasure};
 use crate::checks::oracle::contents::Contents;
+use crate::checks::properties::Property;
 use crate::checks::properties::exceptions::Exception;
-use crate::checks::properties::retention::ERASURE;
 use crate::runner::run::Run;
 use crate::world::disk::rows_of;
 
@@ -48,7 +48,7 @@ impl Run<'_> {
             before.value.is_none() && settling.iter().all(|it| !archive.changes[*it].repeats.is_empty());
         let failure = (before.value != after.value && !is_forced)
             .then(|| format!("the erasure changed {} to {}", before.text(), after.text()));
-        self.judge(ERASURE, node, document, failure);
+        self.judge(Property::ErasedValuesGone, node, document, failure);
     }
 
     /// The strings that one of the scenario's own documents has held, and that no other document or name has.
@@ -136,7 +136,7 @@ impl Run<'_> {
                 (!self.has_returned(node, document, erasure, &value))
                     .then(|| format!("still has the erased value {value} in the {} row {key}", table.name()))
             });
-            self.judge(ERASURE, node, document, left);
+            self.judge(Property::ErasedValuesGone, node, document, left);
         }
     }
 }

@@ -9,8 +9,8 @@ use starling_crdt::replica::{PendingErasure, RetentionStatus};
 
 use super::judge::RECONNECT;
 use crate::checks::properties::Finding;
+use crate::checks::properties::Property;
 use crate::checks::properties::exceptions::Exception;
-use crate::checks::properties::retention::FINISHES;
 use crate::runner::run::Run;
 use crate::scenario::FaultKind;
 use crate::world::queue::Time;
@@ -111,14 +111,14 @@ impl Run<'_> {
                         _ => "waits for the keeper".to_owned(),
                     };
                     unfinished.push(Finding::at(
-                        FINISHES,
+                        Property::PrunesFinish,
                         node,
                         format!("has not finished an erasure: it {cause}"),
                     ));
                 }
             }
         }
-        self.findings.count_checks(FINISHES, sound.len() as u64);
+        self.findings.count_checks(Property::PrunesFinish, sound.len() as u64);
         self.findings.undecided.extend(undecided.into_iter().map(str::to_owned));
         unfinished.into_iter().for_each(|finding| self.find(finding));
     }
@@ -159,7 +159,7 @@ impl Run<'_> {
             let left = self.unpruned_changes(node, document);
             let failure =
                 (left > 1).then(|| format!("still stores {left} changes that are due to be pruned"));
-            self.judge(FINISHES, node, document, failure);
+            self.judge(Property::PrunesFinish, node, document, failure);
         }
         None
     }

@@ -17,10 +17,9 @@ use starling_crdt::replica::{DocumentChange, IncidentKind};
 use crate::checks::oracle::archive::{Change, Changes};
 use crate::checks::oracle::contents::Contents;
 use crate::checks::properties::Finding;
+use crate::checks::properties::Property;
 use crate::checks::properties::exceptions::Exception;
-use crate::checks::properties::retention::{
-    self, EXPIRY, NO_FALSE_DELETION, NO_RESURRECTION, NO_SILENT_LOSS, TWIN, UNNOTICED,
-};
+use crate::checks::properties::retention;
 use crate::runner::fates::Fate;
 use crate::runner::run::Run;
 use crate::scenario::events::CommandKind;
@@ -109,11 +108,17 @@ impl Run<'_> {
             }
         };
         let failure = (!is_explained).then(|| "told its watchers of a deletion that nobody made".to_owned());
-        self.judge(NO_FALSE_DELETION, node, document, failure);
+        self.judge(Property::NoFalseDeletion, node, document, failure);
     }
 
     /// Counts a check, and records its failure if there is one.
-    pub(super) fn judge(&mut self, property: u32, node: usize, document: usize, failure: Option<String>) {
+    pub(super) fn judge(
+        &mut self,
+        property: Property,
+        node: usize,
+        document: usize,
+        failure: Option<String>,
+    ) {
         self.count_check(property);
         if let Some(words) = failure {
             self.find(Finding::at(property, node, words).in_document(self.name_of(document).as_str()));
@@ -132,13 +137,17 @@ impl Run<'_> {
         let Some(report) = self.world.node(node).reader().map(|reader| verify(reader.store(), None)) else {
             return;
         };
-        self.count_check(10);
+        self.count_check(Property::StoreIntegrity);
         let fault = match report {
             Ok(report) => report.findings.first().map(|finding| format!("{finding:?}")),
             Err(error) => Some(error.to_string()),
         };
         if let Some(fault) = fault.filter(|_| !self.has_bit_rot(node)) {
-            self.find(Finding::at(10, node, format!("its store fails verification: {fault}")));
+            self.find(Finding::at(
+                Property::StoreIntegrity,
+                node,
+                format!("its store fails verification: {fault}"),
+            ));
         }
     }
 
@@ -154,8 +163,8 @@ impl Run<'_> {
             Err(_) if self.is_harmed(node) => return None,
             Err(fault) => Some(format!("cannot read the document: {fault}")),
         };
-        self.count_check(1);
-        self.judge(TWIN, node, document, failure);
+        self.count_check(Property::Convergence);
+        self.judge(Property::EqualToUnpruned, node, document, failure);
         let (contents, _) = read.ok()?;
         self.check_winners(node, &name, contents.conflicts.as_deref().unwrap_or_default());
         Some(contents)
@@ -217,7 +226,7 @@ impl Run<'_> {
             )
         });
         let early = (self.world.now() < due).then(|| "expired it before its age".to_owned());
-        self.judge(EXPIRY, keeper, document, missed.or(early));
+        self.judge(Property::OnlyIdleExpire, keeper, document, missed.or(early));
     }
 
     /// Returns true if a node warns about the changes that it hides.
@@ -259,7 +268,7 @@ impl Run<'_> {
                 self.describe(document, *first)
             )
         });
-        self.judge(NO_SILENT_LOSS, node, document, failure);
+        self.judge(Property::NoSilentLoss, node, document, failure);
     }
 
     /// Reports the undone deletions that no warning explains.
@@ -271,7 +280,7 @@ impl Run<'_> {
                 let at = formatting::time(since);
                 let words =
                     format!("showed the document again at {at}, after {}", self.describe(document, deletion));
-                self.judge(NO_RESURRECTION, node, document, Some(words));
+                self.judge(Property::NoResurrection, node, document, Some(words));
             }
         }
     }
@@ -333,6 +342,6 @@ impl Run<'_> {
                 self.describe(document, number)
             )
         });
-        self.judge(UNNOTICED, node, document, failure);
+        self.judge(Property::PruningUnnoticed, node, document, failure);
     }
 }

@@ -19,8 +19,9 @@ use starling_crdt::view::{KeptOut, ReadFault};
 use crate::checks::oracle;
 use crate::checks::oracle::archive::Changes;
 use crate::checks::properties::Finding;
+use crate::checks::properties::Property;
 use crate::checks::properties::exceptions::Exception;
-use crate::checks::properties::retention::{self, NO_RESURRECTION, UNNOTICED};
+use crate::checks::properties::retention;
 use crate::runner::run::Run;
 use crate::world::queue::Time;
 
@@ -97,10 +98,16 @@ impl Run<'_> {
     fn note_incident(&mut self, node: usize, kind: &IncidentKind) {
         match kind {
             IncidentKind::WithdrawnPrune(_) if self.is_honest(node) && self.revocations.is_empty() => {
-                self.find(Finding::at(UNNOTICED, node, "withdrew a prune, although nobody was revoked"));
+                self.find(Finding::at(
+                    Property::PruningUnnoticed,
+                    node,
+                    "withdrew a prune, although nobody was revoked",
+                ));
             }
-            IncidentKind::RefusedPrune(_, name) => self
-                .find(Finding::at(UNNOTICED, node, "refused an honest baseline").in_document(name.as_str())),
+            IncidentKind::RefusedPrune(_, name) => self.find(
+                Finding::at(Property::PruningUnnoticed, node, "refused an honest baseline")
+                    .in_document(name.as_str()),
+            ),
             _ => {}
         }
     }
@@ -208,7 +215,7 @@ impl Run<'_> {
         }
         self.check_stored_signatures(node, &name, &stored.actors);
         self.note_hidden(node, document, &stored.hidden);
-        self.count_check(NO_RESURRECTION);
+        self.count_check(Property::NoResurrection);
         // Nodes drop a deleted document at different times.
         let heads = stored.heads.iter().filter(|_| stored.exists).map(|head| head.0);
         self.oracle.ledger.show(node, name.as_str(), heads.collect());

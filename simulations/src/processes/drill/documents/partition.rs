@@ -19,8 +19,7 @@ use starling_api::evidence::QuarantineItem;
 
 use super::{Documents, Key, Record, Versions};
 use crate::checks::properties::Finding;
-use crate::checks::properties::recovery::KEPT;
-use crate::checks::properties::retention::{ERASURE, NO_RESURRECTION, UNNOTICED};
+use crate::checks::properties::Property;
 use crate::processes::drill::Halt;
 use crate::processes::drill::agreement::Agreement;
 use crate::processes::drill::decisions::Settled;
@@ -71,7 +70,7 @@ impl Record {
         history: History,
         items: &[&QuarantineItem],
         evidence: &Evidence,
-    ) -> Vec<(u32, String)> {
+    ) -> Vec<(Property, String)> {
         // A merge can add its result to the log, so every stage starts again from the state before the first judgement.
         let (log, [main, isolated]) =
             self.heal.start.get_or_insert((self.log.clone(), self.versions.clone())).clone();
@@ -91,7 +90,7 @@ impl Record {
             if items.is_empty() {
                 let is_stamped = |number: usize| self.stamped.contains(&number);
                 let wrong = self.log.wrong_winner([&main, &isolated], history, is_stamped, evidence);
-                faults.extend(wrong.map(|words| (KEPT, words)));
+                faults.extend(wrong.map(|words| (Property::ConfirmedWritesStay, words)));
             }
         }
         if stage == Stage::Forced {
@@ -101,7 +100,9 @@ impl Record {
             self.authors.retain(|number, _| !forced.contains(number));
             let erased =
                 evidence.shown.iter().flat_map(|shown| shown.atoms()).find(|atom| self.erased.contains(atom));
-            faults.extend(erased.map(|atom| (ERASURE, format!("shows {atom}, which was erased"))));
+            faults.extend(
+                erased.map(|atom| (Property::ErasedValuesGone, format!("shows {atom}, which was erased"))),
+            );
         }
         let excused = &(&listed | &self.heal.overruled) | &self.log.cancelled(&apart);
         let (merged, wrong) = self.log.merge([&main, &isolated], &excused, evidence);
@@ -119,7 +120,7 @@ impl Record {
         [main, isolated]: [&Version; 2],
         listed: &BTreeSet<usize>,
         evidence: &Evidence,
-    ) -> Vec<(u32, String)> {
+    ) -> Vec<(Property, String)> {
         let rivals = Vec::from_iter(items.iter().filter(|item| is_rival(item)));
         let versions = Vec::from_iter(rivals.iter().filter_map(|item| listed_version(item)));
         let is_pruned = |item: &&QuarantineItem| {
@@ -128,7 +129,7 @@ impl Record {
         };
         if !agreement.allows_rival_prunes.get() && rivals.iter().copied().any(is_pruned) {
             return vec![(
-                KEPT,
+                Property::ConfirmedWritesStay,
                 "lost to a rival prune, although no keeper was written off or removed".to_owned(),
             )];
         } else if versions.len() < rivals.len() {
@@ -137,9 +138,12 @@ impl Record {
         let conflicts = evidence.conflicts.iter().map(|(_, value)| value);
         let kept = Vec::from_iter(evidence.shown.iter().chain(conflicts).chain(&versions));
         let lost = self.log.lost_from([main, isolated], listed, &kept);
-        Vec::from_iter(
-            lost.map(|what| (KEPT, format!("has {what} neither in the winner nor in the listed version"))),
-        )
+        Vec::from_iter(lost.map(|what| {
+            (
+                Property::ConfirmedWritesStay,
+                format!("has {what} neither in the winner nor in the listed version"),
+            )
+        }))
     }
 
     fn operations_of(&self, item: &QuarantineItem) -> std::ops::Range<usize> {
@@ -153,7 +157,7 @@ impl Record {
         items: &[&QuarantineItem],
         listed: &BTreeSet<usize>,
         apart: &BTreeSet<usize>,
-    ) -> Vec<(u32, String)> {
+    ) -> Vec<(Property, String)> {
         let undos = self.log.undos(apart);
         let is_split = |number| undos.iter().any(|[edit, undo]| *undo == number && !listed.contains(edit));
         // Edits wait for those of a removed member, which only a person writes.
@@ -161,13 +165,16 @@ impl Record {
         let fault = |item: &&QuarantineItem| {
             let mut operations = self.operations_of(item);
             if operations.clone().any(is_split) {
-                Some((KEPT, format!("has an edit whose undo is held: {}", item.reason)))
+                Some((
+                    Property::ConfirmedWritesStay,
+                    format!("has an edit whose undo is held: {}", item.reason),
+                ))
             } else if are_members
                 && !operations.is_empty()
                 && operations.all(|number| self.log.is_harmless(number, apart))
             {
                 Some((
-                    UNNOTICED,
+                    Property::PruningUnnoticed,
                     format!("needs a person for an edit that clashes with nothing: {}", item.reason),
                 ))
             } else {
@@ -281,7 +288,7 @@ impl Documents {
             for item in &items {
                 site.remark(&format!("listed: {:.8} {}", item.writer.change, item.reason))?;
             }
-            agreement.check(NO_RESURRECTION, None);
+            agreement.check(Property::NoResurrection, None);
             for (property, words) in record.judge(agreement, stage, history, &items, &evidence) {
                 agreement.report(
                     Finding::at(property, host, format!("after {cause}, {name} {words}")).in_document(name),

@@ -14,7 +14,7 @@ use starling_api::ExitCode as Exit;
 
 use super::{Documents, Record, name};
 use crate::checks::properties::Finding;
-use crate::checks::properties::recovery::KEPT;
+use crate::checks::properties::Property;
 use crate::processes::drill::Halt;
 use crate::processes::drill::agreement::{Agreement, Needs};
 use crate::processes::drill::effects::Outcome;
@@ -76,8 +76,12 @@ impl Documents {
         } else {
             agreement.count(Outcome::UndoBounded);
             let fault = record.log.undo_fault(version, target, shown.as_ref());
-            agreement
-                .check(KEPT, fault.map(|words| Finding::at(KEPT, step.on, words).in_document(&document)));
+            agreement.check(
+                Property::ConfirmedWritesStay,
+                fault.map(|words| {
+                    Finding::at(Property::ConfirmedWritesStay, step.on, words).in_document(&document)
+                }),
+            );
             record.log.observe(version, shown.as_ref());
         }
         record.rewrite_erased(shown.as_ref());

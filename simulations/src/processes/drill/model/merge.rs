@@ -15,8 +15,7 @@
 use std::collections::BTreeSet;
 
 use super::{Atom, Content, Effect, Item, Log, Operation, Place, Version};
-use crate::checks::properties::recovery::KEPT;
-use crate::checks::properties::retention::{EXACT_COUNTERS, NO_RESURRECTION};
+use crate::checks::properties::Property;
 
 /// The state that every member shows after the heal.
 #[derive(Clone, Debug, Default)]
@@ -42,7 +41,7 @@ impl Log {
         [one, other]: [&Version; 2],
         excused: &BTreeSet<usize>,
         evidence: &Evidence,
-    ) -> (Version, Vec<(u32, String)>) {
+    ) -> (Version, Vec<(Property, String)>) {
         // Each element holds the operations that only that side has seen.
         let own = [(one, other), (other, one)].map(|(this, that)| {
             Vec::from_iter(this.seen.difference(&that.seen).map(|number| &self.0[*number]))
@@ -67,8 +66,8 @@ impl Log {
         let is_open = !excused.is_empty() || exists && !bounds.contested.is_empty();
         if !is_open && exists != evidence.shown.is_some() && faults.iter().all(Option::is_none) {
             faults[0] = Some(match exists {
-                true => (KEPT, "is gone, although nobody deleted it".to_owned()),
-                false => (NO_RESURRECTION, "is back after its deletion".to_owned()),
+                true => (Property::ConfirmedWritesStay, "is gone, although nobody deleted it".to_owned()),
+                false => (Property::NoResurrection, "is back after its deletion".to_owned()),
             });
         }
         if is_open || !bounds.contested.is_empty() || merged.content() != evidence.shown {
@@ -166,7 +165,7 @@ impl Evidence {
     }
 }
 
-fn counter_fault(bounds: &Bounds, evidence: &Evidence) -> Option<(u32, String)> {
+fn counter_fault(bounds: &Bounds, evidence: &Evidence) -> Option<(Property, String)> {
     let amounts = |items: &[Item]| Vec::from_iter(items.iter().map(|item| item.atom.amount()));
     let must = amounts(&bounds.must);
     let may = amounts(&bounds.may);
@@ -177,7 +176,7 @@ fn counter_fault(bounds: &Bounds, evidence: &Evidence) -> Option<(u32, String)> 
         Some(_) => sums(&[must, may].concat()).contains(&shown),
         None => sums(&may).contains(&(shown - exact)),
     };
-    (!is_right).then(|| (EXACT_COUNTERS, format!("counts {shown}, not {exact}")))
+    (!is_right).then(|| (Property::ExactCounters, format!("counts {shown}, not {exact}")))
 }
 
 /// The sums of all subsets.
@@ -192,21 +191,27 @@ fn words<'a>(items: impl IntoIterator<Item = &'a Item>) -> Content {
     words.map(|item| (item.place, item.atom.clone())).collect()
 }
 
-fn lost(bounds: &Bounds, evidence: &Evidence) -> Option<(u32, String)> {
+fn lost(bounds: &Bounds, evidence: &Evidence) -> Option<(Property, String)> {
     let must = words(&bounds.must);
     let (place, atom) = must.0.iter().find(|(place, atom)| {
         let found = evidence.shown.iter().chain(evidence.lists(bounds, *place));
         let needed = if atom.number().is_some() { 1 } else { must.count(*place, atom) };
         found.map(|content| content.count(*place, atom)).sum::<usize>() < needed
     })?;
-    Some((KEPT, format!("has lost {atom} from {}, and lists it nowhere", place.pointer())))
+    Some((
+        Property::ConfirmedWritesStay,
+        format!("has lost {atom} from {}, and lists it nowhere", place.pointer()),
+    ))
 }
 
-fn surplus(bounds: &Bounds, evidence: &Evidence) -> Option<(u32, String)> {
+fn surplus(bounds: &Bounds, evidence: &Evidence) -> Option<(Property, String)> {
     let shown = evidence.shown.as_ref()?;
     let allowed = words(bounds.must.iter().chain(&bounds.may));
     let (place, atom) = shown.0.iter().find(|(place, atom)| {
         *place != Place::Counter && shown.count(*place, atom) > allowed.count(*place, atom)
     })?;
-    Some((NO_RESURRECTION, format!("shows {atom} in {}, which was replaced or is repeated", place.pointer())))
+    Some((
+        Property::NoResurrection,
+        format!("shows {atom} in {}, which was replaced or is repeated", place.pointer()),
+    ))
 }

@@ -34,7 +34,7 @@ fn judge(edits: [&[Edit]; 3], excused: &[usize], shown: &Value, conflicts: &[(&s
     let evidence = Evidence { shown: shown.is_object().then(|| Content::of(shown)), conflicts };
     let (merged, faults) = log.merge([&one, &other], &excused.iter().copied().collect(), &evidence);
     assert_eq!(merged.content(), evidence.shown, "the drill goes on from what it was shown");
-    faults.into_iter().map(|(property, _)| property).collect()
+    faults.into_iter().map(|(property, _)| property.number()).collect()
 }
 
 #[test]
