@@ -2,49 +2,28 @@
 //!
 //! A run is a pure function of (binary, scenario, seed). The real clock is read only to report the elapsed time.
 
-mod act;
-mod application;
 mod blame;
 mod commands;
-mod entries;
-pub(crate) mod expected;
-mod fates;
-pub(crate) mod findings;
+mod erasing;
+mod expected;
 pub mod fleet;
-mod forks;
-mod freshness;
-mod harm;
-mod held;
-mod judge;
-mod missed;
-mod naming;
-mod partitions;
-mod presence;
-mod probes;
-mod races;
-mod reading;
-mod receipts;
+mod injection;
+mod joins;
+mod observe;
+mod operator;
 mod retention;
-mod revocations;
-mod rules;
 mod run;
 mod sample;
 mod scripted;
-mod settle;
-mod sides;
-mod signed;
-mod spaces;
-mod stranded;
-mod strike;
+mod setup;
 pub(crate) mod summarise;
-mod transfers;
-mod watch;
-mod winners;
+mod sweeps;
 mod writes;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
+use std::time::Instant;
 
 use starling_crdt::base::identity::remembering;
 use starling_crdt::base::locks::{lock, unpoisoned};
@@ -156,7 +135,8 @@ impl<'a> Stage<'a> {
         faults: Vec<PlannedFault>,
         log: Option<EventLog>,
     ) -> Result<RunRecord, RunError> {
-        let run = || run::Run::new(self, seed, faults, log).map(|run| run.finish(&self.toml));
+        let began = Instant::now();
+        let run = || run::Run::new(self, seed, faults, log).map(|run| run.finish(&self.toml, began));
         remembering(run).map_err(RunError)
     }
 }

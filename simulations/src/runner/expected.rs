@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 
 use super::run::Run;
 use crate::checks::expectations::{at_least, at_most};
+use crate::checks::fleet::Fleet;
+use crate::checks::pruning::Pruning;
 use crate::record::{Judged, Propagation};
 use crate::scenario::{Expect, Span};
 
 impl Run<'_> {
     /// Evaluates every expectation of the scenario.
     pub(super) fn expectations(&self, converged: Option<u64>, propagation: &Propagation) -> Vec<Judged> {
-        let expect = &self.scenario.expect;
+        let expect = &self.fleet.scenario.expect;
         let arrivals = self.arrivals_expected(expect, converged.map(Span), propagation);
         let costs = self.costs_expected(expect);
         let reports = self.reports_expected(expect);
@@ -30,9 +32,9 @@ impl Run<'_> {
             expect
                 .no_lost_writes
                 .filter(|wanted| *wanted)
-                .map(|_| at_most("no_lost_writes", 0, Some(self.lost_writes()))),
+                .map(|_| at_most("no_lost_writes", 0, Some(lost_writes(&self.fleet, &self.checks.pruning)))),
             expect.writes_accepted_min.map(|bound| {
-                let (asked, accepted) = self.clients.fair;
+                let (asked, accepted) = self.tally.fair;
                 let share = if asked == 0 { 0.0 } else { accepted as f64 / asked as f64 };
                 Judged {
                     measured: Some(format!("{share:.4}")),
@@ -43,16 +45,9 @@ impl Run<'_> {
         ]
     }
 
-    /// Acknowledged writes that at least one honest member of their space lacks.
-    fn lost_writes(&self) -> usize {
-        let lacking = self.sound().into_iter().flat_map(|node| self.oracle.ledger.lacking(node));
-        let lost = lacking.filter(|entry| entry.acknowledged.is_some() && !entry.excused);
-        lost.map(|entry| entry.number).collect::<BTreeSet<_>>().len() + self.retention.lost
-    }
-
     /// Expectations on traffic, queues and memory.
     fn costs_expected(&self, expect: &Expect) -> [Option<Judged>; 5] {
-        let traffic = self.world.traffic();
+        let traffic = self.fleet.world.traffic();
         let bytes = |name, bound: u64, measured| Judged {
             bound: format!("at most {bound} bytes"),
             ..at_most(name, bound, Some(measured))
@@ -67,7 +62,7 @@ impl Run<'_> {
                 Judged { measured, ..at_most("redundancy_max", bound, Some(share)) }
             }),
             expect.idle_bytes_per_second_max.map(|bound| {
-                let rate = self.idle_rate();
+                let rate = self.checks.traffic.idle_rate(&self.fleet);
                 let measured = rate.map(|rate| format!("{rate:.1}"));
                 Judged { measured, ..at_most("idle_bytes_per_second_max", bound, rate) }
             }),
@@ -76,34 +71,39 @@ impl Run<'_> {
         ]
     }
 
-    /// Bytes per second sent by each node in the final period of the run.
-    fn idle_rate(&self) -> Option<f64> {
-        let (from, bytes) = self.idle_from?;
-        let seconds = (self.world.now() - from) as f64 / 1e6;
-        let sent = (self.world.traffic().total() - bytes) as f64;
-        Some(sent / seconds.max(1.0) / self.world.nodes().len() as f64)
-    }
-
     /// Expectations on protocol violations and failure detection.
     fn reports_expected(&self, expect: &Expect) -> [Option<Judged>; 5] {
         let charged = |honest: bool| -> u64 {
-            let all = self.offences.iter();
-            let meant = all.filter(|((by, of), _)| self.is_honest(*by) && self.is_honest(*of) == honest);
+            let all = self.fleet.offences.iter();
+            let meant =
+                all.filter(|((by, of), _)| self.fleet.is_honest(*by) && self.fleet.is_honest(*of) == honest);
             meant.map(|(_, count)| count).sum()
         };
         [
             expect.offences_min.map(|bound| at_least("offences_min", bound, charged(false))),
             expect.false_offences_max.map(|bound| at_most("false_offences_max", bound, Some(charged(true)))),
             expect.reports_per_outage_max.map(|bound| {
-                let most = self.presences.reports_per_outage(|node| self.world.node(node).starts);
+                let most =
+                    self.checks.presences.reports_per_outage(|node| self.fleet.world.node(node).starts);
                 at_most("reports_per_outage_max", bound, Some(most))
             }),
             expect
                 .false_aways_max
-                .map(|bound| at_most("false_aways_max", bound, Some(self.presences.false_aways()))),
+                .map(|bound| at_most("false_aways_max", bound, Some(self.checks.presences.false_aways()))),
             expect.away_within.map(|bound| {
-                at_most("away_within", bound, self.presences.away_after(self.world.now()).map(Span))
+                at_most(
+                    "away_within",
+                    bound,
+                    self.checks.presences.away_after(self.fleet.world.now()).map(Span),
+                )
             }),
         ]
     }
+}
+
+/// Acknowledged writes that at least one honest member of their space lacks.
+fn lost_writes(fleet: &Fleet<'_>, pruning: &Pruning) -> usize {
+    let lacking = fleet.honest_running().into_iter().flat_map(|node| fleet.oracle.ledger.lacking(node));
+    let lost = lacking.filter(|entry| entry.acknowledged.is_some() && !entry.excused);
+    lost.map(|entry| entry.number).collect::<BTreeSet<_>>().len() + pruning.silently_lost()
 }

@@ -1,52 +1,44 @@
 //! The state and main loop of one run, which advances the world and executes scheduled actions.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::time::Instant;
 
-use super::act::StagedFault;
-use super::application::Application;
+use super::Stage;
 use super::commands::Commands;
-use super::entries::Entries;
-use super::findings::Findings;
-use super::forks::Forks;
-use super::freshness::{Freshness, Guarded};
-use super::harm::Harm;
-use super::presence::Presences;
-use super::probes::Probes;
-use super::races::{RaceWrite, Races};
-use super::receipts::Receipts;
-use super::retention::{self, Retention};
-use super::revocations::Revocation;
+use super::erasing::Erasing;
+use super::operator::{Guard, Guarded};
+use super::retention::Due;
 use super::sample::Samples;
-use super::sides::ActivePartitions;
-use super::transfers::Transfers;
-use super::winners::Winners;
-use super::writes::Clients;
-use super::{Stage, fleet, judge};
-use crate::checks::oracle::Oracle;
-use crate::checks::properties::exceptions::Exceptions;
+use super::scripted::Scripts;
+use crate::checks::Checks;
+use crate::checks::application::note_pauses;
+use crate::checks::clients::Tally;
+use crate::checks::findings::Findings;
+use crate::checks::fleet::Fleet;
+use crate::checks::journal;
+use crate::checks::journal::Journal;
 use crate::checks::properties::{self, quiescence};
-use crate::record::{Band, RunRecord, SAMPLES_MAX, Waited};
-use crate::scenario::layout::{Layout, SHARED};
-use crate::scenario::{NodePlan, Scenario};
+use crate::checks::races::{RaceWrite, plan_races};
+use crate::record::{RunRecord, SAMPLES_MAX};
+use crate::world::Progress;
 use crate::world::disk::Disk;
 use crate::world::event::Seen;
 use crate::world::faults::PlannedFault;
-use crate::world::founding::{FoundedSpace, Founding};
 use crate::world::log::EventLog;
 use crate::world::queue::{MILLISECOND, SECOND, Time};
-use crate::world::workload::{self, PlannedWrite};
-use crate::world::{Progress, World};
 
 /// Minimum interval between samples.
 const SAMPLE_MIN: Time = 100 * MILLISECOND;
+
 /// Events at a single instant of virtual time that count as a livelock. The largest fleets reach a thousandth of this.
 const MOMENT_EVENTS_MAX: u64 = 5_000_000;
+
 /// Window over which events are counted to detect a message storm.
 const STORM_SPAN: Time = 10 * SECOND;
+
 /// Maximum events per run. A run that exceeds it ends as undecided.
 const EVENTS_MAX: u64 = 2_000_000_000;
+
 /// Length of the final period, in which idle traffic is measured.
 pub(super) const IDLE_SPAN: Time = 30 * SECOND;
 
@@ -62,7 +54,7 @@ pub(super) enum Agenda {
     Race(RaceWrite),
     /// Make the scenario's own write with this index.
     OwnWrite(usize),
-    Retention(retention::Due),
+    Retention(Due),
     /// Start or end a fault.
     Begin {
         fault: usize,
@@ -147,63 +139,33 @@ struct Pace {
     span: (Time, u64, u64),
 }
 
-/// A run in progress.
-pub(super) struct Run<'a> {
-    pub(super) scenario: &'a Scenario,
-    /// The nodes as the scenario defines them, without clones.
-    pub(super) plans: Vec<NodePlan<'a>>,
-    pub(super) founding: &'a Founding,
-    pub(super) layout: &'a Layout,
-    pub(super) spaces: &'a [FoundedSpace],
-    pub(super) seed: u64,
-    pub(super) world: World,
-    pub(super) oracle: Oracle,
-    pub(super) agenda: Vec<Option<Agenda>>,
-    pub(super) writes: Vec<PlannedWrite>,
-    pub(super) faults: Vec<StagedFault>,
-    pub(super) bands: Vec<Band>,
+/// The state of the faults that only their injection needs.
+#[derive(Default)]
+pub(super) struct Injected {
     /// Handles of active cuts and link impairments, by (fault, occurrence, node). The node is `usize::MAX` for a handle
     /// that covers the whole occurrence.
     pub(super) handles: BTreeMap<(usize, usize, usize), u64>,
     pub(super) backups: BTreeMap<(usize, usize, usize), Disk>,
-    /// Current node impairments.
-    pub(super) harm: Harm,
-    pub(super) findings: Findings,
-    pub(super) exceptions: Exceptions,
-    pub(super) clients: Clients,
-    pub(super) races: Races,
-    pub(super) winners: Winners,
-    pub(super) transfers: Transfers,
-    pub(super) application: Application,
-    /// Gossiped changes that their receivers did not hold afterwards.
-    pub(super) receipts: Receipts,
-    /// Late and lost writes, by node and suspected fault.
-    pub(super) waited: BTreeMap<(usize, Option<u32>), Waited>,
-    pub(super) healed: Option<Time>,
-    pub(super) heal_noted: Option<judge::HealNoted>,
-    /// The active partitions.
-    pub(super) standing: ActivePartitions,
     /// Number of hostile acts by each node that is hostile from the start.
     pub(super) acts: BTreeMap<usize, u64>,
-    /// The last time that a fault other than a hostile node was active.
-    pub(super) disturbed: Time,
-    pub(super) converged: Option<Time>,
-    pub(super) idle_from: Option<(Time, u64)>,
+}
+
+/// A run in progress.
+pub(super) struct Run<'a> {
+    pub(super) fleet: Fleet<'a>,
+    pub(super) checks: Checks,
+    pub(super) journal: Journal,
+    pub(super) findings: Findings,
+    pub(super) tally: Tally,
     pub(super) samples: Samples,
-    pub(super) offences: BTreeMap<(usize, usize), u64>,
-    pub(super) presences: Presences,
-    pub(super) probes: Probes,
-    pub(super) acknowledged: Vec<super::fates::Acknowledged>,
-    pub(super) claims: std::collections::BTreeMap<usize, super::held::Claims>,
-    pub(super) revocations: Vec<Revocation>,
-    pub(super) forks: Forks,
-    pub(super) freshness: Freshness,
-    pub(super) entries: Entries,
-    pub(super) retention: Retention,
+    pub(super) injected: Injected,
+    pub(super) scripts: Scripts,
+    pub(super) guard: Guard,
     pub(super) commands: Commands,
+    pub(super) erasing: Erasing,
     /// Reusable buffer for observations.
     pub(super) seen: Vec<Seen>,
-    pub(super) began: Instant,
+    agenda: Vec<Option<Agenda>>,
 }
 
 impl<'a> Run<'a> {
@@ -214,155 +176,104 @@ impl<'a> Run<'a> {
         faults: Vec<PlannedFault>,
         log: Option<EventLog>,
     ) -> Result<Self, String> {
-        let began = Instant::now();
-        let Stage { scenario, founding, layout, spaces, .. } = stage;
-        let further = |node| layout.further_spaces(node).iter().map(|space| &spaces[*space].rows).collect();
-        let mut world = World::new(fleet::setup(scenario, founding, further, seed)?);
-        spaces.iter().for_each(|space| world.add_space(space.id, space.ticket.epoch_key.clone()));
-        world.put_behind_nat(scenario.behind_nat());
-        world.set_transport(scenario.transport);
-        world.set_leaves(scenario.leaves());
-        world.has_old_keepers = scenario.retention.as_ref().is_some_and(|it| it.old_keepers);
-        if let Some(log) = log {
-            world.log_to(log);
-        }
-        let plans = scenario.nodes();
-        let nodes = plans.len();
-        let hostile = world
-            .nodes()
-            .iter()
-            .enumerate()
-            .filter(|(_, node)| node.hostile.is_some())
-            .map(|(index, _)| index);
-        let hostile: BTreeSet<usize> = hostile.collect();
+        let own_writes = journal::plan(stage.scenario, seed);
         let mut run = Self {
-            scenario,
-            plans,
-            founding,
-            layout,
-            spaces,
-            seed,
-            oracle: Oracle::watching(hostile),
-            agenda: Vec::new(),
-            writes: workload::plan_spaces(scenario, &layout.spaces, seed),
-            faults: faults.into_iter().map(StagedFault::from).collect(),
-            bands: Vec::new(),
-            handles: BTreeMap::new(),
-            backups: BTreeMap::new(),
-            harm: Harm::default(),
+            fleet: stage.fleet(seed, faults, &own_writes, log)?,
+            checks: Checks::default(),
+            journal: Journal::new(stage.scenario, &own_writes),
             findings: Findings::default(),
-            exceptions: stage.exceptions,
-            clients: Clients::default(),
-            races: Races::default(),
-            winners: Winners::default(),
-            transfers: Transfers::default(),
-            application: Application::new(scenario, &layout.spaces[SHARED].data, seed),
-            receipts: Receipts::new(),
-            waited: BTreeMap::new(),
-            healed: None,
-            heal_noted: None,
-            standing: ActivePartitions::default(),
-            acts: BTreeMap::new(),
-            disturbed: 0,
-            converged: None,
-            idle_from: None,
+            tally: Tally::default(),
             samples: Samples::default(),
-            offences: BTreeMap::new(),
-            presences: Presences::default(),
-            probes: Probes::default(),
-            acknowledged: Vec::new(),
-            claims: Default::default(),
-            revocations: Vec::new(),
-            forks: Forks::default(),
-            freshness: Freshness::default(),
-            entries: Entries::default(),
-            retention: Retention::default(),
+            injected: Injected::default(),
+            scripts: Scripts::new(own_writes),
+            guard: Guard::default(),
             commands: Commands::default(),
+            erasing: Erasing::default(),
             seen: Vec::new(),
-            began,
-            world,
+            agenda: Vec::new(),
         };
-        run.oracle.set_layout(Arc::clone(layout), spaces.iter().map(|space| space.id).collect());
-        run.begin(nodes);
-        run.plan_races(scenario.workload.races);
-        run.plan_own_writes();
+        run.begin(run.fleet.plans.len());
         Ok(run)
     }
 
     fn begin(&mut self, nodes: usize) {
         for node in 0..nodes {
             self.samples.add_node();
-            if self.scenario.secret {
-                self.world.await_sync(node, starling_crdt::replica::WaitReason::Founding);
+            if self.fleet.scenario.secret {
+                self.fleet.world.await_sync(node, starling_crdt::replica::WaitReason::Founding);
             }
-            if let Some(at) = self.joins_at(node) {
-                self.harm.begin(node);
-                self.put(at, Agenda::Join(node));
+            if let Some(at) = self.fleet.joins_at(node) {
+                self.fleet.harm.begin(node);
+                self.schedule(at, Agenda::Join(node));
             } else {
-                self.world.start(node);
+                self.fleet.world.start(node);
             }
         }
-        self.oracle.founding(&self.world, nodes);
+        self.fleet.oracle.founding(&self.fleet.world, nodes);
         self.plan_retention();
-        self.note_pauses();
-        self.watch();
-        for write in 0..self.writes.len() {
-            let at = self.writes[write].at;
-            self.put(at, Agenda::Write(write));
+        note_pauses(&self.fleet, &mut self.journal);
+        self.observe();
+        for write in 0..self.fleet.writes.len() {
+            let at = self.fleet.writes[write].at;
+            self.schedule(at, Agenda::Write(write));
         }
         self.plan_faults();
         self.plan_revocations();
         self.plan_forks();
         self.plan_commands();
-        if self.scenario.workload.entries > 0 {
-            self.put(self.scenario.workload.from.0, Agenda::Entries);
+        if self.fleet.scenario.workload.entries > 0 {
+            self.schedule(self.fleet.scenario.workload.from.0, Agenda::Entries);
         }
-        let end = self.scenario.end().0;
+        let end = self.fleet.scenario.end().0;
         let pace = (end / SAMPLES_MAX as u64 + 1).max(SAMPLE_MIN);
         let mut at = 0;
         while at < end {
-            self.put(at, Agenda::Sample);
+            self.schedule(at, Agenda::Sample);
             at += pace;
         }
-        self.put(self.scenario.duration.0, Agenda::Healed);
-        self.put(end.saturating_sub(IDLE_SPAN).max(self.scenario.duration.0), Agenda::Idle);
-        self.put(end, Agenda::Over);
+        self.schedule(self.fleet.scenario.duration.0, Agenda::Healed);
+        self.schedule(end.saturating_sub(IDLE_SPAN).max(self.fleet.scenario.duration.0), Agenda::Idle);
+        self.schedule(end, Agenda::Over);
+        for (at, write) in plan_races(&self.fleet) {
+            self.schedule(at, Agenda::Race(write));
+        }
+        self.plan_own_writes();
     }
 
     /// Schedules an action.
-    pub(super) fn put(&mut self, at: Time, what: Agenda) {
+    pub(super) fn schedule(&mut self, at: Time, what: Agenda) {
         self.agenda.push(Some(what));
-        self.world.schedule(at, self.agenda.len() as u64 - 1);
+        self.fleet.world.schedule(at, self.agenda.len() as u64 - 1);
     }
 
     /// Runs to completion and returns the record.
-    pub(super) fn finish(mut self, scenario_toml: &str) -> RunRecord {
+    pub(super) fn finish(mut self, scenario_toml: &str, began: Instant) -> RunRecord {
         let mut pace = Pace::default();
         loop {
-            let goes_on = match self.world.go_on() {
+            let goes_on = match self.fleet.world.go_on() {
                 Progress::Inside => true,
                 Progress::Nothing => break,
                 Progress::Agenda(number) => {
                     let due = self.agenda.get_mut(number as usize).and_then(Option::take);
                     let goes_on = !matches!(due, Some(Agenda::Over));
-                    due.into_iter().for_each(|due| self.due(due));
+                    due.into_iter().for_each(|due| self.run_action(due));
                     goes_on
                 }
             };
-            self.watch();
-            if !goes_on || self.never_ends(&mut pace) {
+            self.observe();
+            if !goes_on || self.must_abort(&mut pace) {
                 break;
             }
         }
         self.check_end();
-        self.summarise(scenario_toml.to_owned())
+        self.summarise(scenario_toml.to_owned(), began)
     }
 
     /// Returns true if the run must be aborted because of a livelock, a message storm or the event limit.
-    fn never_ends(&mut self, pace: &mut Pace) -> bool {
-        let now = self.world.now();
-        let events = self.world.events();
-        let writes = self.clients.counts.asked;
+    fn must_abort(&mut self, pace: &mut Pace) -> bool {
+        let now = self.fleet.world.now();
+        let events = self.fleet.world.events();
+        let writes = self.tally.counts.asked;
         if now != pace.moment.0 {
             pace.moment = (now, events);
         }
@@ -372,13 +283,13 @@ impl<'a> Run<'a> {
         let talk = quiescence::Talk {
             events: events - pace.span.1,
             seconds: STORM_SPAN / SECOND,
-            nodes: self.world.nodes().len() as u64,
+            nodes: self.fleet.world.nodes().len() as u64,
             writes: writes - pace.span.2,
         };
         if events - pace.moment.1 > MOMENT_EVENTS_MAX {
-            self.find(properties::panics::stands_still(now));
+            self.findings.record(properties::panics::stands_still(now).into(), &self.fleet);
         } else if let Some(found) = quiescence::storm(&talk) {
-            self.find(found);
+            self.findings.record(found.into(), &self.fleet);
         } else if events > EVENTS_MAX {
             self.findings.undecided.push(format!("the run did not finish within {EVENTS_MAX} events"));
         } else {
@@ -387,42 +298,30 @@ impl<'a> Run<'a> {
         true
     }
 
-    fn due(&mut self, due: Agenda) {
+    fn run_action(&mut self, due: Agenda) {
         match due {
-            Agenda::Write(write) if self.transfer(write) => {}
+            Agenda::Write(write) if self.checks.transfers.transfer(&mut self.fleet, write) => {}
             Agenda::Write(write) => self.write(write),
             Agenda::OwnWrite(index) => self.write_own(index),
-            Agenda::Race(write) => self.write_race(write),
+            Agenda::Race(write) => self.checks.races.write_race(&mut self.fleet, write),
             Agenda::Retention(due) => self.retention_due(due),
             Agenda::Entries => self.entries_due(),
             Agenda::Sample => self.sample(),
             Agenda::Healed => {
                 self.heal();
-                self.note_pauses();
+                note_pauses(&self.fleet, &mut self.journal);
                 self.resume_scripts();
             }
-            Agenda::Idle => self.idle_from = Some((self.world.now(), self.world.traffic().total())),
+            Agenda::Idle => self.checks.traffic.begin_idle(&self.fleet),
             Agenda::Over => {}
             fault => {
-                self.act(fault);
+                self.run_fault_action(fault);
                 // Record deaths first, while the observers still count as able to reach the dead node.
-                self.watch();
-                self.update_reachability();
-                self.note_pauses();
+                self.observe();
+                self.checks.presences.update_reachability(&self.fleet);
+                note_pauses(&self.fleet, &mut self.journal);
                 self.resume_scripts();
             }
         }
-    }
-
-    /// Returns true if a node has never been marked as hostile.
-    pub(super) fn is_honest(&self, node: usize) -> bool {
-        !self.oracle.hostile.contains(&node)
-    }
-
-    /// The honest nodes that are running.
-    pub(super) fn sound(&self) -> Vec<usize> {
-        (0..self.world.nodes().len())
-            .filter(|node| self.is_honest(*node) && self.world.node(*node).runs())
-            .collect()
     }
 }

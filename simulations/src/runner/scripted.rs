@@ -9,12 +9,16 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use starling_crdt::document::{Annotation, Edit};
-use starling_crdt::replica::{Condition, LocalRequest, Refusal, Reply, Write, WriteOptions, WriteRequest};
-use starling_crdt::replica::{OwnWrites, Subject, WaitRequest};
+use starling_crdt::replica::{
+    Condition, LocalRequest, OwnWrites, Refusal, Reply, Subject, WaitRequest, Write, WriteOptions,
+    WriteRequest,
+};
 
-use super::probes::confirmation_of;
 use super::run::{Agenda, Run};
+use crate::checks::application::read_value;
 use crate::checks::journal::{self, OwnWrite};
+use crate::checks::probes::confirmation_of;
+use crate::checks::rules::validator;
 use crate::scenario::FaultKind;
 use crate::world::queue::Time;
 
@@ -56,62 +60,67 @@ impl Scripts {
 
 impl Run<'_> {
     pub(super) fn plan_own_writes(&mut self) {
-        for index in 0..self.application.scripts.writes.len() {
-            self.put(self.application.scripts.writes[index].at, Agenda::OwnWrite(index));
+        for index in 0..self.scripts.writes.len() {
+            self.schedule(self.scripts.writes[index].at, Agenda::OwnWrite(index));
         }
     }
 
     pub(super) fn write_own(&mut self, index: usize) {
-        let node = self.application.scripts.writes[index].node;
-        self.application.scripts.due.entry(node).or_default().push_back(index);
+        let node = self.scripts.writes[index].node;
+        self.scripts.due.entry(node).or_default().push_back(index);
         self.run_script(node);
     }
 
     /// Continues the scripts after a change of the faults, which may have ended a pause.
     pub(super) fn resume_scripts(&mut self) {
-        Vec::from_iter(self.application.scripts.due.keys().copied())
-            .into_iter()
-            .for_each(|node| self.run_script(node));
+        Vec::from_iter(self.scripts.due.keys().copied()).into_iter().for_each(|node| self.run_script(node));
     }
 
     /// Gives up the request of a node that has died.
     pub(super) fn abandon_own_write(&mut self, node: usize) {
-        self.application.scripts.pending.remove(&node);
+        self.scripts.pending.remove(&node);
         self.run_script(node);
     }
 
     fn run_script(&mut self, node: usize) {
-        let now = self.world.now();
+        let now = self.fleet.world.now();
         // A crash waits for a step of a commit, but a real process would be gone at once.
-        let is_up = self.world.node(node).runs()
-            && !self.faults.iter().any(|fault| fault.kind == FaultKind::Crash && fault.holds_down(node, now));
-        if (is_up && self.world.node(node).paused) || now > journal::write_deadline(self.scenario) {
+        let is_up = self.fleet.world.node(node).runs()
+            && !self
+                .fleet
+                .faults
+                .iter()
+                .any(|fault| fault.kind == FaultKind::Crash && fault.holds_down(node, now));
+        if (is_up && self.fleet.world.node(node).paused) || now > journal::write_deadline(self.fleet.scenario)
+        {
             return;
         }
-        while let Some(write) = self.application.scripts.next(node) {
-            self.application.journal.begin(&write, now);
+        while let Some(write) = self.scripts.next(node) {
+            self.journal.begin(&write, now);
             // A delayed write is no idle traffic.
-            self.idle_from = self.idle_from.map(|_| (now, self.world.traffic().total()));
-            if (self.is_honest(node) || self.is_to_be_revoked(node)) && (!is_up || self.is_allowed(&write)) {
-                let counted = u64::from(self.is_honest(node));
-                self.clients.counts.asked += counted;
+            self.checks.traffic.restart_idle(&self.fleet);
+            if (self.fleet.is_honest(node) || self.fleet.is_to_be_revoked(node))
+                && (!is_up || self.is_allowed(&write))
+            {
+                let counted = u64::from(self.fleet.is_honest(node));
+                self.tally.counts.asked += counted;
                 let removes_entry = write.operation.entry.as_ref().is_some_and(|(_, ttl)| ttl.is_zero());
-                if is_up && removes_entry && self.read_value(node, write.operation.document()).is_none() {
-                    self.clients.counts.acknowledged += counted;
-                    self.application.journal.unchanged(&write);
+                if is_up
+                    && removes_entry
+                    && read_value(&self.fleet, node, write.operation.document()).is_none()
+                {
+                    self.tally.counts.acknowledged += counted;
+                    self.journal.unchanged(&write);
                     continue;
                 }
                 if let Some(violation) = self.entry_violation(&write).filter(|_| is_up && !removes_entry) {
-                    self.clients.counts.refused += counted;
-                    self.application.journal.refused(&write, None, &violation);
+                    self.tally.counts.refused += counted;
+                    self.journal.refused(&write, None, &violation);
                     continue;
                 }
-                self.application.scripts.unanswered += counted;
+                self.scripts.unanswered += counted;
                 if is_up && let Some(ticket) = self.submit_own(&write) {
-                    self.application
-                        .scripts
-                        .pending
-                        .insert(node, Request { ticket, write, is_confirmation: false });
+                    self.scripts.pending.insert(node, Request { ticket, write, is_confirmation: false });
                 }
             }
         }
@@ -122,8 +131,8 @@ impl Run<'_> {
             .operation
             .condition
             .as_ref()
-            .and_then(|_| self.read_value(write.node, write.operation.document()));
-        self.application.journal.allows(write, value.as_ref())
+            .and_then(|_| read_value(&self.fleet, write.node, write.operation.document()));
+        self.journal.allows(write, value.as_ref())
     }
 
     /// The rule that refuses an expiring entry. The core checks only documents.
@@ -131,23 +140,25 @@ impl Run<'_> {
         let Edit::Put { value, .. } = &operation.entry.as_ref().map(|_| &operation.lines[0])?.edit else {
             return None;
         };
-        self.validator(*node, operation.documents())?.violation(operation.document(), value, None)
+        validator(&self.fleet, *node, operation.documents())?.violation(operation.document(), value, None)
     }
 
     fn submit_own(&mut self, OwnWrite { node, operation, confirm_from, .. }: &OwnWrite) -> Option<u64> {
         if let Some((put, _)) = &operation.entry {
-            return self
-                .world
-                .submit(*node, LocalRequest::PutEntry { space: self.founding.space, put: put.clone() });
+            return self.fleet.world.submit(
+                *node,
+                LocalRequest::PutEntry { space: self.fleet.founding.space, put: put.clone() },
+            );
         }
         let mut writes = Vec::from_iter(operation.lines.iter().map(|line| Write {
-            space: self.founding.space,
+            space: self.fleet.founding.space,
             document: line.document.clone(),
             edit: line.edit.clone(),
             condition: Condition { absent: line.if_absent, ..Condition::default() },
             request_id: None,
         }));
-        let mut options = WriteOptions::default().with_check(self.validator(*node, operation.documents()));
+        let mut options =
+            WriteOptions::default().with_check(validator(&self.fleet, *node, operation.documents()));
         let mut request = if operation.is_transaction {
             WriteRequest::transaction(writes.into_iter().map(Into::into).collect(), options)
         } else {
@@ -160,7 +171,7 @@ impl Run<'_> {
             WriteRequest::single(write, options)
         };
         request.confirm = operation.confirm.filter(|_| confirm_from.is_none()).map(confirmation_of);
-        self.world.submit(*node, request.into())
+        self.fleet.world.submit(*node, request.into())
     }
 
     pub(super) fn own_write_replied(
@@ -170,9 +181,7 @@ impl Run<'_> {
         ticket: u64,
         reply: &Result<Reply, Refusal>,
     ) {
-        let Some(Request { write, is_confirmation, .. }) =
-            self.application.scripts.take_request(node, ticket)
-        else {
+        let Some(Request { write, is_confirmation, .. }) = self.scripts.take_request(node, ticket) else {
             return;
         };
         if !is_confirmation {
@@ -180,29 +189,29 @@ impl Run<'_> {
             if reply.is_ok()
                 && let Some(ticket) = self.request_confirmation(&write, ticket)
             {
-                self.application
-                    .scripts
-                    .pending
-                    .insert(node, Request { ticket, write, is_confirmation: true });
+                self.scripts.pending.insert(node, Request { ticket, write, is_confirmation: true });
             }
         } else if matches!(reply, Ok(Reply::Waited(waited)) if waited.satisfied) {
-            self.application.journal.confirmed(&write);
-            write.operation.documents().for_each(|document| self.note_confirmed(node, document, None));
+            self.journal.confirmed(&write);
+            write
+                .operation
+                .documents()
+                .for_each(|document| self.checks.acknowledgements.note_confirmed(node, document, None));
         }
         self.run_script(node);
     }
 
     fn record_own_write(&mut self, at: Time, write: &OwnWrite, reply: &Result<Reply, Refusal>) {
         // The writes of a node that is to be revoked need not arrive.
-        let is_honest = self.is_honest(write.node);
+        let is_honest = self.fleet.is_honest(write.node);
         if is_honest {
-            let is_healthy = !self.is_harmed(write.node);
-            self.application.scripts.unanswered -= 1;
+            let is_healthy = !self.fleet.is_harmed(write.node);
+            self.scripts.unanswered -= 1;
             // `fair` counts the writes to unimpaired nodes, as (submitted, acknowledged).
-            self.clients.fair.0 += u64::from(is_healthy);
-            self.clients.fair.1 += u64::from(is_healthy && reply.is_ok());
-            self.clients.counts.acknowledged += u64::from(reply.is_ok());
-            self.clients.counts.refused += u64::from(reply.is_err());
+            self.tally.fair.0 += u64::from(is_healthy);
+            self.tally.fair.1 += u64::from(is_healthy && reply.is_ok());
+            self.tally.counts.acknowledged += u64::from(reply.is_ok());
+            self.tally.counts.refused += u64::from(reply.is_err());
         }
         let outcome = match reply {
             Err(refusal) => {
@@ -211,25 +220,30 @@ impl Run<'_> {
                     Refusal::FailsRule(rule) => rule.clone(),
                     refusal => refusal.to_string(),
                 };
-                return self.application.journal.refused(write, index, &why);
+                return self.journal.refused(write, index, &why);
             }
             Ok(Reply::Written(outcome)) if write.operation.entry.is_none() => outcome,
-            Ok(_) => return self.application.journal.made(at, write, vec![(0, Vec::new())]),
+            Ok(_) => return self.journal.made(at, write, vec![(0, Vec::new())]),
         };
         let mut changed = Vec::new();
         for (index, written) in outcome.results().enumerate().filter(|(_, it)| it.changed) {
             let document = &write.operation.lines[index].document;
             let heads = Vec::from_iter(written.heads.iter().map(|head| head.0));
             for head in heads.iter().filter(|_| is_honest) {
-                self.oracle.ledger.acknowledge(document.as_str(), head, at);
+                self.fleet.oracle.ledger.acknowledge(document.as_str(), head, at);
             }
-            self.note_acknowledged(at, write.node, document, &heads);
-            self.retention.note_own_edit(document, &written.heads, &write.operation.lines[index].edit);
+            self.checks.acknowledgements.note_acknowledged(at, write.node, document, &heads);
+            self.checks.pruning.note_own_edit(
+                &self.fleet,
+                document,
+                &written.heads,
+                &write.operation.lines[index].edit,
+            );
             changed.push((index, written.heads.iter().map(ToString::to_string).collect()));
         }
         match changed.is_empty() {
-            true => self.application.journal.unchanged(write),
-            false => self.application.journal.made(at, write, changed),
+            true => self.journal.unchanged(write),
+            false => self.journal.made(at, write, changed),
         }
     }
 
@@ -246,7 +260,7 @@ impl Run<'_> {
         let subject = Subject::Documents(operation.documents().map(|name| (name.clone(), own)).collect());
         let mut wait = WaitRequest::new(subject, confirm.nodes, confirm.timeout);
         let others = group.iter().filter(|other| *other != node);
-        wait.groups.push(others.map(|other| self.world.node(*other).key).collect());
-        self.world.submit(*node, LocalRequest::Wait { space: self.founding.space, wait })
+        wait.groups.push(others.map(|other| self.fleet.world.node(*other).key).collect());
+        self.fleet.world.submit(*node, LocalRequest::Wait { space: self.fleet.founding.space, wait })
     }
 }

@@ -4,13 +4,8 @@ use super::Property;
 use crate::checks::oracle::archive::{Archive, Changes};
 
 /// The properties whose checks need stores that hold every change. A run that prunes lists them as not checked.
-pub(crate) const NOT_APPLICABLE: &[Property] = &[
-    Property::Durability,
-    Property::CausalClosure,
-    Property::Forks,
-    Property::SessionGuarantees,
-    Property::Confirmations,
-];
+pub(crate) const NOT_APPLICABLE: &[Property] =
+    &[Property::Durability, Property::CausalClosure, Property::Forks, Property::SessionGuarantees];
 
 /// Returns true if a view has changes that a deletion removed, without the deletion or an edit concurrent with it.
 pub(crate) fn undoes(archive: &Archive, view: &Changes, deletion: usize) -> bool {

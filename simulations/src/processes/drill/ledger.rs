@@ -14,6 +14,7 @@ use std::rc::Rc;
 
 use super::effects::Effects;
 use super::traffic::SALES;
+use crate::checks::findings::Findings;
 use crate::checks::properties::Finding;
 use crate::checks::properties::Property;
 use crate::checks::properties::recovery::{self, View, Write, Writes};
@@ -21,7 +22,6 @@ use crate::processes::Clock;
 use crate::processes::played::Played;
 use crate::processes::timeline::Action;
 use crate::record::RunRecord;
-use crate::runner::findings::Findings;
 use crate::scenario::Scenario;
 use crate::world::queue::Time;
 
